@@ -1,5 +1,6 @@
 """One server process to measure: started pinned to cores on a free port, asked for its CPU time and memory, stopped."""
 
+import ctypes
 import os
 import shutil
 import socket
@@ -11,6 +12,7 @@ from pathlib import Path
 from resp import Connection, ReplyError
 
 TICK_US = 1_000_000 / os.sysconf("SC_CLK_TCK")
+LIBC = ctypes.CDLL(None)
 START_S = 10
 STOP_S = 20
 
@@ -22,9 +24,11 @@ def free_port():
 
 
 def cpu_us(pid):
-    """CPU time (user and system) of a process so far, in µs; resolution 10 ms."""
-    after_name = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(after_name[11]) + int(after_name[12])) * TICK_US
+    """CPU time (user and system) of a process so far, in µs. By its own clock: /proc counts in steps of 10 ms."""
+    clock = ctypes.c_int()
+    if error := LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, f"process {pid} has no CPU clock")
+    return time.clock_gettime_ns(clock.value) / 1000
 
 
 def rss_bytes(pid):
@@ -56,8 +60,8 @@ class RedisKind(Kind):
 class Server:
     """A running server. Use as a context: it is stopped and its folder removed at the end."""
 
-    def __init__(self, kind, cores, threads=1, extra=()):
-        self.kind, self.name, self.port = kind, kind.name, free_port()
+    def __init__(self, kind, cores, threads=1, extra=(), port=None):
+        self.kind, self.name, self.port = kind, kind.name, port or free_port()
         self.folder = tempfile.mkdtemp(prefix="slotcast-bench-")
         words = [kind.binary, "--port", self.port, "--bind", "127.0.0.1", "--dir", self.folder, *kind.flags(threads), *extra]
         log = open(Path(self.folder) / "server.log", "w")
