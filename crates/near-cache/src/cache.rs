@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::breaker::Breaker;
 use crate::cluster::{Cluster, Kind};
+use crate::coarse::CoarseClock;
 use crate::connection::Answer;
 use crate::content::{Content, Reason, Stored, is_readable};
 use crate::error::Error;
@@ -158,7 +159,7 @@ impl NearCache {
     async fn build(mut options: Options, since: &[Position], events: Events) -> Result<NearCache, Error> {
         let cluster = Arc::new(Cluster::new(options.clone()));
         let starts = Arc::new(Starts::default());
-        let (origin, timeout) = (Instant::now(), options.timeout);
+        let (coarse, origin, timeout) = (CoarseClock::start(), Instant::now(), options.timeout);
         cluster.refresh(origin + timeout).await.map_err(Error::Unserved)?;
         if options.prefixes.is_empty() {
             options.prefixes = permitted(&cluster, origin + timeout).await?;
@@ -180,6 +181,7 @@ impl NearCache {
             policy: options.policy.clone(),
             max_staleness: options.max_staleness,
             origin,
+            coarse,
             timeout,
             unheard,
             counts: Counts::default(),
@@ -306,7 +308,7 @@ impl NearCache {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
         match self.shared.fetching.hit(key.as_ref()) {
             Some(value) => Ok(value),
-            None => Ok(self.read(key).await?.0),
+            None => Ok(Box::pin(self.shared.fetching.read(key.as_ref())).await?.0),
         }
     }
 
@@ -326,7 +328,7 @@ impl NearCache {
     pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<(Option<Bytes>, Source), Error> {
         match self.shared.fetching.hit(key.as_ref()) {
             Some(value) => Ok((value, Source::Near)),
-            None => Ok(from(self.shared.fetching.read(key.as_ref()).await?)),
+            None => Ok(from(Box::pin(self.shared.fetching.read(key.as_ref())).await?)),
         }
     }
 
@@ -526,7 +528,7 @@ impl NearCache {
         };
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Stats {
-            hits: count(&counts.hits),
+            hits: l1.hits() + count(&counts.hits),
             misses: count(&counts.misses),
             bypassed: count(&counts.bypassed),
             coalesced: count(&counts.coalesced),

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::breaker::{Breaker, SOMEWHERE};
 use crate::cluster::{Cluster, Kind};
+use crate::coarse::CoarseClock;
 use crate::connection::{Answer, request};
 use crate::content::Content;
 use crate::error::Error;
@@ -61,6 +62,8 @@ pub struct Fetching {
     pub max_staleness: Duration,
     /// What durations are counted from.
     pub origin: Instant,
+    /// Counts from no later than that.
+    pub coarse: CoarseClock,
     /// How long anybody waits.
     pub timeout: Duration,
     /// Shards that a reply came from and nobody follows.
@@ -72,7 +75,7 @@ pub struct Fetching {
 /// Reads since the cache was made.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Served from here.
+    /// Served from here, beside [`L1::hits`].
     pub hits: AtomicU64,
     /// Of what wasn't here.
     pub misses: AtomicU64,
@@ -118,10 +121,9 @@ impl Fetching {
 
     /// A value that is here and known to be fresh; none: it has to be [read](Fetching::read). No future is made for it, which would
     /// cost more than to look.
+    #[inline]
     pub fn hit(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let value = self.l1.hit(key, self.now())?;
-        count(&self.counts.hits);
-        Some(value)
+        self.l1.hit(key, self.coarse.at_most().unwrap_or_else(|| self.now()))
     }
 
     /// One key.
@@ -409,6 +411,7 @@ mod tests {
             policy: Policy { stale_for, ..options.policy },
             max_staleness: options.max_staleness,
             origin: Instant::now() - Duration::from_secs(1),
+            coarse: CoarseClock::start(),
             timeout: options.timeout,
             unheard: mpsc::channel(1).0,
             counts: Counts::default(),

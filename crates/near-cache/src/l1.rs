@@ -190,6 +190,7 @@ impl L1 {
     }
 
     /// The same if it is a hit, which is what most reads are: nothing but the value is touched. None: it isn't.
+    #[inline]
     pub fn hit(&self, key: &[u8], now: Duration) -> Option<Option<Bytes>> {
         let (stripe, place) = self.place(key);
         let mut stripe = stripe.lock();
@@ -200,7 +201,14 @@ impl L1 {
             return None;
         }
         entry.used = true;
-        Some(entry.content.as_ref().map(|content| content.bytes().clone()))
+        let value = entry.content.as_ref().map(|content| content.bytes().clone());
+        stripe.hits += 1;
+        Some(value)
+    }
+
+    /// How many there were.
+    pub fn hits(&self) -> u64 {
+        self.stripes().map(|stripe| stripe.lock().hits).sum()
     }
 
     /// Rule 1 but for its last part, which [`L1::is_vouched_for`] says.

@@ -38,6 +38,7 @@
 mod breaker;
 pub mod cache;
 mod cluster;
+mod coarse;
 mod connection;
 pub mod content;
 mod cover;

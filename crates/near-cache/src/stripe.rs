@@ -68,6 +68,8 @@ impl Entry {
 pub struct Stripe {
     /// By the slot's number divided by the number of stripes.
     pub slots: Vec<Slot>,
+    /// Counted here, where the lock is held anyway: all threads would wait for one counter.
+    pub hits: u64,
     hasher: foldhash::fast::RandomState,
     table: HashTable<u32>,
     entries: Vec<Option<Entry>>,
@@ -82,6 +84,7 @@ impl Stripe {
     }
 
     /// The entry of a key.
+    #[inline]
     pub fn find(&mut self, key: &[u8]) -> Option<&mut Entry> {
         let hash = self.hasher.hash_one(key);
         let at = *self.table.find(hash, |at| holds(&self.entries, *at, key))?;
