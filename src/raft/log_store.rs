@@ -374,7 +374,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             (false, true) => {
                 wal.append(records, Box::new(move |result| written_behind(&log, callback, result)))
             }
-            (false, false) => wal.append(records, Box::new(move |result| callback.io_completed(result))),
+            (false, false) => {
+                wal.append_with_others(records, Box::new(move |result| callback.io_completed(result)))
+            }
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,9 +45,9 @@ pub trait DiskFile: Send + Sync {
     fn read_at(&self, at: u64, length: usize) -> io::Result<Vec<u8>>;
     /// Writes all of `bytes` at `at`, or fails, perhaps having written some of them.
     fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Has the disk keep room for the file up to `length`, which stays as long as it is: a later write there finds some.
+    /// Has the disk keep room for these bytes of the file, which stays as long as it is: a later write there finds some.
     /// Nothing happens where the disk cannot promise that.
-    fn take_room(&self, length: u64) -> io::Result<()>;
+    fn take_room(&self, bytes: Range<u64>) -> io::Result<()>;
     /// Cuts the file, and lets go of the room behind its end.
     fn truncate(&self, length: u64) -> io::Result<()>;
     /// Makes what was written outlast a power loss (fdatasync).
@@ -120,16 +121,17 @@ impl DiskFile for File {
     }
 
     #[cfg(target_os = "linux")]
-    fn take_room(&self, length: u64) -> io::Result<()> {
-        let length = i64::try_from(length).map_err(io::Error::other)?;
-        match fallocate(self, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, length) {
+    fn take_room(&self, bytes: Range<u64>) -> io::Result<()> {
+        let offset = |at| i64::try_from(at).map_err(io::Error::other);
+        let (start, end) = (offset(bytes.start)?, offset(bytes.end)?);
+        match fallocate(self, FallocateFlags::FALLOC_FL_KEEP_SIZE, start, end - start) {
             Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(()),
             done => Ok(done?),
         }
     }
 
     #[cfg(not(target_os = "linux"))]
-    fn take_room(&self, _length: u64) -> io::Result<()> {
+    fn take_room(&self, _bytes: Range<u64>) -> io::Result<()> {
         Ok(())
     }
 

@@ -9,6 +9,16 @@ use crate::wal::scan::Position;
 /// Gets the outcome of an append, exactly once. It must be short and must not append itself.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
+/// Who is to hear an outcome, once no lock is held any more.
+pub type Told = (Done, io::Result<()>);
+
+/// Tells several of one outcome.
+pub fn tell_all(all: Vec<Done>, result: &io::Result<()>) {
+    for done in all {
+        done(result.as_ref().map_err(|error| io::Error::new(error.kind(), error.to_string())).copied());
+    }
+}
+
 /// How the log is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::wal::disk::Disk;
-use crate::wal::flush::{Condition, Done};
+use crate::wal::flush::{Condition, Done, Told, tell_all};
 use crate::wal::reader::Reader;
 use crate::wal::record::{Kind, Record};
 use crate::wal::segment::name;
@@ -66,23 +66,25 @@ impl Wal {
     /// Appends records, in this order and after all earlier ones; `done` is told when they are kept (see
     /// [`crate::wal::trust::Sync`]).
     pub fn append<'a>(&self, records: impl IntoIterator<Item = Record<'a>>, done: Done) {
-        self.write(records, done, false);
+        self.shared.write(|writer| writer.append(records, done, false));
     }
 
     /// The same; `done` is told when they are on the disk.
     pub fn append_durably<'a>(&self, records: impl IntoIterator<Item = Record<'a>>, done: Done) {
-        self.write(records, done, true);
+        self.shared.write(|writer| writer.append(records, done, true));
     }
 
-    fn write<'a>(&self, records: impl IntoIterator<Item = Record<'a>>, done: Done, durable: bool) {
+    /// Like [`Wal::append`], but they are written when the tasks have run that are ready on this thread: in one write with what
+    /// these append. To be called within a runtime.
+    pub fn append_with_others<'a>(&self, records: impl IntoIterator<Item = Record<'a>>, done: Done) {
         let mut writer = self.shared.writer.lock();
-        let told = writer.append(records, done, durable);
-        self.shared.turn(&writer);
-        drop(writer);
-        match told {
-            Some((done, result)) => done(result),
-            // Somebody waits for the disk, for room, or to hear that it has failed.
-            None => self.shared.wake.notify_one(),
+        if !writer.may_gather() {
+            drop(writer);
+            return self.append(records, done);
+        }
+        if writer.gather(records, done) {
+            let shared = self.shared.clone();
+            tokio::spawn(async move { shared.write(|_| None) });
         }
     }
 
@@ -109,14 +111,7 @@ impl Wal {
     pub async fn clear(&self) -> io::Result<()> {
         let (done, kept) = oneshot::channel();
         let done: Done = Box::new(move |result| drop(done.send(result)));
-        let told = {
-            let mut writer = self.shared.writer.lock();
-            writer.clear(done)
-        };
-        self.shared.wake.notify_one();
-        if let Some((done, result)) = told {
-            done(result);
-        }
+        self.shared.write(|writer| writer.clear(done));
         kept.await.map_err(|_| io::Error::other("the log is closed"))?
     }
 
@@ -202,6 +197,19 @@ impl Wal {
 }
 
 impl Shared {
+    /// Writes what is gathered, and behind it whatever `more` does.
+    fn write(&self, more: impl FnOnce(&mut Writer) -> Option<Told>) {
+        let mut writer = self.writer.lock();
+        let told = [writer.write_gathered(), more(&mut writer)];
+        self.turn(&writer);
+        let is_awaited = writer.is_awaited();
+        drop(writer);
+        told.into_iter().flatten().for_each(|(done, result)| done(result));
+        if is_awaited {
+            self.wake.notify_one();
+        }
+    }
+
     /// Publishes how the writer is, if that has changed.
     fn turn(&self, writer: &Writer) {
         let condition = writer.condition();
@@ -220,7 +228,7 @@ impl Shared {
             (writer.unflushed(), told)
         };
         told.into_iter().for_each(|(done, result)| done(result));
-        if let Some(mut flush) = flush {
+        if let Some(flush) = flush {
             let result = flush.sync();
             {
                 let mut writer = self.writer.lock();
@@ -228,11 +236,7 @@ impl Shared {
                 // Before those who wait hear of a failure: what they do about it, others must not disturb.
                 self.turn(&writer);
             }
-            for done in flush.done.drain(..) {
-                done(
-                    result.as_ref().map_err(|error| io::Error::new(error.kind(), error.to_string())).copied(),
-                );
-            }
+            tell_all(flush.done, &result);
         }
         let mut writer = self.writer.lock();
         let (failed, waiting) = writer.take_failed();

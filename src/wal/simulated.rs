@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -326,7 +327,7 @@ impl DiskFile for SimulatedFile {
         })
     }
 
-    fn take_room(&self, length: u64) -> io::Result<()> {
+    fn take_room(&self, Range { end: length, .. }: Range<u64>) -> io::Result<()> {
         self.with(|state, file| {
             state.operate(Operation::Write)?;
             let left = state.left();

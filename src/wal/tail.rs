@@ -39,7 +39,7 @@ impl Tail {
         let end = self.at + bytes.len() as u64;
         let left = if urgent { 0 } else { self.piece };
         if end + left > self.room {
-            self.file.take_room(end + 2 * self.piece)?;
+            self.file.take_room(self.room..end + 2 * self.piece)?;
             self.room = end + 2 * self.piece;
         }
         if let Err(error) = self.file.write_at(self.at, bytes) {

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::wal::disk::{Disk, DiskFile};
-use crate::wal::flush::{Condition, Done, Flush};
+use crate::wal::flush::{Condition, Done, Flush, Told, tell_all};
 use crate::wal::ledger::Ledger;
 use crate::wal::record::{Kind, Record};
 use crate::wal::scan::{Found, Position};
@@ -39,6 +39,8 @@ impl Sizes {
 
 /// Bytes held back while the disk is full. A member that appends beyond that is told that it failed, and is replaced.
 pub const MOST_HELD: usize = 64 << 20;
+/// Bytes that wait for one write; the next append has them written at once.
+const MOST_GATHERED: usize = 256 << 10;
 /// The encoding buffer is let go of when one turn made it longer than this.
 const KEPT_BUFFER: usize = 4 << 20;
 
@@ -73,7 +75,10 @@ pub struct Writer {
     pub ledger: Ledger,
     heads: BTreeMap<Key, Head>,
     note: Option<Vec<u8>>,
+    /// Records that are encoded and not written yet ...
     buffer: Vec<u8>,
+    /// ... and who has [gathered](Writer::gather) them.
+    gathered: Vec<Done>,
     /// Told when the disk has it.
     waiting: Vec<Done>,
     /// Earlier segments that the disk may not have whole.
@@ -115,6 +120,7 @@ impl Writer {
             heads,
             note,
             buffer: Vec::new(),
+            gathered: Vec::new(),
             waiting: Vec::new(),
             unsynced: Vec::new(),
             names_unsynced: true,
@@ -210,13 +216,13 @@ impl Writer {
         }
     }
 
-    /// Appends records; who is to be told at once is returned.
+    /// Appends records; who is to be told at once is returned. What is gathered must have been written.
     pub fn append<'a>(
         &mut self,
         records: impl IntoIterator<Item = Record<'a>>,
         done: Done,
         durable: bool,
-    ) -> Option<(Done, io::Result<()>)> {
+    ) -> Option<Told> {
         if let Some(why) = &self.failed {
             return Some((done, Err(io::Error::other(why.clone()))));
         }
@@ -230,10 +236,45 @@ impl Writer {
         self.write(done, durable, may_overtake)
     }
 
+    /// Whether records may wait for others. A new segment, a full disk and a failed one are for [`Writer::append`].
+    pub fn may_gather(&self) -> bool {
+        let has_room = self.gathered.is_empty() || self.buffer.len() < MOST_GATHERED;
+        has_room && self.tail.at < self.size && self.condition() == Condition::Good
+    }
+
+    /// Takes records that are written later, with others. Whether they are the first.
+    pub fn gather<'a>(&mut self, records: impl IntoIterator<Item = Record<'a>>, done: Done) -> bool {
+        self.encode(records);
+        self.gathered.push(done);
+        self.gathered.len() == 1
+    }
+
+    /// Writes what is gathered, with one call; who is to be told at once is returned.
+    pub fn write_gathered(&mut self) -> Option<Told> {
+        let done = match self.gathered.len() {
+            0 | 1 => self.gathered.pop()?,
+            _ => {
+                let all = std::mem::take(&mut self.gathered);
+                Box::new(move |result| tell_all(all, &result))
+            }
+        };
+        match &self.failed {
+            Some(why) => Some((done, Err(io::Error::other(why.clone())))),
+            None => self.write(done, false, false),
+        }
+    }
+
+    /// Whether somebody waits for the disk, for room, or to hear that it has failed.
+    pub fn is_awaited(&self) -> bool {
+        !self.waiting.is_empty() || !self.held.is_empty()
+    }
+
     /// Whether there was any record, and none that must not be in front of earlier ones: entries have an order.
     fn encode<'a>(&mut self, records: impl IntoIterator<Item = Record<'a>>) -> bool {
         let mark = self.header.mark();
-        self.buffer.clear();
+        if self.gathered.is_empty() {
+            self.buffer.clear();
+        }
         if self.said != self.synced {
             self.said = self.synced;
             Record::new(Kind::Synced, NODE, self.synced.0, self.synced.1).put(mark, &mut self.buffer);
@@ -277,7 +318,7 @@ impl Writer {
     }
 
     /// Writes the buffer, or holds it back.
-    fn write(&mut self, done: Done, durable: bool, may_overtake: bool) -> Option<(Done, io::Result<()>)> {
+    fn write(&mut self, done: Done, durable: bool, may_overtake: bool) -> Option<Told> {
         // Votes may overtake entries, which nobody counts on yet. Who only waits for the disk waits for those entries too.
         let urgent = durable && may_overtake;
         let written = match self.held.is_empty() || urgent {
@@ -304,7 +345,7 @@ impl Writer {
         told
     }
 
-    fn written(&mut self, done: Done, durable: bool) -> Option<(Done, io::Result<()>)> {
+    fn written(&mut self, done: Done, durable: bool) -> Option<Told> {
         if durable || self.header.sync == Sync::Always {
             self.waiting.push(done);
             return None;
@@ -312,14 +353,14 @@ impl Writer {
         Some((done, Ok(())))
     }
 
-    fn fail(&mut self, done: Done, error: &io::Error) -> Option<(Done, io::Result<()>)> {
+    fn fail(&mut self, done: Done, error: &io::Error) -> Option<Told> {
         self.waiting.push(done);
         self.failed.get_or_insert_with(|| error.to_string());
         None
     }
 
     /// Writes what was held back, as far as there is room; who is to be told of it.
-    pub fn retry(&mut self) -> Vec<(Done, io::Result<()>)> {
+    pub fn retry(&mut self) -> Vec<Told> {
         let mut told = Vec::new();
         while let Some(held) = self.held.pop_front() {
             match self.tail.write(&held.bytes, false) {
@@ -341,7 +382,7 @@ impl Writer {
     }
 
     /// Begins anew: nothing written so far counts.
-    pub fn clear(&mut self, done: Done) -> Option<(Done, io::Result<()>)> {
+    pub fn clear(&mut self, done: Done) -> Option<Told> {
         (self.note, self.heads, self.held_bytes) = Default::default();
         self.waiting.extend(self.held.drain(..).map(|held| held.done));
         self.ledger.clear();
