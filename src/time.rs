@@ -4,9 +4,14 @@
 //! clock follows tokio's timer, so a run in virtual time is a function of its seed. This module knows nothing of
 //! leases or logical time: the log's clock lives with the shard.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use tokio::time::{Sleep, sleep_until};
 
 /// Unix time in milliseconds; deadlines (`expires_at`) are absolute values of it.
 pub type Millis = u64;
@@ -52,6 +57,38 @@ impl Clock {
     /// Unix time in milliseconds.
     pub fn now(&self) -> Millis {
         self.now_micros() / 1000
+    }
+}
+
+/// A timer for deadlines that follow each other and hardly ever come. To set one of tokio's for each may cost a system call;
+/// this one is put off only when it fires. So it may wake its task once in vain.
+#[derive(Debug, Default)]
+pub struct Alarm(Option<Pin<Box<Sleep>>>);
+
+impl Alarm {
+    /// Ready once `deadline` has passed.
+    pub fn poll(&mut self, deadline: tokio::time::Instant, context: &mut Context<'_>) -> Poll<()> {
+        let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        if deadline < sleep.deadline() {
+            sleep.as_mut().reset(deadline);
+        }
+        while sleep.as_mut().poll(context).is_ready() {
+            if tokio::time::Instant::now() >= deadline {
+                return Poll::Ready(());
+            }
+            sleep.as_mut().reset(deadline);
+        }
+        Poll::Pending
+    }
+
+    /// What `work` comes to; `None`: it takes longer than `limit`.
+    pub async fn within<T>(&mut self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        let deadline = tokio::time::Instant::now() + limit;
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = poll_fn(|context| self.poll(deadline, context)) => None,
+        }
     }
 }
 

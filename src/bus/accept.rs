@@ -24,6 +24,7 @@ use crate::bus::reach::Reach;
 use crate::bus::stream::{Reader, Room, Writer};
 use crate::bus::transport::{Halves, Listener};
 use crate::id::NodeId;
+use crate::time::Alarm;
 
 /// Connections from who has proven nothing yet ...
 const STRANGERS: usize = 256;
@@ -123,6 +124,7 @@ impl Entrance {
     async fn answer(&self, halves: Halves, node: NodeId) -> io::Result<()> {
         let (mut reader, mut writer) = (Reader::new(halves.0, self.room.clone()), Writer::new(halves.1));
         let mut answering: FuturesUnordered<Answering> = FuturesUnordered::new();
+        let mut idle = Alarm::default();
         loop {
             while answering.len() < MAX_ANSWERING
                 && let Some(frame) = reader.buffered()?
@@ -148,7 +150,9 @@ impl Entrance {
                         writer.feed(&frame).await?;
                     }
                 }
-                filled = timeout(IDLE_TIMEOUT, reader.fill()), if answering.len() < MAX_ANSWERING => filled??,
+                filled = idle.within(IDLE_TIMEOUT, reader.fill()), if answering.len() < MAX_ANSWERING => {
+                    filled.ok_or(io::ErrorKind::TimedOut)??;
+                }
             }
         }
     }

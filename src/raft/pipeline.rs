@@ -6,6 +6,10 @@
 //!
 //! openraft tells of each commit in a request of its own. While entries follow each other that doubles the messages, so
 //! such a request is held back for a moment: the next one with entries says the same.
+//!
+//! A write waits for a quorum only. A follower whose last answer came when its entries were applied already is not part of
+//! that quorum, so it gets what has gathered in the same moment, in one request. As soon as an answer of its own comes in time,
+//! because another follower is slow or gone, it gets each entry at once again.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,11 +20,12 @@ use std::time::Duration;
 use futures::Stream;
 use openraft::AnyError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::Instant;
 
 use crate::bus::call::{Lane, PendingAnswer};
 use crate::raft::client::{Client, RpcResult, understood, unreachable};
 use crate::raft::types::{LogId, TypeConfig};
+use crate::time::Alarm;
 
 /// Append requests under way to one follower.
 const WINDOW: usize = 8;
@@ -29,7 +34,8 @@ const WINDOW_BYTES: usize = 4 << 20;
 /// A follower that leaves an append unanswered for so long is taken for unreachable.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// A follower learns of a commit at most so much later than it could, and so do those who read or track keys there.
-const HOLD: Duration = Duration::from_millis(2);
+/// The timer rounds up to the next millisecond.
+const HOLD: Duration = Duration::from_millis(1);
 
 /// Append requests on their way and their answers, in order.
 pub struct Pipeline<'s, S> {
@@ -42,26 +48,10 @@ pub struct Pipeline<'s, S> {
     last: Option<LogId>,
     /// A request that only tells of a commit, and when it must go.
     held: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+    /// The group did not need the follower's last answer: nothing is sent before this.
+    paused_until: Option<Instant>,
     hold: Alarm,
     idle: Alarm,
-}
-
-/// A timer that is only moved when it fires, not for every deadline.
-#[derive(Default)]
-struct Alarm(Option<Pin<Box<Sleep>>>);
-
-impl Alarm {
-    /// Ready once `deadline` has passed.
-    fn poll(&mut self, deadline: Instant, context: &mut Context<'_>) -> Poll<()> {
-        let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
-        while sleep.as_mut().poll(context).is_ready() {
-            if Instant::now() >= deadline {
-                return Poll::Ready(());
-            }
-            sleep.as_mut().reset(deadline);
-        }
-        Poll::Pending
-    }
 }
 
 struct Sent {
@@ -83,6 +73,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             bytes: 0,
             last: None,
             held: None,
+            paused_until: None,
             hold: Alarm::default(),
             idle: Alarm::default(),
         }
@@ -90,6 +81,11 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
 
     /// Sends what may be sent now; an error ends the stream.
     fn fill(&mut self, context: &mut Context<'_>) -> RpcResult<()> {
+        if self.paused_until.is_some_and(|until| self.hold.poll(until, context).is_pending()) {
+            return Ok(());
+        }
+        // What has waited for the end of a pause does not wait again.
+        let may_hold = self.paused_until.take().is_none();
         while self.sent.len() < WINDOW
             && self.bytes < WINDOW_BYTES
             && let Some(input) = &mut self.input
@@ -97,9 +93,8 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             match Pin::new(input).poll_next(context) {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.input = None,
-                Poll::Ready(Some(request)) if self.tells_only_of_a_commit(&request) => {
-                    let until = self.held.take().map_or_else(|| Instant::now() + HOLD, |(_, until)| until);
-                    self.held = Some((request, until));
+                Poll::Ready(Some(request)) if may_hold && self.tells_only_of_a_commit(&request) => {
+                    self.held = Some((request, self.end_of_wait()));
                 }
                 Poll::Ready(Some(request)) => {
                     self.held = None;
@@ -114,6 +109,12 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             self.send(request)?;
         }
         Ok(())
+    }
+
+    /// Until when something may be held back. A wait that has begun is not made longer.
+    fn end_of_wait(&self) -> Instant {
+        let begun = self.paused_until.or(self.held.as_ref().map(|(_, until)| *until));
+        begun.unwrap_or_else(|| Instant::now() + HOLD)
     }
 
     fn tells_only_of_a_commit(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
@@ -143,7 +144,6 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         context: &mut Context<'_>,
     ) -> Poll<Option<RpcResult<StreamAppendResult<TypeConfig>>>> {
         let Some(front) = self.sent.front_mut() else {
-            self.idle = Alarm::default();
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
         let Poll::Ready(answered) = Pin::new(&mut front.answer).poll(context) else {
@@ -157,6 +157,11 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         let (prev, last, asked) = (front.prev, front.last, (front.term, front.at));
         self.bytes -= front.bytes;
         self.sent.pop_front();
+        if last != prev {
+            let reached = self.client.outside.reached.load(Ordering::Acquire);
+            let is_spare = last.is_some_and(|last| last.index <= reached);
+            self.paused_until = is_spare.then(|| self.end_of_wait());
+        }
         let answer = answered.map_err(|error| AnyError::new(&error)).and_then(understood);
         let answer = answer.and_then(|answer| self.client.appended(answer, asked));
         Poll::Ready(Some(match answer {

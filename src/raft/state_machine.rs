@@ -155,8 +155,13 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let mut slice_end = Instant::now() + APPLY_SLICE;
+        let mut is_first = true;
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
+            if std::mem::take(&mut is_first) && responder.is_none() {
+                // Nobody waits for it here. The leader waits for the answer to the entries that came with its commit: that goes first.
+                tokio::task::yield_now().await;
+            }
             self.apply_aside(entry).await?;
             if let Some(responder) = responder {
                 responder.send(());

@@ -4,11 +4,16 @@
 //! that wait for their answers write again right after them, so those who wrote last are about to come back together,
 //! and the next entry waits for most of them. A client that writes alone never waits.
 //!
+//! Where entry after entry finds as many writers, they are most likely the same ones, and all of them are waited for, two round trips
+//! at most: who missed the entry would wait that long for an answer. Writers that go from shard to shard are not waited
+//! for like this, since the missing ones may be waiting at another shard.
+//!
 //! While an entry is under way the next one gathers. Over a slow network it leaves before the first is back, or a write
 //! that just missed an entry would wait for two round trips.
 //!
 //! Pure: it is told what happens, and when.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -23,6 +28,10 @@ const GATHERING: Duration = Duration::from_micros(150);
 const ENOUGH: usize = 70;
 /// Fewer are not waited for: little would be gained, and among so few it may take long until the next one writes.
 const FEW: usize = 8;
+/// Writers count as the same ones when their number was the usual one so much more often than not ...
+const STEADY: u32 = 3;
+/// ... counted up to this, so that a change is noticed soon.
+const STEADIEST: u32 = 6;
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -34,12 +43,15 @@ pub struct Pace {
     back: Instant,
     /// Who wrote then or was waiting already: most of them will write again.
     expected: usize,
+    /// What that number mostly is, and how much more often than not.
+    usual: usize,
+    repeated: u32,
 }
 
 impl Pace {
     /// Begins with nothing under way.
     pub fn new(now: Instant) -> Pace {
-        Pace { in_flight: 0, left: now, back: now, expected: 0 }
+        Pace { in_flight: 0, left: now, back: now, expected: 0, usual: 0, repeated: 0 }
     }
 
     /// An entry leaves.
@@ -53,12 +65,22 @@ impl Pace {
         self.in_flight -= 1;
         self.back = now;
         self.expected = pieces + waiting;
+        (self.usual, self.repeated) = match self.expected.cmp(&self.usual) {
+            Ordering::Equal => (self.usual, (self.repeated + 1).min(STEADIEST)),
+            // Somebody is late.
+            Ordering::Less if self.repeated > 0 => (self.usual, self.repeated - 1),
+            _ => (self.expected, 0),
+        };
     }
 
     /// When the next entry may leave if `waiting` pieces wait for it and no more come. `None`: when one is back.
     pub fn due(&self, waiting: usize) -> Option<Instant> {
         match self.in_flight {
-            0 if self.expected < FEW || waiting * 100 >= self.expected * ENOUGH => Some(self.back),
+            0 if self.expected < FEW || waiting >= self.expected => Some(self.back),
+            0 if self.repeated >= STEADY => {
+                Some(self.back + (2 * (self.back - self.left)).clamp(GATHERING, SPACING))
+            }
+            0 if waiting * 100 >= self.expected * ENOUGH => Some(self.back),
             0 => Some(self.back + GATHERING),
             IN_FLIGHT.. => None,
             _ => Some(self.left + SPACING),
@@ -92,6 +114,22 @@ mod tests {
         pace.returns(6, 4, now + 300 * MICRO);
         assert_eq!(pace.due(6), Some(now + 450 * MICRO));
         assert_eq!(pace.due(7), Some(now + 300 * MICRO));
+    }
+
+    #[test]
+    fn the_same_writers_are_all_waited_for_until_their_number_changes() {
+        let (mut now, round_trip) = (Instant::now(), 400 * MICRO);
+        let mut pace = Pace::new(now);
+        for _ in 0..=STEADY {
+            assert!(pace.due(9).unwrap() <= now);
+            pace.leaves(now);
+            now += round_trip;
+            pace.returns(8, 2, now);
+        }
+        assert_eq!((pace.due(9), pace.due(10)), (Some(now + 2 * round_trip), Some(now)));
+        pace.leaves(now);
+        pace.returns(9, 0, now);
+        assert_eq!(pace.due(8), Some(now));
     }
 
     #[test]
