@@ -1,7 +1,7 @@
 //! What a member keeps of its snapshots, and the leave to send one: shared by its state machine, inbox and handle.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,6 +21,8 @@ pub struct Kept {
     dir: Option<SnapshotDir>,
     /// The index up to which the newest file goes.
     newest: Mutex<Option<u64>>,
+    /// Its length.
+    newest_bytes: AtomicU64,
     /// Snapshots one node may send at a time.
     sending: Arc<Semaphore>,
     /// One file at a time.
@@ -35,7 +37,8 @@ impl Kept {
     /// Nothing known of `dir` yet.
     pub fn new(dir: Option<SnapshotDir>, sending: Arc<Semaphore>) -> Kept {
         let (newest, saving, wanting) = (Mutex::default(), tokio::sync::Mutex::default(), Mutex::default());
-        Kept { dir, newest, sending, saving, wanting, running: AtomicBool::new(false) }
+        let (newest_bytes, running) = Default::default();
+        Kept { dir, newest, newest_bytes, sending, saving, wanting, running }
     }
 
     /// Brings the newest snapshot on disk, if there is one, into the machine; what it covers, and the entries behind it.
@@ -60,7 +63,7 @@ impl Kept {
 
     /// Bytes of the newest file; 0: there is none.
     pub fn newest_bytes(&self) -> u64 {
-        self.dir.as_ref().zip(self.newest()).map_or(0, |(dir, index)| dir.bytes(index))
+        self.newest_bytes.load(Ordering::Relaxed)
     }
 
     /// Begins the file of a snapshot on its way in, where there are files.
@@ -103,5 +106,7 @@ impl Kept {
     pub fn note(&self, index: u64) {
         let mut newest = self.newest.lock();
         *newest = (*newest).max(Some(index));
+        let bytes = self.dir.as_ref().zip(*newest).map_or(0, |(dir, index)| dir.bytes(index));
+        self.newest_bytes.store(bytes, Ordering::Relaxed);
     }
 }

@@ -2,7 +2,8 @@
 //! take longer by it than by the snapshot. The log up to there may then go.
 //!
 //! Counted is the log of all members together, because that is what the files hold: a member with a single entry in the
-//! oldest file keeps all files. Such a cold member is saved too, as often as the others have written its own size.
+//! oldest file keeps all files. So all members are saved in turn, and the log is compared with all their snapshots together:
+//! however many there are, snapshots write half as much as the log does.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,8 @@ use crate::wal::log::Wal;
 
 /// Before the first snapshot. When a node starts, other members still read their logs, and nobody is served by theirs meanwhile.
 const START: Duration = Duration::from_secs(5);
+/// The log grows to so many times the snapshots of all members.
+const GROWTH: u64 = 2;
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);
 /// After a snapshot that could not be written.
@@ -57,8 +60,8 @@ impl Saving {
         self.release(inside, wal, key, cut_at);
         let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
         let grown = wal.written().saturating_sub(since);
-        let bound = inside.kept.newest_bytes().max(inside.options.log_bytes as u64);
-        if self.task.is_none() && now >= self.begins && grown > bound && wal.behind(key) > 0 {
+        let is_long = grown > inside.options.log_bytes as u64 && grown > GROWTH * snapshot_bytes(inside);
+        if self.task.is_none() && now >= self.begins && is_long && wal.behind(key) > 0 {
             self.cut_at = wal.written();
             self.task = Some(tokio::spawn(save(inside.clone(), grown)));
         }
@@ -73,6 +76,11 @@ impl Saving {
             newest.into_iter().for_each(|index| wal.release(key, index));
         }
     }
+}
+
+/// Bytes of the newest snapshots of all members on this node.
+fn snapshot_bytes(inside: &Inside) -> u64 {
+    inside.members.read().values().map(|member| member.kept.newest_bytes()).sum()
 }
 
 /// Whether it is on the disk.
