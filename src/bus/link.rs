@@ -153,10 +153,7 @@ impl Sight {
     /// Ticks when a ping is due, for all links at the same moments: one wake-up serves them all. Those that were missed are not made
     /// up for: a process that was stopped counts no time.
     fn pings(&self) -> Interval {
-        let begun = self.reach.begun;
-        let passed = begun.elapsed().as_millis() as u64 / PING.as_millis() as u64;
-        let mut ping =
-            interval_at(begun + Duration::from_millis((passed + 1) * PING.as_millis() as u64), PING);
+        let mut ping = interval_at(self.reach.tick(PING, Instant::now()), PING);
         ping.set_missed_tick_behavior(MissedTickBehavior::Skip);
         ping
     }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use crate::bus::accept::{Entrance, Services};
 use crate::bus::call::{BusError, Lane, Peer, PendingAnswer, Service};
@@ -169,6 +170,12 @@ impl Bus {
     /// node.
     pub fn reachability(&self) -> watch::Receiver<u64> {
         self.0.outgoing.reach.changes()
+    }
+
+    /// The next of the moments, `pace` apart, that are counted from this node's start. Whatever is done regularly is done then, so that
+    /// one wake-up of the thread serves all of it.
+    pub fn tick(&self, pace: Duration) -> Instant {
+        self.0.outgoing.reach.tick(pace, Instant::now())
     }
 
     /// Closes all outgoing connections and stops listening; what is being answered still is.

@@ -24,7 +24,7 @@ pub struct Reach {
     nodes: Mutex<HashMap<NodeId, Found>>,
     changes: watch::Sender<u64>,
     /// When this node's bus began.
-    pub begun: Instant,
+    begun: Instant,
 }
 
 /// What is known of a node.
@@ -105,6 +105,13 @@ impl Reach {
     /// Where `node` is, or was last; `None`: it has never answered.
     pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.nodes.lock().get(&node).map(|found| found.addr)
+    }
+
+    /// See [`crate::bus::Bus::tick`].
+    pub fn tick(&self, pace: Duration, now: Instant) -> Instant {
+        let pace = pace.as_micros().max(1) as u64;
+        let passed = now.saturating_duration_since(self.begun).as_micros() as u64;
+        self.begun + Duration::from_micros((passed / pace + 1) * pace)
     }
 
     /// Counts the changes.

@@ -30,10 +30,11 @@ use crate::raft::types::TypeConfig;
 const PROGRESS: Duration = Duration::from_millis(25);
 /// A leader to which nothing comes sends one of so many heartbeats: its lease outlasts three of them, however they are set.
 const RESTING: u32 = 2;
-/// Between two looks at a follower to which nothing comes.
-const REST: Duration = Duration::from_millis(500);
-/// What stays of a full log is this part of its limit.
-const KEEP: (usize, usize) = (3, 4);
+/// Between two looks at a follower to which nothing comes. Each puts its election off, before the timer for that wakes the thread.
+const REST: Duration = Duration::from_millis(300);
+/// What stays of a full log is this part of its limit. Little goes at a time, so that the next entries take its memory before
+/// the allocator gives that back to the system.
+const KEEP: (usize, usize) = (31, 32);
 /// While a snapshot is being sent the log after its cut is kept up to this many times the limit.
 const SENDING_FACTOR: usize = 4;
 
@@ -87,7 +88,7 @@ pub async fn drive(inside: Arc<Inside>) {
             if looks { driver.purge_wanted(&metrics, now) } else { None }
         };
         if !looks {
-            look = look.min(driver.moment(driver.progress(), now));
+            look = look.min(driver.inside.outside.bus.tick(driver.progress()));
             continue;
         }
         driver.inside.inbox.forget_stale(now);
@@ -97,7 +98,7 @@ pub async fn drive(inside: Arc<Inside>) {
         }
         saving.look(&driver.inside, now).await;
         driver.beat(now).await;
-        look = driver.next_look(Instant::now());
+        look = driver.next_look();
     }
     driver.inside.end_lease(u64::MAX);
     driver.inside.refuse_waiting();
@@ -148,7 +149,7 @@ impl Driver {
     }
 
     /// When to look again if nothing happens until then.
-    fn next_look(&self, now: Instant) -> Instant {
+    fn next_look(&self) -> Instant {
         let Inside { state, rests, queue, options, .. } = &*self.inside;
         let state = state.borrow();
         let idle = rests.swap(true, Ordering::Relaxed)
@@ -159,18 +160,11 @@ impl Driver {
             true if state.am_leader => options.timing.heartbeat * RESTING,
             true => REST,
         };
-        self.moment(pace, now)
+        self.inside.outside.bus.tick(pace)
     }
 
     fn progress(&self) -> Duration {
         PROGRESS.min(self.inside.options.timing.heartbeat)
-    }
-
-    /// The first moment after `now` of those, `pace` apart, that all groups of this node have in common.
-    fn moment(&self, pace: Duration, now: Instant) -> Instant {
-        let pace = pace.as_micros().max(1) as u64;
-        let passed = now.saturating_duration_since(self.inside.begun).as_micros() as u64;
-        self.inside.begun + Duration::from_micros((passed / pace + 1) * pace)
     }
 
     fn observe(&mut self, metrics: &Metrics, looks: bool, now: Instant) {

@@ -133,7 +133,6 @@ impl Groups {
             wake: Notify::new(),
             stopped: AtomicBool::new(false),
             rests: AtomicBool::new(false),
-            begun: self.begun,
             doubt: Mutex::new(doubt),
             descent: Descent::default(),
             outdated,

@@ -56,8 +56,6 @@ pub struct Inside {
     pub stopped: AtomicBool,
     /// Whether nothing has come since the driver looked last.
     pub rests: AtomicBool,
-    /// When this node's groups began; their looks are counted from there.
-    pub begun: Instant,
     /// Whether its log may lack its end.
     pub doubt: Mutex<Option<Doubt>>,
     pub descent: Descent,

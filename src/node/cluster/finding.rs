@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::bus::call::Peer;
 use crate::meta::gathering::introduce;
@@ -69,7 +69,7 @@ impl Finder {
             if is_lost || has_changed(&now, &self.identity.hello()) {
                 self.tell().await;
             }
-            let _ = timeout(ROUND, topology.changed()).await;
+            let _ = timeout_at(self.identity.bus.tick(ROUND), topology.changed()).await;
         }
     }
 

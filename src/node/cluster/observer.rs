@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::id::{GroupId, NodeId};
 use crate::node::cluster::view_publisher::ViewPublisher;
@@ -30,11 +30,12 @@ pub async fn observe(group: Group, view_publisher: Arc<ViewPublisher>, timing: T
         if let Some(line) = chronicle.note(term, leader, seen.me, &seen.unreachable, now) {
             tracing::info!("{line}");
         }
+        let look = lease.until().filter(|until| *until > now).unwrap_or(now + timing.heartbeat);
         tokio::select! {
             biased;
             changed = state.changed() => if changed.is_err() { return },
             changed = views.changed() => if changed.is_err() { return },
-            _ = sleep(timing.heartbeat), if leads => {}
+            _ = sleep_until(look), if leads => {}
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::sleep_until;
 
 use crate::id::{GroupId, MemberId};
 use crate::meta::identity::{Life, NodeIdentity};
@@ -95,7 +95,7 @@ impl Shards {
             tokio::select! {
                 biased;
                 _ = topology.changed() => {}
-                _ = sleep(GLANCE) => {}
+                _ = sleep_until(self.identity.bus.tick(GLANCE)) => {}
             }
         };
         self.close_unwanted(&Topology::default()).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::id::{GroupId, MemberId, NodeId};
 use crate::meta::identity::NodeIdentity;
@@ -47,6 +47,7 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
         if step == Step::Nothing {
             spare_copies(&group, &identity).await;
         }
+        let next_look = Instant::now() + PACE;
         let ended = tokio::select! {
             biased;
             changed = state.changed() => changed.is_err(),
@@ -57,7 +58,9 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
         if ended {
             return;
         }
-        sleep(PACE).await;
+        if Instant::now() < next_look {
+            sleep_until(next_look).await;
+        }
     }
 }
 
