@@ -95,16 +95,16 @@ fn pop_one_or_some(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>,
     if args.len() > 3 {
         return Err(CommandError::arity(if end == End::Left { "lpop" } else { "rpop" }));
     }
-    let count = args.get(2).map(natural).transpose()?;
-    if count.is_some() && keys.get::<List>(args.at(1))?.is_none() {
-        reply.null_array();
-        return Ok(());
-    }
-    let elements = pop(keys, args.at(1), end, count.unwrap_or(1))?;
-    match (count, elements.first()) {
-        (Some(_), _) => write_elements(&elements, reply),
-        (None, Some(element)) => reply.bulk(element),
-        (None, None) => reply.null(),
+    let Some(count) = args.get(2).map(natural).transpose()? else {
+        keys.events.call_changes(Some(popped(end)));
+        return Ok(keys.edit(args.at(1), |list: &mut List| {
+            let found = list.pop_with(end, |element| reply.bulk(element));
+            (found.is_some(), found.unwrap_or_else(|| reply.null()))
+        })?);
+    };
+    match keys.get::<List>(args.at(1))? {
+        Some(_) => write_elements(&pop(keys, args.at(1), end, count)?, reply),
+        None => reply.null_array(),
     }
     Ok(())
 }

@@ -27,6 +27,17 @@ pub fn only_key(command: &Command) -> Option<usize> {
     }
 }
 
+/// Where a command's first key is, if it has one: good enough for fetching memory ahead, and for nothing else.
+#[inline]
+pub fn likely_key(command: &Command) -> Option<usize> {
+    let spec = command.keys.first()?;
+    match spec.find {
+        Find::Range { .. } => Some(spec.begin),
+        Find::Number { first, .. } => Some(spec.begin + first),
+        _ => None,
+    }
+}
+
 fn several(command: &Command, args: Args<'_>) -> Result<Needs, NoKeys> {
     let positions = command.key_positions(args)?;
     if reaches_beyond(command, args) {

@@ -9,6 +9,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::slot_of;
+use smallvec::SmallVec;
 
 use crate::command::argument::is_word;
 use crate::command::error::{CommandError, Outcome};
@@ -200,7 +201,7 @@ pub(super) fn run(
     only_reads: bool,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    let given: Vec<&[u8]> = args.from(3).iter().collect();
+    let given: SmallVec<[&[u8]; 8]> = args.from(3).iter().collect();
     let (declared, arguments) = given.split_at(count);
     let rights = Rights { only_reads, home: declared.first().map(|key| slot_of(key)) };
     let call = Call {

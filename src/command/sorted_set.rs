@@ -6,6 +6,7 @@
 use slotcast_wire::args::Args;
 use slotcast_wire::number::{parse_f64, write_double_shortest};
 use slotcast_wire::reply::{Proto, Reply};
+use smallvec::SmallVec;
 
 use crate::command::argument::{integer, is_word, natural};
 use crate::command::draw::{check_count, distinct, draw, repeats};
@@ -105,6 +106,11 @@ impl AddOptions {
         let refused = self.up && score <= old || self.down && score >= old;
         Ok(Some(score).filter(|_| !refused))
     }
+
+    /// Whether a member's score so far has a part in that.
+    fn needs_old_score(&self) -> bool {
+        self.new || self.old || self.up || self.down || self.increment
+    }
 }
 
 fn zadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
@@ -120,8 +126,10 @@ fn zincrby(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     add(keys, args.at(1), &options, &entries(args.from(2))?, reply)
 }
 
+type Entries<'a> = SmallVec<[(f64, &'a [u8]); 4]>;
+
 /// Scores, each with its member behind it.
-fn entries(pairs: Args<'_>) -> Result<Vec<(f64, &[u8])>, CommandError> {
+fn entries(pairs: Args<'_>) -> Result<Entries<'_>, CommandError> {
     (0..pairs.len()).step_by(2).map(|at| Ok((score(pairs.at(at))?, pairs.at(at + 1)))).collect()
 }
 
@@ -136,13 +144,13 @@ pub fn add(
     let (added, updated, last) = keys.edit(key, |set: &mut SortedSet| {
         let (mut added, mut updated, mut last) = (0, 0, None);
         for &(given, member) in entries {
-            let old = set.score(member);
+            let old = if options.needs_old_score() { set.score(member) } else { None };
             last = match options.apply(old, given) {
                 Ok(score) => score,
                 Err(error) => return (false, Err(error)),
             };
             if let Some(score) = last {
-                set.set(member, score);
+                let old = set.set(member, score);
                 added += i64::from(old.is_none());
                 updated += i64::from(old.is_some_and(|old| old != score));
             }

@@ -1,7 +1,7 @@
 //! Strings as numbers: INCR and its kin. The sum replaces the string and leaves its deadline.
 
 use slotcast_wire::args::Args;
-use slotcast_wire::number::{parse_i64, write_i64};
+use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
 
 use crate::command::argument::integer;
@@ -73,9 +73,7 @@ fn add(keys: &mut Locked<'_>, key: &[u8], by: i64, reply: &mut Reply<'_>) -> Out
         None => 0,
     };
     let sum = old.checked_add(by).ok_or(CommandError::OVERFLOW)?;
-    let mut text = Vec::with_capacity(20);
-    write_i64(&mut text, sum);
-    keys.put_bytes(key, &text, Deadline::Keep);
+    keys.put_bytes(key, itoa::Buffer::new().format(sum).as_bytes(), Deadline::Keep);
     reply.integer(sum);
     Ok(())
 }

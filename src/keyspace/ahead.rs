@@ -2,9 +2,10 @@
 //!
 //! It doesn't know which slots are still to be written, nor who pulls: `cut` does.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 
+use foldhash::{HashMap, HashSet};
 use hashbrown::HashTable;
 use hashbrown::hash_table::IntoIter;
 
@@ -48,6 +49,8 @@ pub struct Ahead {
     held: usize,
     /// Flushed tables: no more memory than they took before, so nothing limits them.
     flushed: Vec<Flushed>,
+    /// Large collections as they were at the cut. They take memory only for blocks that have changed since.
+    large: Vec<Large>,
     /// Keys written ahead of a change that then did not come.
     unchanged: HashSet<Box<[u8]>>,
     lost: Option<Lost>,
@@ -58,6 +61,27 @@ struct Flushed {
     number: u16,
     versions: Versions,
     records: IntoIter<Record>,
+}
+
+/// The clone of a collection that is longer than a slice. It is written without a lock, and nothing else between its slices.
+pub struct Large {
+    number: u16,
+    versions: Versions,
+    record: Record,
+    form: Form,
+    /// The first part that is not written.
+    next: usize,
+}
+
+impl Large {
+    /// Appends about so many bytes; what is left.
+    pub fn write(self, bytes: usize, out: &mut Vec<u8>) -> Option<Large> {
+        if self.next == 0 {
+            (self.form.slot)(self.number, self.versions, out);
+        }
+        let next = (self.form.slice)(&self.record, self.next, bytes, out)?;
+        Some(Large { next, ..self })
+    }
 }
 
 impl Ahead {
@@ -83,18 +107,39 @@ impl Ahead {
             self.held -= block.len();
             *out = block;
         }
-        while let Some(flushed) = self.flushed.last_mut().filter(|_| out.len() < self.limits.slice) {
+        while out.len() < self.limits.slice
+            && let Some(mut flushed) = self.flushed.pop()
+        {
             (self.form.slot)(flushed.number, flushed.versions, out);
-            for record in flushed.records.by_ref() {
+            while let Some(record) = flushed.records.next() {
                 if is_due(&mut self.unchanged, flushed.versions, &record) {
-                    (self.form.record)(&record, out);
+                    self.put((flushed.number, flushed.versions), &record, out);
                 }
                 if out.len() >= self.limits.slice {
-                    return;
+                    return self.flushed.push(flushed);
                 }
             }
-            self.flushed.pop();
         }
+    }
+
+    /// Whether large collections wait to be written.
+    pub fn has_large(&self) -> bool {
+        !self.large.is_empty()
+    }
+
+    /// One of them.
+    pub fn take_large(&mut self) -> Option<Large> {
+        self.large.pop()
+    }
+
+    /// Writes a record of a slot, or keeps its clone if it is a large collection.
+    fn put(&mut self, (number, versions): (u16, Versions), record: &Record, out: &mut Vec<u8>) {
+        if record.string().is_some() || record.memory() <= self.limits.slice {
+            return (self.form.record)(record, out);
+        }
+        let mut clone = record.copy_under(record.key());
+        clone.set_version(record.version());
+        self.large.push(Large { number, versions, record: clone, form: self.form, next: 0 });
     }
 
     /// Writes a slot as it was at the cut, without what has been written ahead.
@@ -104,9 +149,9 @@ impl Ahead {
             return; // Nothing had ever happened to it.
         }
         (self.form.slot)(number, versions, out);
-        for record in slot.iter() {
+        for record in slot.iter_fetching() {
             if is_due(&mut self.unchanged, versions, record) {
-                (self.form.record)(record, out);
+                self.put((number, versions), record, out);
             }
         }
     }
@@ -126,7 +171,7 @@ impl Ahead {
         {
             self.write(|this, out| {
                 (this.form.slot)(number, versions, out);
-                (this.form.record)(record, out);
+                this.put((number, versions), record, out);
             });
         }
     }

@@ -4,6 +4,9 @@
 //! Two copies of a shard may hold the same value in different ways (one was restored from a snapshot, the other has
 //! grown and shrunk), so whatever shows in a reply (order, a random choice by position, the encoding's name) must follow
 //! from the elements' order alone, and that order is part of the state.
+//!
+//! A large one keeps its elements in blocks of a few kilobytes, which its clones share until one of them changes a block. So a
+//! snapshot clones it under the lock and writes the clone later, in slices.
 
 use std::fmt::Debug;
 use std::ops::Range;

@@ -12,8 +12,8 @@
 //! be made. A flush hands its tables over as they are, and they are written and freed in slices too. Dropping a cut ends
 //! it; what slots remember of it is overtaken by their next change.
 //!
-//! A slot is walked under its lock and a value is written whole: a slot with millions of keys (one hash tag) or a hash
-//! with millions of fields stops its slot, and the thread that pulls or changes it, for as long as copying it takes.
+//! A large collection is only cloned under the lock, which shares its blocks (`collection`), and is written in slices afterwards.
+//! A slot is walked as a whole: one with millions of keys (one hash tag) is locked for as long as copying them takes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -23,7 +23,7 @@ use hashbrown::HashTable;
 use slotcast_wire::slot::SLOTS;
 
 use crate::keyspace::Keyspace;
-use crate::keyspace::ahead::{Ahead, Limits, Lost};
+use crate::keyspace::ahead::{Ahead, Large, Limits, Lost};
 use crate::keyspace::discard::discard;
 use crate::keyspace::item::{Form, ITEMS};
 use crate::keyspace::record::Record;
@@ -60,7 +60,14 @@ fn cut_within(keyspace: &Arc<Keyspace>, limits: Limits, form: Form) -> Option<Cu
         keyspace.libraries.all().iter().for_each(|library| (form.functions)(&library.text, &mut scripts));
         keyspace.scripts.all().iter().for_each(|text| (form.script)(text, &mut scripts));
     }
-    Some(Cut { keyspace: keyspace.clone(), slice: limits.slice, next: 0, rest: scripts.into(), ended: false })
+    Some(Cut {
+        keyspace: keyspace.clone(),
+        slice: limits.slice,
+        next: 0,
+        large: None,
+        rest: scripts.into(),
+        ended: false,
+    })
 }
 
 /// See the module's documentation. An iterator over the snapshot's bytes, in chunks of at most [`MAX_CHUNK`].
@@ -69,6 +76,8 @@ pub struct Cut {
     slice: usize,
     /// The next slot of the walk.
     next: usize,
+    /// The collection that is being written.
+    large: Option<Large>,
     /// Of a slice that was longer than a chunk; at first, all scripts.
     rest: Bytes,
     ended: bool,
@@ -102,28 +111,45 @@ impl Cut {
     /// The next bytes; none: that was all.
     fn slice(&mut self) -> Result<Vec<u8>, Lost> {
         let mut out = Vec::with_capacity(self.slice + self.slice / 4);
-        if let Some(ahead) = self.keyspace.cut.lock().as_mut() {
-            if let Some(lost) = ahead.lost() {
-                return Err(lost);
+        while out.is_empty() {
+            self.take_ahead(&mut out)?;
+            match self.large.take() {
+                Some(large) => self.large = large.write(self.slice, &mut out),
+                // Other threads write ahead until the walk is over: it is all only if nothing is there after that.
+                None if self.next == SLOTS => break,
+                None => self.walk(&mut out),
             }
-            ahead.drain(&mut out);
-        }
-        while out.len() < self.slice && self.next < SLOTS {
-            self.write_slot(self.next as u16, &mut out);
-            self.next += 1;
         }
         Ok(out)
     }
 
-    fn write_slot(&self, number: u16, out: &mut Vec<u8>) {
-        let slot = self.keyspace.lock(number);
-        if !self.keyspace.is_uncut(number) {
-            return; // It was written ahead, or flushed.
+    /// Takes what was written ahead or, if that is little, the next large collection.
+    fn take_ahead(&mut self, out: &mut Vec<u8>) -> Result<(), Lost> {
+        let mut running = self.keyspace.cut.lock();
+        let Some(ahead) = running.as_mut() else { return Ok(()) };
+        if self.large.is_none() {
+            ahead.drain(out);
+            self.large = if out.len() < self.slice { ahead.take_large() } else { None };
         }
-        if let Some(ahead) = self.keyspace.cut.lock().as_mut() {
-            ahead.write_slot(number, &slot, out);
+        ahead.lost().map_or(Ok(()), Err)
+    }
+
+    /// Writes the next slots, until there is a slice or a large collection.
+    fn walk(&mut self, out: &mut Vec<u8>) {
+        let mut has_large = false;
+        while out.len() < self.slice && self.next < SLOTS && !has_large {
+            let number = self.next as u16;
+            self.next += 1;
+            let slot = self.keyspace.lock(number);
+            if !self.keyspace.is_uncut(number) {
+                continue; // It was written ahead, or flushed.
+            }
+            if let Some(ahead) = self.keyspace.cut.lock().as_mut() {
+                ahead.write_slot(number, &slot, out);
+                has_large = ahead.has_large();
+            }
+            self.keyspace.mark_cut(number);
         }
-        self.keyspace.mark_cut(number);
     }
 
     fn end(&mut self) {
@@ -197,10 +223,16 @@ mod tests {
     use slotcast_wire::slot::slot_of;
 
     use super::*;
+    use crate::id::StreamId;
+    use crate::keyspace::consumer_group::Group;
     use crate::keyspace::effect::Nobody;
     use crate::keyspace::hash::Hash;
+    use crate::keyspace::list::{End, List};
     use crate::keyspace::locked::{Deadline, Locked, Needs};
+    use crate::keyspace::set::Set;
     use crate::keyspace::snapshot::{Reader, digest};
+    use crate::keyspace::sorted_set::SortedSet;
+    use crate::keyspace::stream::Stream;
 
     /// Slices of so few bytes that a walk takes many.
     const SMALL: Limits = Limits { slice: 64, held: usize::MAX };
@@ -388,6 +420,50 @@ mod tests {
             during.iter().for_each(|step| bench.step_during(step));
             prop_assert!(restore(first.into_iter().chain(cut.map(Result::unwrap))) == expected);
         }
+    }
+
+    /// Adds the element `new` to a collection of each type, and takes an `old` one out.
+    fn change_each_type(locked: &mut Locked<'_>, new: u64, old: Option<u64>) {
+        let (name, id) = (|n: u64| format!("member:{n}").into_bytes(), |ms| StreamId { ms, seq: 1 });
+        let added = &name(new)[..];
+        let set = |set: &mut Set| (set.add(added), old.map(|n| set.remove(&name(n))));
+        let hash = |hash: &mut Hash| {
+            hash.set(added, added, 0);
+            hash.date(added, Some(1000 + new));
+            (true, old.map(|n| hash.remove(&name(n), 0)))
+        };
+        let list = |list: &mut List| (true, (list.push(End::Left, added), old.map(|_| list.pop(End::Right))));
+        let sorted = |set: &mut SortedSet| {
+            (true, (set.set(added, (new % 97) as f64), old.map(|n| set.remove(&name(n)))))
+        };
+        let stream = |stream: &mut Stream| {
+            stream.append(id(new), std::iter::once((added, added)));
+            stream.add_group(b"group", Group::new(id(0), None));
+            stream.edit_group(b"group", |group| group.assign(id(new), b"consumer", 1, 1));
+            (true, old.map(|n| stream.remove(id(n))))
+        };
+        locked.edit(&key(0), set).unwrap();
+        locked.edit(&key(1), hash).unwrap();
+        locked.edit(&key(2), list).unwrap();
+        locked.edit(&key(3), sorted).unwrap();
+        locked.edit(&key(4), stream).unwrap();
+    }
+
+    #[test]
+    fn large_collections_are_written_in_slices_while_they_change() {
+        const MEMBERS: u64 = 10_000;
+        let (bench, limits) = (Bench::new(), Limits { slice: 4000, held: 4000 });
+        (0..MEMBERS).for_each(|n| bench.locked(|locked| change_each_type(locked, n, None)));
+        let expected = bench.state();
+        let mut chunks = Vec::new();
+        for (n, chunk) in (0..).zip(cut_within(&bench.keyspace, limits, ITEMS).unwrap()) {
+            chunks.push(chunk.expect("no collection is copied ahead of its change"));
+            bench.locked(|locked| change_each_type(locked, MEMBERS + n, Some(n * 37 % MEMBERS)));
+        }
+        assert!(chunks.iter().all(|chunk| chunk.len() < 2 * limits.slice));
+        assert!(restore(chunks.into_iter()) == expected);
+        bench.locked(|locked| locked.flush());
+        assert_eq!(bench.keyspace.usage().bytes, 0);
     }
 
     #[test]

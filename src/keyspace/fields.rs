@@ -5,7 +5,7 @@
 
 use either::Either;
 
-use crate::keyspace::packed::Packed;
+use crate::keyspace::packed::{Packed, same};
 use crate::keyspace::table::Table;
 use crate::keyspace::text::Text;
 
@@ -26,8 +26,9 @@ impl Default for Fields {
 
 /// Fields and values.
 fn pairs(packed: &Packed) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
-    let (fields, values) = (packed.iter().step_by(2), packed.iter().skip(1).step_by(2));
-    fields.zip(values)
+    let mut elements = packed.iter();
+    (0..packed.len() / 2)
+        .map(move |_| (elements.next().unwrap_or_default(), elements.next().unwrap_or_default()))
 }
 
 fn pair((field, value): &(Text, Text)) -> (&[u8], &[u8]) {
@@ -59,7 +60,9 @@ impl Fields {
     /// The value of a field.
     pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
         match self {
-            Fields::Small(packed) => pairs(packed).find(|(other, _)| *other == field).map(|(_, value)| value),
+            Fields::Small(packed) => {
+                pairs(packed).find(|(other, _)| same(other, field)).map(|(_, value)| value)
+            }
             Fields::Large(table) => table.get(table.find(field)?).map(|(_, value)| value.bytes()),
         }
     }
@@ -68,7 +71,7 @@ impl Fields {
     pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         if let Fields::Small(packed) = self {
             if packed.takes([field.len(), value.len()]) {
-                let found = pairs(packed).position(|(other, _)| other == field);
+                let found = pairs(packed).position(|(other, _)| same(other, field));
                 match found {
                     Some(at) => packed.replace(2 * at + 1, value),
                     None => [field, value].into_iter().for_each(|element| packed.push(element)),
@@ -92,7 +95,7 @@ impl Fields {
     pub fn remove(&mut self, field: &[u8]) -> bool {
         match self {
             Fields::Small(packed) => {
-                let found = pairs(packed).position(|(other, _)| other == field);
+                let found = pairs(packed).position(|(other, _)| same(other, field));
                 found.map(|at| packed.swap_remove(2 * at, 2)).is_some()
             }
             Fields::Large(table) => table.find(field).map(|at| table.remove(at)).is_some(),

@@ -5,7 +5,7 @@
 //! entries, and how to hash them again, the caller knows.
 
 use std::hash::BuildHasher;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashTable;
 
@@ -39,7 +39,7 @@ pub struct Index<T> {
 struct Part<T> {
     /// How many of the bits its entries share.
     depth: u32,
-    table: HashTable<T>,
+    table: Arc<HashTable<T>>,
 }
 
 impl<T> Default for Index<T> {
@@ -47,16 +47,20 @@ impl<T> Default for Index<T> {
         Self {
             directory: vec![0],
             depth: 0,
-            parts: vec![Part { depth: 0, table: HashTable::new() }],
+            parts: vec![Part { depth: 0, table: Arc::default() }],
             memory: 0,
         }
     }
 }
 
-impl<T> Index<T> {
+impl<T: Clone> Index<T> {
     #[inline]
     fn part(&self, hash: u64) -> usize {
         self.directory[(hash >> FIRST_BIT) as usize & ((1 << self.depth) - 1)] as usize
+    }
+
+    fn table_mut(&mut self, part: usize) -> &mut HashTable<T> {
+        Arc::make_mut(&mut self.parts[part].table)
     }
 
     /// Finds an entry.
@@ -69,13 +73,13 @@ impl<T> Index<T> {
     #[inline]
     pub fn find_mut(&mut self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&mut T> {
         let part = self.part(hash);
-        self.parts[part].table.find_mut(hash, is_it)
+        self.table_mut(part).find_mut(hash, is_it)
     }
 
     /// Takes an entry out.
     pub fn remove(&mut self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<T> {
         let part = self.part(hash);
-        self.parts[part].table.find_entry(hash, is_it).ok().map(|found| found.remove().0)
+        self.table_mut(part).find_entry(hash, is_it).ok().map(|found| found.remove().0)
     }
 
     /// Puts an entry in that is not there yet; `rehash` tells the hash of others.
@@ -85,7 +89,7 @@ impl<T> Index<T> {
             self.split(part, &rehash);
             part = self.part(hash);
         }
-        let table = &mut self.parts[part].table;
+        let table = self.table_mut(part);
         let before = table.allocation_size();
         table.insert_unique(hash, entry, rehash);
         self.memory += table.allocation_size() - before;
@@ -98,7 +102,7 @@ impl<T> Index<T> {
             self.directory.extend_from_within(..);
             self.depth += 1;
         }
-        let full = std::mem::take(&mut self.parts[part].table);
+        let full = std::mem::take(self.table_mut(part));
         self.memory -= full.allocation_size();
         let mut halves = [HashTable::with_capacity(FULL), HashTable::with_capacity(FULL)];
         for entry in full {
@@ -106,7 +110,7 @@ impl<T> Index<T> {
             halves[(hash >> (FIRST_BIT + depth)) as usize & 1].insert_unique(hash, entry, rehash);
         }
         self.memory += halves.iter().map(HashTable::allocation_size).sum::<usize>();
-        let [low, high] = halves.map(|table| Part { depth: depth + 1, table });
+        let [low, high] = halves.map(|table| Part { depth: depth + 1, table: Arc::new(table) });
         let new = self.parts.len() as u32;
         self.parts[part] = low;
         self.parts.push(high);

@@ -16,6 +16,9 @@ const SLOT: u8 = 3;
 const LIBRARY: u8 = 254;
 const SCRIPT: u8 = 255;
 
+/// Bytes of a part beside its two strings.
+const PART_HEAD: usize = 1 + 4 + 4;
+
 /// How a cut writes what it comes across: slots with their numbers and versions, and their records.
 #[derive(Clone, Copy)]
 pub struct Form {
@@ -23,6 +26,8 @@ pub struct Form {
     pub slot: fn(u16, (u32, u32), &mut Vec<u8>),
     /// Appends a record.
     pub record: fn(&Record, &mut Vec<u8>),
+    /// Appends about so many bytes of a large collection, from a part on; with which part to go on, if with any.
+    pub slice: fn(&Record, usize, usize, &mut Vec<u8>) -> Option<usize>,
     /// Appends the text of a library of functions.
     pub functions: fn(&[u8], &mut Vec<u8>),
     /// Appends a script's text.
@@ -31,7 +36,7 @@ pub struct Form {
 
 /// As a snapshot's items.
 pub const ITEMS: Form =
-    Form { slot: put_slot, record: put_record, functions: put_library, script: put_script };
+    Form { slot: put_slot, record: put_record, slice: put_slice, functions: put_library, script: put_script };
 
 impl Default for Form {
     fn default() -> Self {
@@ -59,27 +64,38 @@ pub fn put_slot(number: u16, (version, removed): (u32, u32), out: &mut Vec<u8>) 
 
 /// Appends a record of the slot put before.
 pub fn put_record(record: &Record, out: &mut Vec<u8>) {
+    put_slice(record, 0, usize::MAX, out);
+}
+
+/// See [`Form::slice`].
+fn put_slice(record: &Record, first: usize, bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
     let mut head = |kind: u8| {
         out.push(kind);
         put_u32(out, record.version());
         out.extend_from_slice(&record.expires_at().unwrap_or(u64::MAX).to_le_bytes());
         put_bytes(out, record.key());
     };
-    match record.value() {
+    let value = match record.value() {
         ValueRef::Bytes(bytes) => {
             head(STRING);
             put_bytes(out, bytes);
+            return None;
         }
-        ValueRef::Collection(value) => {
-            let Some((number, collection)) = value.collection() else { return };
-            head(number);
-            collection.write(0..collection.parts(), &mut |one, other| {
-                out.push(PART);
-                put_bytes(out, one);
-                put_bytes(out, other);
-            });
-        }
+        ValueRef::Collection(value) => value,
+    };
+    let (number, collection) = value.collection()?;
+    if first == 0 {
+        head(number);
     }
+    let parts = collection.parts();
+    let each = collection.memory() / parts.max(1) + PART_HEAD;
+    let end = (first + bytes.div_ceil(each)).min(parts);
+    collection.write(first..end, &mut |one, other| {
+        out.push(PART);
+        put_bytes(out, one);
+        put_bytes(out, other);
+    });
+    (end < parts).then_some(end)
 }
 
 /// See the module's documentation.

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 
 use either::Either;
 
@@ -34,7 +35,7 @@ pub enum List {
 /// The blocks of a list.
 #[derive(Clone, Debug, Default)]
 pub struct Blocks {
-    blocks: VecDeque<Packed>,
+    blocks: VecDeque<Arc<Packed>>,
     len: usize,
     /// Of the blocks.
     heap: usize,
@@ -59,13 +60,18 @@ impl List {
 
     /// Takes the element at an end out.
     pub fn pop(&mut self, end: End) -> Option<Vec<u8>> {
+        self.pop_with(end, <[u8]>::to_vec)
+    }
+
+    /// The same without a copy: `look` sees the element before it goes.
+    pub fn pop_with<R>(&mut self, end: End, look: impl FnOnce(&[u8]) -> R) -> Option<R> {
         let position = if end == End::Left { 0 } else { self.len().checked_sub(1)? };
-        let element = self.get(position)?.to_vec();
+        let seen = look(self.get(position)?);
         match self {
             List::Small(block) => block.remove(position),
             List::Large(_) => self.change(|blocks| blocks.remove(position)),
         }
-        Some(element)
+        Some(seen)
     }
 
     /// The element at a position.
@@ -118,7 +124,7 @@ impl List {
         let result = f(&mut blocks);
         *self = match blocks.blocks.len() {
             0 => List::default(),
-            1 => List::Small(blocks.blocks.pop_front().unwrap_or_default()),
+            1 => List::Small(blocks.blocks.pop_front().map(Arc::unwrap_or_clone).unwrap_or_default()),
             _ => List::Large(blocks),
         };
         result
@@ -134,7 +140,7 @@ impl From<Packed> for Blocks {
     fn from(block: Packed) -> Self {
         let (len, heap) = (block.len(), block.memory());
         let mut blocks = VecDeque::with_capacity(2);
-        blocks.extend((len > 0).then_some(block));
+        blocks.extend((len > 0).then(|| Arc::new(block)));
         Blocks { blocks, len, heap: if len > 0 { heap } else { 0 } }
     }
 }
@@ -144,7 +150,7 @@ impl Blocks {
     fn change<R>(&mut self, block: usize, f: impl FnOnce(&mut Packed) -> R) -> R {
         let block = &mut self.blocks[block];
         (self.len, self.heap) = (self.len - block.len(), self.heap - block.memory());
-        let result = f(block);
+        let result = f(Arc::make_mut(block));
         (self.len, self.heap) = (self.len + block.len(), self.heap + block.memory());
         result
     }
@@ -156,7 +162,7 @@ impl Blocks {
 
     fn push(&mut self, end: End, element: &[u8]) {
         if !self.blocks.get(self.block_at(end)).is_some_and(|block| takes(block, element)) {
-            self.blocks.insert(if end == End::Left { 0 } else { self.blocks.len() }, Packed::default());
+            self.blocks.insert(if end == End::Left { 0 } else { self.blocks.len() }, Arc::default());
         }
         self.change(self.block_at(end), |block| {
             block.insert(if end == End::Left { 0 } else { block.len() }, &[element]);
@@ -196,7 +202,7 @@ impl Blocks {
 
     fn insert(&mut self, position: usize, element: &[u8]) {
         if self.blocks.is_empty() {
-            self.blocks.push_back(Packed::default());
+            self.blocks.push_back(Arc::default());
         }
         let (block, at) = self.locate(position);
         self.change(block, |block| block.insert(at, &[element]));
@@ -212,11 +218,10 @@ impl Blocks {
     /// Splits a block that has outgrown its size, drops an empty one.
     fn settle(&mut self, block: usize) {
         if self.blocks[block].is_empty() {
-            self.heap -= self.blocks[block].memory();
-            self.blocks.remove(block);
+            self.drop_block(block);
         } else if self.blocks[block].size() > BLOCK && self.blocks[block].len() > 1 {
             let rest = self.change(block, |block| block.split_off(block.len() / 2));
-            self.blocks.insert(block + 1, Packed::default());
+            self.blocks.insert(block + 1, Arc::default());
             self.change(block + 1, |block| *block = rest);
         }
     }
@@ -273,8 +278,9 @@ impl Blocks {
     }
 
     fn drop_block(&mut self, at: usize) {
-        self.change(at, |block| *block = Packed::default());
-        self.blocks.remove(at);
+        if let Some(block) = self.blocks.remove(at) {
+            (self.len, self.heap) = (self.len - block.len(), self.heap - block.memory());
+        }
     }
 
     fn range(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = &[u8]> {
@@ -282,7 +288,7 @@ impl Blocks {
         (first..=last).flat_map(move |number| {
             let block = self.blocks.get(number);
             let from = if number == first { from } else { 0 };
-            let to = if number == last { to } else { block.map_or(0, Packed::len) };
+            let to = if number == last { to } else { block.map_or(0, |block| block.len()) };
             block.into_iter().flat_map(move |block| block.iter().skip(from).take(to.saturating_sub(from)))
         })
     }

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use crate::keyspace::Keyspace;
 use crate::keyspace::effect::{Audience, Effect, Effects};
 use crate::keyspace::event::Events;
-use crate::keyspace::record::Record;
+use crate::keyspace::record::{Record, prefetch_record_at};
 use crate::keyspace::slot::{Slot, Stamp};
 use crate::keyspace::territory::Territory;
 use crate::keyspace::uses::Use;
@@ -195,6 +195,7 @@ impl<'k> Locked<'k> {
     /// Locks what is needed besides; false: it isn't held, and these locks were not taken to grow.
     pub fn reach(&mut self, needs: &Needs) -> bool {
         let wanted: SmallVec<[u16; 8]> = match needs {
+            Needs::Slot(slot) if self.held_slot(*slot).is_some() => return true,
             Needs::Slot(slot) => SmallVec::from_slice(&[*slot]),
             Needs::Slots(slots) | Needs::AtLeast(slots) => slots.clone(),
             // A walk would lock, one by one, what is held already.
@@ -264,7 +265,10 @@ impl<'k> Locked<'k> {
             .map(|(slot, key)| (slot, self.keyspace.prefetch_bucket(slot, key)))
             .collect();
         for (slot, hash) in places {
-            self.held_slot(slot).into_iter().for_each(|held| held.prefetch(hash));
+            self.held_slot(slot)
+                .and_then(|held| held.likely_address(hash))
+                .into_iter()
+                .for_each(prefetch_record_at);
         }
     }
 

@@ -52,6 +52,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use slotcast_wire::slot::SLOTS;
+use smallvec::SmallVec;
 
 use crate::keyspace::ahead::Ahead;
 use crate::keyspace::databases::Databases;
@@ -63,6 +64,9 @@ use crate::keyspace::totals::{Totals, Usage};
 use crate::keyspace::uses::Uses;
 use crate::script::libraries::Libraries;
 use crate::script::sources::Sources;
+
+/// Keys whose memory is fetched together: enough to keep it busy, few enough to keep their requests in the cache.
+pub const FETCHED_AT_ONCE: usize = 64;
 
 /// A slot's lock and what may be known of it without; one cache line.
 #[derive(Default)]
@@ -101,6 +105,20 @@ pub struct Keyspace {
 /// when SWAPDB has put another there.
 fn first_version(number: u32) -> u32 {
     number.reverse_bits()
+}
+
+/// Starts fetching the records of keys, given by slot and hash. Each loop is short, so that the processor waits for many at once.
+pub fn prefetch_keys(places: &[(&Keyspace, u16, u64)]) {
+    for (keyspace, slot, hash) in places {
+        keyspace.slots[*slot as usize % SLOTS].hint.prefetch(*hash);
+    }
+    let records: SmallVec<[_; FETCHED_AT_ONCE]> = places
+        .iter()
+        .filter_map(|(keyspace, slot, hash)| {
+            keyspace.slots[*slot as usize % SLOTS].slot.try_lock()?.likely_address(*hash)
+        })
+        .collect();
+    records.iter().for_each(|address| record::prefetch_record_at(*address));
 }
 
 impl Default for Keyspace {
@@ -213,25 +231,17 @@ impl Keyspace {
         self.hasher.hash_one(key)
     }
 
-    /// First of three steps of a prefetch, to be done for a batch of keys each: the slot.
+    /// Starts fetching a slot, so that [`prefetch_keys`] finds it there.
     #[inline]
     pub fn prefetch_slot(&self, slot: u16) {
         crate::keyspace::record::prefetch(&raw const self.slots[slot as usize % SLOTS] as *const u8);
     }
 
-    /// Second: the place in the slot's table. Returns the key's hash.
+    /// Starts fetching a key's place in its slot's table. Returns the key's hash.
     #[inline]
     pub fn prefetch_bucket(&self, slot: u16, key: &[u8]) -> u64 {
         let hash = self.hash(key);
         self.slots[slot as usize % SLOTS].hint.prefetch(hash);
         hash
-    }
-
-    /// Third: the record.
-    #[inline]
-    pub fn prefetch_record(&self, slot: u16, hash: u64) {
-        if let Some(guard) = self.slots[slot as usize % SLOTS].slot.try_lock() {
-            guard.prefetch(hash);
-        }
     }
 }

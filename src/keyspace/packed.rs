@@ -13,6 +13,8 @@ const LONG: u8 = 255;
 /// Elements and bytes of a small collection; one that outgrows them gets an index.
 const SMALL: usize = 128;
 const SMALL_SIZE: usize = 4096;
+/// So many unused bytes are never too many.
+const SPARE: usize = 64;
 
 /// See the module's documentation.
 #[derive(Debug, Default)]
@@ -33,6 +35,13 @@ impl Packed {
     /// Of so many elements, which are somebody else's: `bytes` gave them.
     pub(super) fn lent(bytes: &'static [u8], len: u32) -> Self {
         Packed { bytes: Cow::Borrowed(bytes), len }
+    }
+
+    /// A copy that takes a short element or two without being moved.
+    pub(super) fn copy_to_grow(&self) -> Self {
+        let mut bytes = Vec::with_capacity(self.size() + SPARE);
+        bytes.extend_from_slice(&self.bytes);
+        Packed { bytes: Cow::Owned(bytes), len: self.len }
     }
 
     /// The elements and their lengths, one after the other.
@@ -127,7 +136,7 @@ impl Packed {
         let (len, width) = first_length(&self.bytes[at..]);
         let bytes = self.bytes.to_mut();
         bytes.drain(at..at + len + 2 * width);
-        if bytes.capacity() > 2 * bytes.len() + 64 {
+        if bytes.capacity() > 2 * bytes.len() + SPARE {
             bytes.shrink_to_fit();
         }
         self.len -= 1;
@@ -181,6 +190,13 @@ impl Packed {
             iter.bytes.len()
         }
     }
+}
+
+/// Whether two elements are equal. Those of one collection often differ only in a number at their end, which is compared first and
+/// without a call.
+#[inline]
+pub fn same(one: &[u8], other: &[u8]) -> bool {
+    one.last_chunk::<4>() == other.last_chunk::<4>() && one == other
 }
 
 /// Bytes of one of an element's two lengths.

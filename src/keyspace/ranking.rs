@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::keyspace::index::{Index, hash};
 use crate::keyspace::text::Text;
@@ -23,7 +24,7 @@ pub fn compare((score, member): (f64, &[u8]), (other, than): (f64, &[u8])) -> Or
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub struct Ranking {
-    blocks: Vec<Vec<Ranked>>,
+    blocks: Vec<Arc<Vec<Ranked>>>,
     /// The blocks' lengths.
     counts: Vec<u8>,
     scores: Index<Scored>,
@@ -149,28 +150,32 @@ impl Ranking {
         }
     }
 
+    fn block_mut(&mut self, block: usize) -> &mut Vec<Ranked> {
+        Arc::make_mut(&mut self.blocks[block])
+    }
+
     /// Puts a member in that is not there yet.
     pub fn insert(&mut self, member: &[u8], score: f64) {
         let (mut block, mut at) = self.place(member, score);
         if self.blocks.is_empty() {
-            self.blocks.push(Vec::with_capacity(BLOCK));
+            self.blocks.push(Arc::new(Vec::with_capacity(BLOCK)));
             self.counts.push(0);
         }
         if self.blocks[block].len() == BLOCK {
             // Where entries come in order, blocks stay full.
             let kept = if at == BLOCK { BLOCK } else { BLOCK / 2 };
             let mut next = Vec::with_capacity(BLOCK);
-            next.extend(self.blocks[block].drain(kept..));
+            next.extend(self.block_mut(block).drain(kept..));
             self.counts[block] = kept as u8;
             self.counts.insert(block + 1, next.len() as u8);
-            self.blocks.insert(block + 1, next);
+            self.blocks.insert(block + 1, Arc::new(next));
             if at >= kept {
                 (block, at) = (block + 1, at - kept);
             }
         }
         let member_text = Text::from(member);
         self.heap += member_text.memory();
-        self.blocks[block].insert(at, Ranked { score, member: member_text });
+        self.block_mut(block).insert(at, Ranked { score, member: member_text });
         self.counts[block] += 1;
         self.len += 1;
         let scored = Scored::new(member, score);
@@ -183,19 +188,19 @@ impl Ranking {
         let scored = Scored::new(member, score);
         let is_it = |entry: &Scored| entry.hash == scored.hash && entry.score() == score;
         self.scores.remove(scored.spread(), is_it);
-        let removed = self.blocks[block].remove(at);
+        let removed = self.block_mut(block).remove(at);
         self.heap -= removed.member.memory();
         self.counts[block] -= 1;
         self.len -= 1;
         let left = self.blocks[block].len();
-        let next = self.blocks.get(block + 1).map_or(BLOCK, Vec::len);
+        let next = self.blocks.get(block + 1).map_or(BLOCK, |next| next.len());
         if left == 0 {
             self.blocks.remove(block);
             self.counts.remove(block);
         } else if left < BLOCK / 4 && left + next < BLOCK * 3 / 4 {
             let next = self.blocks.remove(block + 1);
             self.counts.remove(block + 1);
-            self.blocks[block].extend(next);
+            self.block_mut(block).extend(Arc::unwrap_or_clone(next));
             self.counts[block] = self.blocks[block].len() as u8;
         }
     }

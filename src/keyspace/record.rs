@@ -140,6 +140,11 @@ impl Record {
         }
     }
 
+    /// Where it lies: for [`prefetch_record_at`].
+    pub fn address(&self) -> *const u8 {
+        self.0.as_ptr().cast()
+    }
+
     /// The key.
     pub fn key(&self) -> &[u8] {
         // SAFETY: `key_len` bytes at `key_ptr` were written on creation and live as long as `self`.
@@ -186,8 +191,9 @@ impl Record {
             // SAFETY: as in `value`, and `&mut self` makes the access exclusive.
             return Some(f(unsafe { &mut *value }));
         }
-        let ValueRef::Collection(packed) = self.value() else { return None };
-        let mut value = packed.clone();
+        let ValueRef::Collection(lent) = self.value() else { return None };
+        let (number, packed) = lent.packed()?;
+        let mut value = Value::unpack(number, packed.copy_to_grow());
         let result = f(&mut value);
         self.hold(value);
         Some(result)
@@ -490,7 +496,12 @@ pub fn prefetch(address: *const u8) {
 /// Starts fetching a record that is about to be used: the two cache lines that hold most records whole.
 #[inline]
 pub fn prefetch_record(record: &Record) {
-    let start = record.0.as_ptr().cast::<u8>();
+    prefetch_record_at(record.address());
+}
+
+/// The same by its address, where it may be no more.
+#[inline]
+pub fn prefetch_record_at(start: *const u8) {
     prefetch(start);
     prefetch(start.wrapping_add(64));
 }

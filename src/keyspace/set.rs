@@ -8,7 +8,7 @@ use slotcast_wire::number::parse_i64;
 
 use crate::codec::Malformed;
 use crate::keyspace::collection::Collection;
-use crate::keyspace::packed::Packed;
+use crate::keyspace::packed::{Packed, same};
 use crate::keyspace::table::Table;
 use crate::keyspace::text::Text;
 
@@ -31,7 +31,7 @@ impl Set {
     /// Where a member is.
     fn position(&self, member: &[u8]) -> Option<usize> {
         match self {
-            Set::Small(packed) => packed.iter().position(|other| other == member),
+            Set::Small(packed) => packed.iter().position(|other| same(other, member)),
             Set::Large(table) => table.find(member),
         }
     }

@@ -9,6 +9,9 @@ use hashbrown::hash_table::Entry;
 
 use crate::keyspace::record::{Record, prefetch_record};
 
+/// Records that are on their way from memory during a walk.
+const FETCHED_AHEAD: usize = 16;
+
 /// The records of one hash slot.
 #[derive(Default)]
 pub struct Slot {
@@ -86,6 +89,13 @@ impl Slot {
         self.table.iter()
     }
 
+    /// The same for who reads them all: the next ones are fetched meanwhile.
+    pub fn iter_fetching(&self) -> impl Iterator<Item = &Record> {
+        let mut ahead = self.table.iter();
+        ahead.by_ref().take(FETCHED_AHEAD).for_each(prefetch_record);
+        self.table.iter().inspect(move |_| ahead.next().into_iter().for_each(prefetch_record))
+    }
+
     /// The records from a random place of the table to its end, then from its start.
     pub fn from_random(&self, random: u64) -> impl Iterator<Item = &Record> {
         let buckets = self.table.num_buckets();
@@ -152,11 +162,10 @@ impl Slot {
         Some((first.0, std::ptr::from_ref(first.1).addr()))
     }
 
-    /// Starts fetching the record that a hash most likely leads to.
-    pub fn prefetch(&self, hash: u64) {
-        if let Some(record) = self.table.find(hash, |_| true) {
-            prefetch_record(record);
-        }
+    /// Where the record lies that a hash most likely leads to.
+    #[inline]
+    pub fn likely_address(&self, hash: u64) -> Option<*const u8> {
+        self.table.find(hash, |_| true).map(Record::address)
     }
 
     /// Gives memory back after mass removals; the factor of eight keeps it from thrashing.

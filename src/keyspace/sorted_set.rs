@@ -7,7 +7,7 @@ use either::Either;
 
 use crate::codec::{Malformed, take};
 use crate::keyspace::collection::Collection;
-use crate::keyspace::packed::Packed;
+use crate::keyspace::packed::{Packed, same};
 use crate::keyspace::ranking::{Ranking, compare};
 
 /// Members with scores.
@@ -63,7 +63,7 @@ fn set_packed(packed: &mut Packed, member: &[u8], score: f64, bytes: &[u8]) -> O
     // In one walk: where the member is, and how many others come before it from now on.
     let (mut found, mut before) = (None, 0);
     for (at, (other, than)) in packed.iter().map(entry).enumerate() {
-        if other == member {
+        if same(other, member) {
             found = Some((at, than));
         } else if compare((than, other), (score, member)).is_lt() {
             before += 1;
@@ -85,7 +85,7 @@ impl SortedSet {
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match self {
             SortedSet::Small(packed) => {
-                packed.iter().find(|element| parts(element).2 == member).map(|element| entry(element).1)
+                packed.iter().find(|element| same(parts(element).2, member)).map(|element| entry(element).1)
             }
             SortedSet::Large(ranking) => ranking.score(member),
         }
@@ -121,7 +121,7 @@ impl SortedSet {
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match self {
             SortedSet::Small(packed) => {
-                let found = packed.iter().enumerate().find(|(_, element)| parts(element).2 == member);
+                let found = packed.iter().enumerate().find(|(_, element)| same(parts(element).2, member));
                 let (at, score) = found.map(|(at, element)| (at, entry(element).1))?;
                 packed.remove(at);
                 Some(score)

@@ -6,9 +6,11 @@
 //!
 //! A stream stays when its last entry goes, as its last id and its groups do.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::iter;
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, short_len, take};
 use crate::id::StreamId;
@@ -18,7 +20,7 @@ use crate::keyspace::consumer_group::Group;
 /// Bytes of a block, unless a single entry is larger.
 const BLOCK_BYTES: usize = 2048;
 /// What a block costs besides its bytes.
-const BLOCK_COST: usize = size_of::<(StreamId, Block)>() + 8;
+const BLOCK_COST: usize = size_of::<(StreamId, Block)>() + 32;
 
 /// See the module's documentation. One pointer: most values are no streams.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +28,7 @@ pub struct Stream(Box<State>);
 
 #[derive(Clone, Debug, Default)]
 struct State {
-    blocks: BTreeMap<StreamId, Block>,
+    blocks: BTreeMap<StreamId, Arc<Block>>,
     groups: BTreeMap<Box<[u8]>, Group>,
     len: usize,
     memory: usize,
@@ -196,7 +198,7 @@ impl Stream {
         &self,
         start: StreamId,
         end: StreamId,
-    ) -> impl DoubleEndedIterator<Item = (&StreamId, &Block)> {
+    ) -> impl DoubleEndedIterator<Item = (&StreamId, &Arc<Block>)> {
         let first = self.0.blocks.range(..=start).next_back().map_or(start, |(first, _)| *first);
         self.0.blocks.range(first..=end.max(first))
     }
@@ -209,19 +211,19 @@ impl Stream {
             Some(mut last) if last.get().bytes.len() + bytes <= BLOCK_BYTES => {
                 let (first, block) = (*last.key(), last.get_mut());
                 *memory -= block.memory();
-                block.push(first, id, fields);
+                Arc::make_mut(block).push(first, id, fields);
                 *memory += block.memory();
             }
             full => {
                 if let Some(mut full) = full {
                     *memory -= full.get().memory();
-                    full.get_mut().bytes.shrink_to_fit();
+                    Arc::make_mut(full.get_mut()).bytes.shrink_to_fit();
                     *memory += full.get().memory();
                 }
                 let mut block = Block::default();
                 block.push(id, id, fields);
                 *memory += block.memory();
-                blocks.insert(id, block);
+                blocks.insert(id, Arc::new(block));
             }
         }
         *len += 1;
@@ -275,6 +277,7 @@ impl Stream {
         if block.len == count {
             blocks.remove(&first);
         } else {
+            let block = Arc::make_mut(block);
             block.len -= count;
             block.bytes.drain(bytes);
             *memory += block.memory();
@@ -386,14 +389,14 @@ impl Collection for Stream {
     }
 
     fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
-        let mut at = 0;
+        let at = Cell::new(0);
         let mut part = |write: &dyn Fn(&mut Vec<u8>, &mut Vec<u8>)| {
-            if parts.contains(&at) {
+            if parts.contains(&at.get()) {
                 let (mut one, mut other) = (Vec::new(), Vec::new());
                 write(&mut one, &mut other);
                 put(&one, &other);
             }
-            at += 1;
+            at.set(at.get() + 1);
         };
         part(&|one, _| {
             let Marks { last, added, deleted } = self.0.marks;
@@ -401,7 +404,14 @@ impl Collection for Stream {
             put_ids(one, [last, deleted]);
             put_short(one, added);
         });
-        for entry in self.range(StreamId::MIN, StreamId::MAX) {
+        let mut blocks = self.0.blocks.iter().peekable();
+        while let Some((_, block)) = blocks.next_if(|(_, block)| at.get() + block.len <= parts.start) {
+            at.set(at.get() + block.len);
+        }
+        for (_, entry) in blocks.flat_map(|(first, block)| block.entries(*first)) {
+            if at.get() >= parts.end {
+                return;
+            }
             part(&|one, other| {
                 one.push(ENTRY);
                 put_ids(one, [entry.id]);

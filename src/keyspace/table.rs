@@ -4,11 +4,13 @@
 //! on every replica, and small collections (`packed`) keep it by the same rule. Entries stand in pages, so that none is
 //! moved when the table grows.
 
+use std::sync::Arc;
+
 use crate::keyspace::index::{Index, hash};
 use crate::keyspace::text::Text;
 
 /// An entry of a table.
-pub trait Entry {
+pub trait Entry: Clone {
     /// What it is found by.
     fn key(&self) -> &[u8];
     /// Bytes on the heap.
@@ -38,7 +40,7 @@ impl Entry for (Text, Text) {
 /// See the module's documentation.
 #[derive(Clone, Debug)]
 pub struct Table<T> {
-    pages: Vec<Vec<T>>,
+    pages: Vec<Arc<Vec<T>>>,
     len: usize,
     /// Positions by key.
     index: Index<u32>,
@@ -78,6 +80,11 @@ impl<T: Entry> Table<T> {
         &self.pages[position as usize / Self::PAGE][position as usize % Self::PAGE]
     }
 
+    /// The page of a position, to change it.
+    fn page_mut(&mut self, position: usize) -> &mut Vec<T> {
+        Arc::make_mut(&mut self.pages[position / Self::PAGE])
+    }
+
     /// The entry at a position.
     pub fn get(&self, position: usize) -> Option<&T> {
         self.pages.get(position / Self::PAGE)?.get(position % Self::PAGE)
@@ -85,7 +92,7 @@ impl<T: Entry> Table<T> {
 
     /// The entries in order.
     pub fn iter(&self) -> impl Iterator<Item = &T> + Clone {
-        self.pages.iter().flatten()
+        self.pages.iter().flat_map(|page| page.iter())
     }
 
     /// Where the entry with a key is.
@@ -98,11 +105,11 @@ impl<T: Entry> Table<T> {
     pub fn push(&mut self, entry: T) {
         let position = self.len as u32;
         if self.len.is_multiple_of(Self::PAGE) {
-            self.pages.push(Vec::with_capacity(Self::PAGE));
+            self.pages.push(Arc::new(Vec::with_capacity(Self::PAGE)));
         }
         let hashed = hash(entry.key());
         self.heap += entry.memory();
-        self.pages[position as usize / Self::PAGE].push(entry);
+        self.page_mut(position as usize).push(entry);
         self.len += 1;
         let Self { pages, index, .. } = self;
         let key =
@@ -113,7 +120,7 @@ impl<T: Entry> Table<T> {
     /// Replaces the entry at a position, which must be there, by one with the same key.
     pub fn replace(&mut self, position: usize, entry: T) {
         self.heap += entry.memory();
-        let old = std::mem::replace(&mut self.pages[position / Self::PAGE][position % Self::PAGE], entry);
+        let old = std::mem::replace(&mut self.page_mut(position)[position % Self::PAGE], entry);
         self.heap -= old.memory();
     }
 
@@ -128,13 +135,12 @@ impl<T: Entry> Table<T> {
             }
         }
         self.len = last;
-        let page = &mut self.pages[last / Self::PAGE];
-        let mut removed = page.swap_remove(last % Self::PAGE);
+        let mut removed = self.page_mut(last).swap_remove(last % Self::PAGE);
         if last.is_multiple_of(Self::PAGE) {
             self.pages.pop();
         }
         if position != last {
-            std::mem::swap(&mut removed, &mut self.pages[position / Self::PAGE][position % Self::PAGE]);
+            std::mem::swap(&mut removed, &mut self.page_mut(position)[position % Self::PAGE]);
         }
         self.heap -= removed.memory();
         removed

@@ -15,7 +15,7 @@ impl Keyspace {
     pub fn write_slot(&self, number: u16, out: &mut Vec<u8>) {
         let slot = self.lock(number);
         put_slot(number, slot.versions(), out);
-        slot.iter().for_each(|record| put_record(record, out));
+        slot.iter_fetching().for_each(|record| put_record(record, out));
     }
 
     /// The version of a slot's last change.
@@ -29,8 +29,8 @@ impl Keyspace {
         for number in slots {
             let mut slot = self.lock(number);
             gone = gone - Usage::of_bytes(slot.table_memory() as i64);
+            gone = slot.iter_fetching().fold(gone, |gone, record| gone - record.usage());
             let (versions, table) = (slot.versions(), slot.clear());
-            gone = table.iter().fold(gone, |gone, record| gone - record.usage());
             match self.is_uncut(number) {
                 true => self.let_go(number, versions, table),
                 false => rubbish.push(table),

@@ -42,8 +42,9 @@ use crate::tracking::slots::Slots;
 
 /// The bus's service number.
 const MIGRATION_SERVICE: u8 = 5;
-/// Bytes of slots that go over at once; one slot may be longer. So much is held twice meanwhile.
-const AT_ONCE: usize = 64 << 20;
+/// Bytes of slots that go over at once; one slot may be longer. While they are frozen so much has to reach the taker's disks,
+/// and to be taken out of the giver.
+const AT_ONCE: usize = 16 << 20;
 /// Bytes brought over in one step, about.
 const STEP_BYTES: usize = 256 << 10;
 /// Slots are frozen when so few bytes are left.

@@ -1,9 +1,9 @@
 //! One thread's interpreter: compiles scripts once and runs them one at a time.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::rc::Rc;
 
+use foldhash::HashMap;
 use mlua::chunk::ChunkMode;
 use mlua::{Function as LuaFunction, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 use slotcast_wire::args::Args;
@@ -21,6 +21,8 @@ const MAX_MEMORY: usize = 256 << 20;
 const KEPT_MEMORY: usize = 16 << 20;
 /// Compiled scripts kept; then all go, and are compiled again when they come again.
 const MAX_COMPILED: usize = 500;
+/// Bytes that most replies to a script fit in.
+const SHORT_REPLY: usize = 128;
 /// What the first line of a script may ask for.
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
@@ -173,7 +175,7 @@ impl Interpreter {
         host.raw_set("bit", bits::library(&lua)?)?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
         let (environment, run, functions_of) = sandbox.call((host,))?;
-        let compiled = HashMap::new();
+        let compiled = HashMap::default();
         Ok(Interpreter { lua, budget, environment, run, functions_of, compiled, random, now, proto })
     }
 
@@ -244,7 +246,8 @@ impl Interpreter {
         self.random.set(call.seed);
         self.now.set(call.now);
         self.proto.set(Proto::Resp2);
-        let asked = Asked { answer, budget: &self.budget, proto: &self.proto, out: Vec::new() };
+        let asked =
+            Asked { answer, budget: &self.budget, proto: &self.proto, out: Vec::with_capacity(SHORT_REPLY) };
         let arguments = (&self.run, &compiled, program.function, call.has_copies);
         let ended = direct::enter(&self.lua, arguments, [call.keys, call.arguments], asked);
         let name = program.function.unwrap_or(program.sha);

@@ -1,9 +1,9 @@
 //! The scripts that a keyspace knows, by the SHA1 of their text: what EVALSHA means.
 
-use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 

@@ -147,8 +147,19 @@ fn skip_module(from: &mut Source<'_>) -> Result<(), Unfit> {
 }
 
 /// How records are written for such a file; scripts that aren't functions are not in it, as in Redis.
-pub const RECORDS: Form =
-    Form { slot: |_, _, _| {}, record: put_record, functions: put_library, script: |_, _| {} };
+pub const RECORDS: Form = Form {
+    slot: |_, _, _| {},
+    record: put_record,
+    slice: put_whole,
+    functions: put_library,
+    script: |_, _| {},
+};
+
+/// Such a file is written by a thread of its own, which holds no lock meanwhile: one slice will do.
+fn put_whole(record: &Record, _first: usize, _bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
+    put_record(record, out);
+    None
+}
 
 /// Appends the beginning of a file.
 pub fn put_head(out: &mut Vec<u8>, now: Millis) {
