@@ -44,6 +44,12 @@ impl Lease {
         now < self.until.load(Ordering::Acquire)
     }
 
+    /// Whether there is none, whatever the time.
+    #[inline]
+    pub fn is_revoked(&self) -> bool {
+        self.until.load(Ordering::Acquire) == 0
+    }
+
     /// When it ends, or has ended; `None`: there is none.
     pub fn until(&self) -> Option<Instant> {
         let until = self.until.load(Ordering::Acquire);

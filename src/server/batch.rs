@@ -8,14 +8,16 @@
 use slotcast_wire::args::Args;
 use slotcast_wire::request::{Limits, Parsed, ProtocolError, Request, RequestParser};
 use slotcast_wire::slot::slot_of;
+use smallvec::SmallVec;
 
-use crate::command::needs::only_key;
-use crate::keyspace::Keyspace;
+use crate::command::needs::{likely_key, only_key};
+use crate::command::spec::Command;
+use crate::keyspace::{FETCHED_AT_ONCE, Keyspace, prefetch_keys};
 use crate::session::entry::Entry;
 use crate::session::table::resolve;
 
-/// Requests parsed ahead: enough to keep the memory busy, few enough to keep their bytes in the cache.
-pub const MAX_BATCH: usize = 64;
+/// Requests parsed ahead.
+pub const MAX_BATCH: usize = FETCHED_AT_ONCE;
 
 /// One parsed request.
 #[derive(Default)]
@@ -28,6 +30,8 @@ pub struct Prepared {
     pub entry: Option<&'static Entry>,
     /// The slot of its key, if its command always has exactly one.
     pub slot: Option<u16>,
+    /// The slot and the position of the key whose memory is fetched ahead.
+    fetched: Option<(u16, usize)>,
 }
 
 /// See the module's documentation.
@@ -67,7 +71,8 @@ impl Prepared {
 }
 
 impl Batch {
-    /// Parses what is whole in `buf`, up to [`MAX_BATCH`] requests; `keyspace_of` tells which keyspace holds a slot. An error concerns what comes behind them.
+    /// Parses what is whole in `buf`, up to [`MAX_BATCH`] requests; `keyspace_of` tells in which keyspace this thread
+    /// executes a command on a slot. An error concerns what comes behind them.
     ///
     /// The slots of their keys begin to be fetched at once, so that [`Batch::prefetch`] finds them there.
     pub fn parse<'k>(
@@ -75,7 +80,7 @@ impl Batch {
         buf: &[u8],
         parser: &mut RequestParser,
         limits: &Limits,
-        keyspace_of: impl Fn(u16) -> Option<&'k Keyspace>,
+        keyspace_of: impl Fn(&Command, u16) -> Option<&'k Keyspace>,
     ) -> Option<ProtocolError> {
         (self.used, self.blank, self.last) = (0, 0, false);
         let mut at = 0;
@@ -86,12 +91,16 @@ impl Batch {
                     (prepared.blank, prepared.len) = (std::mem::take(&mut self.blank), len);
                     let args = prepared.request.args(rest);
                     prepared.entry = resolve(args).ok();
-                    let key = prepared.entry.and_then(|entry| only_key(entry.command));
-                    prepared.slot = key.and_then(|position| args.get(position)).map(slot_of);
-                    if let Some(slot) = prepared.slot
-                        && let Some(keyspace) = keyspace_of(slot)
+                    (prepared.slot, prepared.fetched) = (None, None);
+                    if let Some(Entry { command, .. }) = prepared.entry
+                        && let Some(position) = likely_key(command)
+                        && let Some(slot) = args.get(position).map(slot_of)
                     {
-                        keyspace.prefetch_slot(slot);
+                        prepared.slot = only_key(command).map(|_| slot);
+                        if let Some(keyspace) = keyspace_of(command, slot) {
+                            keyspace.prefetch_slot(slot);
+                            prepared.fetched = Some((slot, position));
+                        }
                     }
                     at += len;
                     self.used += 1;
@@ -115,34 +124,27 @@ impl Batch {
     pub fn prefetch<'k>(
         &self,
         buf: &[u8],
-        keyspace_of: impl Fn(u16) -> Option<&'k Keyspace>,
+        keyspace_of: impl Fn(&Command, u16) -> Option<&'k Keyspace>,
         written: impl Fn(&[u8]),
     ) {
         if self.used < 2 {
             return;
         }
-        let mut hashes = [0; MAX_BATCH];
+        let mut places = SmallVec::<[_; MAX_BATCH]>::new();
         let mut at = 0;
-        for (prepared, hash) in self.requests().iter().zip(&mut hashes) {
-            let key = prepared.entry.and_then(|entry| only_key(entry.command));
-            if let (Some(slot), Some(key)) = (prepared.slot, key)
-                && let Some(keyspace) = keyspace_of(slot)
+        for prepared in self.requests() {
+            if let (Some((slot, position)), Some(Entry { command, .. })) = (prepared.fetched, prepared.entry)
+                && let Some(keyspace) = keyspace_of(command, slot)
             {
-                let key = prepared.args(&buf[at..]).at(key);
-                *hash = keyspace.prefetch_bucket(slot, key);
-                if prepared.entry.is_some_and(|entry| entry.command.is_write()) {
+                let key = prepared.args(&buf[at..]).at(position);
+                places.push((keyspace, slot, keyspace.hash(key)));
+                if command.is_write() {
                     written(key);
                 }
             }
             at += prepared.consumed();
         }
-        for (prepared, hash) in self.requests().iter().zip(hashes) {
-            if let Some(slot) = prepared.slot
-                && let Some(keyspace) = keyspace_of(slot)
-            {
-                keyspace.prefetch_record(slot, hash);
-            }
-        }
+        prefetch_keys(&places);
     }
 
     /// The parsed requests, in order.

@@ -40,6 +40,9 @@ impl Dispatch<'_> {
         needs: &Needs,
     ) -> Option<Step> {
         let fixed = with_last_ids(command, args, &shard.lock(needs, shard.stamp.now()));
+        if self.is_revoked(shard.id) {
+            return Some(Step::Confirm(shard.clone()));
+        }
         let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
         let place = match Awaited::by(command, args) {
             Ok(None) => return None,

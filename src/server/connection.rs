@@ -24,7 +24,7 @@ use tracing::debug;
 
 use crate::id::GroupId;
 use crate::server::Server;
-use crate::server::batch::{Batch, Prepared};
+use crate::server::batch::Batch;
 use crate::server::dispatch::{Dispatch, Step};
 use crate::server::feeding::Feeding;
 use crate::server::input::Input;
@@ -35,6 +35,7 @@ use crate::server::refused::hear_out;
 use crate::server::socket::Socket;
 use crate::session::Session;
 use crate::session::holdings::Holdings;
+use crate::time::Alarm;
 use crate::topology::view::View;
 
 /// Bytes read at once.
@@ -90,6 +91,8 @@ pub struct Connection {
     pub(super) confirmed: Option<GroupId>,
     /// Until when the request at hand may wait.
     pub(super) waits_until: Option<Instant>,
+    /// Ends the wait for the log.
+    pub(super) alarm: Alarm,
     /// What the request that waits was routed by.
     pub(super) routed_by: Option<Arc<View>>,
     /// The last write of this connection, for WAIT.
@@ -136,6 +139,7 @@ impl Connection {
             interrupted: None,
             confirmed: None,
             waits_until: None,
+            alarm: Alarm::default(),
             routed_by: None,
             last_write: None,
         }
@@ -315,10 +319,15 @@ impl Connection {
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         let (mut at, mut count) = (0, 0);
         let halt = 'turn: loop {
-            let error = batch.parse(&buf[at..], parser, &limits, |slot| dispatch.keyspace_of(slot));
+            let error =
+                batch.parse(&buf[at..], parser, &limits, |command, slot| dispatch.keyspace_of(command, slot));
             let tracked = server.invalidation.table();
-            batch.prefetch(&buf[at..], |slot| dispatch.keyspace_of(slot), |key| tracked.prefetch(key));
-            for prepared in batch.requests() {
+            batch.prefetch(
+                &buf[at..],
+                |command, slot| dispatch.keyspace_of(command, slot),
+                |key| tracked.prefetch(key),
+            );
+            for (number, prepared) in batch.requests().iter().enumerate() {
                 let rest = &buf[at..];
                 let consumed = prepared.consumed();
                 count += 1;
@@ -336,7 +345,7 @@ impl Connection {
                         if at > 0 {
                             *waits_until = None;
                         }
-                        let (taken, halt) = defer(&mut dispatch, step, rest, prepared, &limits);
+                        let (taken, halt) = defer(&mut dispatch, step, rest, (batch, number), &limits);
                         at += taken;
                         break 'turn halt;
                     }
@@ -359,7 +368,7 @@ impl Connection {
         server.context.metrics.note_turn(count, dispatch.lookups.hits, dispatch.lookups.misses);
         dispatch.session.show();
         *routed_by = dispatch.view.take();
-        if !dispatch.reads_are_current() {
+        if !dispatch.out.is_empty() && dispatch.has_outlasted_a_lease() {
             debug!(client = dispatch.session.client.id, "closed: the lease ran out during its reads");
             dispatch.out.clear();
             return (at, Halt::Close);
@@ -402,14 +411,16 @@ fn defer(
     dispatch: &mut Dispatch<'_>,
     step: Step,
     rest: &[u8],
-    prepared: &Prepared,
+    (batch, number): (&mut Batch, usize),
     limits: &Limits,
 ) -> (usize, Halt) {
-    let consumed = prepared.consumed();
+    let consumed = batch.requests()[number].consumed();
     match step {
         Step::Done => (consumed, Halt::Full),
         Step::Close => (consumed, Halt::Close),
-        Step::Propose(shard) => (0, Halt::Wait(Gather { dispatch, limits }.submit(&shard, rest, prepared))),
+        Step::Propose(shard) => {
+            (0, Halt::Wait(Gather { dispatch, limits }.submit(&shard, rest, batch, number)))
+        }
         step @ (Step::Park(_)
         | Step::AwaitMove
         | Step::Confirm(_)

@@ -24,6 +24,7 @@ use crate::metrics::calls::Figures;
 use crate::server::batch::Prepared;
 use crate::server::outbox::Outbox;
 use crate::server::place::Place;
+use crate::server::reads::Leased;
 use crate::server::{SINGLE, Server, asker};
 use crate::session::entry::Entry;
 use crate::session::migration::Migration;
@@ -110,8 +111,8 @@ pub struct Dispatch<'a> {
     pub seed: u64,
     /// Leadership of this shard was confirmed for this turn.
     pub confirmed: Option<GroupId>,
-    /// Shards that were read under their lease in this turn: to be checked before the replies leave.
-    pub leased: SmallVec<[&'a Arc<Shard>; 2]>,
+    /// The leases that shards were served under in this turn.
+    pub(super) leased: SmallVec<[Leased; 2]>,
     /// The keys that the turn's reads looked up.
     pub lookups: Lookups,
     /// The scripts that were brought to a shard in this turn, by their SHA1.
@@ -122,6 +123,8 @@ pub struct Dispatch<'a> {
     pub(super) slower_than: Duration,
     /// LATENCY notes those that take as long as this; zero: none.
     pub(super) notes_from: Duration,
+    /// `maxmemory` is set.
+    pub(super) limits_memory: bool,
     /// Every request is timed.
     pub(super) times_all: bool,
     /// Errors that were counted where they arose.
@@ -166,6 +169,7 @@ impl<'a> Dispatch<'a> {
             calls: server.context.metrics.calls.here(),
             slower_than,
             notes_from,
+            limits_memory: live.maxmemory > 0,
             times_all: live.times_every_request(),
             errors_noted: 0,
             is_attended: server.monitors.look_on() || server.context.clients.pause.is_on(now),
@@ -249,6 +253,7 @@ impl<'a> Dispatch<'a> {
         self.follow(&before);
         self.session.renew_rights(&self.server.context);
         self.follow_selection();
+        self.limits_memory = self.server.context.memory_share().is_some();
         match verdict {
             Ok(Verdict::Replied) | Ok(Verdict::Tracking) => Step::Done,
             Ok(Verdict::Close) => Step::Close,
@@ -353,11 +358,12 @@ impl<'a> Dispatch<'a> {
         Step::Done
     }
 
-    /// The keyspace that holds a slot here, whether or not this node leads it.
+    /// The keyspace in which this thread would execute a command on a slot. None for what goes through a log.
     #[inline]
-    pub fn keyspace_of(&self, slot: u16) -> Option<&'a Keyspace> {
+    pub fn keyspace_of(&self, command: &Command, slot: u16) -> Option<&'a Keyspace> {
         let shard = match &self.view {
             None => self.single,
+            Some(_) if command.is_write() => None,
             Some(view) => self.shards.get(&view.topology.slots.owner(slot)?),
         };
         shard.map(|shard| &*shard.keyspace)
@@ -441,6 +447,10 @@ impl<'a> Dispatch<'a> {
             self.out.truncate(mark);
             return Step::Park(slot);
         }
+        if self.is_revoked(shard.id) {
+            self.out.truncate(mark);
+            return Step::Confirm(shard.clone());
+        }
         self.lookups.hits += hits;
         self.lookups.misses += misses;
         Step::Done
@@ -457,6 +467,9 @@ impl<'a> Dispatch<'a> {
             // Asked behind it, as for a read.
             if !shard.ownership.serves(slot) {
                 return Step::Park(slot);
+            }
+            if self.is_revoked(shard.id) {
+                return Step::Confirm(shard.clone());
             }
             let watched = Watched { database: self.session.database, key: key.into(), stamp };
             if self.session.transaction.watch(watched).is_err() {

@@ -6,26 +6,25 @@
 
 use std::sync::Arc;
 
-use slotcast_wire::args::{Args, OwnedArgs};
-use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::request::{Limits, RequestParser};
 use tokio::sync::oneshot;
 
 use crate::command::needs::needs;
 use crate::command::spec::Flags;
 use crate::keyspace::locked::Needs;
 use crate::metrics::calls::Calls;
-use crate::server::batch::Prepared;
+use crate::server::batch::{Batch, MAX_BATCH, Prepared};
 use crate::server::dispatch::{Dispatch, is_too_new};
 use crate::server::pending::Pending;
 use crate::server::{Server, asker};
 use crate::session::Session;
-use crate::session::table::resolve;
 use crate::shard::Shard;
 use crate::shard::asker::PieceReply;
 use crate::shard::mailbox::ReturnAddress;
 use crate::shard::parts::{self, PART_BYTES};
 use crate::shard::piece::{Piece, Step};
-use crate::shard::proposal::put_request;
+use crate::shard::proposal::{UNIT_HEAD, put_request};
 
 /// Requests in a piece.
 const MAX_STEPS: usize = 1024;
@@ -41,26 +40,33 @@ pub struct Gather<'a, 'd> {
 }
 
 impl Gather<'_, '_> {
-    /// Submits the piece that begins with `first`, at the start of `buf`.
-    pub fn submit(mut self, shard: &Arc<Shard>, buf: &[u8], first: &Prepared) -> Pending {
-        let (mut steps, mut units) = (Vec::new(), Vec::new());
-        let mut request = Request::default();
-        let mut end = first.consumed();
-        steps.push(Step::Logged);
-        put_request(first.encoded(buf), &mut units);
-        while steps.len() < MAX_STEPS && units.len() < MAX_BYTES && self.dispatch.session.is_undisturbed() {
+    /// Submits the piece that begins with the batch's request number `first`, at the start of `buf`. Where it goes on behind
+    /// the batch, that is filled anew.
+    pub fn submit(mut self, shard: &Arc<Shard>, buf: &[u8], batch: &mut Batch, first: usize) -> Pending {
+        let (mut next, mut end, count) = (first, 0, batch.requests().len() - first);
+        let mut steps = Vec::with_capacity(count);
+        let mut units = Vec::with_capacity(buf.len().min(MAX_BYTES) + count * UNIT_HEAD);
+        while let Some(prepared) = batch.requests().get(next) {
             let rest = &buf[end..];
-            let parsed = RequestParser::default().parse(rest, self.limits, &mut request);
-            let Ok(Parsed::Request(consumed)) = parsed else { break };
-            match self.step(shard, request.args(rest), units.len() + consumed) {
-                Some(Step::Logged) => {
-                    put_request(request.encoded(rest), &mut units);
-                    steps.push(Step::Logged);
-                }
-                Some(read) => steps.push(read),
-                None => break,
+            let step = match steps.is_empty() {
+                true => Some(Step::Logged),
+                false => self.step(shard, prepared, rest, units.len() + prepared.consumed()),
+            };
+            let Some(step) = step else { break };
+            if matches!(step, Step::Logged) {
+                put_request(prepared.encoded(rest), &mut units);
             }
-            end += consumed;
+            steps.push(step);
+            (next, end) = (next + 1, end + prepared.consumed());
+            if steps.len() >= MAX_STEPS || units.len() >= MAX_BYTES || !self.dispatch.session.is_undisturbed()
+            {
+                break;
+            }
+            if next == MAX_BATCH {
+                // What is no request is met again when its turn comes.
+                batch.parse(&buf[end..], &mut RequestParser::default(), self.limits, |_, _| None);
+                next = 0;
+            }
         }
         let replies = steps.len();
         let reply = propose(self.dispatch.server, self.dispatch.session, shard, steps, units);
@@ -68,11 +74,14 @@ impl Gather<'_, '_> {
     }
 
     /// What a request is in this piece; `None`: it ends it. With it the piece's writes come to `planned` bytes.
-    fn step(&mut self, shard: &Shard, args: Args<'_>, planned: usize) -> Option<Step> {
-        let entry = resolve(args).ok().filter(|entry| entry.session.is_none())?;
+    fn step(&mut self, shard: &Shard, prepared: &Prepared, buf: &[u8], planned: usize) -> Option<Step> {
+        let (entry, args) = (prepared.entry.filter(|entry| entry.session.is_none())?, prepared.args(buf));
         // What is denied is answered by itself, and noted.
         self.dispatch.session.admits(entry, args).ok()?;
-        let Ok(Needs::Slot(slot)) = needs(entry.command, args).map(Needs::closed) else { return None };
+        let slot = prepared.slot.or_else(|| match needs(entry.command, args).map(Needs::closed) {
+            Ok(Needs::Slot(slot)) => Some(slot),
+            _ => None,
+        })?;
         let view = self.dispatch.view.as_ref()?;
         if view.topology.slots.owner(slot) != Some(shard.id) || is_too_new(view, entry.command, args) {
             return None;

@@ -2,22 +2,60 @@
 //! is new enough.
 //!
 //! A lease is checked before the reads of a turn, to save them, and again after, because only then it says that they
-//! were current (Raft thesis §6.4.1). It doesn't know what is read.
+//! were current (Raft thesis §6.4.1). It ends in two ways. It is *revoked* when the leadership is handed over: that is
+//! asked behind each read, which is then routed anew. Or its time passes while the process stands still: the clock is asked once a
+//! turn, and the connection is closed. It doesn't know what is read.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::Guard;
 use tokio::time::Instant;
 
+use crate::id::GroupId;
+use crate::raft::lease::Lease;
 use crate::server::dispatch::{Dispatch, Step};
 use crate::shard::Shard;
 use crate::shard::proposer::Proposer;
+
+/// A lease that a turn has relied on.
+pub struct Leased {
+    shard: GroupId,
+    proposer: Guard<Option<Arc<Proposer>>>,
+    /// When it was to end as the turn began.
+    until: Instant,
+}
+
+impl Leased {
+    #[inline]
+    fn lease(&self) -> Option<&Lease> {
+        self.proposer.as_deref().map(Proposer::lease)
+    }
+
+    fn is_valid(&self, now: Instant) -> bool {
+        self.lease().is_some_and(|lease| lease.is_valid(now))
+    }
+}
 
 impl<'a> Dispatch<'a> {
     /// Whether all that was read under leases was current: to be asked after the reads, before their replies leave.
     /// If a lease still holds then, nobody else could have changed what was read.
     pub fn reads_are_current(&self) -> bool {
-        self.leased.iter().all(|shard| shard.is_leased(Instant::now()))
+        self.leased.iter().all(|leased| leased.is_valid(Instant::now()))
+    }
+
+    /// Whether the lease is revoked under which a shard has just been read.
+    #[inline]
+    pub(super) fn is_revoked(&self, shard: GroupId) -> bool {
+        self.leased.iter().any(|leased| leased.shard == shard && leased.lease().is_none_or(Lease::is_revoked))
+    }
+
+    /// Whether the turn has taken so long that another leader may have been elected before one of its reads.
+    pub(super) fn has_outlasted_a_lease(&self) -> bool {
+        self.leased.iter().any(|leased| {
+            let now = Instant::now();
+            now >= leased.until && !leased.is_valid(now)
+        })
     }
 
     /// Whether a copy that another node leads is new enough to be read.
@@ -41,13 +79,13 @@ impl<'a> Dispatch<'a> {
         if self.session.linearizable && self.confirmed != Some(shard.id) {
             return Err(Step::Confirm(shard.clone()));
         }
-        if self.confirmed == Some(shard.id) || self.leased.iter().any(|leased| leased.id == shard.id) {
+        if self.confirmed == Some(shard.id) || self.leased.iter().any(|leased| leased.shard == shard.id) {
             return Ok(shard);
         }
-        if !shard.is_leased(Instant::now()) {
-            return Err(Step::Confirm(shard.clone()));
-        }
-        self.leased.push(shard);
+        let proposer = shard.lend_proposer();
+        let lease = proposer.as_deref().map(Proposer::lease).filter(|lease| lease.is_valid(Instant::now()));
+        let Some(until) = lease.and_then(Lease::until) else { return Err(Step::Confirm(shard.clone())) };
+        self.leased.push(Leased { shard: shard.id, proposer, until });
         Ok(shard)
     }
 }

@@ -101,7 +101,6 @@ impl Server {
 }
 
 impl Dispatch<'_> {
-    /// Whether a shard that is about to grow by `planned` bytes stays within its share.
     /// Whether a request may take memory that isn't there.
     pub(super) fn may_grow(&self, shard: &Shard, command: &Command, args: Args<'_>) -> bool {
         command.flags.has(Flags::DENYOOM)
@@ -109,8 +108,9 @@ impl Dispatch<'_> {
                 && !(self.room_for(shard, 0).is_err() && allows_oom(&shard.keyspace, command, args))
     }
 
+    /// Whether a shard that is about to grow by `planned` bytes stays within its share.
     pub(super) fn room_for(&self, shard: &Shard, planned: usize) -> Result<(), Short> {
-        self.server.room_for(shard, planned)
+        if self.limits_memory { self.server.room_for(shard, planned) } else { Ok(()) }
     }
 
     /// Whether a string that a request makes longer in place stays within `proto-max-bulk-len`. Asked here and not where the
@@ -121,7 +121,8 @@ impl Dispatch<'_> {
         command: &Command,
         args: Args<'_>,
     ) -> Result<(), CommandError> {
-        let (Some(within), Ok(needs)) = (command.grows, needs(command, args)) else { return Ok(()) };
+        let Some(within) = command.grows else { return Ok(()) };
+        let Ok(needs) = needs(command, args) else { return Ok(()) };
         let limit = usize::try_from(self.server.context.config.live().proto_max_bulk_len);
         let keys = Locked::new(&shard.keyspace, &needs, self.now, 0, &Nobody);
         let length = match keys.peek(args.at(1)).map(Record::value) {
@@ -135,7 +136,7 @@ impl Dispatch<'_> {
 
     /// Lets keys go if memory is short, before a write.
     pub(super) fn make_room(&self, shard: &Shard) -> Result<(), CommandError> {
-        self.server.make_room(shard, BEFORE_A_WRITE)
+        if self.limits_memory { self.server.make_room(shard, BEFORE_A_WRITE) } else { Ok(()) }
     }
 }
 

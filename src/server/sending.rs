@@ -31,6 +31,14 @@ impl Connection {
         Ok(())
     }
 
+    /// Keeps replies for the next turn.
+    pub(super) fn send_later(&mut self, replies: Vec<u8>) {
+        match self.output.is_empty() {
+            true => self.output = replies,
+            false => self.output.extend_from_slice(&replies),
+        }
+    }
+
     /// Sends what is left of earlier turns.
     pub(super) fn poll_flush(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         if self.output.is_empty() {

@@ -68,9 +68,16 @@ impl Dispatch<'_> {
             }
             shown.shards.insert(*group, shard);
         }
-        let occasion = self.occasion(any);
+        let (occasion, mark) = (self.occasion(any), self.out.len());
         let mut reply = Reply::new(self.out, self.session.proto);
         any.read_over(&shown, (command, args), needs, occasion, &mut reply);
+        // A script without keys has read none, and what it has published must not be published again.
+        if !command.runs_scripts()
+            && let Some(shard) = shards.values().find(|shard| self.is_revoked(shard.id))
+        {
+            self.out.truncate(mark);
+            return Step::Confirm(shard.clone());
+        }
         Step::Done
     }
 }

@@ -77,6 +77,7 @@ impl Connection {
         match deferred {
             Deferred::Answered { consumed } => {
                 self.input.consume(consumed);
+                self.runnable = !(self.input.is_empty() && matches!(pending, Pending::Piece { .. }));
                 self.waits_until = None;
                 if self.session.is_muted() {
                     self.output.truncate(mark);
@@ -148,7 +149,7 @@ impl Connection {
                 let (replies, consumed, shard) = (*replies, *consumed, *shard);
                 match self.outcome(reply, (replies, consumed), shard).await {
                     Some((bytes, _)) => {
-                        self.output.extend_from_slice(&bytes);
+                        self.send_later(bytes);
                         Deferred::Answered { consumed }
                     }
                     None => self.again_or_down(consumed, replies).await,
@@ -253,13 +254,13 @@ impl Connection {
         shard: GroupId,
     ) -> Option<(Vec<u8>, Option<Option<Vec<usize>>>)> {
         let limit = OUTCOME_TIMEOUT + Duration::from_secs((length / BYTES_A_SECOND) as u64);
-        match tokio::time::timeout(limit, reply).await {
-            Ok(Ok(PieceReply::Applied { bytes, transaction, index, refused })) => {
+        match self.alarm.within(limit, reply).await {
+            Some(Ok(PieceReply::Applied { bytes, transaction, index, refused })) => {
                 self.last_write = Some((shard, index));
                 Some((self.redirected(bytes, refused).await, transaction))
             }
-            Ok(Ok(PieceReply::NotLeader | PieceReply::Nothing)) => None,
-            Ok(Err(_)) | Err(_) => {
+            Some(Ok(PieceReply::NotLeader | PieceReply::Nothing)) => None,
+            Some(Err(_)) | None => {
                 let mut bytes = Vec::new();
                 (0..requests).for_each(|_| Reply::new(&mut bytes, self.session.proto).error(UNCERTAIN));
                 Some((bytes, None))

@@ -6,17 +6,18 @@
 use std::collections::VecDeque;
 
 use slotcast_wire::request::Request;
+use smallvec::SmallVec;
 
 use crate::codec::Malformed;
-use crate::command::needs::{needs, only_key};
+use crate::command::needs::{likely_key, needs};
 use crate::command::spec::Command;
-use crate::keyspace::Keyspace;
 use crate::keyspace::locked::Needs;
+use crate::keyspace::{FETCHED_AT_ONCE, Keyspace, prefetch_keys};
 use crate::shard::proposal::{Unit, Units};
 use crate::shard::unit::resolve;
 
-/// Units parsed ahead: enough to keep the memory busy, few enough to keep their bytes in the cache.
-const AHEAD: usize = 64;
+/// Units parsed ahead.
+const AHEAD: usize = FETCHED_AT_ONCE;
 
 /// A unit, parsed.
 pub struct Parsed<'a> {
@@ -70,6 +71,7 @@ impl<'a> Lookahead<'a> {
 
     fn look(&mut self, keyspace: &Keyspace) {
         self.taken = 0;
+        self.parsed.reserve(AHEAD);
         for unit in self.units.by_ref().take(AHEAD) {
             let at = self.parsed.len();
             if self.requests.len() == at {
@@ -77,7 +79,7 @@ impl<'a> Lookahead<'a> {
             }
             let resolved = match (&unit, self.requests.get_mut(at)) {
                 (Ok(Unit::Request(encoded)), Some(request)) => resolve(encoded, request)
-                    .map(|command| (command, needs(command, request.args(encoded)).ok())),
+                    .map(|command| (command, needs(command, request.args(encoded)).ok().map(Needs::closed))),
                 _ => None,
             };
             if let Some((_, Some(Needs::Slot(slot)))) = resolved {
@@ -92,22 +94,17 @@ impl<'a> Lookahead<'a> {
 
     /// Starts fetching what the requests will touch: the places in the tables for all, then the records for all.
     fn fetch(&self, keyspace: &Keyspace) {
-        let mut hashes = [(0, 0); AHEAD];
-        let mut found = 0;
+        let mut places = SmallVec::<[_; AHEAD]>::new();
         for (parsed, request) in self.parsed.iter().zip(&self.requests) {
             if let Parsed {
                 unit: Ok(Unit::Request(encoded)),
                 resolved: Some((command, Some(Needs::Slot(slot)))),
             } = parsed
-                && let Some(position) = only_key(command)
-                && let Some(place) = hashes.get_mut(found)
+                && let Some(position) = likely_key(command)
             {
-                *place = (*slot, keyspace.prefetch_bucket(*slot, request.args(encoded).at(position)));
-                found += 1;
+                places.push((keyspace, *slot, keyspace.hash(request.args(encoded).at(position))));
             }
         }
-        for (slot, hash) in hashes.iter().take(found) {
-            keyspace.prefetch_record(*slot, *hash);
-        }
+        prefetch_keys(&places);
     }
 }

@@ -38,6 +38,9 @@ use crate::time::Millis;
 /// Of the buffer for replies that nobody reads so much is kept.
 const KEEP_BYTES: usize = 1 << 20;
 
+/// Bytes that most replies to writes fit in.
+const SHORT_REPLY: usize = 8;
+
 /// See the module's documentation.
 pub struct ShardMachine {
     pub(super) shard: Arc<Shard>,
@@ -102,7 +105,7 @@ impl ShardMachine {
                     entry.stop_at(named(encoded));
                     return None;
                 };
-                let needs = needs.map(Needs::closed)?;
+                let needs = needs?;
                 let request = (command, request.args(encoded));
                 entry.refused = self.shard.refused(&[request], occasion);
                 if entry.refused.is_none() {
@@ -193,7 +196,7 @@ impl ShardMachine {
 
     /// Executes a piece; whom to answer, and what.
     fn piece(&self, piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(SHORT_REPLY * piece.steps.len());
         let asker = piece.asker;
         let (mut transaction, mut refused) = (None, Vec::new());
         for step in &piece.steps {

@@ -34,7 +34,7 @@ pub mod waiters;
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -110,7 +110,12 @@ impl Shard {
         self.proposer.load_full()
     }
 
-    /// Whether what was read here up to `now` is current, by the lease of its group. Asked twice a turn by each connection.
+    /// The same for a moment, without touching a counter that all threads share.
+    pub fn lend_proposer(&self) -> Guard<Option<Arc<Proposer>>> {
+        self.proposer.load()
+    }
+
+    /// Whether what was read here up to `now` is current, by the lease of its group.
     pub fn is_leased(&self, now: Instant) -> bool {
         self.proposer.load().as_ref().is_some_and(|proposer| proposer.lease().is_valid(now))
     }

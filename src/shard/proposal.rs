@@ -39,6 +39,8 @@ const BEGIN_HISTORY: u8 = 4;
 const TRANSFER: u8 = 5;
 const VITAL_TRANSFER: u8 = 6;
 const HEADER: usize = 1 + 8 + 8;
+/// Bytes in front of a unit: its kind and its length.
+pub const UNIT_HEAD: usize = 1 + 4;
 
 /// One indivisible piece of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
