@@ -5,7 +5,7 @@ use std::time::Duration;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_f64;
 use slotcast_wire::reply::{Proto, Reply};
-use slotcast_wire::slot::slot_of;
+use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::command::error::CommandError;
 use crate::command::object::encoding_of;
@@ -13,6 +13,7 @@ use crate::command::spec::Flags;
 use crate::config::setting::DebugAccess;
 use crate::keyspace::effect::Nobody;
 use crate::keyspace::locked::{Locked, Needs};
+use crate::keyspace::snapshot::digest;
 use crate::session::Session;
 use crate::session::context::Context;
 use crate::session::row::Row;
@@ -21,7 +22,12 @@ use crate::session::verdict::Verdict;
 /// The rows of this file.
 pub const ROWS: &[Row] = &[Row::new("debug", -2, debug)
     .flags(Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::LOADING).or(Flags::STALE))
-    .docs("server", "1.0.0", "Depends on subcommand.", "Helps to test clients: OBJECT, PROTOCOL, SLEEP.")];
+    .docs(
+        "server",
+        "1.0.0",
+        "Depends on subcommand.",
+        "Helps to test clients: DIGEST, OBJECT, PROTOCOL, SLEEP.",
+    )];
 
 const NOT_ALLOWED: CommandError = CommandError::text(
     "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local connection, otherwise you need to set this option in the configuration file, and then restart the server.",
@@ -43,6 +49,7 @@ fn debug(
             let seconds = parse_f64(args.at(2)).unwrap_or(0.0);
             return Ok(Verdict::Sleep(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::ZERO)));
         }
+        (b"digest", 2) => reply.simple(&format!("{:040x}", digest_of_all(context))),
         (b"object", 3..) => object(session, context, args.at(2), reply)?,
         (b"protocol", 3) => protocol(args.at(2), reply)?,
         _ => {
@@ -53,6 +60,15 @@ fn debug(
         }
     }
     Ok(Verdict::Replied)
+}
+
+/// The same on all nodes that have copies of the same shards and have applied as much; 0 without keys.
+fn digest_of_all(context: &Context) -> u64 {
+    let shards = context.keyspaces.load();
+    let keyspaces = shards.values().flat_map(|first| first.databases());
+    keyspaces
+        .flat_map(|keyspace| (0..SLOTS as u16).map(|slot| digest(keyspace, slot)))
+        .fold(0, u64::wrapping_add)
 }
 
 /// What is known of a key's record. There is no address to show.
