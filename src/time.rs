@@ -133,4 +133,15 @@ mod tests {
         let (now, machine) = (Clock::System.now_micros(), unix_micros());
         assert!(now.abs_diff(machine) < 60_000_000, "{now} is not {machine}");
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_alarm_keeps_each_limit_whatever_the_one_before_was() {
+        let mut alarm = Alarm::default();
+        for (limit, work) in [(100, 10), (20, 50), (30, 10), (200, 150), (200, 250)] {
+            let [limit, work] = [limit, work].map(Duration::from_millis);
+            let begun = tokio::time::Instant::now();
+            let done = alarm.within(limit, tokio::time::sleep(work)).await;
+            assert_eq!((done.is_some(), begun.elapsed()), (work < limit, work.min(limit)));
+        }
+    }
 }

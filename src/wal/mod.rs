@@ -9,7 +9,8 @@
 //!
 //! One log for all groups of a node, because then one fdatasync covers whatever all of them have waiting, and because
 //! one order of records is the order Raft wants votes and entries kept in. A record is written by whoever has it, under
-//! one lock, straight into the page cache (a few microseconds); only waiting for the disk is the flusher's.
+//! one lock, straight into the page cache (a few microseconds); only waiting for the disk is the flusher's. The entries
+//! that all groups append in one turn of their thread go in one write.
 //!
 //! What decides is pure and tested without a disk ([`record`], [`scan`], [`ledger`], [`trust`]); what does is behind
 //! the [`disk::Disk`] trait, which has a simulated disk beside the real one. Deliberately unknown here: what entries

@@ -435,4 +435,39 @@ mod tests {
             }
         }
     }
+
+    #[tokio::test]
+    async fn the_appends_of_a_turn_are_one_write_and_keep_their_order() {
+        let (disk, heard) = (SimulatedDisk::default(), Heard::default());
+        let (wal, _flusher, _) = start(&disk, Sync::Background, 1).unwrap();
+        wal.append([append(0, b"a")], heard.done(0));
+        let before = disk.operations();
+        (1..4).for_each(|index| wal.append_with_others([append(index, b"b")], heard.done(index)));
+        assert_eq!(heard.good(), [0], "nobody hears of what is not written");
+        tokio::task::yield_now().await;
+        assert_eq!((heard.good(), disk.operations() - before), (vec![0, 1, 2, 3], 1));
+        wal.append_with_others([append(4, b"c")], heard.done(4));
+        wal.append([append(5, b"d")], heard.done(5));
+        assert_eq!(heard.good(), [0, 1, 2, 3, 4, 5]);
+        disk.kill();
+        assert_eq!(indexes(&start(&disk, Sync::Background, 1).unwrap().2, A), [0, 1, 2, 3, 4, 5]);
+    }
+
+    #[tokio::test]
+    async fn the_appends_of_a_turn_wait_together_for_room_on_the_disk() {
+        let (disk, heard) = (SimulatedDisk::default(), Heard::default());
+        let (wal, flusher, _) = start(&disk, Sync::Background, 1).unwrap();
+        disk.limit(Some(disk.used()));
+        for turn in [0..2, 2..4] {
+            turn.for_each(|index| wal.append_with_others([append(index, &[7; 4096])], heard.done(index)));
+            tokio::task::yield_now().await;
+            flusher.turn();
+            assert!(heard.0.lock().unwrap().is_empty());
+        }
+        disk.limit(None);
+        flusher.turn();
+        assert_eq!(heard.good(), [0, 1, 2, 3]);
+        disk.kill();
+        assert_eq!(indexes(&start(&disk, Sync::Background, 1).unwrap().2, A), [0, 1, 2, 3]);
+    }
 }
