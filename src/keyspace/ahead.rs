@@ -30,7 +30,7 @@ impl fmt::Display for Lost {
 /// How much at a time, and how much at all.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
-    /// Bytes written in one slice, about; one slot, or one value, may be longer.
+    /// Bytes written in one slice, about; one slot, or one string, may be longer.
     pub slice: usize,
     /// Bytes held back; more end the cut.
     pub held: usize,
