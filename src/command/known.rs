@@ -16,16 +16,44 @@ const VERSION_1: &[&str] = &[
     "setex", "setnx", "setrange", "strlen", "substr", "touch", "ttl", "type", "unlink", "usage",
 ];
 
+/// Those that came with version 2.
+#[rustfmt::skip]
+const VERSION_2: &[&str] = &[
+    "bitcount", "bitfield", "bitfield_ro", "bitop", "bitpos", "blmove", "blmpop", "blpop", "brpop",
+    "brpoplpush", "bzmpop", "bzpopmax", "bzpopmin", "consumers", "create", "createconsumer", "delconsumer",
+    "delete", "delex", "delifeq", "destroy", "digest", "dump", "eval", "eval_ro", "evalsha", "evalsha_ro",
+    "fcall", "fcall_ro", "flush", "function", "geoadd", "geodist", "geohash", "geopos", "georadius",
+    "georadius_ro", "georadiusbymember", "georadiusbymember_ro", "geosearch", "geosearchstore", "getbit",
+    "groups", "hexpire", "hexpireat", "hexpiretime", "hgetdel", "hgetex", "hpersist", "hpexpire",
+    "hpexpireat", "hpexpiretime", "hpttl", "hsetex", "httl", "increx", "kill", "lindex", "linsert", "list",
+    "llen", "lmove", "lmpop", "load", "lpop", "lpos", "lpush", "lpushx", "lrange", "lrem", "lset", "ltrim",
+    "memory", "move", "msetex", "object", "pfadd", "pfcount", "pfmerge", "restore", "restore-asking", "rpop",
+    "rpoplpush", "rpush", "rpushx", "sadd", "scard", "script", "sdiff", "sdiffstore", "setbit", "setid",
+    "sinter", "sintercard", "sinterstore", "sismember", "smembers", "smismember", "smove", "sort", "sort_ro",
+    "spop", "srandmember", "srem", "sscan", "stats", "stream", "sunion", "sunionstore", "swapdb", "version",
+    "xack", "xadd", "xautoclaim", "xclaim", "xdel", "xgroup", "xinfo", "xlen", "xpending", "xrange", "xread",
+    "xreadgroup", "xrevrange", "xsetid", "xtrim", "zadd", "zcard", "zcount", "zdiff", "zdiffstore", "zincrby",
+    "zinter", "zintercard", "zinterstore", "zlexcount", "zmpop", "zmscore", "zpopmax", "zpopmin",
+    "zrandmember", "zrange", "zrangebylex", "zrangebyscore", "zrangestore", "zrank", "zrem", "zremrangebylex",
+    "zremrangebyrank", "zremrangebyscore", "zrevrange", "zrevrangebylex", "zrevrangebyscore", "zrevrank",
+    "zscan", "zscore", "zunion", "zunionstore",
+];
+
 /// The first version that knows a data command of this name.
 pub const fn since(name: &str) -> u16 {
+    match (is_among(name, VERSION_1), is_among(name, VERSION_2)) {
+        (true, _) => FIRST,
+        (_, true) => 2,
+        _ => NEWEST,
+    }
+}
+
+const fn is_among(name: &str, names: &[&str]) -> bool {
     let mut at = 0;
-    while at < VERSION_1.len() {
-        if is_same(VERSION_1[at].as_bytes(), name.as_bytes()) {
-            return FIRST;
-        }
+    while at < names.len() && !is_same(names[at].as_bytes(), name.as_bytes()) {
         at += 1;
     }
-    NEWEST
+    at < names.len()
 }
 
 /// `==`, which constants cannot use.
@@ -44,16 +72,12 @@ mod tests {
 
     #[test]
     fn what_no_earlier_version_knew_is_of_the_newest() {
-        assert_eq!(
-            [since("set"), since("se"), since("sett"), since("zadd")],
-            [FIRST, NEWEST, NEWEST, NEWEST]
-        );
-        for name in VERSION_1 {
-            let mut known = rows().flat_map(|row| std::iter::once(row).chain(row.subcommands));
-            assert!(
-                known.any(|row| row.name == *name && row.version == FIRST),
-                "{name} is gone: logs may hold it"
-            );
-        }
+        assert_eq!([since("set"), since("se"), since("sett"), since("zadd")], [FIRST, NEWEST, NEWEST, 2]);
+        let known = || rows().flat_map(|row| std::iter::once(row).chain(row.subcommands));
+        let is_gone = |name: &&&str| !known().any(|row| row.name == **name);
+        let gone: Vec<_> = VERSION_1.iter().chain(VERSION_2).filter(is_gone).collect();
+        assert!(gone.is_empty(), "logs may hold {gone:?}");
+        let new: Vec<_> = known().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
+        assert_eq!(new, [""; 0], "these are refused during an upgrade");
     }
 }

@@ -15,6 +15,7 @@ use crate::command::argument::is_word;
 use crate::command::error::{CommandError, Outcome};
 use crate::command::execute::{execute, refusal};
 use crate::command::needs::needs;
+use crate::command::permit::{self, WITHOUT_KEYS};
 use crate::command::reply_limit::MAX_REPLY;
 use crate::command::spec::{Command, Find, Flags, KeySpec};
 use crate::command::table;
@@ -187,7 +188,7 @@ pub(super) fn number_of_keys(args: Args<'_>, no_number: CommandError) -> Result<
 
 /// What a script may do.
 #[derive(Clone, Copy)]
-struct Rights {
+struct Bounds {
     only_reads: bool,
     /// Where there are copies: the slot that it declares, if any.
     home: Option<u16>,
@@ -203,7 +204,7 @@ pub(super) fn run(
 ) -> Outcome {
     let given: SmallVec<[&[u8]; 8]> = args.from(3).iter().collect();
     let (declared, arguments) = given.split_at(count);
-    let rights = Rights { only_reads, home: declared.first().map(|key| slot_of(key)) };
+    let bounds = Bounds { only_reads, home: declared.first().map(|key| slot_of(key)) };
     let call = Call {
         keys: declared,
         arguments,
@@ -213,7 +214,7 @@ pub(super) fn run(
         has_copies: keys.execution == Execution::Replicated,
     };
     let answer = &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
-        call_command(keys, request, rights, &mut Reply::new(out, proto)).map_err(|error| error.0.into())
+        call_command(keys, request, bounds, &mut Reply::new(out, proto)).map_err(|error| error.0.into())
     };
     interpreter::run(program, &call, answer, reply).map_err(|error| CommandError(error.into()))
 }
@@ -241,35 +242,49 @@ const WALKS: [&str; 27] = [
 /// What OBJECT and MEMORY say of a key: it differs between copies.
 const OF_ONE_COPY: [&str; 4] = ["encoding", "freq", "idletime", "usage"];
 
+/// The first [version](crate::version) in which scripts may call BLPOP and its kin.
+const BLOCKING_SINCE: u16 = 3;
+/// Reading so many bytes of a permit counts as an instruction.
+const PERMIT_BYTES: u64 = 4;
+
+fn check_permit(keys: &Locked<'_>, name: &str, row: &Command, args: Args<'_>) -> Outcome {
+    permit::admit(keys.permit, name, row, args).map_err(|denied| denied.script_error())
+}
+
 /// Executes what a script calls.
 fn call_command(
     keys: &mut Locked<'_>,
     args: Args<'_>,
-    rights: Rights,
+    bounds: Bounds,
     reply: &mut Reply<'_>,
 ) -> Result<u64, CommandError> {
-    let Some(row) = table::find(args.name()) else {
-        return without_keys(keys, args, rights, reply).map(|()| 0);
+    let Some(named) = table::find(args.name()) else {
+        return without_keys(keys, args, bounds, reply).map(|()| keys.permit.len() as u64 / PERMIT_BYTES);
     };
-    let row = row.resolve(args).map_err(|_| WRONG_NUMBER)?;
-    if row.flags.has(Flags::NOSCRIPT) {
+    let row = named.resolve(args).map_err(|_| WRONG_NUMBER)?;
+    // What would wait answers at once, as in a transaction.
+    if row.flags.has(Flags::NOSCRIPT) && !(row.flags.has(Flags::BLOCKING) && keys.rules >= BLOCKING_SINCE) {
         return Err(NOT_ALLOWED);
+    }
+    match named.subcommands {
+        [] => check_permit(keys, row.name, row, args)?,
+        _ => check_permit(keys, &format!("{}|{}", named.name, row.name), row, args)?,
     }
     if keys.execution == Execution::Replicated && OF_ONE_COPY.contains(&row.name) {
         return Err(NOT_ALLOWED);
     }
-    if rights.only_reads && row.is_write() {
+    if bounds.only_reads && row.is_write() {
         return Err(ONLY_READS);
     }
     let needs = needs(row, args).map_err(|_| refusal(row, args))?;
     let is_near = match keys.execution {
         Execution::Alone => keys.reach(&needs),
-        _ => matches!(needs, Needs::Slot(slot) if Some(slot) == rights.home),
+        _ => matches!(needs, Needs::Slot(slot) if Some(slot) == bounds.home),
     };
     if !is_near {
         return Err(FOREIGN_KEY);
     }
-    let work = work_of(row, keys, args);
+    let work = work_of(row, keys, args) + keys.permit.len() as u64 / PERMIT_BYTES;
     execute(row, keys, args, reply);
     Ok(work)
 }
@@ -289,7 +304,12 @@ fn work_of(row: &Command, keys: &Locked<'_>, args: Args<'_>) -> u64 {
 }
 
 /// The few commands without keys that scripts call.
-fn without_keys(keys: &mut Locked<'_>, args: Args<'_>, rights: Rights, reply: &mut Reply<'_>) -> Outcome {
+fn without_keys(keys: &mut Locked<'_>, args: Args<'_>, bounds: Bounds, reply: &mut Reply<'_>) -> Outcome {
+    // Their rows are the sessions'. All that rights need to know of them is that they name no keys.
+    const ROW: Command = Command::read("", -1, kill);
+    if let Some(name) = WITHOUT_KEYS.iter().find(|name| is_word(args.name(), name)) {
+        check_permit(keys, name, &ROW, args)?;
+    }
     match (args.name(), args.len()) {
         (name, 1) if is_word(name, "time") => {
             reply.array(2);
@@ -303,7 +323,7 @@ fn without_keys(keys: &mut Locked<'_>, args: Args<'_>, rights: Rights, reply: &m
         {
             reply.ok()
         }
-        (name, 3) if is_word(name, "publish") && !rights.only_reads => {
+        (name, 3) if is_word(name, "publish") && !bounds.only_reads => {
             // Who receives it shows when the script is over, and differs between copies.
             keys.messages.push((args.at(1).into(), args.at(2).into()));
             reply.integer(0);

@@ -14,7 +14,6 @@ use crate::command::known::since;
 use crate::command::sort_options::SortOptions;
 use crate::keyspace::event::{Class, Event};
 use crate::keyspace::locked::Locked;
-use crate::version::NEWEST;
 
 /// A command that only looks.
 pub type ReadFn = for<'a> fn(&Locked<'_>, Args<'a>, &mut Reply<'_>) -> Outcome;
@@ -431,7 +430,7 @@ impl Command {
     #[cold]
     pub fn version_of(&self, args: Args<'_>) -> u16 {
         let compares = || args.from(3).iter().any(|word| Comparison::named(word).is_some());
-        if self.name == "set" && compares() { NEWEST } else { self.version }
+        if self.name == "set" && compares() { 2 } else { self.version }
     }
 
     /// Indices of the arguments that are keys. `NoKeys` if the arguments contradict the specification (a number of

@@ -389,7 +389,7 @@ mod tests {
                 prop_assert!(list.range(from..to).rev().eq(model.range(from..to).rev()));
                 prop_assert_eq!(list.get(at), model.get(at).map(Vec::as_slice));
                 if let List::Large(blocks) = &list {
-                    prop_assert_eq!(blocks.heap, blocks.blocks.iter().map(Packed::memory).sum::<usize>());
+                    prop_assert_eq!(blocks.heap, blocks.blocks.iter().map(|block| block.memory()).sum::<usize>());
                 }
             }
         }

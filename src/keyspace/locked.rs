@@ -129,6 +129,8 @@ pub struct Locked<'k> {
     pub execution: Execution,
     /// By the rules of which [version](crate::version) removals count.
     pub rules: u16,
+    /// What scripts may call (`command/permit`).
+    pub permit: &'k [u8],
     /// What a script publishes: channels and messages, to be sent when it is over.
     pub messages: Vec<Publication>,
     /// The lineage that it was executed with before, in another keyspace.
@@ -182,6 +184,7 @@ impl<'k> Locked<'k> {
             counts_uses: true,
             execution: Execution::Read,
             rules: NEWEST,
+            permit: &[],
             messages: Vec::new(),
             lineage: None,
         }

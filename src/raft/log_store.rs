@@ -357,7 +357,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let committed = std::mem::take(&mut log.committed_moved).then_some(log.committed).flatten();
         // Nodes and members that forgot those would not know whom to ask what they have forgotten.
-        let says_so = |head: &[u8; 1], rest: &Bytes| *head == [NORMAL] && rest.first() == Some(&VITAL);
+        let says_so = |head: &[u8; 1], rest: &Bytes| {
+            *head == [NORMAL] && rest.first().is_some_and(|form| VITAL.contains(form))
+        };
         let is_vital = key.0 == GroupId::META
             || written.iter().any(|(_, head, rest)| *head == [MEMBERSHIP] || says_so(head, rest));
         let is_behind = log.vital > 0;

@@ -35,7 +35,7 @@ impl<'a> Dispatch<'a> {
     pub(super) fn on_databases(&mut self, command: &'static Command, args: Args<'_>) -> Step {
         let Some(first) = self.first() else { return Step::Done };
         let request = self.located((command, args), self.session.database);
-        let occasion = self.occasion(first);
+        let occasion = self.occasion(first, None);
         let mut reply = Reply::new(self.out, self.session.proto);
         if occasion.asker.stamped {
             reply.raw(&first.stamp_of(first.history.applied(), -1));

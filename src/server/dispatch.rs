@@ -16,6 +16,7 @@ use smallvec::SmallVec;
 use crate::command::error::CommandError;
 use crate::command::execute::refusal;
 use crate::command::needs::needs;
+use crate::command::permit;
 use crate::command::spec::{Command, Flags, Run};
 use crate::id::GroupId;
 use crate::keyspace::Keyspace;
@@ -353,7 +354,8 @@ impl<'a> Dispatch<'a> {
         if let Run::Across(..) = command.run {
             return self.on_databases(command, args);
         }
-        let occasion = self.occasion(shard);
+        let permit = self.session.permit(command);
+        let occasion = self.occasion(shard, permit.as_deref());
         shard.write((command, args), &needs, occasion, &mut Reply::new(self.out, self.session.proto));
         Step::Done
     }
@@ -393,11 +395,9 @@ impl<'a> Dispatch<'a> {
                 let readonly = self.session.reads_replicas() && !command.is_write();
                 let shard = self.shard_of(*slot, readonly)?;
                 // Asked here, since whoever leads the shard knows the topology.
-                match &self.view {
-                    Some(view) if is_too_new(view, command, args) => {
-                        Err(self.error(&CommandError::too_new(command.name)))
-                    }
-                    _ => Ok((Some(shard), needs)),
+                match self.is_too_new(command, args) {
+                    true => Err(self.error(&CommandError::too_new(command.name))),
+                    false => Ok((Some(shard), needs)),
                 }
             }
             Needs::Slots(_) => Err(self.redirect(&Redirect::CrossSlot)),
@@ -406,12 +406,11 @@ impl<'a> Dispatch<'a> {
             _ if self.session.port.replica && command.is_write() && !command.runs_scripts() => {
                 Err(self.error(&READ_ONLY))
             }
-            Needs::Nothing | Needs::AtLeast(_) | Needs::Everything => match &self.view {
-                Some(view) if command.is_write() && is_too_new(view, command, args) => {
-                    Err(self.error(&CommandError::too_new(command.name)))
-                }
-                _ => Ok((None, needs)),
-            },
+            // In a transaction even a script that only reads may come into the log.
+            _ if (command.is_write() || command.runs_scripts()) && self.is_too_new(command, args) => {
+                Err(self.error(&CommandError::too_new(command.name)))
+            }
+            Needs::Nothing | Needs::AtLeast(_) | Needs::Everything => Ok((None, needs)),
         }
     }
 
@@ -439,7 +438,8 @@ impl<'a> Dispatch<'a> {
 
     #[inline]
     fn read(&mut self, shard: &Arc<Shard>, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
-        let (occasion, mark) = (self.occasion(shard), self.out.len());
+        let permit = self.session.permit(command);
+        let (occasion, mark) = (self.occasion(shard, permit.as_deref()), self.out.len());
         let reply = &mut Reply::new(self.out, self.session.proto);
         let Lookups { hits, misses } = shard.read((command, args), needs, occasion, reply);
         // Asked behind the read: if the slot is still here, it was so before.
@@ -480,19 +480,20 @@ impl<'a> Dispatch<'a> {
         Step::Done
     }
 
-    /// When and for whom a request executes here.
+    /// When and for whom a request executes here, and what its scripts may call.
     #[inline]
-    pub fn occasion(&mut self, shard: &Shard) -> Occasion {
+    pub fn occasion<'p>(&mut self, shard: &Shard, permit: Option<&'p [u8]>) -> Occasion<'p> {
         self.seed = self.seed.wrapping_add(1);
-        Occasion {
-            now: shard.stamp.for_read(self.now),
-            seed: self.seed,
-            asker: asker(self.session),
-            index: None,
-            rules: NEWEST,
-            here: true,
-            repeated: None,
-        }
+        let occasion = Occasion::local(shard.stamp.for_read(self.now), self.seed, asker(self.session));
+        Occasion { permit: permit.unwrap_or_default(), ..occasion }
+    }
+
+    /// Whether some nodes of the cluster would not understand a request in their logs.
+    pub(super) fn is_too_new(&self, command: &Command, args: Args<'_>) -> bool {
+        let Some(View { topology, .. }) = self.view.as_deref() else { return false };
+        let needed =
+            || command.version_of(args).max(self.session.permit(command).map_or(0, |_| permit::SINCE));
+        topology.version < NEWEST && needed() > topology.version && !topology.nodes.is_empty()
     }
 
     /// Where replies go.
@@ -516,10 +517,4 @@ impl<'a> Dispatch<'a> {
         self.reply().error(&text);
         Step::Done
     }
-}
-
-/// Whether some nodes of the cluster would not understand a request in their logs.
-pub(super) fn is_too_new(view: &View, command: &Command, args: Args<'_>) -> bool {
-    let version = view.topology.version;
-    version < NEWEST && command.version_of(args) > version && !view.topology.nodes.is_empty()
 }

@@ -15,7 +15,7 @@ use crate::command::spec::Flags;
 use crate::keyspace::locked::Needs;
 use crate::metrics::calls::Calls;
 use crate::server::batch::{Batch, MAX_BATCH, Prepared};
-use crate::server::dispatch::{Dispatch, is_too_new};
+use crate::server::dispatch::Dispatch;
 use crate::server::pending::Pending;
 use crate::server::{Server, asker};
 use crate::session::Session;
@@ -24,7 +24,7 @@ use crate::shard::asker::PieceReply;
 use crate::shard::mailbox::ReturnAddress;
 use crate::shard::parts::{self, PART_BYTES};
 use crate::shard::piece::{Piece, Step};
-use crate::shard::proposal::{UNIT_HEAD, put_request};
+use crate::shard::proposal::{UNIT_HEAD, put_permit, put_request};
 
 /// Requests in a piece.
 const MAX_STEPS: usize = 1024;
@@ -54,6 +54,8 @@ impl Gather<'_, '_> {
             };
             let Some(step) = step else { break };
             if matches!(step, Step::Logged) {
+                let permit = prepared.entry.and_then(|entry| self.dispatch.session.permit(entry.command));
+                put_permit(permit.as_deref().unwrap_or_default(), &mut units);
                 put_request(prepared.encoded(rest), &mut units);
             }
             steps.push(step);
@@ -83,7 +85,8 @@ impl Gather<'_, '_> {
             _ => None,
         })?;
         let view = self.dispatch.view.as_ref()?;
-        if view.topology.slots.owner(slot) != Some(shard.id) || is_too_new(view, entry.command, args) {
+        if view.topology.slots.owner(slot) != Some(shard.id) || self.dispatch.is_too_new(entry.command, args)
+        {
             return None;
         }
         // Reads are executed on the thread that applies, where a script would hold up the heartbeats.

@@ -68,7 +68,8 @@ impl Dispatch<'_> {
             }
             shown.shards.insert(*group, shard);
         }
-        let (occasion, mark) = (self.occasion(any), self.out.len());
+        let permit = self.session.permit(command);
+        let (occasion, mark) = (self.occasion(any, permit.as_deref()), self.out.len());
         let mut reply = Reply::new(self.out, self.session.proto);
         any.read_over(&shown, (command, args), needs, occasion, &mut reply);
         // A script without keys has read none, and what it has published must not be published again.

@@ -20,7 +20,7 @@ use crate::session::table::resolve;
 use crate::session::transaction::Batch;
 use crate::session::verdict::Verdict;
 use crate::shard::Shard;
-use crate::shard::proposal::put_transaction;
+use crate::shard::proposal::{put_permit, put_transaction};
 use crate::shard::unit::Resolved;
 
 /// What is to be done with a transaction.
@@ -57,6 +57,7 @@ impl<'a> Dispatch<'a> {
             self.error(&aborted(&error));
             return Plan::Done;
         }
+        let permit = data.iter().find_map(|(command, _)| self.session.permit(command));
         if self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
             data.iter().for_each(|(command, args)| self.lend_script(shard, command, *args));
             let mut units = Vec::new();
@@ -67,11 +68,12 @@ impl<'a> Dispatch<'a> {
                 return Plan::Done;
             }
             let watched = batch.watched.iter().map(|watched| (&*watched.key, watched.stamp));
+            put_permit(permit.as_deref().unwrap_or_default(), &mut units);
             put_transaction(watched, requests.into_iter(), &mut units);
             return Plan::Propose(shard.clone(), units);
         }
         let mut bytes = Vec::new();
-        let occasion = self.occasion(shard);
+        let occasion = self.occasion(shard, permit.as_deref());
         let mut reply = Reply::new(&mut bytes, self.session.proto);
         // Taken before: what is read may be newer, never older.
         let stamp = occasion.asker.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));

@@ -1,15 +1,19 @@
 //! A session and what its user may do: logging in, looking again when rights have changed, asking before each request.
 
+use std::sync::Arc;
+
 use slotcast_wire::args::Args;
 
 use crate::command::error::CommandError;
+use crate::command::rights::{Denied, Rights};
+use crate::command::spec::Command;
 use crate::pubsub::registry::Kind;
 use crate::session::Session;
 use crate::session::client_line::line;
 use crate::session::context::Context;
 use crate::session::entry::Entry;
 use crate::session::tracking::Scope;
-use crate::session::users::admission::{Denied, admit, may_hear};
+use crate::session::users::admission::{admit, may_hear};
 use crate::session::users::denials::{Denial, MAX_OBJECT};
 use crate::session::users::login::Login;
 
@@ -147,6 +151,15 @@ impl Session {
             return Ok(());
         }
         admit(self.login.user(), entry.name, entry.command, args)
+    }
+
+    /// What a command's script may call ([`permit`](crate::command::permit)); none: everything, or it runs no script.
+    #[inline]
+    pub fn permit(&self, command: &Command) -> Option<Arc<[u8]>> {
+        if self.login.is_unlimited() || !command.runs_scripts() {
+            return None;
+        }
+        self.login.user().permit()
     }
 
     fn note_denial(

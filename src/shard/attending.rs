@@ -20,7 +20,6 @@ use crate::shard::piece::{Piece, Step};
 use crate::shard::proposal::put_request;
 use crate::shard::unit::Occasion;
 use crate::shard::waiters::Waiter;
-use crate::version::NEWEST;
 
 impl Shard {
     /// Joins the queues of the keys that a request waits for, and is asked at once if it is the first and there is
@@ -81,15 +80,7 @@ impl Shard {
     /// Without a log, or for a read: on the thread that has brought the element.
     fn ask_here(&self, waiter: &Arc<Waiter>) {
         let (now, seed) = (self.stamp.now(), self.stamp.seed());
-        let occasion = Occasion {
-            now,
-            seed,
-            asker: waiter.asker,
-            index: None,
-            rules: NEWEST,
-            here: true,
-            repeated: None,
-        };
+        let occasion = Occasion::local(now, seed, waiter.asker);
         let mut bytes = Vec::new();
         let is_served = self.serve(waiter, occasion, &mut Reply::new(&mut bytes, waiter.proto));
         let (reply, answer) = oneshot::channel();
@@ -115,15 +106,7 @@ impl Shard {
             && let Ok(needs) = needs(command, args)
         {
             let (now, seed) = (self.stamp.now(), self.stamp.seed());
-            let occasion = Occasion {
-                now,
-                seed,
-                asker: Asker::default(),
-                index: None,
-                rules: NEWEST,
-                here: true,
-                repeated: None,
-            };
+            let occasion = Occasion::local(now, seed, Asker::default());
             self.write((command, args), &needs, occasion, &mut Reply::new(&mut Vec::new(), Proto::Resp2));
         }
     }

@@ -17,9 +17,10 @@ use crate::id::TransferId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::effect::Change;
 use crate::keyspace::locked::Needs;
+use crate::shard::asker::Asker;
 use crate::shard::proposal::{self, Unit};
 use crate::shard::transfer::Piece;
-use crate::time::Millis;
+use crate::shard::unit::Occasion;
 use crate::topology::migrations::SINCE;
 use crate::tracking::slots::Slots;
 
@@ -28,8 +29,6 @@ const MAX_WAITING: usize = 64 << 20;
 
 /// A request of a unit.
 type Request<'a> = (&'static Command, Args<'a>);
-/// The rules, the time and the seed that a unit was executed with.
-type Executed = (u16, Millis, u64);
 
 /// See the module's documentation.
 pub struct Departure {
@@ -87,7 +86,8 @@ impl Departure {
         for library in keyspace.libraries.all() {
             let words = [&b"FUNCTION"[..], b"LOAD", b"REPLACE", &library.text];
             let request: OwnedArgs = words.into_iter().collect();
-            self.put(keyspace, (slot, 0), &Unit::Request(request.encoded()), (SINCE, 0, 0));
+            let executed = Occasion { rules: SINCE, ..Occasion::local(0, 0, Asker::default()) };
+            self.put(keyspace, (slot, 0), &Unit::Request(request.encoded()), executed);
         }
     }
 
@@ -118,7 +118,7 @@ impl Departure {
         keyspace: &Keyspace,
         unit: &Unit<'_>,
         requests: &[Request<'_>],
-        executed: Executed,
+        executed: Occasion,
     ) {
         if sweeps(requests) {
             return self.lose("all keys were removed meanwhile");
@@ -141,7 +141,7 @@ impl Departure {
         keyspace: &Keyspace,
         keys: impl Iterator<Item = &'k [u8]>,
         change: Change,
-        executed: Executed,
+        executed: Occasion,
     ) {
         for key in keys {
             let slot = slot_of(key);
@@ -156,7 +156,7 @@ impl Departure {
     }
 
     /// The taker may not know the script that EVALSHA means, or another function by the name that FCALL says.
-    fn explain(&mut self, keyspace: &Keyspace, slot: u16, (command, args): Request<'_>, executed: Executed) {
+    fn explain(&mut self, keyspace: &Keyspace, slot: u16, (command, args): Request<'_>, executed: Occasion) {
         if command.name == "fcall" {
             let library = keyspace.libraries.find(args.at(1));
             let sha = library.as_ref().map_or("", |(library, _)| &library.sha);
@@ -172,10 +172,11 @@ impl Departure {
         }
     }
 
-    fn put(&mut self, keyspace: &Keyspace, (slot, version): (u16, u32), unit: &Unit<'_>, executed: Executed) {
-        let ((rules, time, seed), mut entry) = (executed, Vec::new());
+    fn put(&mut self, keyspace: &Keyspace, (slot, version): (u16, u32), unit: &Unit<'_>, executed: Occasion) {
+        let (Occasion { rules, now, seed, permit, .. }, mut entry) = (executed, Vec::new());
         // Whoever executes it counts its seed up first.
-        proposal::begin(rules, time, seed.wrapping_sub(1), &mut entry);
+        proposal::begin(rules, now, seed.wrapping_sub(1), &mut entry);
+        proposal::put_permit(permit, &mut entry);
         proposal::put(unit, &mut entry);
         let lineage = keyspace.lineage.load(Ordering::Acquire);
         Piece::Entry { slot, version, lineage, entry: &entry }.put(&mut self.pieces);

@@ -23,6 +23,8 @@ const AHEAD: usize = FETCHED_AT_ONCE;
 pub struct Parsed<'a> {
     /// The unit.
     pub unit: Result<Unit<'a>, Malformed>,
+    /// What its scripts may call.
+    pub permit: &'a [u8],
     /// A request's row and the slots it needs; none: a newer version wrote it, or it is another kind of unit.
     pub resolved: Option<(&'static Command, Option<Needs>)>,
 }
@@ -72,7 +74,13 @@ impl<'a> Lookahead<'a> {
     fn look(&mut self, keyspace: &Keyspace) {
         self.taken = 0;
         self.parsed.reserve(AHEAD);
-        for unit in self.units.by_ref().take(AHEAD) {
+        while self.parsed.len() < AHEAD
+            && let Some(unit) = self.units.next()
+        {
+            let (permit, unit) = match unit {
+                Ok(Unit::Permit(permit)) => (permit, self.units.next().unwrap_or(Err(Malformed))),
+                unit => (&[][..], unit),
+            };
             let at = self.parsed.len();
             if self.requests.len() == at {
                 self.requests.push(Request::default());
@@ -85,7 +93,7 @@ impl<'a> Lookahead<'a> {
             if let Some((_, Some(Needs::Slot(slot)))) = resolved {
                 keyspace.prefetch_slot(slot);
             }
-            self.parsed.push_back(Parsed { unit, resolved });
+            self.parsed.push_back(Parsed { unit, permit, resolved });
         }
         if self.parsed.len() > 1 {
             self.fetch(keyspace);
@@ -99,6 +107,7 @@ impl<'a> Lookahead<'a> {
             if let Parsed {
                 unit: Ok(Unit::Request(encoded)),
                 resolved: Some((command, Some(Needs::Slot(slot)))),
+                ..
             } = parsed
                 && let Some(position) = likely_key(command)
             {

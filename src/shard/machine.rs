@@ -77,10 +77,10 @@ impl Entry<'_> {
     }
 
     /// Of its next unit.
-    fn occasion(&mut self, asker: Asker) -> Occasion {
+    fn occasion(&mut self, asker: Asker) -> Occasion<'static> {
         self.seed = self.seed.wrapping_add(1);
         let Entry { now, seed, rules, here, repeated, .. } = *self;
-        Occasion { now, seed, asker, index: Some(self.index), rules, here, repeated }
+        Occasion { now, seed, asker, permit: &[], index: Some(self.index), rules, here, repeated }
     }
 }
 
@@ -98,7 +98,8 @@ impl ShardMachine {
         reply: &mut Reply<'_>,
     ) -> Option<Option<Vec<usize>>> {
         let occasion = entry.occasion(asker);
-        let (Parsed { unit, resolved }, request) = entry.units.next(&self.shard.keyspace)?;
+        let (Parsed { unit, permit, resolved }, request) = entry.units.next(&self.shard.keyspace)?;
+        let occasion = Occasion { permit, ..occasion };
         match &unit {
             Ok(Unit::Request(encoded)) => {
                 let Some((command, needs)) = resolved else {
@@ -111,8 +112,7 @@ impl ShardMachine {
                 if entry.refused.is_none() {
                     self.shard.write(request, &needs, occasion, reply);
                     if let (Some(departure), Ok(unit)) = (&mut entry.departure, &unit) {
-                        let executed = (occasion.rules, occasion.now, occasion.seed);
-                        departure.note(&self.shard.keyspace, unit, &[request], executed);
+                        departure.note(&self.shard.keyspace, unit, &[request], occasion);
                     }
                 }
                 None
@@ -139,7 +139,7 @@ impl ShardMachine {
                 self.transfer(entry, step);
                 None
             }
-            Err(Malformed) => {
+            Ok(Unit::Permit(_)) | Err(Malformed) => {
                 entry.stop_at("an unknown kind of entry".into());
                 None
             }
@@ -175,12 +175,7 @@ impl ShardMachine {
         let ends = self.shard.transaction(watched, &resolved, occasion, reply);
         if let Some(departure) = &mut entry.departure {
             let unit = Unit::Transaction { watched: watched.to_vec(), requests: requests.to_vec() };
-            departure.note(
-                &self.shard.keyspace,
-                &unit,
-                &resolved,
-                (occasion.rules, occasion.now, occasion.seed),
-            );
+            departure.note(&self.shard.keyspace, &unit, &resolved, occasion);
         }
         Some(ends)
     }
@@ -190,7 +185,7 @@ impl ShardMachine {
         self.shard.remove(keys, change, occasion);
         if let Some(departure) = &mut entry.departure {
             let removed = keys.iter().copied().filter(|key| ownership.serves(slot_of(key)));
-            departure.note_removed(keyspace, removed, change, (occasion.rules, occasion.now, occasion.seed));
+            departure.note_removed(keyspace, removed, change, occasion);
         }
     }
 
@@ -243,12 +238,7 @@ impl ShardMachine {
         }
         let is_served = self.shard.serve(waiter, occasion, reply);
         if let Some(departure) = &mut entry.departure {
-            departure.note(
-                &self.shard.keyspace,
-                &unit,
-                &[request],
-                (occasion.rules, occasion.now, occasion.seed),
-            );
+            departure.note(&self.shard.keyspace, &unit, &[request], occasion);
         }
         is_served
     }
@@ -256,9 +246,8 @@ impl ShardMachine {
     /// Executes a read that stands between writes.
     fn read(&self, args: Args<'_>, entry: &mut Entry<'_>, asker: Asker, reply: &mut Reply<'_>) {
         let Some(command) = table::resolve(args) else { return };
-        let (now, seed) = (entry.now, self.shard.stamp.seed());
-        let rules = entry.rules;
-        let occasion = Occasion { now, seed, asker, index: None, rules, here: true, repeated: None };
+        let occasion =
+            Occasion { rules: entry.rules, ..Occasion::local(entry.now, self.shard.stamp.seed(), asker) };
         if let Ok(needs) = needs(command, args).map(Needs::closed) {
             entry.refused = self.shard.ownership.missing(&needs);
             if entry.refused.is_none() {

@@ -11,7 +11,6 @@ use crate::shard::Shard;
 use crate::shard::asker::Asker;
 use crate::shard::proposal;
 use crate::shard::unit::Occasion;
-use crate::version::NEWEST;
 
 /// A shard's limit and what is taken of it.
 #[derive(Clone, Copy, Debug)]
@@ -45,11 +44,7 @@ impl Shard {
             None => {
                 let victims: Vec<&[u8]> = victims.iter().map(|key| &**key).collect();
                 let (now, asker) = (self.stamp.now(), Asker::default());
-                self.remove(
-                    &victims,
-                    Change::Evicted,
-                    Occasion { now, seed: 0, asker, index: None, rules: NEWEST, here: true, repeated: None },
-                );
+                self.remove(&victims, Change::Evicted, Occasion::local(now, 0, asker));
             }
         }
         Ok(())

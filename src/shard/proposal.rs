@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entry   = form u8 | leader's time u64 | seed u64 | unit*
-//! form    = 1 | 3                             by the rules of which version of nodes it executes: the first, the second
+//! form    = 1 | 3 | 5                         by the rules of which version of nodes it executes: 1, 2, 3
 //! unit    = 0 | length u32 | request          one request, the RESP bytes the client sent
 //!         | 1 | length u32 | transaction      what EXEC executes, with what WATCH demands
 //!         | 2 | length u32 | key*             remove these if they are past their deadline
@@ -10,11 +10,12 @@
 //!         | 4 | length u32 | after u64, u64   another history begins, if the one so far is `after`
 //!         | 5 | length u32 | transfer         slots come here (see `transfer`)
 //!         | 6 | length u32 | transfer         the same, where it must be on the disks before it counts
+//!         | 7 | length u32 | permit           what the scripts of the next unit may call (see `command/permit`)
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
-//! One of more than a megabyte comes in [parts](crate::shard::parts). An entry with a unit of kind 6 has the version
-//! [`VITAL`] instead of 3, which means the same otherwise.
+//! One of more than a megabyte comes in [parts](crate::shard::parts). An entry with a unit of kind 6 has a form of
+//! [`VITAL`] instead of 3 or 5, which means the same otherwise.
 //!
 //! All integers little-endian. Requests stay as they came: the leader copies bytes, a follower parses them with the
 //! parser that took them in. Decoding never panics and never reads past the end; an entry that doesn't decode was
@@ -31,6 +32,9 @@ use crate::version::{FIRST, understood};
 /// Of entries that all nodes know; 2 is that of [parts](crate::shard::parts).
 const FORM_1: u8 = 1;
 const FORM_2: u8 = 3;
+const FORM_3: u8 = 5;
+const VITAL_2: u8 = VITAL[0];
+const VITAL_3: u8 = VITAL[1];
 const REQUEST: u8 = 0;
 const TRANSACTION: u8 = 1;
 const EXPIRE: u8 = 2;
@@ -38,6 +42,7 @@ const EVICT: u8 = 3;
 const BEGIN_HISTORY: u8 = 4;
 const TRANSFER: u8 = 5;
 const VITAL_TRANSFER: u8 = 6;
+const PERMIT: u8 = 7;
 const HEADER: usize = 1 + 8 + 8;
 /// Bytes in front of a unit: its kind and its length.
 pub const UNIT_HEAD: usize = 1 + 4;
@@ -67,11 +72,17 @@ pub enum Unit<'a> {
     },
     /// Slots come or go: a [`Step`] of a transfer.
     Transfer(&'a [u8]),
+    /// What the scripts of the next unit may call.
+    Permit(&'a [u8]),
 }
 
 /// The start of an entry. `rules`: the [version](crate::version) that all nodes know.
 pub fn begin(rules: u16, time: Millis, seed: u64, out: &mut Vec<u8>) {
-    out.push(if rules <= FIRST { FORM_1 } else { FORM_2 });
+    out.push(match rules {
+        ..=FIRST => FORM_1,
+        2 => FORM_2,
+        _ => FORM_3,
+    });
     out.extend_from_slice(&time.to_le_bytes());
     out.extend_from_slice(&seed.to_le_bytes());
 }
@@ -80,6 +91,15 @@ pub fn begin(rules: u16, time: Millis, seed: u64, out: &mut Vec<u8>) {
 pub fn put_request(request: &[u8], out: &mut Vec<u8>) {
     out.push(REQUEST);
     put_bytes(out, request);
+}
+
+/// Appends what the scripts of the next unit may call, unless that is everything.
+#[inline]
+pub fn put_permit(permit: &[u8], out: &mut Vec<u8>) {
+    if !permit.is_empty() {
+        out.push(PERMIT);
+        put_bytes(out, permit);
+    }
 }
 
 /// Appends a transaction.
@@ -126,6 +146,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Transaction { watched, requests } => {
             put_transaction(watched.iter().copied(), requests.iter().copied(), out);
         }
+        Unit::Permit(permit) => put_permit(permit, out),
         Unit::Expire(keys) => put_expire(keys, out),
         Unit::Evict(keys) => put_evict(keys, out),
         Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
@@ -135,8 +156,8 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
 
 /// Makes an entry one that counts only when it is on the disks of a quorum, if some units that go into it need that.
 pub fn mark(entry: &mut [u8], units: &[u8]) {
-    if let (Some(version), Some(&VITAL_TRANSFER)) = (entry.first_mut(), units.first()) {
-        *version = VITAL;
+    if let (Some(form), Some(&VITAL_TRANSFER)) = (entry.first_mut(), units.first()) {
+        *form = if matches!(*form, FORM_3 | VITAL_3) { VITAL_3 } else { VITAL_2 };
     }
 }
 
@@ -152,7 +173,8 @@ pub fn decode(entry: &[u8]) -> Result<(u16, Millis, u64, Units<'_>), Malformed> 
     let mut from = entry;
     let rules = match take(&mut from)? {
         [FORM_1] => FIRST,
-        [FORM_2 | VITAL] if understood() > FIRST => FIRST + 1,
+        [FORM_2 | VITAL_2] if understood() >= 2 => 2,
+        [FORM_3 | VITAL_3] if understood() >= 3 => 3,
         _ => return Err(Malformed),
     };
     let (time, seed) = (u64::from_le_bytes(take(&mut from)?), u64::from_le_bytes(take(&mut from)?));
@@ -208,6 +230,7 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             }
             Ok(Unit::Transaction { watched, requests })
         }
+        PERMIT => Ok(Unit::Permit(body)),
         EXPIRE => read_keys(body).map(Unit::Expire),
         EVICT => read_keys(body).map(Unit::Evict),
         BEGIN_HISTORY => {

@@ -19,20 +19,22 @@ use crate::keyspace::territory::Territory;
 use crate::shard::Shard;
 use crate::shard::asker::Asker;
 use crate::time::Millis;
-use crate::version::understood;
+use crate::version::{NEWEST, understood};
 
 /// One request of a unit, resolved.
 pub type Resolved<'a> = (&'static Command, Args<'a>);
 
 /// When and for whom a unit executes.
 #[derive(Clone, Copy, Debug)]
-pub struct Occasion {
+pub struct Occasion<'a> {
     /// The log's time.
     pub now: Millis,
     /// Start of the unit's random sequence.
     pub seed: u64,
     /// Who asked.
     pub asker: Asker,
+    /// What its scripts may call ([`permit`](crate::command::permit)).
+    pub permit: &'a [u8],
     /// The log entry it is part of; none: it is a read, or runs without a log.
     pub index: Option<u64>,
     /// By the rules of which [version](crate::version): those that this entry's leader knew all nodes to know.
@@ -42,6 +44,14 @@ pub struct Occasion {
     /// A shard of this lineage has executed it, whose slot is on its way here: it changes the keys, and nobody hears of it
     /// again.
     pub repeated: Option<u64>,
+}
+
+impl Occasion<'_> {
+    /// Of what this node executes by itself, outside of any log.
+    #[inline]
+    pub fn local(now: Millis, seed: u64, asker: Asker) -> Self {
+        Self { now, seed, asker, permit: &[], index: None, rules: NEWEST, here: true, repeated: None }
+    }
 }
 
 impl Shard {
@@ -76,7 +86,7 @@ impl Shard {
     ) -> Lookups {
         let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, &Nobody);
         self.remember((command, args), occasion);
-        locked.counts_uses = !occasion.asker.no_touch;
+        (locked.counts_uses, locked.permit) = (!occasion.asker.no_touch, occasion.permit);
         if occasion.asker.stamped {
             let remaining = remaining(&locked, (command, args), occasion.now);
             reply.raw(&self.stamp_of(self.history.applied(), remaining));
@@ -103,6 +113,7 @@ impl Shard {
     ) {
         let mut locked =
             Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, &Nobody).over(territory);
+        locked.permit = occasion.permit;
         execute(command, &mut locked, args, reply);
         if !locked.messages.is_empty() {
             self.observer.publish(occasion.here, &locked.messages);
@@ -178,11 +189,11 @@ impl Shard {
     }
 
     #[inline]
-    pub(super) fn lock_for(&self, needs: &Needs, occasion: Occasion) -> Locked<'_> {
+    pub(super) fn lock_for<'a>(&'a self, needs: &Needs, occasion: Occasion<'a>) -> Locked<'a> {
         let is_new = occasion.repeated.is_none();
         let audience: &dyn Audience = if is_new { self } else { &Nobody };
         let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, audience);
-        (locked.lineage, locked.rules) = (occasion.repeated, occasion.rules);
+        (locked.lineage, locked.rules, locked.permit) = (occasion.repeated, occasion.rules, occasion.permit);
         locked.events.note(is_new && self.observer.wants_events(occasion.here));
         locked
     }

@@ -13,7 +13,6 @@ use crate::shard::asker::Asker;
 use crate::shard::proposal;
 use crate::shard::proposer::Proposer;
 use crate::shard::unit::Occasion;
-use crate::version::NEWEST;
 
 /// Records the walk looks at in a step.
 pub const WALK_BUDGET: usize = 20_000;
@@ -51,15 +50,7 @@ impl Upkeep {
             }
             None => {
                 let keys: Vec<&[u8]> = keys.iter().map(|key| &**key).collect();
-                let occasion = Occasion {
-                    now,
-                    seed: 0,
-                    asker: Asker::default(),
-                    index: None,
-                    rules: NEWEST,
-                    here: true,
-                    repeated: None,
-                };
+                let occasion = Occasion::local(now, 0, Asker::default());
                 shard.remove(&keys, Change::Expired, occasion)
             }
         }

@@ -152,6 +152,20 @@ impl Cluster {
         assert!(Command::new("kill").args(["-s", signal, &pid]).status().unwrap().success());
     }
 
+    /// Waits until all nodes hold the same, as they do where each has a copy of every shard.
+    pub fn has_equal_copies(&self) {
+        let begun = Instant::now();
+        loop {
+            let digests: Vec<_> =
+                self.ports.iter().map(|port| ask(*port, &["DEBUG", "DIGEST"]).unwrap()).collect();
+            if digests.iter().all(|digest| *digest == digests[0] && !digest.starts_with('-')) {
+                return;
+            }
+            assert!(begun.elapsed() < LIMIT, "copies differ: {digests:?}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     pub fn log(&self, n: usize) -> String {
         std::fs::read_to_string(self.dir.join(n.to_string()).join("log")).unwrap()
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Cluster, Connection, LIMIT, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, PATIENT, ask};
 
 /// What a node itself answers, as soon as it can.
 fn answer(port: u16, words: &[&str]) -> String {
@@ -126,4 +126,52 @@ fn keys_move_to_another_cluster_by_slots() {
     assert_eq!(cluster.ask(&wanted), "+NOKEY");
     let apart = ["MIGRATE", "127.0.0.1", &there, "", "0", "5000", "KEYS", "a", "b"];
     assert!(answer(cluster.ports[0], &apart).starts_with("-CROSSSLOT"));
+}
+
+/// So many lines of the replies to a pipeline of a user that has the key `{a}mine` only, and no DEL.
+pub fn as_limited_user(cluster: &Cluster, requests: &[&str], lines: usize) -> Vec<String> {
+    assert_eq!(cluster.ask(&["ACL", "SETUSER", "bob", "on", ">pw", "~{a}mine", "+@all", "-del"]), "+OK");
+    let begun = Instant::now();
+    for port in cluster.ports.iter().cycle() {
+        assert!(begun.elapsed() < LIMIT, "nobody serves the user");
+        let mut user = Connection::open(*port);
+        if user.ask("AUTH bob pw") == "+OK" {
+            user.send(&(requests.join("\r\n") + "\r\n"));
+            let first = user.line();
+            if !first.starts_with("-MOVED") {
+                return std::iter::once(first).chain((1..lines).map(|_| user.line())).collect();
+            }
+        }
+    }
+    unreachable!()
+}
+
+#[test]
+fn every_copy_refuses_what_a_script_s_user_might_not_do_when_it_asked() {
+    let mut cluster = Cluster::start("permits", &PATIENT);
+    assert_eq!(cluster.ask(&["SET", "{a}secret", "1"]), "+OK");
+    let call = |eval, words| format!("{eval} \"return redis.call(unpack(ARGV))\" 1 {{a}}mine {words}");
+    let (own, foreign) = (call("EVAL", "incr {a}mine"), call("EVAL", "incr {a}secret"));
+    let (key, command) = ("can't access at least one of the keys", "can't run this command");
+    let expected = [
+        (&*own, ":1"),
+        (&foreign, key),
+        (&call("EVAL", "del {a}mine"), command),
+        (&own, ":2"),
+        (&call("EVAL_RO", "strlen {a}secret"), key),
+        ("EVAL \"return redis.call('publish', 'news', 1)\" 0", "can't publish"),
+        ("MULTI", "+OK"),
+        (&foreign, "+QUEUED"),
+        ("EXEC", "*1"),
+        ("", key),
+    ];
+    let replies = as_limited_user(&cluster, &expected.map(|(request, _)| request), expected.len());
+    assert!(replies.iter().zip(expected).all(|(reply, (_, part))| reply.contains(part)), "{replies:?}");
+    // A copy that goes through its log again does not ask what the user may do by now.
+    assert_eq!(cluster.ask(&["ACL", "SETUSER", "bob", "~*", "+@all"]), "+OK");
+    cluster.kill(2);
+    cluster.run(2);
+    cluster.serves();
+    cluster.has_equal_copies();
+    assert_eq!([cluster.ask(&["GET", "{a}mine"]), cluster.ask(&["GET", "{a}secret"])], ["2", "1"]);
 }

@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, PATIENT, ask};
+use crate::scripts::as_limited_user;
 
 /// A write that version 1 does not know.
 const NEW: [&str; 4] = ["SETBIT", "bits", "1", "1"];
@@ -87,6 +88,7 @@ fn a_rolling_upgrade_has_no_errors_and_new_commands_wait_for_its_end() {
     over.store(true, Ordering::Relaxed);
     let writes = writing.join().unwrap();
     eventually(&cluster, "all copies are equal", || have_all(&cluster, writes));
+    cluster.has_equal_copies();
     assert_eq!(reply(&cluster.ports, &["STRLEN", "long"]), format!(":{}", long.len()));
 }
 
@@ -123,4 +125,24 @@ fn an_old_version_stops_at_what_it_does_not_know_and_a_new_one_goes_on_from_ther
     cluster.kill(0);
     assert_eq!(cluster.ask(&["GETBIT", "bits", "1"]), ":1");
     cluster.has(0..40);
+}
+
+#[test]
+fn scripts_keep_to_the_rules_of_version_2_until_the_last_node_is_upgraded() {
+    let mut cluster = Cluster::of_version(Some(2), NODES, "upgrade-scripts", &PATIENT);
+    assert_eq!(cluster.ask(&["RPUSH", "list", "a", "b"]), ":2");
+    let pop = ["EVAL", "return #redis.call('blpop', KEYS[1], 0)", "1", "list"];
+    let limited = |cluster: &Cluster| as_limited_user(cluster, &["EVAL \"return 1\" 1 {a}mine"], 1).remove(0);
+    cluster.version = None;
+    for n in 0..NODES {
+        assert!(reply(&cluster.ports, &pop).contains("not allowed from script"));
+        assert!(limited(&cluster).starts_with("-ERR EVAL works once all nodes know it"));
+        cluster.stop(n);
+        cluster.run(n);
+        cluster.serves();
+    }
+    eventually(&cluster, "a script may call BLPOP", || reply(&cluster.ports, &pop) == ":2");
+    eventually(&cluster, "a limited user may run scripts", || limited(&cluster) == ":1");
+    assert_eq!(cluster.ask(&["LLEN", "list"]), ":1");
+    cluster.has_equal_copies();
 }

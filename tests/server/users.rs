@@ -159,3 +159,34 @@ fn users_of_the_configuration_are_there() {
     assert_eq!(user.ask("ACL DELUSER bob"), "(integer) 1");
     assert_eq!(other.ask("PING"), "closed");
 }
+
+#[test]
+fn a_script_may_do_what_its_user_may() {
+    let (_node, mut admin, mut user) = limited("~a* %R~r* &news +@all -@dangerous -xinfo|groups -time");
+    let library = "#!lua name=all\nredis.register_function('any', function(_, words) return redis.call(unpack(words)) end)";
+    admin.send(["FUNCTION", "LOAD", library].into_iter().collect::<OwnedArgs>().encoded());
+    assert_eq!(admin.next().unwrap().to_string(), "\"all\"");
+    let (key, command) = ("can't access at least one of the keys", "can't run this command");
+    for (words, part) in [
+        ("set a 1", "OK"),
+        ("get r", "(nil)"),
+        ("blpop alist 0", "(nil)"),
+        ("publish news 1", "(integer) 0"),
+        ("set r 1", key),
+        ("GET secret", key),
+        ("sort alist get secret*", key),
+        ("flushall", command),
+        ("xinfo GROUPS a", command),
+        ("time", command),
+        ("publish other 1", "can't publish"),
+    ] {
+        for script in ["EVAL return(redis.call(unpack(ARGV))) 0", "FCALL any 0"] {
+            let request = format!("{script} {words}");
+            let replies =
+                pipelined(&mut user, &[&request, "MULTI", "SELECT 1", &request, "SELECT 0", "EXEC"]);
+            assert!(replies[0].contains(part) && replies[5].contains(part), "{request}: {replies:?}");
+        }
+    }
+    admin.ask("ACL SETUSER bob -set");
+    assert!(user.ask("FCALL any 0 set a 2").contains(command));
+}

@@ -31,7 +31,6 @@ use slotcast::topology::PortKind;
 use slotcast::topology::route::{Route, route};
 use slotcast::topology::view::View;
 use slotcast::tracking::backlog::Form;
-use slotcast::version::NEWEST;
 use slotcast::wal::simulated::SimulatedDisk;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::{Frame, FrameDecoder};
@@ -261,9 +260,9 @@ impl Connection {
         Asker { author: Some(self.author), tracking: !self.stamped, stamped: self.stamped, no_touch: false }
     }
 
-    fn occasion(&self, shard: &Shard) -> Occasion {
+    fn occasion(&self, shard: &Shard) -> Occasion<'static> {
         let (now, seed) = (shard.stamp.now(), shard.stamp.seed());
-        Occasion { now, seed, asker: self.asker(), index: None, rules: NEWEST, here: true, repeated: None }
+        Occasion::local(now, seed, self.asker())
     }
 
     async fn read(&self, shard: &Arc<Shard>, requests: &[OwnedArgs], leased: bool) -> Halt {

@@ -1,93 +1,15 @@
-//! What a user may do: **the** decision, which every request goes through. Pure: the user's rights, a row, arguments.
-//!
-//! A request is allowed if one selector allows all of it: the command, each key in the way it is used, each channel. Where
-//! the keys are the rows say, as for routing; so a command cannot touch a key that is not looked at here.
+//! What a user may do. Every request goes through [`admit`], and what a script calls through the same decision
+//! ([`rights`](crate::command::rights)).
 
 use slotcast_wire::args::Args;
 
-use crate::command::comparison::Comparison;
-use crate::command::error::CommandError;
-use crate::command::spec::{Command, Flags, KeySpec};
-use crate::session::users::selector::{Access, Selector};
+use crate::command::rights::{Denied, admit_by_any};
+use crate::command::spec::Command;
 use crate::session::users::user::User;
-
-/// What is not allowed. Ordered: of several selectors' reasons the last in this order is told, as it came closest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Denied {
-    /// The command.
-    Command,
-    /// The key that is the argument at this position.
-    Key(usize),
-    /// The channel that is.
-    Channel(usize),
-}
 
 /// Whether a user may send this request; `name`: the command's whole name, `config|set`.
 pub fn admit(user: &User, name: &str, command: &Command, args: Args<'_>) -> Result<(), Denied> {
-    let mut closest = Denied::Command;
-    for selector in user.selectors() {
-        match admitted_by(selector, name, command, args) {
-            Ok(()) => return Ok(()),
-            Err(denied) => closest = closest.max(denied),
-        }
-    }
-    Err(closest)
-}
-
-fn admitted_by(selector: &Selector, name: &str, command: &Command, args: Args<'_>) -> Result<(), Denied> {
-    let first = args.get(if name.contains('|') { 2 } else { 1 });
-    if !command.flags.has(Flags::NO_AUTH) && !selector.admits_command(name, first) {
-        return Err(Denied::Command);
-    }
-    // What a script calls is not looked at one by one, so it takes a user who may do everything.
-    if command.runs_scripts() && !selector.is_unlimited() {
-        return Err(Denied::Command);
-    }
-    for spec in command.keys.iter().filter(|spec| !spec.flags.contains("not_key")) {
-        let access = access(spec, name, args);
-        let only = Command { keys: std::slice::from_ref(spec), ..*command };
-        // Where the keys can't be told, the command is refused for that before it touches any.
-        for at in only.key_positions(args).unwrap_or_default() {
-            if !selector.admits_key(args.at(at as usize), access) {
-                return Err(Denied::Key(at as usize));
-            }
-        }
-    }
-    if let Some(at) = command.names_by_content(args).filter(|_| !selector.admits_reading_all(b"")) {
-        return Err(Denied::Key(at));
-    }
-    for at in channels(name, args.len()) {
-        if !selector.admits_channel(args.at(at), name == "psubscribe") {
-            return Err(Denied::Channel(at));
-        }
-    }
-    Ok(())
-}
-
-/// What a command does to the keys of a specification.
-fn access(spec: &KeySpec, name: &str, args: Args<'_>) -> Access {
-    let has = |word: &str| spec.flags.split(' ').any(|flag| flag == word);
-    let (read, write) = (has("ACCESS"), has("INSERT") || has("UPDATE") || has("DELETE"));
-    let says = |word: &[u8], from| args.from(from).iter().any(|arg| arg.eq_ignore_ascii_case(word));
-    match name {
-        // It returns the old value only if it is asked to; and who may compare it can guess it.
-        "set" => {
-            let compares = || args.from(3).iter().any(|word| Comparison::named(word).is_some());
-            Access { read: read && (says(b"get", 3) || compares()), write }
-        }
-        "delex" => Access { read: args.len() > 2, write },
-        "bitfield" => Access { read, write: write && (says(b"set", 2) || says(b"incrby", 2)) },
-        _ => Access { read, write },
-    }
-}
-
-/// Positions of the arguments that are channels to listen or send to.
-fn channels(name: &str, count: usize) -> std::ops::Range<usize> {
-    match name {
-        "subscribe" | "psubscribe" | "ssubscribe" => 1..count,
-        "publish" | "spublish" => 1..2,
-        _ => 0..0,
-    }
+    admit_by_any(user.selectors(), name, command, args)
 }
 
 /// Whether a user may be told which keys change that begin so: it needs the right to read all of them.
@@ -95,43 +17,12 @@ pub fn may_hear(user: &User, prefix: &[u8]) -> bool {
     user.selectors().any(|selector| selector.admits_reading_all(prefix))
 }
 
-impl Denied {
-    /// The answer.
-    pub fn error(self, name: &str) -> CommandError {
-        let what = match self {
-            Self::Command => format!("run the '{name}' command"),
-            Self::Key(_) => "access one of the keys used as arguments".to_owned(),
-            Self::Channel(_) => "access one of the channels used as arguments".to_owned(),
-        };
-        CommandError(format!("NOPERM this user has no permissions to {what}").into())
-    }
-
-    /// The answer within EXEC, to a request that was allowed when it was queued.
-    pub fn later_error(self) -> CommandError {
-        let why = match self {
-            Self::Command => "no permission to execute the command or subcommand",
-            Self::Key(_) => "no permission to touch the specified keys",
-            Self::Channel(_) => "no permission to access one of the channels used as arguments",
-        };
-        CommandError(format!("NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer allowed for the following reason: {why}").into())
-    }
-
-    /// What ACL DRYRUN says.
-    pub fn verbose(self, name: &str, args: Args<'_>) -> Vec<u8> {
-        let (what, object, kind) = match self {
-            Self::Command => ("run the '", name.as_bytes(), "' command"),
-            Self::Key(at) => ("access the '", args.at(at), "' key"),
-            Self::Channel(at) => ("access the '", args.at(at), "' channel"),
-        };
-        [b"This user has no permissions to ", what.as_bytes(), object, kind.as_bytes()].concat()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use slotcast_wire::args::OwnedArgs;
 
     use super::*;
+    use crate::command::permit::{self, callable};
     use crate::session::table::{entries, vocabulary};
     use crate::session::users::user::join_selectors;
 
@@ -143,7 +34,16 @@ mod tests {
     fn asks(user: &User, request: &str) -> Result<(), Denied> {
         let args: OwnedArgs = request.split(' ').collect();
         let (name, command) = vocabulary().resolve(args.as_args()).expect("a command");
-        admit(user, name, command, args.as_args())
+        let admitted = admit(user, name, command, args.as_args());
+        if callable().iter().any(|callable| callable == name) {
+            let permit = user.permit().unwrap_or_default();
+            assert_eq!(
+                permit::admit(&permit, name, command, args.as_args()),
+                admitted,
+                "in a script: {request}"
+            );
+        }
+        admitted
     }
 
     #[test]
@@ -182,6 +82,28 @@ mod tests {
         assert_eq!(asks(&user, "set a 1"), Err(Denied::Key(1)));
         assert_eq!((asks(&user, "copy c d"), asks(&user, "copy d c")), (Ok(()), Err(Denied::Key(1))));
         assert_eq!(asks(&user, "del a"), Err(Denied::Command));
+    }
+
+    #[test]
+    fn a_script_may_call_what_its_user_may_send() {
+        let users = [
+            "",
+            "+@all ~*",
+            "+@all -@dangerous ~* &a*",
+            "+@read ~* (+set ~a)",
+            "+@all -xinfo|stream -get +get|a ~a ~b",
+            "+xinfo +select|0 +publish %R~* &b",
+            "+@all ~ &",
+            "+@write %W~a %R~b",
+            "+get (+@all ~* &*)",
+        ];
+        for user in users.map(user) {
+            for name in callable() {
+                for rest in ["a a a a", "A b 1 a", "b get * b", "0 1 a b", "1 a b a"] {
+                    let _ = asks(&user, &format!("{} {rest} 1 1 1 1", name.replace('|', " ")));
+                }
+            }
+        }
     }
 
     #[test]

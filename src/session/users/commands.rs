@@ -97,6 +97,13 @@ impl CommandRules {
 }
 
 impl Allowed {
+    /// `+select|0` for each command that is allowed with a certain first argument.
+    pub fn first_word_rules(&self) -> Vec<Vec<u8>> {
+        let pairs =
+            self.first_words.iter().flat_map(|(name, words)| words.iter().map(move |word| (name, word)));
+        pairs.map(|(name, word)| format!("+{name}|{word}").into_bytes()).collect()
+    }
+
     /// Whether a command may run; `first`: its first argument.
     pub fn admits(&self, name: &str, first: Option<&[u8]>) -> bool {
         self.all

@@ -1,6 +1,8 @@
 //! One set of rights: commands, the keys they may touch, the channels they may use. A user has one, and may have further
 //! ones beside it; a request must be allowed by one of them as a whole.
 
+use crate::command::permit;
+use crate::command::rights::{Access, Rights};
 use crate::glob;
 use crate::session::users::commands::{Allowed, CommandRules};
 use crate::session::users::rule::RuleError;
@@ -26,23 +28,6 @@ enum Patterns<T> {
 impl<T> Default for Patterns<T> {
     fn default() -> Self {
         Self::These(Vec::new())
-    }
-}
-
-/// What is done to a key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Access {
-    /// Its value is returned or copied.
-    pub read: bool,
-    /// It is changed or removed.
-    pub write: bool,
-}
-
-impl Access {
-    const BOTH: Self = Self { read: true, write: true };
-
-    fn includes(self, other: Self) -> bool {
-        (self.read || !other.read) && (self.write || !other.write)
     }
 }
 
@@ -126,21 +111,6 @@ impl Selector {
         self.allowed.all && matches!((&self.keys, &self.channels), (Patterns::All, Patterns::All))
     }
 
-    /// Whether a command may run; `first`: its first argument.
-    pub fn admits_command(&self, name: &str, first: Option<&[u8]>) -> bool {
-        self.allowed.admits(name, first)
-    }
-
-    /// Whether a key may be touched so.
-    pub fn admits_key(&self, key: &[u8], access: Access) -> bool {
-        match &self.keys {
-            Patterns::All => true,
-            Patterns::These(keys) => {
-                keys.iter().any(|known| known.access.includes(access) && glob::matches(&known.pattern, key))
-            }
-        }
-    }
-
     /// Whether every key that begins so may be read.
     pub fn admits_reading_all(&self, prefix: &[u8]) -> bool {
         self.readable().any(|head| prefix.starts_with(head))
@@ -157,13 +127,10 @@ impl Selector {
         all.into_iter().chain(heads.filter(|head| !head.iter().any(|byte| b"*?[\\".contains(byte))))
     }
 
-    /// Whether a channel may be used; as a pattern, only one that is allowed by its letter.
-    pub fn admits_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
-        match &self.channels {
-            Patterns::All => true,
-            Patterns::These(known) if is_pattern => known.iter().any(|pattern| **pattern == *channel),
-            Patterns::These(known) => known.iter().any(|pattern| glob::matches(pattern, channel)),
-        }
+    /// Appends its line of a [permit](crate::command::permit).
+    pub fn put_permit(&self, out: &mut Vec<u8>) {
+        let rules = [self.key_words(), self.channel_words(), self.allowed.first_word_rules()].concat();
+        permit::put_selector(&rules, |name| self.allowed.admits(name, None), out);
     }
 
     /// `~a* %R~b*`
@@ -204,6 +171,33 @@ impl Selector {
         words.extend(self.channel_words());
         words.extend(self.command_words());
         words
+    }
+}
+
+impl Rights for &Selector {
+    fn admits_command(&self, name: &str, first: Option<&[u8]>) -> bool {
+        self.allowed.admits(name, first)
+    }
+
+    fn admits_key(&self, key: &[u8], access: Access) -> bool {
+        match &self.keys {
+            Patterns::All => true,
+            Patterns::These(keys) => {
+                keys.iter().any(|known| known.access.includes(access) && glob::matches(&known.pattern, key))
+            }
+        }
+    }
+
+    fn reads_all(&self) -> bool {
+        self.admits_reading_all(b"")
+    }
+
+    fn admits_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
+        match &self.channels {
+            Patterns::All => true,
+            Patterns::These(known) if is_pattern => known.iter().any(|pattern| **pattern == *channel),
+            Patterns::These(known) => known.iter().any(|pattern| glob::matches(pattern, channel)),
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! A user: who may log in as it, and what it may do then. Made of rules as ACL SETUSER takes them, and shown as such.
 
+use std::sync::{Arc, OnceLock};
+
 use sha2::{Digest, Sha256};
 
 use crate::session::users::rule::RuleError;
@@ -20,6 +22,8 @@ pub struct User {
     /// Further rights, each a whole.
     selectors: Vec<Selector>,
     all_channels: bool,
+    /// Made when its first script runs.
+    permit: OnceLock<Arc<[u8]>>,
 }
 
 impl User {
@@ -66,6 +70,7 @@ impl User {
     }
 
     fn work_out(&mut self, vocabulary: &Vocabulary) {
+        self.permit.take();
         self.root.work_out(vocabulary);
         self.selectors.iter_mut().for_each(|selector| selector.work_out(vocabulary));
     }
@@ -133,6 +138,17 @@ impl User {
     /// Whether everything is allowed to it.
     pub fn is_unlimited(&self) -> bool {
         self.root.is_unlimited()
+    }
+
+    /// What its scripts may call ([`permit`](crate::command::permit)); none: everything.
+    pub fn permit(&self) -> Option<Arc<[u8]>> {
+        let written = || {
+            let mut permit = Vec::new();
+            self.selectors().for_each(|selector| selector.put_permit(&mut permit));
+            permit.into()
+        };
+        let is_limited = !self.selectors().any(Selector::is_unlimited);
+        is_limited.then(|| self.permit.get_or_init(written).clone())
     }
 
     /// Its rights, one after another.
@@ -206,6 +222,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::command::rights::Rights;
     use crate::session::table::vocabulary;
 
     fn words(user: &User) -> String {
