@@ -101,7 +101,7 @@ impl Runner {
         args: Args<'_>,
         out: &mut Vec<u8>,
     ) -> Result<(Vec<Effect>, Vec<Occurrence>), CommandError> {
-        let command = table::resolve(args)?.command;
+        let command = table::entry_of(args)?.command;
         let needs = needs(command, args).map_err(|_| refusal(command, args))?;
         self.seed += 1;
         let mut locked = Locked::new(&self.keyspace, &needs, self.now, self.seed, &Everybody);

@@ -14,7 +14,7 @@ use slotcast::keyspace::effect::{Effect, Everybody};
 use slotcast::keyspace::expiry::lapsed;
 use slotcast::keyspace::locked::{Locked, Needs};
 use slotcast::keyspace::snapshot::{Reader, digest};
-use slotcast::session::table::resolve;
+use slotcast::session::table::entry_of;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 use slotcast_wire::reply::{Proto, Reply};
@@ -291,7 +291,7 @@ impl Server {
     fn ask_seeded(&self, words: &[String], seed: u64) -> (Frame, Vec<Effect>) {
         let args: OwnedArgs = words.iter().collect();
         let args = args.as_args();
-        let command = resolve(args).expect("a command and arguments that fit").command;
+        let command = entry_of(args).expect("a command and arguments that fit").command;
         let mut locked =
             Locked::new(&self.keyspace, &needs(command, args).expect("keys"), self.now, seed, &Everybody);
         let mut out = Vec::new();

@@ -39,12 +39,12 @@ use slotcast::session::clients::Clients;
 use slotcast::session::context::Context;
 use slotcast::session::migration::Migration;
 use slotcast::session::saves::Saves;
-use slotcast::session::table::{resolve, vocabulary};
+use slotcast::session::table::{entry_of, vocabulary};
 use slotcast::session::users::{Rules, Users};
 use slotcast::session::verdict::{Copies, Verdict};
 use slotcast::time::Clock;
 use slotcast::topology::change::Change;
-use slotcast::topology::view::{Observed, View};
+use slotcast::topology::view::{SeenLeadership, View};
 use slotcast::topology::{Leadership, Node, PortKind, Topology};
 use slotcast::version::NEWEST;
 use slotcast_wire::args::OwnedArgs;
@@ -93,7 +93,7 @@ fn lead(view: &mut View, port: u16, shard: u32) {
     let epoch = topology.epoch + 1;
     topology.apply(epoch, &Change::Lead { shard, leadership: Leadership { term, node } });
     view.topology = topology.into();
-    view.observed.insert(shard, Observed { term, leader: Some(node), serving: node == view.me });
+    view.observed.insert(shard, SeenLeadership { term, leader: Some(node), serving: node == view.me });
 }
 
 struct Runner {
@@ -173,7 +173,7 @@ impl Runner {
             ["@lead", port, shard] => self.change_view(|view| lead(view, number(port), number(shard).into())),
             ["@lost", shard] => self.change_view(|view| {
                 let seen = view.observed.get_mut(&GroupId(number(shard).into())).expect("a shard");
-                *seen = Observed { term: seen.term + 1, leader: None, serving: false };
+                *seen = SeenLeadership { term: seen.term + 1, leader: None, serving: false };
             }),
             ["@down", port] => self.change_view(|view| {
                 view.unreachable.insert(id(number(port)));
@@ -199,7 +199,7 @@ impl Runner {
         let args: OwnedArgs = words.iter().collect();
         let session = &mut self.sessions[self.asking];
         let mut bytes = Vec::new();
-        let verdict = resolve(args.as_args()).and_then(|entry| {
+        let verdict = entry_of(args.as_args()).and_then(|entry| {
             session.last_command = entry.name;
             session.renew_rights(&self.context);
             if !session.login.is_authenticated() && !entry.command.flags.has(Flags::NO_AUTH) {

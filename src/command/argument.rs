@@ -70,7 +70,7 @@ pub enum Moment {
 
 impl Moment {
     /// The moment as Unix time in milliseconds (negative: before 1970); `None` if it doesn't fit.
-    pub fn resolve(self, amount: i64, now: Millis) -> Option<i64> {
+    pub fn unix_millis(self, amount: i64, now: Millis) -> Option<i64> {
         let base = i64::try_from(now).ok()?;
         match self {
             Moment::InSeconds => amount.checked_mul(1000)?.checked_add(base),
@@ -83,7 +83,8 @@ impl Moment {
     /// The deadline of `command`, which must be positive before it is resolved (SET and its kin; EXPIRE is laxer).
     pub fn deadline(self, amount: &[u8], now: Millis, command: &str) -> Result<Millis, CommandError> {
         let amount = integer(amount)?;
-        let at = self.resolve(amount, now).filter(|_| amount > 0).and_then(|at| Millis::try_from(at).ok());
+        let at =
+            self.unix_millis(amount, now).filter(|_| amount > 0).and_then(|at| Millis::try_from(at).ok());
         at.ok_or_else(|| CommandError::expire_time(command))
     }
 }
@@ -132,10 +133,10 @@ mod tests {
 
     #[test]
     fn moments_resolve_or_overflow() {
-        assert_eq!(Moment::InSeconds.resolve(2, 500), Some(2500));
-        assert_eq!(Moment::InMillis.resolve(-2, 500), Some(498));
-        assert_eq!(Moment::AtSeconds.resolve(i64::MAX / 1000 + 1, 0), None);
-        assert_eq!(Moment::InMillis.resolve(i64::MAX, 1), None);
+        assert_eq!(Moment::InSeconds.unix_millis(2, 500), Some(2500));
+        assert_eq!(Moment::InMillis.unix_millis(-2, 500), Some(498));
+        assert_eq!(Moment::AtSeconds.unix_millis(i64::MAX / 1000 + 1, 0), None);
+        assert_eq!(Moment::InMillis.unix_millis(i64::MAX, 1), None);
         assert_eq!(Moment::AtMillis.deadline(b"7", 9, "set"), Ok(7), "a deadline may have passed");
         assert_eq!(
             Moment::AtMillis.deadline(b"0", 9, "set"),

@@ -145,7 +145,7 @@ fn set_deadline(
 ) -> Outcome {
     let conditions = Conditions::parse(args.from(3))?;
     let amount = integer(args.at(2))?;
-    let wanted = moment.resolve(amount, keys.now()).ok_or_else(|| CommandError::expire_time(command))?;
+    let wanted = moment.unix_millis(amount, keys.now()).ok_or_else(|| CommandError::expire_time(command))?;
     let key = args.at(1);
     let allowed = keys.find(key).is_some_and(|record| conditions.allow(wanted, record.expires_at()));
     if allowed {

@@ -62,7 +62,7 @@ fn counted<'a>(args: Args<'a>, beside: usize, error: &CommandError) -> Result<Ar
 /// The moment of a deadline: a passed one is one too, as long as the number is not negative.
 fn deadline(moment: Moment, amount: &[u8], now: Millis, command: &str) -> Result<Millis, CommandError> {
     let amount = integer(amount)?;
-    let at = moment.resolve(amount, now).filter(|_| amount >= 0).and_then(|at| Millis::try_from(at).ok());
+    let at = moment.unix_millis(amount, now).filter(|_| amount >= 0).and_then(|at| Millis::try_from(at).ok());
     at.filter(|at| *at <= MAX_DEADLINE).ok_or_else(|| CommandError::expire_time(command))
 }
 

@@ -95,7 +95,7 @@ mod tests {
         let args: OwnedArgs = line.split(' ').collect();
         let name = args.as_args().name();
         let command = rows().find(|row| row.name.as_bytes() == name).unwrap();
-        format!("{:?}", needs(command.resolve(args.as_args()).unwrap(), args.as_args()))
+        format!("{:?}", needs(command.for_args(args.as_args()).unwrap(), args.as_args()))
     }
 
     #[test]

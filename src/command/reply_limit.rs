@@ -65,7 +65,7 @@ mod tests {
         let keyspace = Keyspace::new();
         let run = |words: &[&str]| {
             let args: OwnedArgs = words.iter().collect();
-            let command = table::resolve(args.as_args()).expect("a command");
+            let command = table::row_of(args.as_args()).expect("a command");
             let (mut keys, mut out) = (Locked::new(&keyspace, &Needs::Everything, 1, 1, &Nobody), Vec::new());
             execute(command, &mut keys, args.as_args(), &mut Reply::new(&mut out, Proto::Resp2));
             out

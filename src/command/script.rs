@@ -261,7 +261,7 @@ fn call_command(
     let Some(named) = table::find(args.name()) else {
         return without_keys(keys, args, bounds, reply).map(|()| keys.permit.len() as u64 / PERMIT_BYTES);
     };
-    let row = named.resolve(args).map_err(|_| WRONG_NUMBER)?;
+    let row = named.for_args(args).map_err(|_| WRONG_NUMBER)?;
     // What would wait answers at once, as in a transaction.
     if row.flags.has(Flags::NOSCRIPT) && !(row.flags.has(Flags::BLOCKING) && keys.rules >= BLOCKING_SINCE) {
         return Err(NOT_ALLOWED);

@@ -342,7 +342,7 @@ impl Command {
 
     /// The row that a request means: this one, or the subcommand it names. An error if there is no such subcommand or
     /// the number of arguments doesn't fit.
-    pub fn resolve(&'static self, args: Args<'_>) -> Result<&'static Command, CommandError> {
+    pub fn for_args(&'static self, args: Args<'_>) -> Result<&'static Command, CommandError> {
         if self.subcommands.is_empty() || args.len() < 2 {
             return if self.accepts(args.len()) { Ok(self) } else { Err(CommandError::arity(self.name)) };
         }

@@ -62,6 +62,6 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 }
 
 /// The row of a data request that was accepted once (a log entry's): none if it isn't one of this version's.
-pub fn resolve(args: Args<'_>) -> Option<&'static Command> {
-    BY_NAME.find(args.name()).and_then(|row| row.resolve(args).ok())
+pub fn row_of(args: Args<'_>) -> Option<&'static Command> {
+    BY_NAME.find(args.name()).and_then(|row| row.for_args(args).ok())
 }

@@ -18,7 +18,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::effect::{Audience, Effect, Effects};
 use crate::keyspace::event::Events;
 use crate::keyspace::record::{Record, prefetch_record_at};
-use crate::keyspace::slot::{Slot, Stamp};
+use crate::keyspace::slot::{KeyVersion, Slot};
 use crate::keyspace::territory::Territory;
 use crate::keyspace::uses::Use;
 use crate::keyspace::value::{Shelf, Typed, Value, ValueRef};
@@ -342,8 +342,8 @@ impl<'k> Locked<'k> {
     }
 
     /// The state of a key, for WATCH.
-    pub fn stamp(&self, key: &[u8]) -> Stamp {
-        let Some(slot) = self.slot(key) else { return Stamp::Absent(0) };
+    pub fn stamp(&self, key: &[u8]) -> KeyVersion {
+        let Some(slot) = self.slot(key) else { return KeyVersion::Absent(0) };
         slot.stamp(slot.find(self.keyspace.hash(key), key), self.peek(key).is_some())
     }
 
@@ -351,8 +351,8 @@ impl<'k> Locked<'k> {
     pub fn version(&self, key: &[u8]) -> String {
         let lineage = self.lineage.unwrap_or_else(|| self.keyspace.lineage.load(Ordering::Acquire));
         match self.stamp(key) {
-            Stamp::Present(version) => format!("{lineage}-{version}"),
-            Stamp::Absent(version) => format!("{lineage}-absent-{version}"),
+            KeyVersion::Present(version) => format!("{lineage}-{version}"),
+            KeyVersion::Absent(version) => format!("{lineage}-absent-{version}"),
         }
     }
 

@@ -22,7 +22,7 @@ pub struct Slot {
 
 /// What a key's state was: equal stamps, unchanged key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Stamp {
+pub enum KeyVersion {
     /// Present since this version.
     Present(u32),
     /// Absent, and the slot's last removal had this version.
@@ -126,12 +126,12 @@ impl Slot {
     }
 
     /// The state of a key, to compare later. `record` is what `find` returned; `is_live`: it is not past its deadline.
-    pub fn stamp(&self, record: Option<&Record>, is_live: bool) -> Stamp {
+    pub fn stamp(&self, record: Option<&Record>, is_live: bool) -> KeyVersion {
         match record {
-            Some(record) if is_live => Stamp::Present(record.version()),
+            Some(record) if is_live => KeyVersion::Present(record.version()),
             // Absent already, and to be removed: whoever saw the key absent before it was set sees that it has changed.
-            Some(record) => Stamp::Absent(record.version().max(self.removed)),
-            None => Stamp::Absent(self.removed),
+            Some(record) => KeyVersion::Absent(record.version().max(self.removed)),
+            None => KeyVersion::Absent(self.removed),
         }
     }
 

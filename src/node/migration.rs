@@ -30,10 +30,10 @@ use crate::shard::Shard;
 use crate::shard::asker::{Asker, PieceReply};
 use crate::shard::departure::Departure;
 use crate::shard::mailbox::ReturnAddress;
-use crate::shard::ownership::Standing;
-use crate::shard::piece::{Piece, Step as PieceStep};
+use crate::shard::ownership::TransferState;
+use crate::shard::piece::{Piece, PieceStep};
 use crate::shard::proposal::put_transfer;
-use crate::shard::transfer::{Step, read_step};
+use crate::shard::transfer::{TransferStep, read_step};
 use crate::topology::Topology;
 use crate::topology::change::Change;
 use crate::topology::migrations::{Migration, Ranges, State, each};
@@ -189,7 +189,7 @@ impl Giver<'_> {
         let (number, mut rest) = self.copy(giver, migration.to, id, slots).await?;
         let frozen = noted(giver, |departure| Ok(departure.slots().clone())).await?;
         let (count, begun) = (frozen.iter().count(), Instant::now());
-        log(giver, id, &Step::Freeze(frozen), ANSWER).await?;
+        log(giver, id, &TransferStep::Freeze(frozen), ANSWER).await?;
         if giver.ownership.giving() != Some(id) {
             return Err("it does not freeze them".into());
         }
@@ -197,13 +197,13 @@ impl Giver<'_> {
         // Requests wait meanwhile. If something long has come just before the freeze, another attempt is better.
         let standing = match rest.len() <= STEP_BYTES {
             true => {
-                let step = Step::Adopt { number, clock: giver.stamp.advance(0), pieces: &rest };
+                let step = TransferStep::Adopt { number, clock: giver.stamp.advance(0), pieces: &rest };
                 self.tell(migration.to, id, &step, HURRY).await
             }
             false => Err("too much is left".into()),
         };
         match standing {
-            Ok(Standing::Ended(true)) => log(giver, id, &Step::Release, ANSWER).await?,
+            Ok(TransferState::Ended(true)) => log(giver, id, &TransferStep::Release, ANSWER).await?,
             _ => self.decide(giver, migration.to, id).await?,
         }
         tracing::info!(
@@ -245,9 +245,9 @@ impl Giver<'_> {
                 self.at_once = (self.at_once / 2).max(1);
                 return Err("changes come faster than they can be brought over".into());
             }
-            match self.tell(to, id, &Step::Take { number, pieces: &pieces }, ANSWER).await? {
-                Standing::Open(taken) if taken == number + 1 => number = taken,
-                Standing::Ended(false) => {
+            match self.tell(to, id, &TransferStep::Take { number, pieces: &pieces }, ANSWER).await? {
+                TransferState::Open(taken) if taken == number + 1 => number = taken,
+                TransferState::Ended(false) => {
                     return Err(format!(
                         "{to} refuses what has changed meanwhile: does it have the same functions?"
                     ));
@@ -259,15 +259,15 @@ impl Giver<'_> {
 
     /// What has become of slots that are frozen: if the taker has not adopted them, it never will. Then they are thawed.
     async fn decide(&self, giver: &Arc<Shard>, to: GroupId, id: TransferId) -> Result<(), String> {
-        let step = match self.tell(to, id, &Step::Refuse, ANSWER).await? {
-            Standing::Ended(true) => Step::Release,
-            Standing::Ended(false) => Step::Thaw,
+        let step = match self.tell(to, id, &TransferStep::Refuse, ANSWER).await? {
+            TransferState::Ended(true) => TransferStep::Release,
+            TransferState::Ended(false) => TransferStep::Thaw,
             standing => return Err(format!("the taker doesn't say what it has done ({standing:?})")),
         };
         log(giver, id, &step, ANSWER).await?;
         self.cluster.reroute();
         match step {
-            Step::Release => Ok(()),
+            TransferStep::Release => Ok(()),
             _ => Err("the taker has refused them".into()),
         }
     }
@@ -276,9 +276,9 @@ impl Giver<'_> {
     async fn end(&self, giver: &Arc<Shard>, migration: &Migration, why: &str) -> Result<(), String> {
         let end = TransferId::end_of(migration.id);
         // If it cannot be told, it removes what it has staged with the next transfer.
-        let _ = self.tell(migration.to, end, &Step::Refuse, HURRY).await;
-        log(giver, end, &Step::Thaw, ANSWER).await?;
-        if giver.ownership.standing(end) != Standing::Ended(false) {
+        let _ = self.tell(migration.to, end, &TransferStep::Refuse, HURRY).await;
+        log(giver, end, &TransferStep::Thaw, ANSWER).await?;
+        if giver.ownership.standing(end) != TransferState::Ended(false) {
             return Err("slots are frozen for it".into());
         }
         self.publish(end, Vec::new(), Some(why.to_owned())).await
@@ -304,9 +304,9 @@ impl Giver<'_> {
         &self,
         to: GroupId,
         id: TransferId,
-        step: &Step<'_>,
+        step: &TransferStep<'_>,
         limit: Duration,
-    ) -> Result<Standing, String> {
+    ) -> Result<TransferState, String> {
         let mut units = Vec::new();
         put_transfer(id, step, &mut units);
         let length = u32::try_from(units.len()).map_err(|_| "a slot has more than 4 GB")?;
@@ -351,8 +351,8 @@ struct Taker {
 
 impl Taker {
     /// Takes a step, or a part of a long one, and has it applied.
-    async fn take(&self, from: NodeId, body: &[u8]) -> Result<Standing, String> {
-        let Some((shard, units)) = self.whole(from, body)? else { return Ok(Standing::Unheard) };
+    async fn take(&self, from: NodeId, body: &[u8]) -> Result<TransferState, String> {
+        let Some((shard, units)) = self.whole(from, body)? else { return Ok(TransferState::Unheard) };
         // Unit, length, transfer.
         let (id, _) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
         let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no copy")?;
@@ -400,7 +400,7 @@ fn time_for(bytes: usize) -> Duration {
 }
 
 /// Brings a step into the log of a shard that this node leads, and waits until it is applied.
-async fn log(shard: &Shard, id: TransferId, step: &Step<'_>, limit: Duration) -> Result<(), String> {
+async fn log(shard: &Shard, id: TransferId, step: &TransferStep<'_>, limit: Duration) -> Result<(), String> {
     let mut units = Vec::new();
     put_transfer(id, step, &mut units);
     submit(shard, units, limit).await
@@ -419,24 +419,24 @@ async fn submit(shard: &Shard, units: Vec<u8>, limit: Duration) -> Result<(), St
 }
 
 /// How a transfer stands, or why that isn't known, as bytes.
-fn encode(standing: &Result<Standing, String>) -> Bytes {
+fn encode(standing: &Result<TransferState, String>) -> Bytes {
     let (kind, number) = match standing {
-        Ok(Standing::Unheard) => (0, 0),
-        Ok(Standing::Open(taken)) => (1, *taken),
-        Ok(Standing::Ended(went)) => (2, u32::from(*went)),
+        Ok(TransferState::Unheard) => (0, 0),
+        Ok(TransferState::Open(taken)) => (1, *taken),
+        Ok(TransferState::Ended(went)) => (2, u32::from(*went)),
         Err(why) => return [&[3], why.as_bytes()].concat().into(),
     };
     [&[kind][..], &u32::to_le_bytes(number)].concat().into()
 }
 
-fn decode(mut answer: &[u8]) -> Result<Standing, String> {
+fn decode(mut answer: &[u8]) -> Result<TransferState, String> {
     let malformed = |Malformed| "an answer that cannot be read".to_owned();
     match take(&mut answer).map_err(malformed)? {
         [3] => Err(String::from_utf8_lossy(answer).into_owned()),
         [kind] => match (kind, read_u32(&mut answer).map_err(malformed)?) {
-            (0, _) => Ok(Standing::Unheard),
-            (1, taken) => Ok(Standing::Open(taken)),
-            (2, went) => Ok(Standing::Ended(went == 1)),
+            (0, _) => Ok(TransferState::Unheard),
+            (1, taken) => Ok(TransferState::Open(taken)),
+            (2, went) => Ok(TransferState::Ended(went == 1)),
             _ => Err("an answer that does not fit".into()),
         },
     }
@@ -449,10 +449,10 @@ mod tests {
     #[test]
     fn answers_come_back_as_they_were() {
         for standing in [
-            Ok(Standing::Unheard),
-            Ok(Standing::Open(7)),
-            Ok(Standing::Ended(true)),
-            Ok(Standing::Ended(false)),
+            Ok(TransferState::Unheard),
+            Ok(TransferState::Open(7)),
+            Ok(TransferState::Ended(true)),
+            Ok(TransferState::Ended(false)),
             Err("no".to_owned()),
         ] {
             assert_eq!(decode(&encode(&standing)), standing);

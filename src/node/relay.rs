@@ -18,7 +18,7 @@ use crate::id::NodeId;
 use crate::metrics::Metrics;
 use crate::node::cluster::Cluster;
 use crate::server::backlog::{Receiver, Sender};
-use crate::server::publisher::{Batch, Publisher, To};
+use crate::server::publisher::{Messages, Publisher, To};
 use crate::topology::view::View;
 
 /// The bus's service number.
@@ -29,9 +29,9 @@ const AT_ONCE: usize = 256 << 10;
 /// What messages need to go to other nodes and come from them.
 pub struct Carrier {
     /// To be taken to other nodes.
-    pub outgoing: Receiver<(To, Batch)>,
+    pub outgoing: Receiver<(To, Messages)>,
     /// Takes what other nodes send.
-    pub inlet: Sender<Batch>,
+    pub inlet: Sender<Messages>,
     /// Counts what is dropped.
     pub metrics: Arc<Metrics>,
 }
@@ -45,7 +45,7 @@ impl Carrier {
 }
 
 /// Hands what the cluster's other nodes send over to who delivers it.
-fn accept(bus: &Bus, view: Arc<ArcSwap<View>>, inlet: Sender<Batch>, metrics: Arc<Metrics>) {
+fn accept(bus: &Bus, view: Arc<ArcSwap<View>>, inlet: Sender<Messages>, metrics: Arc<Metrics>) {
     let answer = move |from, body: Bytes| {
         let is_member = view.load().topology.nodes.contains_key(&from);
         if !is_member || inlet.send(body.len(), || body).is_err() {
@@ -57,7 +57,7 @@ fn accept(bus: &Bus, view: Arc<ArcSwap<View>>, inlet: Sender<Batch>, metrics: Ar
 }
 
 /// Delivers messages here, for ever.
-pub async fn deliver(mut incoming: Receiver<Batch>, publisher: Arc<Publisher>) {
+pub async fn deliver(mut incoming: Receiver<Messages>, publisher: Arc<Publisher>) {
     while let Some(batches) = incoming.next(AT_ONCE).await {
         for batch in batches {
             if publisher.receive(&batch).is_err() {
@@ -70,7 +70,7 @@ pub async fn deliver(mut incoming: Receiver<Batch>, publisher: Arc<Publisher>) {
 
 /// Takes messages to the other nodes, for ever.
 async fn carry(
-    mut outgoing: Receiver<(To, Batch)>,
+    mut outgoing: Receiver<(To, Messages)>,
     bus: Bus,
     view: Arc<ArcSwap<View>>,
     metrics: Arc<Metrics>,
@@ -96,7 +96,7 @@ async fn carry(
 }
 
 /// What each peer is to get: mostly all, which is then put together once.
-fn addressed(view: &View, batches: &[(To, Batch)]) -> Vec<(Peer, Bytes)> {
+fn addressed(view: &View, batches: &[(To, Messages)]) -> Vec<(Peer, Bytes)> {
     let to_all = batches.iter().all(|(to, _)| *to == To::All);
     let all = if to_all { together(batches.iter()) } else { Bytes::new() };
     let peers = view.topology.nodes.iter().filter(|(id, _)| **id != view.me).map(|(id, node)| {
@@ -119,11 +119,11 @@ fn is_for(view: &View, to: To, id: &NodeId) -> bool {
     }
 }
 
-fn together<'b>(batches: impl Iterator<Item = &'b (To, Batch)>) -> Bytes {
-    let batches: Vec<&Batch> = batches.map(|(_, batch)| batch).collect();
+fn together<'b>(batches: impl Iterator<Item = &'b (To, Messages)>) -> Bytes {
+    let batches: Vec<&Messages> = batches.map(|(_, batch)| batch).collect();
     match &batches[..] {
         // Mostly what a long message is, which takes its time to copy.
-        [alone] => Batch::clone(alone),
+        [alone] => Messages::clone(alone),
         _ => batches.iter().map(|batch| &***batch).collect::<Vec<&[u8]>>().concat().into(),
     }
 }

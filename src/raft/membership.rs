@@ -41,7 +41,7 @@ pub struct Wanted {
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipStep {
     /// Let a new member receive the log.
     AddLearner(MemberId, Member),
     /// Make these the voters; the others leave.
@@ -77,20 +77,20 @@ pub struct HomeWatch {
 impl HomeWatch {
     /// The next step. To be asked after each change, and at least every few hundred milliseconds while this member
     /// leads, because members die and homes become steady by mere passing of time.
-    pub fn next(&mut self, at: &Situation) -> Step {
+    pub fn next(&mut self, at: &Situation) -> MembershipStep {
         let home = at.wanted.home.filter(|home| *home != at.me && at.leads() && at.is_fit(*home));
         match home {
             Some(_) => self.fit_since = self.fit_since.or(Some(at.now)),
             None => self.fit_since = None,
         }
         match at.change() {
-            Step::Nothing => {}
+            MembershipStep::Nothing => {}
             step => return step,
         }
         let steady = self.fit_since.is_some_and(|since| at.now.duration_since(since) >= HOME_STEADY);
         match home {
-            Some(home) if steady => Step::TransferTo(home),
-            _ => Step::Nothing,
+            Some(home) if steady => MembershipStep::TransferTo(home),
+            _ => MembershipStep::Nothing,
         }
     }
 
@@ -106,21 +106,21 @@ impl Situation<'_> {
     }
 
     /// The next change of members, or the transfer that must come before it.
-    fn change(&self) -> Step {
+    fn change(&self) -> MembershipStep {
         let GroupState { voters, learners, .. } = self.state;
         let stale = voters.keys().chain(learners.keys()).any(|id| *id >= self.wanted.next_member);
         if !self.leads() || self.wanted.voters.is_empty() || stale {
-            return Step::Nothing;
+            return MembershipStep::Nothing;
         }
         let missing = |id: &&MemberId| !voters.contains_key(id) && !learners.contains_key(id);
         let mut wanted = self.wanted.voters.iter().chain(&self.wanted.learners);
         if let Some((id, member)) = wanted.find(|(id, _)| missing(id)) {
-            return Step::AddLearner(*id, member.clone());
+            return MembershipStep::AddLearner(*id, member.clone());
         }
         let next = self.next_voters();
         let differs = self.state.joint || next != voters.keys().copied().collect();
         if differs && self.has_live_quorum(&next) {
-            return Step::ChangeVoters(next);
+            return MembershipStep::ChangeVoters(next);
         }
         let is_wanted = |id: &&MemberId| {
             [&self.wanted.voters, &self.wanted.learners].iter().any(|all| all.contains_key(id))
@@ -131,13 +131,13 @@ impl Situation<'_> {
             self.wanted.home.is_some() || !self.is_live(id) || matched >= Some(self.state.last_log)
         };
         if let Some(id) = learners.keys().find(|id| !is_wanted(id) && has_heard(**id)) {
-            return Step::RemoveLearner(*id);
+            return MembershipStep::RemoveLearner(*id);
         }
         // A leader that is to leave goes only after somebody else leads.
         let heir = voters.keys().find(|id| self.wanted.voters.contains_key(id) && self.is_fit(**id));
         match heir {
-            Some(heir) if !self.wanted.voters.contains_key(&self.me) => Step::TransferTo(*heir),
-            _ => Step::Nothing,
+            Some(heir) if !self.wanted.voters.contains_key(&self.me) => MembershipStep::TransferTo(*heir),
+            _ => MembershipStep::Nothing,
         }
     }
 
@@ -245,20 +245,20 @@ mod tests {
             Situation { me: *me, state, wanted, unreachable, now: *now }
         }
 
-        fn step(&self) -> Step {
+        fn step(&self) -> MembershipStep {
             self.situation().change()
         }
 
-        fn perform(&mut self, step: &Step) {
+        fn perform(&mut self, step: &MembershipStep) {
             let GroupState { voters, learners, .. } = &mut self.state;
             match step {
-                Step::AddLearner(id, member) => {
+                MembershipStep::AddLearner(id, member) => {
                     learners.insert(*id, member.clone());
                 }
-                Step::RemoveLearner(id) => {
+                MembershipStep::RemoveLearner(id) => {
                     learners.remove(id);
                 }
-                Step::ChangeVoters(next) => {
+                MembershipStep::ChangeVoters(next) => {
                     let mut all = std::mem::take(voters);
                     all.append(learners);
                     for (id, member) in all {
@@ -272,11 +272,11 @@ mod tests {
                         };
                     }
                 }
-                Step::TransferTo(heir) => {
+                MembershipStep::TransferTo(heir) => {
                     self.follows(self.me, 10_000);
                     self.me = *heir;
                 }
-                Step::Nothing => {}
+                MembershipStep::Nothing => {}
             }
         }
     }
@@ -284,32 +284,32 @@ mod tests {
     #[test]
     fn a_restarted_member_is_replaced_by_its_successor_in_one_change() {
         let mut world = World::of(3);
-        assert_eq!(world.step(), Step::Nothing);
+        assert_eq!(world.step(), MembershipStep::Nothing);
         world.restarts(3, 4);
-        let add = Step::AddLearner(4, member(3));
+        let add = MembershipStep::AddLearner(4, member(3));
         assert_eq!(world.step(), add);
         world.perform(&add);
-        assert_eq!(world.step(), Step::Nothing, "it has not caught up");
+        assert_eq!(world.step(), MembershipStep::Nothing, "it has not caught up");
         world.follows(4, 10_000 - CAUGHT_UP - 1);
-        assert_eq!(world.step(), Step::Nothing, "it has not caught up");
+        assert_eq!(world.step(), MembershipStep::Nothing, "it has not caught up");
         world.follows(4, 10_000 - CAUGHT_UP);
-        let change = Step::ChangeVoters(BTreeSet::from([1, 2, 4]));
+        let change = MembershipStep::ChangeVoters(BTreeSet::from([1, 2, 4]));
         assert_eq!(world.step(), change);
         world.perform(&change);
-        assert_eq!(world.step(), Step::Nothing);
+        assert_eq!(world.step(), MembershipStep::Nothing);
     }
 
     #[test]
     fn one_that_restarts_twice_leaves_no_learner_behind() {
         let mut world = World::of(3);
         world.restarts(3, 4);
-        world.perform(&Step::AddLearner(4, member(3)));
+        world.perform(&MembershipStep::AddLearner(4, member(3)));
         world.restarts(4, 5);
-        world.perform(&Step::AddLearner(5, member(3)));
-        assert_eq!(world.step(), Step::RemoveLearner(4));
-        world.perform(&Step::RemoveLearner(4));
+        world.perform(&MembershipStep::AddLearner(5, member(3)));
+        assert_eq!(world.step(), MembershipStep::RemoveLearner(4));
+        world.perform(&MembershipStep::RemoveLearner(4));
         world.follows(5, 10_000);
-        assert_eq!(world.step(), Step::ChangeVoters(BTreeSet::from([1, 2, 5])));
+        assert_eq!(world.step(), MembershipStep::ChangeVoters(BTreeSet::from([1, 2, 5])));
     }
 
     #[test]
@@ -318,10 +318,10 @@ mod tests {
         world.wanted.voters.remove(&3);
         world.wanted.voters.insert(4, member(4));
         world.wanted.next_member = 5;
-        world.perform(&Step::AddLearner(4, member(4)));
-        assert_eq!(world.step(), Step::Nothing);
+        world.perform(&MembershipStep::AddLearner(4, member(4)));
+        assert_eq!(world.step(), MembershipStep::Nothing);
         world.follows(4, 10_000);
-        assert_eq!(world.step(), Step::ChangeVoters(BTreeSet::from([1, 2, 4])));
+        assert_eq!(world.step(), MembershipStep::ChangeVoters(BTreeSet::from([1, 2, 4])));
     }
 
     #[test]
@@ -330,34 +330,38 @@ mod tests {
         let fourth = member(4);
         world.wanted.learners.insert(4, fourth.clone());
         world.wanted.next_member = 5;
-        let add = Step::AddLearner(4, fourth);
+        let add = MembershipStep::AddLearner(4, fourth);
         assert_eq!(world.step(), add);
         world.perform(&add);
         world.follows(4, 10_000);
-        assert_eq!(world.step(), Step::Nothing);
+        assert_eq!(world.step(), MembershipStep::Nothing);
         let third = world.wanted.voters.remove(&3).unwrap();
         world.wanted.voters.extend(std::mem::take(&mut world.wanted.learners));
         world.wanted.learners.insert(3, third.clone());
-        let change = Step::ChangeVoters(BTreeSet::from([1, 2, 4]));
+        let change = MembershipStep::ChangeVoters(BTreeSet::from([1, 2, 4]));
         assert_eq!(world.step(), change);
         world.perform(&change);
-        assert_eq!(world.step(), Step::AddLearner(3, third), "it goes on as one that does not vote");
+        assert_eq!(
+            world.step(),
+            MembershipStep::AddLearner(3, third),
+            "it goes on as one that does not vote"
+        );
         world.wanted.learners.clear();
-        world.perform(&Step::AddLearner(3, member(3)));
-        assert_eq!(world.step(), Step::RemoveLearner(3));
+        world.perform(&MembershipStep::AddLearner(3, member(3)));
+        assert_eq!(world.step(), MembershipStep::RemoveLearner(3));
     }
 
     #[test]
     fn a_leader_that_is_to_leave_hands_over_first() {
         let mut world = World::of(3);
         world.wanted.voters.remove(&1);
-        assert_eq!(world.step(), Step::TransferTo(2));
+        assert_eq!(world.step(), MembershipStep::TransferTo(2));
         world.dies(2);
-        assert_eq!(world.step(), Step::TransferTo(3));
+        assert_eq!(world.step(), MembershipStep::TransferTo(3));
         world.me = 3;
         world.dies(1);
         world.follows(2, 10_000);
-        assert_eq!(world.step(), Step::ChangeVoters(BTreeSet::from([2, 3])));
+        assert_eq!(world.step(), MembershipStep::ChangeVoters(BTreeSet::from([2, 3])));
     }
 
     #[test]
@@ -365,20 +369,20 @@ mod tests {
         let mut world = World::of(3);
         world.restarts(3, 4);
         let old = World::of(3).wanted;
-        world.perform(&Step::AddLearner(4, member(3)));
+        world.perform(&MembershipStep::AddLearner(4, member(3)));
         world.follows(4, 10_000);
-        world.perform(&Step::ChangeVoters(BTreeSet::from([1, 2, 4])));
+        world.perform(&MembershipStep::ChangeVoters(BTreeSet::from([1, 2, 4])));
         world.wanted = old;
-        assert_eq!(world.step(), Step::Nothing);
+        assert_eq!(world.step(), MembershipStep::Nothing);
         world.wanted = Wanted::default();
-        assert_eq!(world.step(), Step::Nothing, "no topology at all");
+        assert_eq!(world.step(), MembershipStep::Nothing, "no topology at all");
     }
 
     #[test]
     fn a_change_that_a_former_leader_left_half_done_is_ended() {
         let mut world = World::of(3);
         world.state.joint = true;
-        assert_eq!(world.step(), Step::ChangeVoters(BTreeSet::from([1, 2, 3])));
+        assert_eq!(world.step(), MembershipStep::ChangeVoters(BTreeSet::from([1, 2, 3])));
     }
 
     #[test]
@@ -386,7 +390,7 @@ mod tests {
         let mut world = World::of(3);
         world.restarts(3, 4);
         world.state.ready = false;
-        assert_eq!(world.step(), Step::Nothing);
+        assert_eq!(world.step(), MembershipStep::Nothing);
     }
 
     #[test]
@@ -395,27 +399,27 @@ mod tests {
         world.wanted.home = Some(2);
         let mut watch = HomeWatch::default();
         let start = world.now;
-        assert_eq!(watch.next(&world.situation()), Step::Nothing, "not yet steady");
+        assert_eq!(watch.next(&world.situation()), MembershipStep::Nothing, "not yet steady");
         world.now = start + HOME_STEADY - Duration::from_millis(1);
         world.follows(2, 10_000);
-        assert_eq!(watch.next(&world.situation()), Step::Nothing, "not yet steady");
+        assert_eq!(watch.next(&world.situation()), MembershipStep::Nothing, "not yet steady");
         world.now = start + HOME_STEADY;
-        assert_eq!(watch.next(&world.situation()), Step::TransferTo(2));
+        assert_eq!(watch.next(&world.situation()), MembershipStep::TransferTo(2));
         watch.restart();
-        assert_eq!(watch.next(&world.situation()), Step::Nothing, "once more from the start");
+        assert_eq!(watch.next(&world.situation()), MembershipStep::Nothing, "once more from the start");
 
         world.now += HOME_STEADY;
         world.follows(2, 10_000);
         world.unreachable.insert(member(2).node);
-        assert_eq!(watch.next(&world.situation()), Step::Nothing, "it does not answer");
+        assert_eq!(watch.next(&world.situation()), MembershipStep::Nothing, "it does not answer");
         world.unreachable.clear();
-        assert_eq!(watch.next(&world.situation()), Step::Nothing, "it has just come back");
+        assert_eq!(watch.next(&world.situation()), MembershipStep::Nothing, "it has just come back");
         world.now += HOME_STEADY;
         world.follows(2, 10_000 - CAUGHT_UP - 1);
-        assert_eq!(watch.next(&world.situation()), Step::Nothing, "it lags");
+        assert_eq!(watch.next(&world.situation()), MembershipStep::Nothing, "it lags");
         world.me = 2;
         world.follows(1, 10_000);
-        assert_eq!(watch.next(&world.situation()), Step::Nothing, "it leads already");
+        assert_eq!(watch.next(&world.situation()), MembershipStep::Nothing, "it leads already");
     }
 
     /// What one node did: nothing, or its member restarted (perhaps again), alive and caught up or not; or it left
@@ -481,7 +485,7 @@ mod tests {
             loop {
                 let step = world.step();
                 let before: BTreeSet<MemberId> = world.state.voters.keys().copied().collect();
-                if let Step::ChangeVoters(next) = &step {
+                if let MembershipStep::ChangeVoters(next) = &step {
                     prop_assert!(live(&world, next) * 2 > next.len(), "no live quorum in {next:?}");
                     prop_assert!(next.contains(&world.me));
                     prop_assert!(live(&world, next) >= live(&world, &before).min(world.wanted.voters.len()));
@@ -489,7 +493,7 @@ mod tests {
                         prop_assert!(!world.wanted.voters.contains_key(dropped));
                     }
                 }
-                if step == Step::Nothing {
+                if step == MembershipStep::Nothing {
                     break;
                 }
                 world.perform(&step);

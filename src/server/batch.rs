@@ -14,7 +14,7 @@ use crate::command::needs::{likely_key, only_key};
 use crate::command::spec::Command;
 use crate::keyspace::{FETCHED_AT_ONCE, Keyspace, prefetch_keys};
 use crate::session::entry::Entry;
-use crate::session::table::resolve;
+use crate::session::table::entry_of;
 
 /// Requests parsed ahead.
 pub const MAX_BATCH: usize = FETCHED_AT_ONCE;
@@ -90,7 +90,7 @@ impl Batch {
                 Ok(Parsed::Request(len)) => {
                     (prepared.blank, prepared.len) = (std::mem::take(&mut self.blank), len);
                     let args = prepared.request.args(rest);
-                    prepared.entry = resolve(args).ok();
+                    prepared.entry = entry_of(args).ok();
                     (prepared.slot, prepared.fetched) = (None, None);
                     if let Some(Entry { command, .. }) = prepared.entry
                         && let Some(position) = likely_key(command)

@@ -12,7 +12,7 @@ use crate::server::dispatch::{Dispatch, Step};
 use crate::server::transaction::entries;
 use crate::session::connection::selected;
 use crate::session::entry::Entry;
-use crate::session::transaction::Batch;
+use crate::session::transaction::Queued;
 use crate::shard::Shard;
 use crate::shard::across::Placed;
 use crate::shard::unit::{Occasion, Resolved};
@@ -47,12 +47,12 @@ impl<'a> Dispatch<'a> {
     /// Executes a transaction that is about several databases.
     pub(super) fn across(
         &self,
-        batch: &Batch,
+        queued: &Queued,
         requests: &[Placed<'_>],
         occasion: Occasion,
         reply: &mut Reply<'_>,
     ) -> Option<Vec<usize>> {
-        let watched = batch.watched.iter().map(|watched| (watched.database, &*watched.key, watched.stamp));
+        let watched = queued.watched.iter().map(|watched| (watched.database, &*watched.key, watched.stamp));
         self.first()?.across(&watched.collect::<Vec<_>>(), requests, occasion, reply)
     }
 
@@ -74,18 +74,18 @@ impl<'a> Dispatch<'a> {
 
     /// The data requests of a transaction, where they may be about other databases than the selected one: SELECT counts
     /// for those behind it.
-    pub(super) fn placed<'r>(&self, batch: &'r Batch) -> Option<Vec<Placed<'r>>> {
+    pub(super) fn placed<'r>(&self, queued: &'r Queued) -> Option<Vec<Placed<'r>>> {
         let elsewhere = |database: u32| database != self.session.database;
         let reaches = |entry: &Entry| entry.name == "select" || matches!(entry.command.run, Run::Across(..));
         let is_needed =
-            batch.watched.iter().any(|watched| elsewhere(watched.database)) || entries(batch).any(reaches);
+            queued.watched.iter().any(|watched| elsewhere(watched.database)) || entries(queued).any(reaches);
         if self.single.is_none() || !is_needed {
             return None;
         }
         let mut database = self.session.database;
         let mut placed = Vec::new();
-        let requests = entries(batch).zip(&batch.requests).enumerate();
-        for (_, (entry, args)) in requests.filter(|(at, _)| !batch.denied.contains_key(at)) {
+        let requests = entries(queued).zip(&queued.requests).enumerate();
+        for (_, (entry, args)) in requests.filter(|(at, _)| !queued.denied.contains_key(at)) {
             let args = args.as_args();
             if entry.session.is_none() {
                 placed.push(self.located((entry.command, args), database));

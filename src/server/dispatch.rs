@@ -5,8 +5,9 @@
 //! be finished at once comes back as a [`Step`] for the connection to wait on. It doesn't know sockets.
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
@@ -21,7 +22,9 @@ use crate::command::spec::{Command, Flags, Run};
 use crate::id::GroupId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::locked::{Lookups, Needs};
-use crate::metrics::calls::Figures;
+use crate::metrics::calls::{Calls, Figures, SAMPLED};
+use crate::metrics::latency::Event;
+use crate::metrics::slow::{Slow, shortened};
 use crate::server::batch::Prepared;
 use crate::server::outbox::Outbox;
 use crate::server::place::Place;
@@ -30,8 +33,8 @@ use crate::server::{SINGLE, Server, asker};
 use crate::session::entry::Entry;
 use crate::session::migration::Migration;
 use crate::session::reading::Reading;
-use crate::session::table::resolve;
-use crate::session::transaction::{Batch, Watched};
+use crate::session::table::entry_of;
+use crate::session::transaction::{Queued, Watched};
 use crate::session::users::wish::Wish;
 use crate::session::verdict::{Copies, Verdict};
 use crate::session::{Replies, Session};
@@ -57,7 +60,7 @@ pub enum Step {
     /// A write to every shard this node leads (FLUSHALL).
     ProposeAll,
     /// A transaction to execute.
-    Execute(Batch),
+    Execute(Queued),
     /// Nobody is known to lead its slot: try again when the routes change, for a while.
     Park(u16),
     /// CLUSTER SETSLOT and GETKEYSINSLOT wait for a slot to move: try again when the routes change, for a long while.
@@ -121,17 +124,17 @@ pub struct Dispatch<'a> {
     /// What this thread counts of commands.
     pub(super) calls: &'a [Figures],
     /// Requests that take longer go into the slow log.
-    pub(super) slower_than: Duration,
+    slower_than: Duration,
     /// LATENCY notes those that take as long as this; zero: none.
-    pub(super) notes_from: Duration,
+    notes_from: Duration,
     /// `maxmemory` is set.
     pub(super) limits_memory: bool,
     /// Every request is timed.
-    pub(super) times_all: bool,
+    times_all: bool,
     /// Errors that were counted where they arose.
-    pub(super) errors_noted: u64,
+    errors_noted: u64,
     /// Requests are looked at before they begin: somebody looks on, or has them held back.
-    pub(super) is_attended: bool,
+    is_attended: bool,
 }
 
 impl<'a> Dispatch<'a> {
@@ -201,7 +204,7 @@ impl<'a> Dispatch<'a> {
     /// One request that needs a closer look.
     fn request(&mut self, args: Args<'_>) -> Step {
         let mark = self.out.len();
-        let entry = resolve(args);
+        let entry = entry_of(args);
         let step = match &entry {
             Ok(entry) => self.guarded(entry, args),
             Err(error) => self.refuse(args, error),
@@ -248,7 +251,7 @@ impl<'a> Dispatch<'a> {
         if let Err(step) = self.shard_channels(entry.command, args) {
             return step;
         }
-        let before = self.standing();
+        let before = self.listening();
         let mut reply = Reply::new(self.out, self.session.proto);
         let verdict = run(self.session, &self.server.context, args, &mut reply);
         self.follow(&before);
@@ -259,7 +262,7 @@ impl<'a> Dispatch<'a> {
             Ok(Verdict::Replied) | Ok(Verdict::Tracking) => Step::Done,
             Ok(Verdict::Close) => Step::Close,
             Ok(Verdict::Shutdown) => Step::Shutdown,
-            Ok(Verdict::Execute(batch)) => Step::Execute(self.admitted_now(batch)),
+            Ok(Verdict::Execute(queued)) => Step::Execute(self.admitted_now(queued)),
             Ok(Verdict::Watch(keys)) => self.watch(keys.as_args()),
             Ok(Verdict::Wait(copies)) => Step::Wait(copies),
             Ok(Verdict::Publish { sharded }) => {
@@ -516,5 +519,103 @@ impl<'a> Dispatch<'a> {
         self.server.context.metrics.note_error(&text);
         self.reply().error(&text);
         Step::Done
+    }
+}
+
+/// What is held back besides writes, as in Redis, where copies hear of it too.
+const HEARD_BY_COPIES: [&str; 3] = ["pfcount", "publish", "spublish"];
+
+/// Whether a request may change something.
+fn changes(entry: &Entry) -> bool {
+    let Command { flags, .. } = entry.command;
+    let may_write = flags.has(Flags::WRITE) || entry.command.runs_scripts() && !flags.has(Flags::READONLY);
+    may_write || HEARD_BY_COPIES.contains(&entry.name)
+}
+
+/// What comes before a request executes, while somebody has asked for it: it is held back (CLIENT PAUSE), or shown to others
+/// (MONITOR).
+impl Dispatch<'_> {
+    /// Shows a request to whoever looks on; false: it is held back.
+    #[cold]
+    fn lets_pass(&self, entry: &Entry, args: Args<'_>) -> bool {
+        let changes = match entry.name {
+            "exec" => self.session.transaction.requests().any(|args| entry_of(args).is_ok_and(changes)),
+            _ => changes(entry),
+        };
+        // Who has paused the others must be able to end it.
+        let waits =
+            !entry.name.starts_with("client|") && self.server.context.clients.pause.holds(changes, self.now);
+        if !waits {
+            self.show(entry, args);
+        }
+        !waits
+    }
+
+    /// Shows a request to those who look on. What may hold a password is not shown, and neither are administrators' commands,
+    /// as in Redis.
+    fn show(&self, entry: &Entry, args: Args<'_>) {
+        let hidden = Flags::ADMIN.or(Flags::SKIP_MONITOR).or(Flags::NO_AUTH);
+        if entry.command.flags.0 & hidden.0 != 0 || !self.session.login.is_authenticated() {
+            return;
+        }
+        let micros = self.server.context.clock.now_micros();
+        let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
+        let mut line =
+            format!("+{seconds}.{rest:06} [{} {}]", self.session.database, self.session.client.addr);
+        for arg in args.iter() {
+            let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
+        }
+        line.push_str("\r\n");
+        let limit = self.server.context.config.live().client_output_buffer_limit.pubsub.hard;
+        self.server.monitors.show(line.as_bytes(), limit);
+    }
+}
+
+/// Counting and timing requests as they execute: INFO's commandstats, errorstats and latencystats, SLOWLOG and LATENCY.
+impl Dispatch<'_> {
+    /// A request begins: counts it, and looks at the clock if it is to be timed.
+    #[inline]
+    fn begin(&self, entry: &Entry) -> Option<Instant> {
+        let before = Calls::of(self.calls, entry.number).call();
+        (entry.may_be_slow || before.is_multiple_of(SAMPLED) || self.times_all).then(Instant::now)
+    }
+
+    /// It is over, and was timed or answered with an error: at `mark`, after `noted` errors were counted.
+    #[cold]
+    fn end(&mut self, entry: &Entry, args: Args<'_>, begun: Option<Instant>, (mark, noted): (usize, u64)) {
+        let figures = Calls::of(self.calls, entry.number);
+        if let Some(took) = begun.map(|begun| begun.elapsed()) {
+            figures.took(took, !entry.may_be_slow && !self.times_all);
+            if took >= self.notes_from && !self.notes_from.is_zero() {
+                let event = if entry.may_be_slow { Event::Command } else { Event::FastCommand };
+                self.server.context.metrics.latencies.note(event, took, self.notes_from, self.now / 1000);
+            }
+            // The session's own may hold passwords.
+            if took >= self.slower_than && entry.session.is_none() {
+                self.note_slow(args, took);
+            }
+        }
+        let reply = self.out.get(mark..).unwrap_or_default();
+        if let Some(error) = reply.strip_prefix(b"-") {
+            figures.fail();
+            if self.errors_noted == noted {
+                // A data command's own: those of the dispatcher are counted where they arise.
+                let line = error.split(|byte| *byte == b'\r').next().unwrap_or_default();
+                self.server.context.metrics.note_error(&String::from_utf8_lossy(line));
+            }
+        }
+    }
+
+    fn note_slow(&self, args: Args<'_>, took: Duration) {
+        let (context, client) = (&self.server.context, &self.session.client);
+        let slow = Slow {
+            id: 0,
+            at: self.now / 1000,
+            took,
+            args: shortened(args.iter()),
+            address: client.addr.to_string(),
+            name: client.profile.lock().name.clone(),
+        };
+        context.metrics.slow.note(slow, context.config.live().slowlog_max_len);
     }
 }

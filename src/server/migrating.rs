@@ -20,7 +20,7 @@ use crate::keyspace::rdb::payload::dump;
 use crate::server::connection::Connection;
 use crate::server::dispatch::{Dispatch, Step};
 use crate::session::migration::Migration;
-use crate::session::transaction::{Batch, Watched};
+use crate::session::transaction::{Queued, Watched};
 
 /// How often a key is sent that changes each time.
 const TRIES: usize = 16;
@@ -133,7 +133,7 @@ impl Connection {
     /// Removes a key unless it has changed; whether it did.
     async fn remove_unchanged(&mut self, watched: Watched) -> Result<bool, String> {
         let request: OwnedArgs = [&b"DEL"[..], &watched.key].into_iter().collect();
-        let batch = Batch { requests: vec![request], watched: vec![watched], denied: BTreeMap::new() };
+        let batch = Queued { requests: vec![request], watched: vec![watched], denied: BTreeMap::new() };
         let mark = self.output.len();
         self.execute(&batch).await;
         // EXEC's reply: an error, nothing, or an array of one number.

@@ -5,8 +5,6 @@
 //! for the log, for a leader, or for a socket. This floor is the only one that knows sockets, and the place where
 //! sessions, shards and tracking meet.
 
-mod accounts;
-mod admission;
 pub mod backlog;
 pub mod batch;
 mod blocking;
@@ -19,9 +17,7 @@ pub mod feeding;
 pub mod handshakes;
 pub mod input;
 pub mod invalidation;
-mod lending;
 pub mod listener;
-mod log_reading;
 mod migrating;
 pub mod monitoring;
 pub mod moving;
@@ -36,11 +32,8 @@ mod reads;
 mod refused;
 pub mod room;
 pub mod scraping;
-mod sending;
 pub mod socket;
 mod subscribing;
-pub mod territory;
-mod timing;
 pub mod transaction;
 pub mod waiting;
 

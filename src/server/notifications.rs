@@ -24,7 +24,7 @@ use crate::id::GroupId;
 use crate::keyspace::event::Occurrence;
 use crate::keyspace::locked::Publication;
 use crate::pubsub::message::Message;
-use crate::server::publisher::{Batch, Publisher, To};
+use crate::server::publisher::{Messages, Publisher, To};
 use crate::topology::view::View;
 
 /// See the module's documentation.
@@ -87,7 +87,7 @@ impl Notifications {
         for (channel, payload) in messages {
             Message { sharded: false, channel, payload }.put(&mut batch);
         }
-        let batch: Batch = batch.into();
+        let batch: Messages = batch.into();
         self.publisher.send(To::All, batch.clone());
         self.publisher.hand_over(batch);
     }
@@ -110,7 +110,7 @@ fn bits(live: &Live) -> u32 {
 }
 
 /// The messages of those events that are wanted, the key's before the event's.
-fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence]) -> Batch {
+fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence]) -> Messages {
     let mut batch = Vec::new();
     let [of_key, of_event] = ["keyspace", "keyevent"].map(|what| format!("__{what}@{database}__:"));
     for Occurrence { event, key } in events.iter().filter(|one| wanted.admits(one.event.class.letter())) {

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::request::{Limits, RequestParser};
 use tokio::sync::oneshot;
 
 use crate::command::needs::needs;
-use crate::command::spec::Flags;
+use crate::command::spec::{Command, Flags};
 use crate::keyspace::locked::Needs;
 use crate::metrics::calls::Calls;
 use crate::server::batch::{Batch, MAX_BATCH, Prepared};
@@ -23,7 +23,7 @@ use crate::shard::Shard;
 use crate::shard::asker::PieceReply;
 use crate::shard::mailbox::ReturnAddress;
 use crate::shard::parts::{self, PART_BYTES};
-use crate::shard::piece::{Piece, Step};
+use crate::shard::piece::{Piece, PieceStep};
 use crate::shard::proposal::{UNIT_HEAD, put_permit, put_request};
 
 /// Requests in a piece.
@@ -49,11 +49,11 @@ impl Gather<'_, '_> {
         while let Some(prepared) = batch.requests().get(next) {
             let rest = &buf[end..];
             let step = match steps.is_empty() {
-                true => Some(Step::Logged),
+                true => Some(PieceStep::Logged),
                 false => self.step(shard, prepared, rest, units.len() + prepared.consumed()),
             };
             let Some(step) = step else { break };
-            if matches!(step, Step::Logged) {
+            if matches!(step, PieceStep::Logged) {
                 let permit = prepared.entry.and_then(|entry| self.dispatch.session.permit(entry.command));
                 put_permit(permit.as_deref().unwrap_or_default(), &mut units);
                 put_request(prepared.encoded(rest), &mut units);
@@ -76,7 +76,7 @@ impl Gather<'_, '_> {
     }
 
     /// What a request is in this piece; `None`: it ends it. With it the piece's writes come to `planned` bytes.
-    fn step(&mut self, shard: &Shard, prepared: &Prepared, buf: &[u8], planned: usize) -> Option<Step> {
+    fn step(&mut self, shard: &Shard, prepared: &Prepared, buf: &[u8], planned: usize) -> Option<PieceStep> {
         let (entry, args) = (prepared.entry.filter(|entry| entry.session.is_none())?, prepared.args(buf));
         // What is denied is answered by itself, and noted.
         self.dispatch.session.admits(entry, args).ok()?;
@@ -98,13 +98,13 @@ impl Gather<'_, '_> {
         let counted = || Calls::of(self.dispatch.calls, entry.number).call();
         if !entry.command.may_change(args) {
             counted();
-            return Some(Step::Read(OwnedArgs::from(args)));
+            return Some(PieceStep::Read(OwnedArgs::from(args)));
         }
         // One that needs room made for it begins a piece of its own.
         let fits = !self.dispatch.may_grow(shard, entry.command, args)
             || self.dispatch.room_for(shard, planned).is_ok()
                 && self.dispatch.keeps_short(shard, entry.command, args).is_ok();
-        fits.then(counted).map(|_| Step::Logged)
+        fits.then(counted).map(|_| PieceStep::Logged)
     }
 }
 
@@ -113,7 +113,7 @@ pub fn propose(
     server: &Server,
     session: &Session,
     shard: &Shard,
-    steps: Vec<Step>,
+    steps: Vec<PieceStep>,
     units: Vec<u8>,
 ) -> oneshot::Receiver<PieceReply> {
     let (reply, receiver) = ReturnAddress::here();
@@ -127,4 +127,33 @@ pub fn propose(
         None => piece.reply.send(PieceReply::NotLeader),
     }
     receiver
+}
+
+/// A script that its shard doesn't know, but another one of this node does.
+///
+/// SCRIPT LOAD reaches the shards that a node leads just then, and leaderships move. So before EVALSHA goes into a shard's log, the
+/// text does, if it is known here at all.
+impl Dispatch<'_> {
+    /// Brings the text that an EVALSHA means to its shard, ahead of the request.
+    pub(super) fn lend_script(&mut self, shard: &Shard, command: &Command, args: Args<'_>) {
+        let find = |shard: &Shard| shard.keyspace.scripts.find(args.at(1), false);
+        if command.name != "evalsha" || find(shard).is_some() {
+            return;
+        }
+        // A pipeline may mean the same text many times before the log has brought it once.
+        let lent = (shard.id, args.at(1).into());
+        if self.lent.contains(&lent) {
+            return;
+        }
+        // One that has to go in parts would come too late.
+        let known = self.shards.values().find_map(|other| find(other));
+        let Some((_, text)) = known.filter(|(_, text)| text.len() < PART_BYTES / 2) else { return };
+        let request: OwnedArgs = [&b"SCRIPT"[..], b"LOAD", &text].into_iter().collect();
+        let mut units = Vec::new();
+        put_request(request.encoded(), &mut units);
+        if let Some(proposer) = shard.proposer() {
+            proposer.submit_upkeep(units, 1);
+            self.lent.push(lent);
+        }
+    }
 }

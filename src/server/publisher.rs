@@ -39,12 +39,12 @@ pub struct Publisher {
 
 /// What a thread that must not be held up hands over, and what goes to other nodes.
 struct Queues {
-    here: Sender<Batch>,
-    elsewhere: Sender<(To, Batch)>,
+    here: Sender<Messages>,
+    elsewhere: Sender<(To, Messages)>,
 }
 
 /// Messages as [`Message::put`] writes them.
-pub type Batch = bytes::Bytes;
+pub type Messages = bytes::Bytes;
 
 /// Which other nodes a batch is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +60,11 @@ pub enum To {
 /// The other ends of a publisher's queues, and where other nodes' messages come in.
 pub struct Traffic {
     /// To be taken to other nodes.
-    pub outgoing: Receiver<(To, Batch)>,
+    pub outgoing: Receiver<(To, Messages)>,
     /// To be delivered here.
-    pub incoming: Receiver<Batch>,
+    pub incoming: Receiver<Messages>,
     /// Takes what other nodes send.
-    pub inlet: Sender<Batch>,
+    pub inlet: Sender<Messages>,
 }
 
 impl Publisher {
@@ -112,7 +112,7 @@ impl Publisher {
             let batch = || {
                 let mut bytes = Vec::with_capacity(message.encoded_len());
                 message.put(&mut bytes);
-                (to, Batch::from(bytes))
+                (to, Messages::from(bytes))
             };
             self.count(queues.elsewhere.send(message.encoded_len(), batch).is_ok());
         }
@@ -121,7 +121,7 @@ impl Publisher {
 
     /// Delivers messages here for a thread that must not be held up by many subscribers: in a cluster another thread
     /// does it. In order with others handed over so.
-    pub fn hand_over(&self, batch: Batch) {
+    pub fn hand_over(&self, batch: Messages) {
         match &self.queues {
             Some(queues) => self.count(queues.here.send(batch.len(), || batch).is_ok()),
             None => drop(self.receive(&batch)),
@@ -129,7 +129,7 @@ impl Publisher {
     }
 
     /// Takes messages to other nodes only.
-    pub fn send(&self, to: To, batch: Batch) {
+    pub fn send(&self, to: To, batch: Messages) {
         if let Some(queues) = &self.queues {
             self.count(queues.elsewhere.send(batch.len(), || (to, batch)).is_ok());
         }

@@ -17,7 +17,7 @@ use crate::topology::route::{Route, route};
 use crate::tracking::backlog::Form;
 
 /// What a session was before a command, as far as others follow it.
-pub(super) struct Standing {
+pub(super) struct Listening {
     tracking: u64,
     proto: Proto,
     /// How invalidations were told; none: they stay in the queue.
@@ -29,7 +29,7 @@ pub(super) struct Standing {
 /// Besides the commands of Pub/Sub itself.
 const WHILE_SUBSCRIBED: &[&str] = &["ping", "quit", "reset"];
 
-impl Standing {
+impl Listening {
     /// Nothing is said of changes in front of the reply.
     pub(super) fn keeping_invalidations(self) -> Self {
         Self { form: None, ..self }
@@ -38,15 +38,15 @@ impl Standing {
 
 impl Dispatch<'_> {
     /// To be taken before a session command runs.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn listening(&self) -> Listening {
         let (tracking, proto) = (self.session.tracking_changes(), self.session.proto);
         let form = Some(self.session.push_form());
-        Standing { tracking, proto, form, left: self.session.subscriptions.left(), mark: self.out.len() }
+        Listening { tracking, proto, form, left: self.session.subscriptions.left(), mark: self.out.len() }
     }
 
     /// Lets the outbox and the tracking table follow what a session command has changed. Messages that were queued for
     /// a subscription that has ended, or in a protocol that is no longer spoken, go before the reply that says so.
-    pub(super) fn follow(&mut self, before: &Standing) {
+    pub(super) fn follow(&mut self, before: &Listening) {
         let speaks_otherwise = self.session.proto != before.proto;
         let tracks_otherwise = self.session.tracking_changes() != before.tracking;
         if tracks_otherwise || (speaks_otherwise && self.session.tracking.on) {

@@ -16,8 +16,8 @@ use crate::command::needs::needs;
 use crate::keyspace::locked::Needs;
 use crate::server::dispatch::{Dispatch, Step};
 use crate::session::entry::Entry;
-use crate::session::table::resolve;
-use crate::session::transaction::Batch;
+use crate::session::table::entry_of;
+use crate::session::transaction::Queued;
 use crate::session::verdict::Verdict;
 use crate::shard::Shard;
 use crate::shard::proposal::{put_permit, put_transaction};
@@ -39,13 +39,13 @@ const WAITS: CommandError =
 
 impl<'a> Dispatch<'a> {
     /// Executes a transaction, or says what it takes.
-    pub fn transaction(&mut self, batch: &Batch) -> Plan {
+    pub fn transaction(&mut self, queued: &Queued) -> Plan {
         let data: Vec<Resolved<'_>> =
-            on_keys(batch).map(|(entry, args)| (entry.command, args.as_args())).collect();
-        let shard = match self.shard_of_all(batch, &data) {
+            on_keys(queued).map(|(entry, args)| (entry.command, args.as_args())).collect();
+        let shard = match self.shard_of_all(queued, &data) {
             Ok(Some(shard)) => shard,
             Ok(None) => {
-                self.put_together(batch, &[], Some(&[]));
+                self.put_together(queued, &[], Some(&[]));
                 return Plan::Done;
             }
             Err(Step::Done) => return Plan::Done,
@@ -61,13 +61,13 @@ impl<'a> Dispatch<'a> {
         if self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
             data.iter().for_each(|(command, args)| self.lend_script(shard, command, *args));
             let mut units = Vec::new();
-            let requests: Vec<&[u8]> = on_keys(batch).map(|(_, args)| args.encoded()).collect();
+            let requests: Vec<&[u8]> = on_keys(queued).map(|(_, args)| args.encoded()).collect();
             let longest = self.server.context.config.live().proto_max_bulk_len as usize + BESIDE;
             if requests.iter().map(|request| request.len()).sum::<usize>() > longest {
                 self.error(&CommandError::TRANSACTION_TOO_LONG);
                 return Plan::Done;
             }
-            let watched = batch.watched.iter().map(|watched| (&*watched.key, watched.stamp));
+            let watched = queued.watched.iter().map(|watched| (&*watched.key, watched.stamp));
             put_permit(permit.as_deref().unwrap_or_default(), &mut units);
             put_transaction(watched, requests.into_iter(), &mut units);
             return Plan::Propose(shard.clone(), units);
@@ -77,10 +77,10 @@ impl<'a> Dispatch<'a> {
         let mut reply = Reply::new(&mut bytes, self.session.proto);
         // Taken before: what is read may be newer, never older.
         let stamp = occasion.asker.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));
-        let ends = match self.placed(batch) {
-            Some(placed) => self.across(batch, &placed, occasion, &mut reply),
+        let ends = match self.placed(queued) {
+            Some(placed) => self.across(queued, &placed, occasion, &mut reply),
             None => {
-                let watched = batch.watched.iter().map(|watched| (&*watched.key, watched.stamp));
+                let watched = queued.watched.iter().map(|watched| (&*watched.key, watched.stamp));
                 shard.transaction(&watched.collect::<Vec<_>>(), &data, occasion, &mut reply)
             }
         };
@@ -89,21 +89,21 @@ impl<'a> Dispatch<'a> {
             return Plan::Wait(Step::Park(slot));
         }
         self.out.extend_from_slice(&stamp.unwrap_or_default());
-        self.put_together(batch, &bytes, ends.as_deref());
+        self.put_together(queued, &bytes, ends.as_deref());
         Plan::Done
     }
 
     /// Asks again for what was queued: rights may have changed since.
-    pub(super) fn admitted_now(&mut self, mut batch: Batch) -> Batch {
+    pub(super) fn admitted_now(&mut self, mut queued: Queued) -> Queued {
         let (session, context) = (&*self.session, &self.server.context);
-        let denied = entries(&batch).zip(&batch.requests).enumerate().filter_map(|(at, (entry, args))| {
+        let denied = entries(&queued).zip(&queued.requests).enumerate().filter_map(|(at, (entry, args))| {
             session
                 .admit_queued(context, entry, args.as_args())
                 .err()
                 .map(|denied| (at, denied.later_error()))
         });
-        batch.denied = denied.collect();
-        batch
+        queued.denied = denied.collect();
+        queued
     }
 
     /// A request that is no command, or has too few or too many arguments. An EXEC ends its transaction even so.
@@ -125,10 +125,14 @@ impl<'a> Dispatch<'a> {
     }
 
     /// The one shard of all keys; none if there are no data requests.
-    fn shard_of_all(&mut self, batch: &Batch, data: &[Resolved<'_>]) -> Result<Option<&'a Arc<Shard>>, Step> {
+    fn shard_of_all(
+        &mut self,
+        queued: &Queued,
+        data: &[Resolved<'_>],
+    ) -> Result<Option<&'a Arc<Shard>>, Step> {
         let mut shard: Option<&'a Arc<Shard>> = None;
         let mut slot = None;
-        for watched in &batch.watched {
+        for watched in &queued.watched {
             let of_key = slot_of(&watched.key);
             shard = Some(self.shard_of(of_key, false)?);
             self.same(&mut slot, of_key)?;
@@ -160,15 +164,15 @@ impl<'a> Dispatch<'a> {
     }
 
     /// Writes EXEC's reply: `bytes` holds the data requests' replies, which end at `ends`; `None`: aborted.
-    pub fn put_together(&mut self, batch: &Batch, bytes: &[u8], ends: Option<&[usize]>) {
+    pub fn put_together(&mut self, queued: &Queued, bytes: &[u8], ends: Option<&[usize]>) {
         let Some(ends) = ends else { return self.reply().null_array() };
         // Invalidations of what the transaction has read may wait already: they must not go before its reply.
-        let before = self.standing().keeping_invalidations();
-        self.reply().array(batch.requests.len());
+        let before = self.listening().keeping_invalidations();
+        self.reply().array(queued.requests.len());
         let mut replies = ends.iter().scan(0, |start, end| bytes.get(std::mem::replace(start, *end)..*end));
-        for (at, (entry, args)) in entries(batch).zip(&batch.requests).enumerate() {
+        for (at, (entry, args)) in entries(queued).zip(&queued.requests).enumerate() {
             match entry.session {
-                _ if batch.denied.contains_key(&at) => drop(self.error(&batch.denied[&at])),
+                _ if queued.denied.contains_key(&at) => drop(self.error(&queued.denied[&at])),
                 None => self.out.extend_from_slice(replies.next().unwrap_or_default()),
                 Some(run) => {
                     let mut reply = Reply::new(self.out, self.session.proto);
@@ -193,30 +197,30 @@ fn aborted(error: &CommandError) -> CommandError {
 
 /// Whether CLIENT CACHING YES is among the requests. The data requests are executed before the session's, so it holds
 /// for all of them: what is remembered needlessly is told needlessly, and no more.
-pub fn opts_in(batch: &Batch) -> bool {
-    let mut requests = entries(batch).zip(&batch.requests);
+pub fn opts_in(queued: &Queued) -> bool {
+    let mut requests = entries(queued).zip(&queued.requests);
     requests.any(|(entry, args)| {
         entry.name == "client|caching" && args.as_args().at(2).eq_ignore_ascii_case(b"yes")
     })
 }
 
 /// The requests that are for a shard.
-fn on_keys(batch: &Batch) -> impl Iterator<Item = (&'static Entry, &OwnedArgs)> {
-    let requests = entries(batch).zip(&batch.requests).enumerate();
+fn on_keys(queued: &Queued) -> impl Iterator<Item = (&'static Entry, &OwnedArgs)> {
+    let requests = entries(queued).zip(&queued.requests).enumerate();
     let requests =
-        requests.filter(|(at, (entry, _))| entry.session.is_none() && !batch.denied.contains_key(at));
+        requests.filter(|(at, (entry, _))| entry.session.is_none() && !queued.denied.contains_key(at));
     requests.map(|(_, request)| request)
 }
 
 /// The requests of a batch that are writes to all keys (FLUSHALL): the log of one shard takes the transaction, the others
 /// that this node leads are to follow it.
-pub fn sweeping(batch: &Batch) -> impl Iterator<Item = &[u8]> {
+pub fn sweeping(queued: &Queued) -> impl Iterator<Item = &[u8]> {
     let sweeps =
-        on_keys(batch).filter(|(entry, _)| entry.command.is_write() && entry.command.keys.is_empty());
+        on_keys(queued).filter(|(entry, _)| entry.command.is_write() && entry.command.keys.is_empty());
     sweeps.map(|(_, args)| args.encoded())
 }
 
 /// The rows of a batch's requests: they were found when the requests were queued, and rows don't change.
-pub(super) fn entries(batch: &Batch) -> impl Iterator<Item = &'static Entry> {
-    batch.requests.iter().filter_map(|args| resolve(args.as_args()).ok())
+pub(super) fn entries(queued: &Queued) -> impl Iterator<Item = &'static Entry> {
+    queued.requests.iter().filter_map(|args| entry_of(args.as_args()).ok())
 }

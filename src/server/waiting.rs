@@ -12,26 +12,35 @@ use futures::future::join_all;
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Request, RequestParser};
+use tokio::sync::Notify;
 use tokio::sync::oneshot::{self, error::RecvError};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::command::error::CommandError;
 use crate::command::execute::answer_nowhere;
 use crate::id::GroupId;
 use crate::server::connection::Connection;
 use crate::server::dispatch::Step;
 use crate::server::pending::{Deferred, Pending};
 use crate::server::piece::propose;
+use crate::server::socket::ABANDONED_CHECK;
 use crate::server::transaction::{Plan, opts_in, sweeping};
 use crate::session::clients::Unblocked;
+use crate::session::log_stream::NO_PREFIX;
+use crate::session::proposed::Failure;
+use crate::session::reading::Reading;
 use crate::session::tracking::Scope;
-use crate::session::transaction::Batch;
+use crate::session::transaction::Queued;
+use crate::session::users::wish::Wish;
 use crate::shard::Shard;
 use crate::shard::asker::PieceReply;
-use crate::shard::piece::Step as PieceStep;
+use crate::shard::piece::PieceStep;
 use crate::shard::proposal::put_request;
-use crate::shard::unit::resolve;
+use crate::shard::unit::parse_logged;
+use crate::topology::accounts::AccountsChange;
 use crate::topology::health::Health;
+use crate::tracking::rings::{Listening, Wake};
 
 /// How long a proposed write is waited for before it is answered with UNCERTAIN.
 pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -168,10 +177,10 @@ impl Connection {
                 }
             },
             Pending::Step(Step::ProposeAll, consumed) => self.propose_all(*consumed).await,
-            Pending::Step(Step::Execute(batch), _) => {
+            Pending::Step(Step::Execute(queued), _) => {
                 self.session.tracking.caching |=
-                    self.session.tracking.scope == Scope::OptIn && opts_in(batch);
-                self.execute(batch).await;
+                    self.session.tracking.scope == Scope::OptIn && opts_in(queued);
+                self.execute(queued).await;
                 self.session.tracking.caching = false;
                 Deferred::Answered { consumed: 0 }
             }
@@ -342,7 +351,7 @@ impl Connection {
                 // It leads nothing.
                 None => {
                     let mut parsed = Request::default();
-                    if let Some(command) = resolve(request, &mut parsed) {
+                    if let Some(command) = parse_logged(request, &mut parsed) {
                         let reply = &mut Reply::new(&mut self.output, self.session.proto);
                         answer_nowhere(command, parsed.args(request), reply);
                     }
@@ -374,8 +383,8 @@ impl Connection {
     }
 
     /// After a transaction that has flushed its shard: flushes the others this node leads; false: it may not have.
-    async fn sweep_others(&mut self, batch: &Batch, done: GroupId) -> bool {
-        for request in sweeping(batch) {
+    async fn sweep_others(&mut self, queued: &Queued, done: GroupId) -> bool {
+        for request in sweeping(queued) {
             loop {
                 self.routed_by = self.server.context.view();
                 let replies = self.propose_to_led(request, Some(done)).await;
@@ -393,11 +402,11 @@ impl Connection {
     }
 
     /// EXEC, until its reply is written.
-    pub(super) async fn execute(&mut self, batch: &Batch) {
+    pub(super) async fn execute(&mut self, queued: &Queued) {
         loop {
             let mark = self.output.len();
             let planned = self.dispatching(|dispatch| {
-                let plan = dispatch.transaction(batch);
+                let plan = dispatch.transaction(queued);
                 (plan, dispatch.reads_are_current())
             });
             let goes_on = match planned {
@@ -412,7 +421,7 @@ impl Connection {
                     let mut reply =
                         propose(&self.server, &self.session, &shard, vec![PieceStep::Logged], units);
                     match self.outcome(&mut reply, size, shard.id).await {
-                        Some((_, Some(Some(_)))) if !self.sweep_others(batch, shard.id).await => {
+                        Some((_, Some(Some(_)))) if !self.sweep_others(queued, shard.id).await => {
                             return Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
                         }
                         Some((bytes, Some(ends))) => {
@@ -420,7 +429,7 @@ impl Connection {
                                 self.output.extend_from_slice(&shard.stamp_of(index, -1));
                             }
                             return self.dispatching(|dispatch| {
-                                dispatch.put_together(batch, &bytes, ends.as_deref())
+                                dispatch.put_together(queued, &bytes, ends.as_deref())
                             });
                         }
                         Some((error, None)) => return self.output.extend_from_slice(&error),
@@ -432,6 +441,80 @@ impl Connection {
             };
             if !goes_on {
                 return self.answer_down();
+            }
+        }
+    }
+}
+
+/// Changes that others may make first before this one is given up.
+const ATTEMPTS: usize = 100;
+
+/// ACL SETUSER, DELUSER and LOAD in a cluster: a connection that waits until the change holds.
+impl Connection {
+    /// Works a change of the users out, again if another one comes first, and answers when it holds.
+    pub(super) async fn change_users(&mut self, wish: &Wish) {
+        let changed = self.changed_users(wish).await;
+        let mut reply = Reply::new(&mut self.output, self.session.proto);
+        match changed {
+            Ok(change) => wish.confirm(&change, &mut reply),
+            Err(error) => {
+                self.server.context.metrics.note_error(&error.0);
+                reply.error(&error.0);
+            }
+        }
+    }
+
+    async fn changed_users(&self, wish: &Wish) -> Result<AccountsChange, CommandError> {
+        let users = &self.server.context.users;
+        for _ in 0..ATTEMPTS {
+            let change = wish.change(users)?;
+            if change.is_empty() {
+                return Ok(change);
+            }
+            match users.propose(change.clone()).await {
+                Ok(()) => return Ok(change),
+                Err(Failure::Overtaken) => {}
+                Err(Failure::Unknown(why)) => {
+                    let text = format!("UNCERTAIN The change of users may or may not take effect: {why}");
+                    return Err(CommandError(text.into()));
+                }
+            }
+        }
+        Err(CommandError::text("ERR Others change users at the same time, try again"))
+    }
+}
+
+/// What news wakes.
+struct Bell(Notify);
+
+impl Wake for Bell {
+    fn wake(&self) {
+        self.0.notify_one();
+    }
+}
+
+/// XREAD BLOCK: a connection that waits for news in invalidation logs.
+impl Connection {
+    /// Waits until there is something new to read, or the client has waited long enough or has gone.
+    pub(super) async fn read_log(&mut self, reading: &Reading) {
+        let context = self.server.context.clone();
+        let until = reading.block.and_then(|block| self.wait_until(block));
+        let bell = Arc::new(Bell(Notify::new()));
+        let listening = Listening::join(context.rings.clone(), bell.clone());
+        loop {
+            listening.reader().looks();
+            self.session.renew_rights(&context);
+            if let Err(error) = self.session.check_hearing(&context, NO_PREFIX) {
+                return Reply::new(&mut self.output, self.session.proto).error(&error.0);
+            }
+            if reading.read(&context, &mut self.output) {
+                return;
+            }
+            let look = Instant::now() + ABANDONED_CHECK;
+            let next = until.map_or(look, |until| until.min(look));
+            let rung = timeout_at(next, bell.0.notified()).await.is_ok();
+            if !rung && (until == Some(next) || self.socket.is_abandoned()) {
+                return Reply::new(&mut self.output, self.session.proto).null_array();
             }
         }
     }

@@ -116,7 +116,7 @@ fn dry_run(_: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply
     let Some(known) = context.users.find(name) else {
         return Err(CommandError(format!("ERR User '{}' not found", String::from_utf8_lossy(name)).into()));
     };
-    let Some((name, command)) = context.users.vocabulary().resolve(request) else {
+    let Some((name, command)) = context.users.vocabulary().meant_by(request) else {
         let name = String::from_utf8_lossy(request.name());
         return Err(CommandError(format!("ERR Command '{name}' not found").into()));
     };

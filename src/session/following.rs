@@ -9,7 +9,7 @@ use slotcast_wire::slot::SLOTS;
 use crate::id::GroupId;
 use crate::session::clients::Client;
 use crate::topology::view::View;
-use crate::tracking::feed::{Feed, Territory};
+use crate::tracking::feed::{Feed, SlotOwners};
 use crate::tracking::rings::{Listening, Rings};
 use crate::tracking::slots::Slots;
 
@@ -36,7 +36,7 @@ impl Following {
 /// The slots of shards, as this node sees the cluster.
 pub struct ShardSlots(pub Option<Arc<View>>);
 
-impl Territory for ShardSlots {
+impl SlotOwners for ShardSlots {
     fn slots(&self, shard: GroupId) -> (Slots, u64) {
         let Some(view) = &self.0 else { return (Slots::all(), 0) };
         let owns = |slot: &u16| view.topology.slots.owner(*slot) == Some(shard);

@@ -23,7 +23,7 @@ use crate::session::following::{Following, ShardSlots};
 use crate::session::row::Row;
 use crate::session::users::selector::Selector;
 use crate::session::verdict::Verdict;
-use crate::tracking::feed::{Feed, MAX_KEYS, Territory, Wishes};
+use crate::tracking::feed::{Feed, MAX_KEYS, SlotOwners, Wishes};
 use crate::tracking::slots::Slots;
 
 const OWN: Flags = Flags::NOSCRIPT.or(Flags::LOADING).or(Flags::STALE).or(Flags::NO_MULTI);

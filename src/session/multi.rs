@@ -47,7 +47,7 @@ fn multi(
 fn exec(session: &mut Session, _: &Context, _: Args<'_>, _: &mut Reply<'_>) -> Result<Verdict, CommandError> {
     let exec = session.transaction.exec();
     match exec {
-        Exec::Batch(batch) => Ok(Verdict::Execute(batch)),
+        Exec::Queued(queued) => Ok(Verdict::Execute(queued)),
         Exec::NotOpen => Err(CommandError::text("ERR EXEC without MULTI")),
         Exec::Aborted => {
             Err(CommandError::text("EXECABORT Transaction discarded because of previous errors."))

@@ -8,7 +8,7 @@ use crate::id::{GroupId, StreamId};
 use crate::session::context::Context;
 use crate::session::following::ShardSlots;
 use crate::tracking::excerpt::{Change, Excerpt};
-use crate::tracking::feed::Territory;
+use crate::tracking::feed::SlotOwners;
 
 /// An XREAD, as it is tried and tried again.
 pub struct Reading {

@@ -94,7 +94,7 @@ pub fn vocabulary() -> &'static Vocabulary {
 
 /// The row that executes this request: of the command, or of the subcommand. The number of arguments fits.
 #[inline]
-pub fn resolve(args: Args<'_>) -> Result<&'static Entry, CommandError> {
+pub fn entry_of(args: Args<'_>) -> Result<&'static Entry, CommandError> {
     let Some(mut entry) = find(args.name()) else {
         return Err(CommandError::unknown_command(args));
     };

@@ -1,6 +1,6 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH as a state of the session.
 //!
-//! Requests are only collected here. EXEC gives them to the dispatcher as one [`Batch`], which becomes one unit of
+//! Requests are only collected here. EXEC gives them to the dispatcher as one [`Queued`], which becomes one unit of
 //! the log; a watched key is a precondition inside the unit, checked where it is applied. It doesn't know slots.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use slotcast_wire::args::{Args, OwnedArgs};
 
 use crate::command::error::CommandError;
-use crate::keyspace::slot::Stamp;
+use crate::keyspace::slot::KeyVersion;
 
 /// Requests a transaction may hold; one more is refused and the transaction aborts.
 pub const MAX_QUEUED: usize = 1 << 16;
@@ -25,7 +25,7 @@ pub struct Watched {
     /// See above.
     pub key: Box<[u8]>,
     /// Its state.
-    pub stamp: Stamp,
+    pub stamp: KeyVersion,
 }
 
 /// A session's transaction.
@@ -40,7 +40,7 @@ pub struct Transaction {
 }
 
 /// What EXEC executes.
-pub struct Batch {
+pub struct Queued {
     /// The requests, in order.
     pub requests: Vec<OwnedArgs>,
     /// Keys and the state they must still have.
@@ -56,7 +56,7 @@ pub enum Exec {
     /// A request could not be queued.
     Aborted,
     /// Execute this.
-    Batch(Batch),
+    Queued(Queued),
 }
 
 /// More than a limit of this module.
@@ -121,7 +121,7 @@ impl Transaction {
             }
             Self { aborted: true, .. } => Exec::Aborted,
             Self { queued, watched, .. } => {
-                Exec::Batch(Batch { requests: queued, watched, denied: BTreeMap::new() })
+                Exec::Queued(Queued { requests: queued, watched, denied: BTreeMap::new() })
             }
         }
     }
@@ -165,7 +165,7 @@ impl Transaction {
 mod tests {
     use super::*;
 
-    fn watched(key: &[u8], stamp: Stamp) -> Watched {
+    fn watched(key: &[u8], stamp: KeyVersion) -> Watched {
         Watched { database: 0, key: key.into(), stamp }
     }
 
@@ -176,13 +176,13 @@ mod tests {
     #[test]
     fn exec_takes_the_requests_and_what_was_watched() {
         let mut transaction = Transaction::default();
-        transaction.watch(watched(b"a", Stamp::Present(1))).unwrap();
-        transaction.watch(watched(b"a", Stamp::Present(2))).unwrap();
+        transaction.watch(watched(b"a", KeyVersion::Present(1))).unwrap();
+        transaction.watch(watched(b"a", KeyVersion::Present(2))).unwrap();
         assert_eq!((transaction.begin(), transaction.begin(), transaction.queued()), (true, false, 0));
         transaction.queue(request(&["set", "a", "1"]).as_args()).unwrap();
-        let Exec::Batch(batch) = transaction.exec() else { panic!("a batch") };
-        assert_eq!(batch.requests, [request(&["set", "a", "1"])]);
-        assert_eq!(batch.watched, [watched(b"a", Stamp::Present(1))], "the first look counts");
+        let Exec::Queued(queued) = transaction.exec() else { panic!("a batch") };
+        assert_eq!(queued.requests, [request(&["set", "a", "1"])]);
+        assert_eq!(queued.watched, [watched(b"a", KeyVersion::Present(1))], "the first look counts");
         assert!(matches!(transaction.exec(), Exec::NotOpen));
         assert_eq!((transaction.queued(), transaction.watched().len()), (-1, 0));
     }
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn exec_without_multi_keeps_watching() {
         let mut transaction = Transaction::default();
-        transaction.watch(watched(b"a", Stamp::Absent(1))).unwrap();
+        transaction.watch(watched(b"a", KeyVersion::Absent(1))).unwrap();
         assert!(matches!(transaction.exec(), Exec::NotOpen));
         assert!(!transaction.discard());
         assert_eq!(transaction.watched().len(), 1);
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(transaction.queued(), 0);
         assert!(matches!(transaction.exec(), Exec::Aborted));
         assert!(transaction.begin(), "the next begins anew");
-        assert!(matches!(transaction.exec(), Exec::Batch(_)));
+        assert!(matches!(transaction.exec(), Exec::Queued(_)));
     }
 
     #[test]
@@ -221,9 +221,9 @@ mod tests {
         assert_eq!(transaction.queue(ping.as_args()), Err(TooLarge));
         assert!(matches!(transaction.exec(), Exec::Aborted));
         for key in 0..MAX_WATCHED as u32 {
-            transaction.watched.push(watched(&key.to_be_bytes(), Stamp::Absent(0)));
+            transaction.watched.push(watched(&key.to_be_bytes(), KeyVersion::Absent(0)));
         }
-        assert_eq!(transaction.watch(watched(b"one more", Stamp::Absent(0))), Err(TooLarge));
-        assert_eq!(transaction.watch(watched(&[0; 4], Stamp::Absent(0))), Ok(()), "watched already");
+        assert_eq!(transaction.watch(watched(b"one more", KeyVersion::Absent(0))), Err(TooLarge));
+        assert_eq!(transaction.watch(watched(&[0; 4], KeyVersion::Absent(0))), Ok(()), "watched already");
     }
 }

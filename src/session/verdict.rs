@@ -4,7 +4,7 @@ use slotcast_wire::args::OwnedArgs;
 
 use crate::session::migration::Migration;
 use crate::session::reading::Reading;
-use crate::session::transaction::Batch;
+use crate::session::transaction::Queued;
 use crate::session::users::wish::Wish;
 use crate::topology::change::Change;
 
@@ -29,7 +29,7 @@ pub enum Verdict {
     /// take it out.
     Tracking,
     /// Execute a transaction's requests as one unit and write their replies as an array.
-    Execute(Batch),
+    Execute(Queued),
     /// Note the state of these keys (a WATCH request's arguments), then reply OK.
     Watch(OwnedArgs),
     /// Reply with the number of copies that hold this connection's writes, waiting for so many at most so long.

@@ -14,7 +14,7 @@ use crate::command::execute::{execute_across, note_misses};
 use crate::command::needs::{needs, union};
 use crate::keyspace::databases::Databases;
 use crate::keyspace::locked::{Execution, Locked, Needs};
-use crate::keyspace::slot::Stamp;
+use crate::keyspace::slot::KeyVersion;
 use crate::shard::Shard;
 use crate::shard::ownership::Ownership;
 use crate::shard::unit::{Occasion, Resolved};
@@ -61,7 +61,7 @@ impl Shard {
     /// [`Shard::transaction`] does.
     pub fn across(
         self: &Arc<Self>,
-        watched: &[(u32, &[u8], Stamp)],
+        watched: &[(u32, &[u8], KeyVersion)],
         requests: &[Placed<'_>],
         occasion: Occasion,
         reply: &mut Reply<'_>,
@@ -72,7 +72,7 @@ impl Shard {
             .map(|(number, needs)| (*number, self.database(*number).lock_for(needs, occasion)))
             .collect();
         held.values_mut().for_each(|locked| locked.execution = Execution::Alone);
-        let is_same = |(number, key, stamp): &(u32, &[u8], Stamp)| {
+        let is_same = |(number, key, stamp): &(u32, &[u8], KeyVersion)| {
             held.get(number).is_some_and(|locked| locked.stamp(key) == *stamp)
         };
         if !watched.iter().all(is_same) {
@@ -99,7 +99,7 @@ impl Shard {
 }
 
 /// The slots that are needed of each database.
-fn needed(watched: &[(u32, &[u8], Stamp)], requests: &[Placed<'_>]) -> BTreeMap<u32, Needs> {
+fn needed(watched: &[(u32, &[u8], KeyVersion)], requests: &[Placed<'_>]) -> BTreeMap<u32, Needs> {
     let watched = watched.iter().map(|(number, key, _)| (*number, Needs::Slot(slot_of(key))));
     let requests = requests.iter().flat_map(|Placed { request: (command, args), databases }| {
         let needs = match needs(command, *args) {

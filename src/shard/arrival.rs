@@ -13,7 +13,7 @@ use crate::shard::departure::sweeps;
 use crate::shard::lookahead::Lookahead;
 use crate::shard::machine::{Entry, ShardMachine};
 use crate::shard::proposal;
-use crate::shard::transfer::{Piece, Step, read_step};
+use crate::shard::transfer::{Piece, TransferStep, read_step};
 use crate::shard::unit::{Occasion, Resolved};
 
 impl Shard {
@@ -45,23 +45,23 @@ impl ShardMachine {
             return entry.stop_at("an unknown step of a transfer of slots".into());
         };
         match step {
-            Step::Freeze(slots) => {
+            TransferStep::Freeze(slots) => {
                 let (is_frozen, staged) = ownership.freeze(id, &slots);
                 keyspace.vacate(staged.iter());
                 if is_frozen {
                     observer.moved(entry.index, &slots);
                 }
             }
-            Step::Thaw => ownership.thaw(id),
-            Step::Release => keyspace.vacate(ownership.release(id).iter()),
-            Step::Take { number, pieces } => drop(self.take(entry, (id, number), pieces)),
-            Step::Adopt { number, clock, pieces } => {
+            TransferStep::Thaw => ownership.thaw(id),
+            TransferStep::Release => keyspace.vacate(ownership.release(id).iter()),
+            TransferStep::Take { number, pieces } => drop(self.take(entry, (id, number), pieces)),
+            TransferStep::Adopt { number, clock, pieces } => {
                 if self.take(entry, (id, number), pieces) {
                     stamp.advance(clock);
                     observer.moved(entry.index, &ownership.adopt(id));
                 }
             }
-            Step::Refuse => keyspace.vacate(ownership.refuse(id).iter()),
+            TransferStep::Refuse => keyspace.vacate(ownership.refuse(id).iter()),
         }
     }
 
@@ -144,7 +144,7 @@ mod tests {
     use crate::keyspace::snapshot::digest;
     use crate::raft::machine::Machine;
     use crate::shard::departure::Departure;
-    use crate::shard::ownership::Standing;
+    use crate::shard::ownership::TransferState;
     use crate::time::{Clock, Millis};
     use crate::version::NEWEST;
 
@@ -184,7 +184,7 @@ mod tests {
             self.apply(time, |entry| proposal::put_transaction(std::iter::empty(), requests, entry));
         }
 
-        fn step(&mut self, step: &Step<'_>) -> Standing {
+        fn step(&mut self, step: &TransferStep<'_>) -> TransferState {
             self.apply(1, |entry| proposal::put_transfer(ID, step, entry));
             self.shard.ownership.standing(ID)
         }
@@ -238,9 +238,9 @@ mod tests {
         let sha = giver.shard.keyspace.scripts.add(b"return(redis.call('incr',KEYS[1]))");
         giver.execute(1_020, &format!("evalsha {sha} 1 {{a}}count"));
         giver.apply(1_060, |entry| proposal::put_expire(&["{a}1"], entry));
-        assert_eq!(taker.step(&Step::Take { number: 0, pieces: &first }), Standing::Open(1));
-        let frozen = Step::Freeze([slot_of(b"a")].into_iter().collect());
-        assert_eq!(giver.step(&frozen), Standing::Open(0));
+        assert_eq!(taker.step(&TransferStep::Take { number: 0, pieces: &first }), TransferState::Open(1));
+        let frozen = TransferStep::Freeze([slot_of(b"a")].into_iter().collect());
+        assert_eq!(giver.step(&frozen), TransferState::Open(0));
         let held = giver.held();
         giver.execute(1_070, "set {a}late x");
         giver.execute(1_070, "flushall");
@@ -248,13 +248,13 @@ mod tests {
         let rest = giver.pull().unwrap();
         for mut taker in [taker.restored(), taker] {
             taker.execute(1_070, "set {a}early x");
-            let adopt = Step::Adopt { number: 1, clock: 5_000, pieces: &rest };
-            assert_eq!(taker.step(&adopt), Standing::Ended(true));
+            let adopt = TransferStep::Adopt { number: 1, clock: 5_000, pieces: &rest };
+            assert_eq!(taker.step(&adopt), TransferState::Ended(true));
             assert_eq!((taker.held(), taker.shard.stamp.now() >= 5_000), (held, true));
             taker.execute(6_000, "set {a}1 x");
             assert_ne!(taker.held(), held);
         }
-        assert_eq!(giver.step(&Step::Release), Standing::Ended(true));
+        assert_eq!(giver.step(&TransferStep::Release), TransferState::Ended(true));
         assert_eq!(giver.shard.keyspace.usage().keys, 1);
         giver.execute(6_000, "set {a}1 x");
         assert_eq!(giver.restored().shard.keyspace.usage().keys, 1);
@@ -268,11 +268,11 @@ mod tests {
             copy.shard.keyspace.libraries.load(library.as_bytes(), true).unwrap();
         };
         for (known, lends_functions, standing) in [
-            (None, false, Standing::Ended(false)),
-            (Some("decr"), false, Standing::Ended(false)),
-            (Some("incr"), false, Standing::Open(1)),
-            (None, true, Standing::Open(1)),
-            (Some("decr"), true, Standing::Open(1)),
+            (None, false, TransferState::Ended(false)),
+            (Some("decr"), false, TransferState::Ended(false)),
+            (Some("incr"), false, TransferState::Open(1)),
+            (None, true, TransferState::Open(1)),
+            (Some("decr"), true, TransferState::Open(1)),
         ] {
             let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
             load(&giver, "incr");
@@ -281,8 +281,8 @@ mod tests {
             giver.execute(2, "fcall f 1 {a}count");
             assert_ne!(giver.held().1, 0);
             let pieces = giver.pull().unwrap();
-            assert_eq!(taker.step(&Step::Take { number: 0, pieces: &pieces }), standing);
-            assert_eq!(taker.shard.keyspace.usage().keys > 0, standing == Standing::Open(1));
+            assert_eq!(taker.step(&TransferStep::Take { number: 0, pieces: &pieces }), standing);
+            assert_eq!(taker.shard.keyspace.usage().keys > 0, standing == TransferState::Open(1));
         }
     }
 
@@ -292,9 +292,9 @@ mod tests {
         giver.execute(1, "set {a}1 x");
         let _puller = giver.depart(false);
         let pieces = giver.pull().unwrap();
-        taker.step(&Step::Take { number: 0, pieces: &pieces });
+        taker.step(&TransferStep::Take { number: 0, pieces: &pieces });
         taker.execute(1, "flushall");
-        assert_eq!(taker.shard.ownership.standing(ID), Standing::Ended(false));
+        assert_eq!(taker.shard.ownership.standing(ID), TransferState::Ended(false));
         giver.execute(1, "flushall");
         assert!(giver.pull().is_err());
     }

@@ -16,7 +16,7 @@ use crate::command::table;
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, PieceReply};
 use crate::shard::mailbox::ReturnAddress;
-use crate::shard::piece::{Piece, Step};
+use crate::shard::piece::{Piece, PieceStep};
 use crate::shard::proposal::put_request;
 use crate::shard::unit::Occasion;
 use crate::shard::waiters::Waiter;
@@ -72,7 +72,7 @@ impl Shard {
             let mut units = Vec::new();
             put_request(waiter.encoded(), &mut units);
             let (asker, proto) = (waiter.asker, waiter.proto);
-            (Piece { asker, proto, steps: vec![Step::Awaited(waiter)], reply }, units)
+            (Piece { asker, proto, steps: vec![PieceStep::Awaited(waiter)], reply }, units)
         });
         proposer.submit_first(asked.collect());
     }
@@ -102,7 +102,7 @@ impl Shard {
             return proposer.submit_upkeep(units, 1);
         }
         let args = request.as_args();
-        if let Some(command) = table::resolve(args)
+        if let Some(command) = table::row_of(args)
             && let Ok(needs) = needs(command, args)
         {
             let (now, seed) = (self.stamp.now(), self.stamp.seed());

@@ -14,7 +14,7 @@ use crate::command::spec::Command;
 use crate::keyspace::locked::Needs;
 use crate::keyspace::{FETCHED_AT_ONCE, Keyspace, prefetch_keys};
 use crate::shard::proposal::{Unit, Units};
-use crate::shard::unit::resolve;
+use crate::shard::unit::parse_logged;
 
 /// Units parsed ahead.
 const AHEAD: usize = FETCHED_AT_ONCE;
@@ -86,7 +86,7 @@ impl<'a> Lookahead<'a> {
                 self.requests.push(Request::default());
             }
             let resolved = match (&unit, self.requests.get_mut(at)) {
-                (Ok(Unit::Request(encoded)), Some(request)) => resolve(encoded, request)
+                (Ok(Unit::Request(encoded)), Some(request)) => parse_logged(encoded, request)
                     .map(|command| (command, needs(command, request.args(encoded)).ok().map(Needs::closed))),
                 _ => None,
             };

@@ -18,7 +18,7 @@ use crate::command::reply_limit::share_limit;
 use crate::command::table;
 use crate::keyspace::effect::Change;
 use crate::keyspace::locked::Needs;
-use crate::keyspace::slot::Stamp;
+use crate::keyspace::slot::KeyVersion;
 use crate::raft::machine::{Cut, Local, Machine, Stager, TooNew};
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, PieceReply};
@@ -26,12 +26,12 @@ use crate::shard::departure::Departure;
 use crate::shard::lookahead::{Lookahead, Parsed};
 use crate::shard::mailbox::{ReturnAddress, send_all};
 use crate::shard::parts::Unfinished;
-use crate::shard::piece::{Piece, Pieces, Step};
+use crate::shard::piece::{Piece, PieceStep, Pieces};
 use crate::shard::proposal::{self, Unit};
 use crate::shard::proposer::refuse;
 use crate::shard::snapshot;
 use crate::shard::transfer::entries;
-use crate::shard::unit::{Occasion, Resolved, resolve};
+use crate::shard::unit::{Occasion, Resolved, parse_logged};
 use crate::shard::waiters::Waiter;
 use crate::time::Millis;
 
@@ -150,13 +150,13 @@ impl ShardMachine {
     fn transaction(
         &self,
         entry: &mut Entry<'_>,
-        (watched, requests): (&[(&[u8], Stamp)], &[&[u8]]),
+        (watched, requests): (&[(&[u8], KeyVersion)], &[&[u8]]),
         occasion: Occasion,
         reply: &mut Reply<'_>,
     ) -> Option<Option<Vec<usize>>> {
         let parse = |encoded: &&[u8]| {
             let mut request = Request::default();
-            resolve(encoded, &mut request).map(|command| (command, request))
+            parse_logged(encoded, &mut request).map(|command| (command, request))
         };
         let parsed: Vec<_> =
             requests.iter().filter_map(|encoded| Some((parse(encoded)?, *encoded))).collect();
@@ -198,19 +198,19 @@ impl ShardMachine {
             let mark = bytes.len();
             let mut reply = Reply::new(&mut bytes, piece.proto);
             match step {
-                Step::Logged => {
+                PieceStep::Logged => {
                     if let Some(ends) = self.unit(entry, asker, &mut reply) {
                         transaction = Some(ends);
                     }
                 }
-                Step::Awaited(waiter) => {
+                PieceStep::Awaited(waiter) => {
                     if !self.awaited(waiter, entry, asker, &mut reply) {
                         return (piece.reply, PieceReply::Nothing);
                     }
                 }
-                Step::Read(args) => self.read(args.as_args(), entry, asker, &mut reply),
+                PieceStep::Read(args) => self.read(args.as_args(), entry, asker, &mut reply),
             }
-            share_limit(&mut reply, (0, mark), !matches!(step, Step::Read(_)));
+            share_limit(&mut reply, (0, mark), !matches!(step, PieceStep::Read(_)));
             refused.extend(entry.refused.take().map(|slot| (mark, slot)));
         }
         let reply = match !refused.is_empty() && refused.len() == piece.steps.len() {
@@ -245,7 +245,7 @@ impl ShardMachine {
 
     /// Executes a read that stands between writes.
     fn read(&self, args: Args<'_>, entry: &mut Entry<'_>, asker: Asker, reply: &mut Reply<'_>) {
-        let Some(command) = table::resolve(args) else { return };
+        let Some(command) = table::row_of(args) else { return };
         let occasion =
             Occasion { rules: entry.rules, ..Occasion::local(entry.now, self.shard.stamp.seed(), asker) };
         if let Ok(needs) = needs(command, args).map(Needs::closed) {
@@ -487,8 +487,9 @@ mod tests {
             let write: OwnedArgs = write.iter().collect();
             proposal::put_request(write.encoded(), &mut entry);
         }
-        let reads = (0..100).map(|_| Step::Read(get.clone()));
-        let steps = std::iter::once(Step::Logged).chain(reads).chain([Step::Logged, Step::Logged]);
+        let reads = (0..100).map(|_| PieceStep::Read(get.clone()));
+        let steps =
+            std::iter::once(PieceStep::Logged).chain(reads).chain([PieceStep::Logged, PieceStep::Logged]);
         let (reply, answer) = ReturnAddress::here();
         let piece = Piece { asker: Asker::default(), proto: Proto::Resp2, steps: steps.collect(), reply };
         let pieces: Pieces = Mutex::new(vec![piece]);

@@ -48,7 +48,7 @@ use crate::shard::history::History;
 use crate::shard::observer::Observer;
 use crate::shard::ownership::Ownership;
 use crate::shard::proposer::Proposer;
-use crate::shard::stamp::Stamp;
+use crate::shard::stamp::Stamper;
 use crate::shard::waiters::Waiters;
 use crate::time::{Clock, Millis};
 
@@ -70,7 +70,7 @@ pub struct Shard {
     /// What is still to be brought over of slots that are about to leave it. Held while an entry is applied.
     pub departure: Mutex<Option<Departure>>,
     /// Its time and its seeds.
-    pub stamp: Arc<Stamp>,
+    pub stamp: Arc<Stamper>,
     /// How writes go through the group's log; none in single-node mode, and none yet while the group is starting.
     proposer: ArcSwapOption<Proposer>,
     lapsed: Mutex<Vec<Box<[u8]>>>,
@@ -97,7 +97,7 @@ impl Shard {
             keyspace,
             ownership: Ownership::default(),
             departure: Mutex::default(),
-            stamp: Arc::new(Stamp::new(clock, seed)),
+            stamp: Arc::new(Stamper::new(clock, seed)),
             proposer: ArcSwapOption::empty(),
             lapsed: Mutex::default(),
             waiters: Waiters::default(),

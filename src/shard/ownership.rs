@@ -66,7 +66,7 @@ struct Over {
 
 /// How a transfer stands in a shard's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum TransferState {
     /// The log says nothing of it.
     Unheard,
     /// The taker has so many pieces; the giver has frozen the slots.
@@ -129,14 +129,14 @@ impl Ownership {
     }
 
     /// How a transfer stands.
-    pub fn standing(&self, id: TransferId) -> Standing {
+    pub fn standing(&self, id: TransferId) -> TransferState {
         let state = self.state.lock();
         match &state.open {
-            _ if state.over.as_ref().is_some_and(|over| over.id == id) => Standing::Ended(true),
-            _ if state.decided >= id => Standing::Ended(false),
-            Some(open) if open.id == id => Standing::Open(open.taken.unwrap_or_default()),
-            Some(open) if open.id > id => Standing::Ended(false),
-            _ => Standing::Unheard,
+            _ if state.over.as_ref().is_some_and(|over| over.id == id) => TransferState::Ended(true),
+            _ if state.decided >= id => TransferState::Ended(false),
+            Some(open) if open.id == id => TransferState::Open(open.taken.unwrap_or_default()),
+            Some(open) if open.id > id => TransferState::Ended(false),
+            _ => TransferState::Unheard,
         }
     }
 
@@ -397,7 +397,10 @@ mod tests {
         assert_eq!((giver.release(id), giver.release(id)), (slots(&[7]), Slots::default()));
         assert_eq!(served(), (false, true));
         assert_eq!(giver.went_over(1), Some((id, slots(&[7]))));
-        assert_eq!((giver.standing(id), taker.standing(id)), (Standing::Ended(true), Standing::Ended(true)));
+        assert_eq!(
+            (giver.standing(id), taker.standing(id)),
+            (TransferState::Ended(true), TransferState::Ended(true))
+        );
     }
 
     #[test]
@@ -405,14 +408,14 @@ mod tests {
         let taker = staged(7, id(1, 1));
         assert_eq!(taker.refuse(id(1, 1)), slots(&[7]));
         assert_eq!((taker.adopt(id(1, 1)), taker.join(id(1, 1), 0)), (Slots::default(), None));
-        assert_eq!(taker.standing(id(1, 1)), Standing::Ended(false));
+        assert_eq!(taker.standing(id(1, 1)), TransferState::Ended(false));
         let taker = staged(7, id(1, 2));
         taker.adopt(id(1, 2));
         assert_eq!(taker.refuse(id(1, 2)), Slots::default());
-        assert_eq!((taker.standing(id(1, 2)), taker.serves(7)), (Standing::Ended(true), true));
-        assert_eq!(taker.standing(id(1, 1)), Standing::Ended(false), "it was overtaken");
+        assert_eq!((taker.standing(id(1, 2)), taker.serves(7)), (TransferState::Ended(true), true));
+        assert_eq!(taker.standing(id(1, 1)), TransferState::Ended(false), "it was overtaken");
         taker.refuse(TransferId::end_of(1));
-        assert_eq!(taker.standing(id(1, 2)), Standing::Ended(true), "nothing undoes it");
+        assert_eq!(taker.standing(id(1, 2)), TransferState::Ended(true), "nothing undoes it");
     }
 
     #[test]
@@ -435,7 +438,7 @@ mod tests {
         let taker = staged(7, id(1, 2));
         assert_eq!([taker.join(id(1, 2), 0), taker.join(id(1, 2), 2)], [None, None]);
         assert_eq!(taker.join(id(1, 1), 0), None, "of an earlier attempt");
-        assert_eq!(taker.standing(id(1, 2)), Standing::Open(1));
+        assert_eq!(taker.standing(id(1, 2)), TransferState::Open(1));
         assert_eq!(taker.join(id(1, 3), 1), None, "of a later one, without its beginning");
         assert_eq!(taker.join(id(1, 3), 0), Some(slots(&[7])), "which begins anew");
         assert!(!taker.serves(7) && !taker.is_staged(7));

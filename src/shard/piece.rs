@@ -16,7 +16,7 @@ use crate::shard::waiters::Waiter;
 
 /// What a piece executes, in order.
 #[derive(Debug)]
-pub enum Step {
+pub enum PieceStep {
     /// The entry's next unit.
     Logged,
     /// A read between writes of the same connection: executed here where its turn comes, never logged.
@@ -33,7 +33,7 @@ pub struct Piece {
     /// How its replies are written.
     pub proto: Proto,
     /// What to execute.
-    pub steps: Vec<Step>,
+    pub steps: Vec<PieceStep>,
     /// Where the replies go.
     pub reply: ReturnAddress,
 }

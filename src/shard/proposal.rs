@@ -23,9 +23,9 @@
 
 use crate::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
 use crate::id::TransferId;
-use crate::keyspace::slot::Stamp;
+use crate::keyspace::slot::KeyVersion;
 use crate::raft::proposal::VITAL;
-use crate::shard::transfer::Step;
+use crate::shard::transfer::TransferStep;
 use crate::time::Millis;
 use crate::version::{FIRST, understood};
 
@@ -55,7 +55,7 @@ pub enum Unit<'a> {
     /// A transaction.
     Transaction {
         /// Keys, and the state they must have.
-        watched: Vec<(&'a [u8], Stamp)>,
+        watched: Vec<(&'a [u8], KeyVersion)>,
         /// The requests' RESP bytes.
         requests: Vec<&'a [u8]>,
     },
@@ -70,7 +70,7 @@ pub enum Unit<'a> {
         /// The lineage from here on.
         lineage: u64,
     },
-    /// Slots come or go: a [`Step`] of a transfer.
+    /// Slots come or go: a [`TransferStep`] of a transfer.
     Transfer(&'a [u8]),
     /// What the scripts of the next unit may call.
     Permit(&'a [u8]),
@@ -104,7 +104,7 @@ pub fn put_permit(permit: &[u8], out: &mut Vec<u8>) {
 
 /// Appends a transaction.
 pub fn put_transaction<'a>(
-    watched: impl ExactSizeIterator<Item = (&'a [u8], Stamp)>,
+    watched: impl ExactSizeIterator<Item = (&'a [u8], KeyVersion)>,
     requests: impl ExactSizeIterator<Item = &'a [u8]>,
     out: &mut Vec<u8>,
 ) {
@@ -112,8 +112,8 @@ pub fn put_transaction<'a>(
         put_u32(out, watched.len() as u32);
         for (key, stamp) in watched {
             let (kind, version) = match stamp {
-                Stamp::Absent(version) => (0, version),
-                Stamp::Present(version) => (1, version),
+                KeyVersion::Absent(version) => (0, version),
+                KeyVersion::Present(version) => (1, version),
             };
             out.push(kind);
             put_u32(out, version);
@@ -135,7 +135,7 @@ pub fn put_evict<K: AsRef<[u8]>>(keys: &[K], out: &mut Vec<u8>) {
 }
 
 /// Appends a step of a transfer.
-pub fn put_transfer(id: TransferId, step: &Step<'_>, out: &mut Vec<u8>) {
+pub fn put_transfer(id: TransferId, step: &TransferStep<'_>, out: &mut Vec<u8>) {
     put_unit(if step.is_vital() { VITAL_TRANSFER } else { TRANSFER }, out, |out| step.put(id, out));
 }
 
@@ -221,7 +221,8 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             for _ in 0..read_u32(&mut body)? {
                 let [kind] = take(&mut body)?;
                 let version = read_u32(&mut body)?;
-                let stamp = if kind == 0 { Stamp::Absent(version) } else { Stamp::Present(version) };
+                let stamp =
+                    if kind == 0 { KeyVersion::Absent(version) } else { KeyVersion::Present(version) };
                 watched.push((read_bytes(&mut body)?, stamp));
             }
             let mut requests = Vec::new();
@@ -274,7 +275,7 @@ mod tests {
         put_expire::<&[u8]>(&[], &mut entry);
         put_begin_history(0, u64::MAX / 2, &mut entry);
         put_request(b"*1\r\n$4\r\nPING\r\n", &mut entry);
-        let watched = [(&b"w"[..], Stamp::Absent(7))];
+        let watched = [(&b"w"[..], KeyVersion::Absent(7))];
         put_transaction(watched.into_iter(), [&b"a"[..], b"b"].into_iter(), &mut entry);
         let (rules, time, seed, units) = decode(&entry).unwrap();
         assert_eq!((rules, time, seed), (2, 12, 34));
@@ -286,7 +287,10 @@ mod tests {
                 Unit::Expire(vec![]),
                 Unit::BeginHistory { after: 0, lineage: u64::MAX / 2 },
                 Unit::Request(b"*1\r\n$4\r\nPING\r\n"),
-                Unit::Transaction { watched: vec![(b"w", Stamp::Absent(7))], requests: vec![b"a", b"b"] },
+                Unit::Transaction {
+                    watched: vec![(b"w", KeyVersion::Absent(7))],
+                    requests: vec![b"a", b"b"]
+                },
             ]
         );
     }

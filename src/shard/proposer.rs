@@ -28,9 +28,9 @@ use crate::shard::history::History;
 use crate::shard::mailbox::{ReturnAddress, send_all};
 use crate::shard::pace::Pace;
 use crate::shard::parts::{self, PART_BYTES};
-use crate::shard::piece::{Piece, Pieces, Step};
+use crate::shard::piece::{Piece, PieceStep, Pieces};
 use crate::shard::proposal;
-use crate::shard::stamp::Stamp;
+use crate::shard::stamp::Stamper;
 use crate::time::Millis;
 use crate::topology::view::View;
 
@@ -47,7 +47,7 @@ pub const ENTRY_UNITS: usize = 4096;
 pub struct Proposer {
     group: Group,
     lease: Lease,
-    stamp: Arc<Stamp>,
+    stamp: Arc<Stamper>,
     history: Arc<History>,
     /// Says which version all nodes know.
     view: Arc<ArcSwap<View>>,
@@ -105,7 +105,7 @@ impl Proposer {
     /// A proposer for the shard, through its group.
     pub fn new(
         group: Group,
-        stamp: Arc<Stamp>,
+        stamp: Arc<Stamper>,
         history: Arc<History>,
         view: Arc<ArcSwap<View>>,
     ) -> Arc<Self> {
@@ -312,7 +312,7 @@ pub fn refuse(pieces: impl IntoIterator<Item = Piece>) {
 /// A piece whose units nobody has asked for.
 fn unasked(count: usize) -> Piece {
     let (reply, _) = ReturnAddress::here();
-    let steps = (0..count).map(|_| Step::Logged).collect();
+    let steps = (0..count).map(|_| PieceStep::Logged).collect();
     let proto = slotcast_wire::reply::Proto::Resp2;
     Piece { asker: Asker::default(), proto, steps, reply }
 }

@@ -14,7 +14,7 @@ use crate::time::{Clock, Millis};
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A shard's clock and seeds.
-pub struct Stamp {
+pub struct Stamper {
     clock: Clock,
     /// The leader's time in the last entry applied: the log's clock. It never goes back.
     log_time: AtomicU64,
@@ -25,14 +25,14 @@ pub struct Stamp {
     seed: AtomicU64,
 }
 
-impl Stamp {
+impl Stamper {
     /// Follows `clock`; `seed` starts the seeds.
     pub fn new(clock: Clock, seed: u64) -> Self {
         let (log_time, oldest) = (AtomicU64::new(0), AtomicU64::new(Millis::MAX));
         Self { clock, log_time, under_way: Mutex::default(), oldest, seed: AtomicU64::new(seed) }
     }
 
-    /// Now, for whoever reads: see [`Stamp::for_read`].
+    /// Now, for whoever reads: see [`Stamper::for_read`].
     pub fn now(&self) -> Millis {
         self.for_read(self.clock.now())
     }
@@ -44,7 +44,7 @@ impl Stamp {
         wall.min(self.oldest.load(Ordering::SeqCst)).max(self.log_time.load(Ordering::Relaxed))
     }
 
-    /// The time of an entry that sets out now. To be given back to [`Stamp::arrived`], once.
+    /// The time of an entry that sets out now. To be given back to [`Stamper::arrived`], once.
     pub fn departs(&self) -> Millis {
         let mut under_way = self.under_way.lock();
         // The wall clock may be set back; an entry never sets out before one that is under way already.
@@ -94,7 +94,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reads_wait_for_the_oldest_entry_under_way() {
-        let stamp = Stamp::new(Clock::Simulated { base: 1_000, start: Instant::now() }, 0);
+        let stamp = Stamper::new(Clock::Simulated { base: 1_000, start: Instant::now() }, 0);
         let first = stamp.departs();
         advance(Duration::from_millis(5)).await;
         let second = stamp.departs();

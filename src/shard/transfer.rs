@@ -29,7 +29,7 @@ const FUNCTION: u8 = 2;
 
 /// What a log says of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step<'a> {
+pub enum TransferStep<'a> {
     /// Giver: from here on it refuses what is for these slots.
     Freeze(Slots),
     /// Giver: it serves them again.
@@ -56,52 +56,52 @@ pub enum Step<'a> {
     Refuse,
 }
 
-impl Step<'_> {
+impl TransferStep<'_> {
     /// Whether it must not be forgotten when machines lose power, or two shards might serve a slot, or none.
     pub fn is_vital(&self) -> bool {
-        !matches!(self, Step::Take { .. })
+        !matches!(self, TransferStep::Take { .. })
     }
 
     /// Appends it.
     pub fn put(&self, id: TransferId, out: &mut Vec<u8>) {
         put_id(out, id);
         match self {
-            Step::Freeze(slots) => {
+            TransferStep::Freeze(slots) => {
                 out.push(0);
                 put_slots(out, slots);
             }
-            Step::Thaw => out.push(1),
-            Step::Release => out.push(2),
-            Step::Take { number, pieces } => {
+            TransferStep::Thaw => out.push(1),
+            TransferStep::Release => out.push(2),
+            TransferStep::Take { number, pieces } => {
                 out.push(3);
                 put_u32(out, *number);
                 out.extend_from_slice(pieces);
             }
-            Step::Adopt { number, clock, pieces } => {
+            TransferStep::Adopt { number, clock, pieces } => {
                 out.push(4);
                 put_u32(out, *number);
                 out.extend_from_slice(&clock.to_le_bytes());
                 out.extend_from_slice(pieces);
             }
-            Step::Refuse => out.push(5),
+            TransferStep::Refuse => out.push(5),
         }
     }
 }
 
-/// Takes what [`Step::put`] has written.
-pub fn read_step(mut from: &[u8]) -> Result<(TransferId, Step<'_>), Malformed> {
+/// Takes what [`TransferStep::put`] has written.
+pub fn read_step(mut from: &[u8]) -> Result<(TransferId, TransferStep<'_>), Malformed> {
     let id = read_id(&mut from)?;
     let step = match take(&mut from)? {
-        [0] => Step::Freeze(read_slots(&mut from)?),
-        [1] => Step::Thaw,
-        [2] => Step::Release,
-        [3] => Step::Take { number: read_u32(&mut from)?, pieces: std::mem::take(&mut from) },
-        [4] => Step::Adopt {
+        [0] => TransferStep::Freeze(read_slots(&mut from)?),
+        [1] => TransferStep::Thaw,
+        [2] => TransferStep::Release,
+        [3] => TransferStep::Take { number: read_u32(&mut from)?, pieces: std::mem::take(&mut from) },
+        [4] => TransferStep::Adopt {
             number: read_u32(&mut from)?,
             clock: u64::from_le_bytes(take(&mut from)?),
             pieces: std::mem::take(&mut from),
         },
-        [5] => Step::Refuse,
+        [5] => TransferStep::Refuse,
         _ => return Err(Malformed),
     };
     if from.is_empty() { Ok((id, step)) } else { Err(Malformed) }
@@ -110,7 +110,7 @@ pub fn read_step(mut from: &[u8]) -> Result<(TransferId, Step<'_>), Malformed> {
 /// What has been executed elsewhere, and comes with a step.
 pub fn entries(step: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut pieces: &[u8] = match read_step(step) {
-        Ok((_, Step::Take { pieces, .. } | Step::Adopt { pieces, .. })) => pieces,
+        Ok((_, TransferStep::Take { pieces, .. } | TransferStep::Adopt { pieces, .. })) => pieces,
         _ => &[],
     };
     let pieces = std::iter::from_fn(move || Piece::read(&mut pieces).ok());
@@ -198,12 +198,12 @@ mod tests {
         each.iter().for_each(|piece| assert_eq!(Piece::read(&mut from).as_ref(), Ok(piece)));
         assert!(from.is_empty() && Piece::read(&mut from).is_err());
         for step in [
-            Step::Freeze([1, 2, 5].into_iter().collect()),
-            Step::Thaw,
-            Step::Release,
-            Step::Take { number: 8, pieces: &pieces },
-            Step::Adopt { number: 9, clock: 77, pieces: &[] },
-            Step::Refuse,
+            TransferStep::Freeze([1, 2, 5].into_iter().collect()),
+            TransferStep::Thaw,
+            TransferStep::Release,
+            TransferStep::Take { number: 8, pieces: &pieces },
+            TransferStep::Adopt { number: 9, clock: 77, pieces: &[] },
+            TransferStep::Refuse,
         ] {
             let mut bytes = Vec::new();
             step.put(id, &mut bytes);

@@ -14,7 +14,7 @@ use crate::command::spec::Command;
 use crate::command::table;
 use crate::keyspace::effect::{Audience, Change, Nobody};
 use crate::keyspace::locked::{Execution, Locked, Lookups, Needs};
-use crate::keyspace::slot::Stamp;
+use crate::keyspace::slot::KeyVersion;
 use crate::keyspace::territory::Territory;
 use crate::shard::Shard;
 use crate::shard::asker::Asker;
@@ -124,7 +124,7 @@ impl Shard {
     /// the other and returns where each ends; `None` (and nothing written): aborted.
     pub fn transaction(
         &self,
-        watched: &[(&[u8], Stamp)],
+        watched: &[(&[u8], KeyVersion)],
         requests: &[Resolved<'_>],
         occasion: Occasion,
         reply: &mut Reply<'_>,
@@ -257,7 +257,7 @@ fn remaining(locked: &Locked<'_>, (command, args): Resolved<'_>, now: Millis) ->
 }
 
 /// The slots of all keys of a transaction; everything if a request of it walks the keyspace.
-fn needs_of_all(watched: &[(&[u8], Stamp)], requests: &[Resolved<'_>], execution: Execution) -> Needs {
+fn needs_of_all(watched: &[(&[u8], KeyVersion)], requests: &[Resolved<'_>], execution: Execution) -> Needs {
     let watched = watched.iter().map(|(key, _)| Needs::Slot(slotcast_wire::slot::slot_of(key)));
     let requests = requests.iter().filter_map(|(command, args)| {
         let needs = needs(command, *args).ok()?;
@@ -274,9 +274,9 @@ fn needs_of_all(watched: &[(&[u8], Stamp)], requests: &[Resolved<'_>], execution
 }
 
 /// Parses a request's RESP bytes as they stand in an entry, and finds its row; `None`: a newer version wrote it.
-pub fn resolve(encoded: &[u8], request: &mut Request) -> Option<&'static Command> {
+pub fn parse_logged(encoded: &[u8], request: &mut Request) -> Option<&'static Command> {
     let Ok(Parsed::Request(_)) = RequestParser::default().parse(encoded, &Limits::TRUSTED, request) else {
         return None;
     };
-    table::resolve(request.args(encoded)).filter(|command| command.version <= understood())
+    table::row_of(request.args(encoded)).filter(|command| command.version <= understood())
 }

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
     use crate::id::NodeId;
     use crate::topology::change::Change;
-    use crate::topology::view::Observed;
+    use crate::topology::view::SeenLeadership;
     use crate::topology::{Node, Topology};
 
     const A: NodeId = NodeId::from_bytes([1; 20]);
@@ -71,7 +71,7 @@ mod tests {
         let mut topology = Topology::default();
         let (nodes, meta) = (BTreeMap::from([(A, node(1)), (B, node(2))]), BTreeMap::from([(A, 1), (B, 2)]));
         topology.apply(1, &Change::Form { nodes, meta, shards: 2, copies: 2 });
-        let seen = |leader, serving| Observed { term: 3, leader, serving };
+        let seen = |leader, serving| SeenLeadership { term: 3, leader, serving };
         let observed =
             BTreeMap::from([(GroupId(1), seen(Some(A), true)), (GroupId(2), seen(Some(B), false))]);
         View { me: A, topology: Arc::new(topology), observed, unreachable: BTreeSet::new(), waits: None }
@@ -105,11 +105,11 @@ mod tests {
         dead.unreachable.insert(B);
         assert_eq!(route(&dead, 16383, false, MAIN), Route::Park);
         let mut unknown = view();
-        unknown.observed.insert(GroupId(2), Observed { term: 4, leader: None, serving: false });
+        unknown.observed.insert(GroupId(2), SeenLeadership { term: 4, leader: None, serving: false });
         assert_eq!(route(&unknown, 16383, false, MAIN), Route::Park);
         assert_eq!(unknown.master(GroupId(2)), Some(B), "it stays listed");
         let mut not_ready = view();
-        not_ready.observed.insert(GroupId(1), Observed { term: 4, leader: Some(A), serving: false });
+        not_ready.observed.insert(GroupId(1), SeenLeadership { term: 4, leader: Some(A), serving: false });
         assert_eq!(route(&not_ready, 0, false, MAIN), Route::Park);
     }
 
@@ -120,7 +120,7 @@ mod tests {
         let leadership = crate::topology::Leadership { term: 5, node: B };
         topology.apply(2, &Change::Lead { shard: GroupId(1), leadership });
         view.topology = Arc::new(topology);
-        view.observed.insert(GroupId(1), Observed { term: 3, leader: Some(A), serving: false });
+        view.observed.insert(GroupId(1), SeenLeadership { term: 3, leader: Some(A), serving: false });
         assert_eq!(view.master(GroupId(1)), Some(B));
     }
 }

@@ -18,7 +18,7 @@ pub struct View {
     pub topology: Arc<Topology>,
     /// What this node's own members of the shards' groups say: the last known leader, and whether it still is one
     /// (false: the term has moved on, or the leader was lost, and no new one is known).
-    pub observed: BTreeMap<GroupId, Observed>,
+    pub observed: BTreeMap<GroupId, SeenLeadership>,
     /// Nodes that don't answer, or not as the incarnation the topology names.
     pub unreachable: BTreeSet<NodeId>,
     /// What this node waits for before it can do its part, in words for the operator.
@@ -27,7 +27,7 @@ pub struct View {
 
 /// A shard's leadership as this node's member of the group sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Observed {
+pub struct SeenLeadership {
     /// The member's term, and the leader if it knows one in that term.
     pub term: u64,
     /// See above.

@@ -47,7 +47,7 @@ pub enum Start {
 }
 
 /// Which slots a shard has, and since which version of the topology.
-pub trait Territory {
+pub trait SlotOwners {
     /// See above.
     fn slots(&self, shard: GroupId) -> (Slots, u64);
     /// Since which version it has them.
@@ -77,7 +77,7 @@ struct Told {
 
 /// What is known of a shard's subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct FeedState {
     /// How far the subscriber was told.
     pub told: Position,
     /// How far it says that it has come.
@@ -147,11 +147,11 @@ impl Feed {
     }
 
     /// How each shard's subscription stands.
-    pub fn standings(&self) -> impl Iterator<Item = (GroupId, Standing)> {
+    pub fn standings(&self) -> impl Iterator<Item = (GroupId, FeedState)> {
         self.shards.iter().map(|(shard, told)| {
             let Told { cursor, told, acknowledged, .. } = told;
             let told = Position { shard: shard.0, lineage: cursor.lineage, index: *told };
-            (*shard, Standing { told, acknowledged: *acknowledged })
+            (*shard, FeedState { told, acknowledged: *acknowledged })
         })
     }
 
@@ -159,7 +159,7 @@ impl Feed {
     pub fn pull(
         &mut self,
         rings: &BTreeMap<GroupId, Arc<Ring>>,
-        territory: &dyn Territory,
+        territory: &dyn SlotOwners,
         out: &mut Vec<u8>,
     ) {
         for (shard, told) in &mut self.shards {
@@ -272,7 +272,7 @@ impl Told {
         &mut self,
         (shard, ring): (GroupId, &Ring),
         wishes: &Wishes,
-        territory: &dyn Territory,
+        territory: &dyn SlotOwners,
         shared: Option<&Frames<Cursor>>,
         out: &mut Vec<u8>,
     ) {
@@ -329,7 +329,7 @@ impl Told {
     }
 
     /// Slots have come or gone. Of those that have come it is told everything from here on.
-    fn tell_slots(&mut self, shard: GroupId, wishes: &Wishes, territory: &dyn Territory, out: &mut Vec<u8>) {
+    fn tell_slots(&mut self, shard: GroupId, wishes: &Wishes, territory: &dyn SlotOwners, out: &mut Vec<u8>) {
         let to = Position { shard: shard.0, lineage: self.cursor.lineage, index: self.told };
         let (all, epoch) = territory.slots(shard);
         write_slots(out, to, epoch, &all.and(&wishes.slots).ranges(), Reason::Moved);
@@ -353,7 +353,7 @@ impl Told {
         ring: &Ring,
         reason: Reason,
         wishes: &Wishes,
-        territory: &dyn Territory,
+        territory: &dyn SlotOwners,
         out: &mut Vec<u8>,
     ) {
         let extent = ring.extent();
@@ -377,7 +377,7 @@ mod tests {
 
     struct Everything;
 
-    impl Territory for Everything {
+    impl SlotOwners for Everything {
         fn slots(&self, _: GroupId) -> (Slots, u64) {
             (Slots::all(), 3)
         }
@@ -386,7 +386,7 @@ mod tests {
     /// It has them since the topology's version 8.
     struct Moved;
 
-    impl Territory for Moved {
+    impl SlotOwners for Moved {
         fn slots(&self, _: GroupId) -> (Slots, u64) {
             ([5, 6].into_iter().collect(), 9)
         }

@@ -60,7 +60,7 @@ impl Followed {
             let Ok(request) = request.await else { break };
             if let Some(request) = &request {
                 let args = request.as_args();
-                let Some(command) = table::resolve(args).ok().and_then(|entry| entry.session) else { break };
+                let Some(command) = table::entry_of(args).ok().and_then(|entry| entry.session) else { break };
                 let mut reply = Reply::new(&mut out, Proto::Resp3);
                 if let Err(error) = command(&mut session, context, args, &mut reply) {
                     reply.error(&error.0);

@@ -16,7 +16,7 @@ use slotcast::command::needs::needs;
 use slotcast::command::table;
 use slotcast::id::GroupId;
 use slotcast::keyspace::locked::Needs;
-use slotcast::keyspace::slot::Stamp;
+use slotcast::keyspace::slot::KeyVersion;
 use slotcast::node::hosted::Hosted;
 use slotcast::server::moving::{has_come, is_coming};
 use slotcast::server::outbox::Outbox;
@@ -24,7 +24,7 @@ use slotcast::session::tracking::Tracking;
 use slotcast::shard::Shard;
 use slotcast::shard::asker::{Asker, PieceReply};
 use slotcast::shard::mailbox::ReturnAddress;
-use slotcast::shard::piece::{Piece, Step};
+use slotcast::shard::piece::{Piece, PieceStep};
 use slotcast::shard::proposal::{put_request, put_transaction};
 use slotcast::shard::unit::{Occasion, Resolved};
 use slotcast::topology::PortKind;
@@ -95,7 +95,7 @@ struct Connection {
     outbox: Arc<Outbox>,
     /// This connection's own: it knows which changes of the routes it has seen.
     changed: watch::Receiver<u64>,
-    watched: Vec<(Box<[u8]>, Stamp)>,
+    watched: Vec<(Box<[u8]>, KeyVersion)>,
     /// The request at hand is to be answered with stamps, and not tracked.
     stamped: bool,
     until: Instant,
@@ -321,9 +321,9 @@ impl Connection {
         for request in requests {
             if is_write(request) {
                 put_request(request.encoded(), &mut units);
-                steps.push(Step::Logged);
+                steps.push(PieceStep::Logged);
             } else {
-                steps.push(Step::Read(request.clone()));
+                steps.push(PieceStep::Read(request.clone()));
             }
         }
         let is_set = requests.len() == 1 && requests[0].as_args().name() == b"SET";
@@ -342,7 +342,7 @@ impl Connection {
         &self,
         shard: &Arc<Shard>,
         requests: &[OwnedArgs],
-        watched: &[(Box<[u8]>, Stamp)],
+        watched: &[(Box<[u8]>, KeyVersion)],
         leased: bool,
     ) -> Halt {
         let aborted = || vec![Frame::Null];
@@ -371,7 +371,7 @@ impl Connection {
             requests.iter().map(OwnedArgs::encoded),
             &mut units,
         );
-        match timeout(OUTCOME, self.propose(shard, vec![Step::Logged], units)).await {
+        match timeout(OUTCOME, self.propose(shard, vec![PieceStep::Logged], units)).await {
             Ok(Ok(PieceReply::Applied { bytes, transaction, .. })) => {
                 let done = transaction.flatten().is_some();
                 Halt::Answer(Message::Replies(if done { frames(&bytes) } else { aborted() }))
@@ -381,7 +381,12 @@ impl Connection {
         }
     }
 
-    fn propose(&self, shard: &Arc<Shard>, steps: Vec<Step>, units: Vec<u8>) -> oneshot::Receiver<PieceReply> {
+    fn propose(
+        &self,
+        shard: &Arc<Shard>,
+        steps: Vec<PieceStep>,
+        units: Vec<u8>,
+    ) -> oneshot::Receiver<PieceReply> {
         let (reply, outcome) = ReturnAddress::here();
         let piece = Piece { asker: self.asker(), proto: Proto::Resp3, steps, reply };
         if let Some(proposer) = shard.proposer() {
@@ -396,12 +401,12 @@ fn reply(bytes: &mut Vec<u8>) -> Reply<'_> {
 }
 
 fn resolve(request: &OwnedArgs) -> Option<(&'static slotcast::command::spec::Command, Needs)> {
-    let command = table::resolve(request.as_args())?;
+    let command = table::row_of(request.as_args())?;
     Some((command, needs(command, request.as_args()).ok()?))
 }
 
 fn is_write(request: &OwnedArgs) -> bool {
-    table::resolve(request.as_args()).is_some_and(|command| command.is_write())
+    table::row_of(request.as_args()).is_some_and(|command| command.is_write())
 }
 
 /// The frames that were written.

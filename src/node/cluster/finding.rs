@@ -85,7 +85,7 @@ impl Finder {
             .collect();
         // Without a topology this node has just joined, or stopped before it knew that one was committed.
         if topology.nodes.is_empty() || !topology.nodes.keys().all(|id| bus.is_reachable(*id)) {
-            self.seeds = resolve(&self.founding).await;
+            self.seeds = seed_addresses(&self.founding).await;
         }
         if !others.is_empty() {
             self.identity.gathering.belong(others.iter().map(|peer| bus.whereabouts(*peer)));
@@ -163,7 +163,7 @@ fn has_changed(topology: &Topology, me: &Hello) -> bool {
 }
 
 /// Where the seeds are now; without those that cannot be told.
-async fn resolve(founding: &Founding) -> BTreeSet<SocketAddr> {
+async fn seed_addresses(founding: &Founding) -> BTreeSet<SocketAddr> {
     let seeds = (0..founding.seeds.len()).map(|at| timeout(RESOLVE_TIMEOUT, (founding.resolve)(at)));
     join_all(seeds).await.into_iter().flatten().flatten().collect()
 }

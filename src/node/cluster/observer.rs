@@ -11,7 +11,7 @@ use crate::node::cluster::view_publisher::ViewPublisher;
 use crate::raft::group::Group;
 use crate::raft::state::{GroupState, Timing};
 use crate::topology::Topology;
-use crate::topology::view::Observed;
+use crate::topology::view::SeenLeadership;
 
 /// Publishes what the member sees until it is shut down.
 pub async fn observe(group: Group, view_publisher: Arc<ViewPublisher>, timing: Timing) {
@@ -26,7 +26,7 @@ pub async fn observe(group: Group, view_publisher: Arc<ViewPublisher>, timing: T
         };
         let now = Instant::now();
         let lapsed = lapse.is_over(!leads || lease.is_valid(now), now, timing.election_max);
-        view_publisher.observe(group.id(), Some(Observed { term, leader, serving: leads && !lapsed }));
+        view_publisher.observe(group.id(), Some(SeenLeadership { term, leader, serving: leads && !lapsed }));
         if let Some(line) = chronicle.note(term, leader, seen.me, &seen.unreachable, now) {
             tracing::info!("{line}");
         }

@@ -13,7 +13,7 @@ use crate::meta::proposer::propose;
 use crate::node::cluster::leaving::hand_over;
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
-use crate::raft::membership::{HomeWatch, Situation, Step, Wanted};
+use crate::raft::membership::{HomeWatch, MembershipStep, Situation, Wanted};
 use crate::raft::state::{GroupError, GroupState, Member};
 use crate::topology::change::Change;
 use crate::topology::{Leadership, Topology};
@@ -44,7 +44,7 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
             home.restart();
             sleep(PAUSE).await;
         }
-        if step == Step::Nothing {
+        if step == MembershipStep::Nothing {
             spare_copies(&group, &identity).await;
         }
         let next_look = Instant::now() + PACE;
@@ -64,7 +64,7 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
     }
 }
 
-fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIdentity) -> Step {
+fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIdentity) -> MembershipStep {
     let state = group.state();
     let state = state.borrow();
     let nodes = wanted.voters.values().map(|member| member.node);
@@ -122,15 +122,15 @@ async fn spare_copies(group: &Group, identity: &NodeIdentity) {
     }
 }
 
-async fn perform(group: &Group, step: &Step, wanted: &Wanted) -> Result<(), GroupError> {
+async fn perform(group: &Group, step: &MembershipStep, wanted: &Wanted) -> Result<(), GroupError> {
     let name = group.id();
     match step {
-        Step::Nothing => Ok(()),
-        Step::AddLearner(id, member) => {
+        MembershipStep::Nothing => Ok(()),
+        MembershipStep::AddLearner(id, member) => {
             tracing::info!("{name}: node {} comes as member {id} and receives the log", member.node.short());
             group.add_learner(*id, member.clone()).await
         }
-        Step::ChangeVoters(voters) => {
+        MembershipStep::ChangeVoters(voters) => {
             group.change_voters(voters.clone()).await?;
             let nodes =
                 voters.iter().filter_map(|id| wanted.voters.get(id)).map(|member| member.node.short());
@@ -140,8 +140,8 @@ async fn perform(group: &Group, step: &Step, wanted: &Wanted) -> Result<(), Grou
             );
             Ok(())
         }
-        Step::RemoveLearner(id) => group.remove_learner(*id).await,
-        Step::TransferTo(id) => {
+        MembershipStep::RemoveLearner(id) => group.remove_learner(*id).await,
+        MembershipStep::TransferTo(id) => {
             let node = wanted.voters.get(id).map(|member| member.node.short()).unwrap_or_default();
             tracing::info!("{name}: leadership goes home to {node}");
             group.transfer_leader(*id).await

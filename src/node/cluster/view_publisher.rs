@@ -18,7 +18,7 @@ use crate::bus::Bus;
 use crate::bus::call::Peer;
 use crate::id::{GroupId, NodeId};
 use crate::meta::message::{Hello, hello};
-use crate::topology::view::{Observed, View};
+use crate::topology::view::{SeenLeadership, View};
 use crate::topology::{Node, Topology};
 
 /// Between two questions to a node that is not in the life the topology names.
@@ -27,7 +27,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// What this node found out itself.
 #[derive(Default)]
 struct Facts {
-    observed: BTreeMap<GroupId, Observed>,
+    observed: BTreeMap<GroupId, SeenLeadership>,
     /// Nodes that said who they are: their incarnation, and at which connection they were asked.
     lives: BTreeMap<NodeId, (u64, u64)>,
 }
@@ -68,7 +68,7 @@ impl ViewPublisher {
     }
 
     /// What this node's member of a group sees now; `None`: it has none any more.
-    pub fn observe(&self, group: GroupId, seen: Option<Observed>) {
+    pub fn observe(&self, group: GroupId, seen: Option<SeenLeadership>) {
         let mut facts = self.facts.lock();
         let before = match seen {
             Some(seen) => facts.observed.insert(group, seen),

@@ -33,7 +33,7 @@ mod tests {
 
     fn asks(user: &User, request: &str) -> Result<(), Denied> {
         let args: OwnedArgs = request.split(' ').collect();
-        let (name, command) = vocabulary().resolve(args.as_args()).expect("a command");
+        let (name, command) = vocabulary().meant_by(args.as_args()).expect("a command");
         let admitted = admit(user, name, command, args.as_args());
         if callable().iter().any(|callable| callable == name) {
             let permit = user.permit().unwrap_or_default();

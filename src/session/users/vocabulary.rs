@@ -53,7 +53,7 @@ impl Vocabulary {
     }
 
     /// The command that a request means, with its whole name.
-    pub fn resolve(&self, args: Args<'_>) -> Option<(&'static str, &'static Command)> {
+    pub fn meant_by(&self, args: Args<'_>) -> Option<(&'static str, &'static Command)> {
         let name = String::from_utf8_lossy(args.name()).to_ascii_lowercase();
         let word = args.get(1).filter(|_| self.is_container(&name));
         let name = word.map_or(name.clone(), |word| {
