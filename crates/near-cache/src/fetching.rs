@@ -425,6 +425,26 @@ mod tests {
     }
 
     #[test]
+    fn the_coarse_clock_makes_no_hit_of_what_is_past_the_bound() {
+        let (coarse, origin) = (CoarseClock::start(), Instant::now());
+        let fetching = Fetching { coarse, origin, ..fetching(Duration::ZERO) };
+        let vouch = |at| fetching.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(at)).unwrap();
+        let answer = Answer { frame: Frame::Bulk(b"v".to_vec()), stamp: Some((AT, -1)) };
+        fetching.take_in(&Bytes::from_static(b"read"), Ok((answer, Instant::now()))).unwrap();
+        // The bound is shorter than a tick of that clock, so most rounds lie within one.
+        for _ in 0..20 {
+            let at = fetching.now();
+            vouch(at);
+            while fetching.now() <= at + fetching.max_staleness {
+                std::hint::spin_loop();
+            }
+            assert_eq!(fetching.hit(b"read"), None);
+        }
+        vouch(fetching.now() + Duration::from_secs(3600));
+        assert_eq!(fetching.hit(b"read"), Some(Some("v".into())), "it was kept");
+    }
+
+    #[test]
     fn ones_own_waiting_value_is_marked_unless_it_is_known_to_be_the_newest() {
         let (strict, lenient) = (fetching(Duration::ZERO), fetching(Duration::from_secs(60)));
         assert_eq!(read(&strict), (Some("theirs".into()), Some(Missed::Unverified)));
