@@ -4,6 +4,9 @@
 //! the larger parts of a pipelined request, so eight (then four) bytes are folded at a time with eight tables (4 KiB, built at compile
 //! time). The `crc16` crate is the definition the tests compare with.
 //!
+//! Clients use this function too, not that crate: the near cache needs a slot for every hit and the load generator for every
+//! request, and the crate knows no hash tags, so each other caller would repeat the rule that both ends must agree on.
+//!
 //! Who owns a slot is not known here.
 
 /// Number of hash slots of a cluster.
