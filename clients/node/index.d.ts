@@ -77,6 +77,8 @@ export interface Events {
   dropped: [slots: [first: number, last: number][]];
   /** A shard doesn't answer, and is asked by one read at a time; or it answers again. `slot`: one of its slots, if that is known. */
   breaker: [slot: number | undefined, isOpen: boolean];
+  /** A loader of this process has ended. `error`: why it has failed, also if its callers got a stale value instead. */
+  loaded: [key: string, error: unknown];
   /** What has become of a write that had to wait: see {@link Stats}. */
   ended: [key: string, how: "recovered" | "overtaken" | "dropped"];
 }

@@ -10,11 +10,12 @@ use futures::future::join_all;
 use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::content::Json;
 use slotcast_near_cache::error::Error;
+use slotcast_near_cache::events::{Event, Listener};
 use slotcast_near_cache::loading::Load;
 use slotcast_near_cache::options::Options;
 use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::recovering::Sent;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::near_cache::play;
 use crate::near_cache_reads::{self, cache, in_step};
@@ -163,6 +164,42 @@ fn who_has_something_to_go_on_with_does_not_wait_for_the_source() {
         for _ in 0..2 {
             assert_eq!(near.read_or_load("not kept", short).await.unwrap().1, Source::Loader);
         }
+    });
+}
+
+/// Of the next load of a key that ends: whether it was a refresh, and why it has failed.
+async fn next_load(events: &mut Listener, of: &str) -> (bool, Option<Error>) {
+    loop {
+        match timeout(LIMIT, events.next()).await.expect("a load ends").expect("the cache is there") {
+            Event::Loaded { key, is_refresh, error } if key == of => return (is_refresh, error),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn a_load_goes_on_behind_the_hard_timeout_and_each_one_is_told() {
+    play(async {
+        let cluster = Cluster::start("near-hard", &[]);
+        let (near, other) = (cache(options(&cluster)).await, cache(options(&cluster)).await);
+        let hasty = near.with(Policy { hard_timeout: ms(20), ..options(&cluster).policy });
+        let (origin, mut events) = (Origin::default(), near.events());
+        origin.hesitates.store(true, Ordering::SeqCst);
+        for _ in 0..2 {
+            let read = timeout(LIMIT, origin.read(&hasty, "slow")).await.expect("it gives up");
+            assert!(matches!(read, Err(Error::Unserved(_))), "{read:?}");
+        }
+        origin.hesitates.store(false, Ordering::SeqCst);
+        assert_eq!(next_load(&mut events, "slow").await, (false, None));
+        assert_eq!(origin.read(&other, "slow").await, Ok((1, Source::Cluster)));
+        assert_eq!((origin.kept(&near, "slow").await, near.stats().loads), (1, 1));
+        // For this one all is due at once.
+        let eager = near.with(Policy { refresh_at: 0.0, ..options(&cluster).policy });
+        assert_eq!(origin.kept(&eager, "slow").await, 1);
+        assert_eq!(next_load(&mut events, "slow").await, (true, None));
+        origin.is_down.store(true, Ordering::SeqCst);
+        assert_eq!(origin.kept(&eager, "slow").await, 2);
+        assert!(matches!(next_load(&mut events, "slow").await, (true, Some(Error::Source(_)))));
     });
 }
 

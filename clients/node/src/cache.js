@@ -368,9 +368,11 @@ export class NearCache extends EventEmitter {
     try {
       const value = (await within("the loader", Promise.resolve(load(key)), leaseMs)) ?? null;
       if (lease) await this.#finish(key, token, this.#content.encode(value), value === null ? absentTtlMs : ttlMs, lease.version);
+      this.#tell("loaded", key, undefined);
       return value;
     } catch (error) {
       if (lease) await this.#finish(key, token);
+      this.#tell("loaded", key, error);
       throw error;
     }
   }

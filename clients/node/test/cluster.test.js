@@ -107,6 +107,16 @@ test("that a loader finds nothing is remembered, that it fails is not", async ()
   assert.equal(await cache.getOrLoad("failing", async () => 1), 1);
 });
 
+test("who listens is told of each load, and why it has failed", async () => {
+  const { cache } = start();
+  const told = [];
+  cache.on("loaded", (key, error) => told.push([key, error?.message]));
+  await assert.rejects(cache.getOrLoad("told:2", () => Promise.reject(new Error("no database"))));
+  await Promise.all([1, 2, 3].map(() => cache.getOrLoad("told:2", async () => 1)));
+  await eventually(() => told.length >= 2, "both are told");
+  assert.deepEqual(told, [["told:2", "no database"], ["told:2", undefined]]);
+});
+
 test("a slow loader doesn't put an old value back", async () => {
   const { cache } = start();
   const other = start().cache;

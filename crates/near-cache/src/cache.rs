@@ -200,7 +200,7 @@ impl NearCache {
         };
         let recovering = Arc::new(Recovering::new(fetching.clone()));
         let tasks = [tokio::spawn(follower.run()), tokio::spawn(recovering.clone().run())];
-        let loading = Arc::new(Loading::new(recovering));
+        let loading = Arc::new(Loading::new(recovering, events.clone()));
         Ok(NearCache { shared: Arc::new(Shared { fetching, loading, starts, events, tasks }), policy })
     }
 

@@ -53,6 +53,8 @@ impl std::error::Error for Error {
     }
 }
 
+impl Eq for Error {}
+
 /// By what they say.
 impl PartialEq for Error {
     fn eq(&self, other: &Self) -> bool {

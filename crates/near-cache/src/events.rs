@@ -1,7 +1,7 @@
 //! What happens to a cache, told to whoever listens: what has changed, from where on that is known, what doesn't answer,
-//! what has become of writes that had to wait.
+//! what was loaded, what has become of writes that had to wait.
 //!
-//! Nobody waits for a listener. Who is too slow is told how much was left out. Reads tell nothing; where something is told
+//! Nobody waits for a listener. Who is too slow is told how much was left out. Hits tell nothing; where something is told
 //! and nobody listens, it isn't even put together.
 
 use std::collections::BTreeSet;
@@ -14,6 +14,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
+use crate::error::Error;
 use crate::l1::L1;
 use crate::told::{Subscribed, ranges};
 
@@ -52,6 +53,15 @@ pub enum Event {
         shard: Option<u32>,
         /// It doesn't answer.
         is_open: bool,
+    },
+    /// A loader of this process has ended, also one that nobody waited for. What it brought is kept by now, if it may be.
+    Loaded {
+        /// What it was asked for.
+        key: Bytes,
+        /// It was to renew a value that was due or past its time.
+        is_refresh: bool,
+        /// Why it has brought nothing. Of a load behind a value that is still served, nobody else is told.
+        error: Option<Error>,
     },
     /// What has become of a write that had to wait.
     Ended {

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use crate::content::{Content, Stored};
 use crate::error::Error;
+use crate::events::{Event, Events};
 use crate::fetching::{Fetching, count};
 use crate::flights::{Flights, Lead, Place};
 use crate::lease::{Lease, Turn};
@@ -137,6 +138,7 @@ pub struct Loading {
     pub loads: AtomicU64,
     /// For loads that may still begin.
     room: Arc<Semaphore>,
+    events: Events,
 }
 
 /// What is here of a key.
@@ -174,11 +176,11 @@ struct Task {
 
 impl Loading {
     /// None is under way.
-    pub fn new(recovering: Arc<Recovering>) -> Self {
+    pub fn new(recovering: Arc<Recovering>, events: Events) -> Self {
         // What began before a change is found out by the change.
         let fetching = recovering.fetching.clone();
         let (flights, room) = (Flights::new(LONGEST_LOAD), Arc::new(Semaphore::new(MAX_LOADS)));
-        Self { fetching, recovering, flights, loads: AtomicU64::new(0), room }
+        Self { fetching, recovering, flights, loads: AtomicU64::new(0), room, events }
     }
 
     /// What is here; that the cluster has no such key says nothing of the source.
@@ -271,10 +273,12 @@ impl Task {
             Ok(outcome) => outcome.and_then(|brought| self.load.outcome(brought)),
             Err(_) => Err(Error::unloaded("the loader has taken too long".into())),
         };
+        let (is_refresh, error) = (self.here.content.is_some(), outcome.as_ref().err().cloned());
         match outcome {
             Ok(content) => {
                 lead.tell(Ok((content.clone(), From::Source)));
                 self.keep(&key, content, begun).await;
+                drop(lead); // who hears of it and reads the key is not to join this load
             }
             Err(error) => {
                 let Fetching { l1, .. } = &*self.loading.fetching;
@@ -282,6 +286,7 @@ impl Task {
                 lead.land(self.here.unless_gone(error));
             }
         }
+        self.loading.events.tell(|| Event::Loaded { key, is_refresh, error });
         if let Some(lease) = lease {
             lease.end(&self.loading.fetching.cluster).await;
         }
