@@ -114,6 +114,20 @@ export interface WriteBehind<T> {
   run(store: Store<T>): Promise<void>;
 }
 
+/** Keys that can be dropped together, by one write. Ask for a key's name each time that it is used. */
+export interface Scope {
+  /** A key's present name. */
+  key(key: string): Promise<string>;
+
+  /** The same, of a key that also goes with each of these tags. All who use the key must name the same, in any order. */
+  tagged(key: string, tags: string[]): Promise<string>;
+
+  removeByTag(tag: string): Promise<Sent>;
+
+  /** Drops all there is in it. */
+  clear(): Promise<Sent>;
+}
+
 /**
  * Keeps values in this process and drops exactly what has changed in the cluster, whoever changed it.
  * Values are shared by all who read them: don't change them.
@@ -143,6 +157,9 @@ export class NearCache extends EventEmitter<Events> {
 
   /** Keys of their own that the source gets later. The name is part of theirs. */
   writeBehind<T = any>(name: string): WriteBehind<T>;
+
+  /** Keys that can be dropped together. The name is a key of its own, and holds a string: the codec must be able to write one. */
+  scope(name: string): Scope;
 
   stats(): Stats;
 

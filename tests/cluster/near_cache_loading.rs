@@ -367,6 +367,31 @@ fn what_is_in_a_scope_goes_together_and_is_loaded_anew_everywhere() {
         assert_eq!(other.scope("brand:7").clear().await, Ok(Sent::Now));
         in_step(&near).await;
         assert_eq!((read(&other, "a").await, read(&near, "a").await, read(&near, "b").await), (3, 3, 4));
+        let tagged = async |cache: &NearCache, key: &str, tags: &[&str]| {
+            let key = cache.scope("shop").tagged(key, tags).await.unwrap();
+            origin.kept(cache, std::str::from_utf8(&key).unwrap()).await
+        };
+        let both = async || {
+            in_step(&near).await;
+            (tagged(&near, "a", &["red", "sale"]).await, tagged(&near, "b", &["red"]).await)
+        };
+        assert_eq!(both().await, (5, 6));
+        // New words are written behind.
+        for word in ["shop", "shop:tag:red", "shop:tag:sale"] {
+            let written = async {
+                while other.get(word).await.unwrap().is_none() {
+                    sleep(ms(1)).await;
+                }
+            };
+            timeout(LIMIT, written).await.expect("the cluster gets it");
+        }
+        assert_eq!(tagged(&other, "a", &["sale", "red", "sale"]).await, 5, "in any order");
+        for (tag, expected) in [("sale", (7, 6)), ("red", (8, 9))] {
+            assert_eq!(other.scope("shop").remove_by_tag(tag).await, Ok(Sent::Now));
+            assert_eq!(both().await, expected);
+        }
+        assert_eq!(other.scope("shop").clear().await, Ok(Sent::Now));
+        assert_eq!(both().await, (10, 11));
     });
 }
 

@@ -17,6 +17,7 @@ import { Follower } from "./follower.js";
 import { L1 } from "./l1.js";
 import { indexOf, readAt, tagOf, transact } from "./position.js";
 import { Recovery } from "./recovery.js";
+import { Scope } from "./scope.js";
 import { within } from "./within.js";
 import { WriteBehind } from "./write_behind.js";
 
@@ -185,6 +186,11 @@ export class NearCache extends EventEmitter {
       ask: (reply) => this.#ask(reply),
       write: (key, send) => this.#writeOnce(key, send),
     });
+  }
+
+  /** @param {string} name @returns {Scope} */
+  scope(name) {
+    return new Scope(this, name);
   }
 
   stats() {

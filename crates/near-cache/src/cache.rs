@@ -219,7 +219,7 @@ impl NearCache {
         NearCache { shared: self.shared.clone(), policy: Arc::new(policy) }
     }
 
-    /// Keys that can be dropped together. The name is a key of its own.
+    /// Keys that can be dropped together: [all](Scope::clear), or [by tag](Scope::remove_by_tag). The name is a key of its own.
     pub fn scope(&self, name: impl AsRef<[u8]>) -> Scope {
         Scope::new(self, &self.policy, name.as_ref())
     }

@@ -4,6 +4,7 @@
 //! another word makes all of them others: that is one write, every process hears of it like of any change, and what is
 //! being loaded meanwhile is kept under a name that nobody asks for any more. What has the old names expires.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -58,6 +59,40 @@ impl Scope {
         let word = self.cache.get_or_load(&self.name, new).await?;
         // Behind the key: it stays in its slot if that hangs on a hash tag, and within what a user may use.
         Ok([key.as_ref(), b"@", word.as_ref().map_or(b"", |word| word.as_bytes())].concat().into())
+    }
+
+    /// The present name of a key that also goes with each of these tags. All who use the key must name the same, in any order.
+    ///
+    /// ```no_run
+    /// # use slotcast_near_cache::{cache::NearCache, error::Error};
+    /// # async fn example(cache: NearCache) -> Result<(), Error> {
+    /// let shop = cache.scope("shop");
+    /// cache.put(shop.tagged("product:42", ["brand:7", "sale"]).await?, "a chair".to_owned()).await?;
+    /// shop.remove_by_tag("sale").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn tagged(
+        &self,
+        key: impl AsRef<[u8]>,
+        tags: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Bytes, Error> {
+        let tags: BTreeSet<Vec<u8>> = tags.into_iter().map(|tag| tag.as_ref().to_vec()).collect();
+        let mut key = self.key(key).await?;
+        for tag in tags {
+            key = self.tag(&tag).key(key).await?;
+        }
+        Ok(key)
+    }
+
+    /// Drops all that is [tagged](Scope::tagged) so. Now or later, like [`NearCache::put`].
+    pub async fn remove_by_tag(&self, tag: impl AsRef<[u8]>) -> Result<Sent, Error> {
+        self.tag(tag.as_ref()).clear().await
+    }
+
+    /// Its name doesn't carry this scope's word: who is cut off may not know that, and would clear a tag that nobody uses.
+    fn tag(&self, tag: &[u8]) -> Scope {
+        Scope { cache: self.cache.clone(), name: [&self.name[..], b":tag:", tag].concat().into() }
     }
 
     /// Drops all there is in it. Now or later, like [`NearCache::put`].
