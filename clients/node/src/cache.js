@@ -46,15 +46,6 @@ const AT_ONCE = 64;
 /** What a node answers that can't serve a request now, or doesn't know what has become of it. Other errors are the last word. */
 const UNSERVED = /^(UNCERTAIN|EXECABORT|CLUSTERDOWN|LOADING|MASTERDOWN|READONLY|TRYAGAIN|MOVED|ASK)\b/;
 
-/**
- * Ends a lease and, if it was still held, keeps what was loaded under it, unless the key has changed meanwhile. In this order:
- * to remove any key of a slot gives the absent ones another version.
- */
-const FINISH = `if redis.call("get", KEYS[2]) ~= ARGV[1] then return 0 end
-local kept = ARGV[2] and redis.call("set", KEYS[1], ARGV[2], "px", ARGV[3], "ifversion", ARGV[4])
-redis.call("del", KEYS[2])
-return kept and 1 or 0`;
-
 /** @param {string} key */
 const leaseOf = (key) => `{${tagOf(calculateSlot(key))}}:lease:${key}`;
 
@@ -373,7 +364,8 @@ export class NearCache extends EventEmitter {
     if (lease?.loaded !== undefined) return lease.loaded;
     try {
       const value = (await within("the loader", Promise.resolve(load(key)), leaseMs)) ?? null;
-      if (lease) await this.#finish(key, token, this.#content.encode(value), value === null ? absentTtlMs : ttlMs, lease.version);
+      if (value === null) ttlMs = absentTtlMs;
+      if (lease) await this.#finish(key, token, { text: this.#content.encode(value), ttlMs, version: lease.version });
       this.#tell("loaded", key, undefined);
       return value;
     } catch (error) {
@@ -405,10 +397,16 @@ export class NearCache extends EventEmitter {
     }
   }
 
-  /** Gives the lease back, and what was loaded under it to the cluster. @param {string} key @param {string} token @param {(string | number)[]} loaded */
-  async #finish(key, token, ...loaded) {
-    await this.#ask(this.#client.eval(FINISH, 2, key, leaseOf(key), token, ...loaded)).catch(() => {});
-    if (loaded.length) this.#forget(key);
+  /**
+   * Keeps what was loaded, unless the key has changed meanwhile, and gives the lease back. In this order: to remove any key of a slot
+   * gives the absent ones another version. It is no script, since only users who may do everything run those.
+   * @param {string} key @param {string} token @param {{ text: string, ttlMs: number, version: string }} [loaded]
+   */
+  async #finish(key, token, loaded) {
+    // The client finds the node by a command that it knows.
+    const first = loaded ? ["set", key, loaded.text, "PX", loaded.ttlMs, "IFVERSION", loaded.version] : ["exists", key];
+    await this.#ask(transact(this.#client, first, ["call", "delex", leaseOf(key), "IFEQ", token])).catch(() => {});
+    if (loaded) this.#forget(key);
   }
 
   /** Waits for a reply, and tells the breaker whether there was one. @template T @param {Promise<T>} reply */
