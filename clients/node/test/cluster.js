@@ -1,8 +1,9 @@
 // Servers for tests, on ports and in folders of their own.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -12,6 +13,8 @@ import { Redis } from "ioredis";
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const BINARY = process.env.SLOTCAST_BINARY ?? join(ROOT, "target/release/slotcast");
+/** As scripts/cluster has it. */
+const TLS_OFFSET = 1_000;
 
 /** Polls until `condition()` gives something true, and gives it. */
 export async function eventually(condition, what, withinMs = 10_000) {
@@ -31,20 +34,29 @@ function isFree(port) {
   });
 }
 
-/** A port such that `count` from it on are free, and those of the bus (+ 10,000). Below the ephemeral range. */
+/** A port such that `count` from it on are free, and those of TLS and the bus (+ 10,000). Below the ephemeral range. */
 async function freePorts(count) {
   for (;;) {
     const base = 11_000 + 10 * Math.floor(Math.random() * 900);
-    const ports = Array.from({ length: count }, (_, n) => [base + n, base + n + 10_000]).flat();
+    const ports = Array.from({ length: count }, (_, n) => [base + n, base + n + TLS_OFFSET, base + n + 10_000]).flat();
     if ((await Promise.all(ports.map(isFree))).every(Boolean)) return base;
   }
 }
 
+/** Leaves certificates for nodes in a folder, and gives those for a client. */
+async function certify(folder) {
+  const program = "import certificates, pathlib, sys; certificates.make(pathlib.Path(sys.argv[1]))";
+  await promisify(execFile)("python3", ["-c", program, folder], { cwd: join(ROOT, "scripts/lib") });
+  const [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map((name) => readFileSync(join(folder, name)));
+  return { ca, cert, key };
+}
+
 /** Three nodes. `run` does what scripts/cluster offers: `await run("kill", 2)`; `limit` bounds their memory, 0: not at all. */
-export async function startCluster() {
+export async function startCluster({ speaksTls = false } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
   const port = await freePorts(3);
-  const options = ["--data", folder, "--base-port", String(port)];
+  const tls = speaksTls ? await certify(folder) : undefined;
+  const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : [])];
   const run = (...words) => promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
   await run("up");
   const stop = async () => {
@@ -58,7 +70,7 @@ export async function startCluster() {
       node.disconnect();
     }
   };
-  return { port, run, limit, stop };
+  return { port, securePort: port + TLS_OFFSET, tls, run, limit, stop };
 }
 
 /** One node without a cluster. */
@@ -73,4 +85,25 @@ export async function startNode() {
     rmSync(folder, { recursive: true, force: true });
   };
   return { port, stop };
+}
+
+/** A way to a port that can fail. `lead(port)`: it goes there from now on; `cut()`: nowhere; `hush()`: what is open says no more. */
+export async function startLine(target) {
+  const sockets = new Set();
+  const server = createServer({ noDelay: true }, (near) => {
+    if (!target) return near.destroy();
+    const far = connect({ port: target, host: "127.0.0.1", noDelay: true });
+    for (const [from, to] of [[near, far], [far, near]]) {
+      sockets.add(from);
+      from.on("error", () => {}).on("close", () => to.destroy()).pipe(to);
+    }
+  });
+  await once(server.listen(0, "127.0.0.1").unref(), "listening");
+  const lead = (port) => {
+    target = port;
+    for (const socket of sockets) socket.destroy();
+    sockets.clear();
+  };
+  const hush = () => sockets.forEach((socket) => socket.unpipe());
+  return { port: server.address().port, lead, cut: () => lead(undefined), hush };
 }

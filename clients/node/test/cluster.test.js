@@ -285,7 +285,7 @@ test("a removal that arrives when nobody waits for it any more leaves what is ne
   assert.equal(await client.get("late"), '"new"');
 });
 
-test("after a node is killed only what has changed is read again", async () => {
+test("S16 after a node is killed only what has changed is read again", async () => {
   const { cache, client } = start({ maxStalenessMs: 60_000 }); // however long it takes to find the new leader
   const keys = Array.from({ length: 300 }, (_, n) => `kept:${n}`);
   await Promise.all(keys.map((key) => client.set(key, "1")));

@@ -34,7 +34,7 @@ test("without news from the log nothing is served, and everything again when the
   assert.equal(l1.find("a", 2_600)?.value, 1);
 });
 
-test("a change ends what is older, in whichever order they arrive", () => {
+test("S15 a change ends what is older, in whichever order they arrive", () => {
   const { l1, log, keep } = start();
   keep("a", 1, 12);
   l1.change(log, "a", 12, 1);
