@@ -1,15 +1,17 @@
 // usage: node src/picture.js [FILE]     (CACHE: any node of a cluster, default 127.0.0.1:7001; FILE: default picture.svg)
 // More and more visitors, without a cache, with one, and with a near cache in the service's process: draws the response time
-// against the throughput, and how often the database was asked. Takes about a minute.
+// against the throughput, and how often the database was asked. Takes about a minute; with BRIEF=1 a few seconds, which
+// only shows that it works.
 import { writeFileSync } from "node:fs";
 import { draw } from "./chart.js";
 import { beginCold, popular, visit, withDatabase, withService } from "./visitors.js";
 
 const NODE = process.env.CACHE ?? "127.0.0.1:7001";
 const FILE = process.argv[2] ?? "picture.svg";
-const VISITORS = [1, 2, 4, 8, 16, 32, 64];
-const PRODUCTS = 1_000;
-const STEP_MS = 2_000;
+const IS_BRIEF = Boolean(process.env.BRIEF);
+const VISITORS = IS_BRIEF ? [1, 4] : [1, 2, 4, 8, 16, 32, 64];
+const PRODUCTS = IS_BRIEF ? 20 : 1_000;
+const STEP_MS = IS_BRIEF ? 100 : 2_000;
 const WAYS = [
   { name: "no cache", cache: "none" },
   { name: "cache-aside", cache: `cluster:${NODE}` },
@@ -26,7 +28,7 @@ async function measure({ name, cache }, file, progress) {
     let { requests, queries } = await visit(address, 8, () => ++id, (sent) => sent < PRODUCTS); // each is looked at once
     for (const visitors of VISITORS) {
       const end = performance.now() + STEP_MS;
-      const seen = await visit(address, visitors, nextId, () => performance.now() < end);
+      const seen = await visit(address, visitors, nextId, (sent) => sent < visitors || performance.now() < end);
       requests += seen.requests;
       queries += seen.queries;
       points.push({ visitors, throughput: seen.throughput, ms: seen.below(0.5) });
