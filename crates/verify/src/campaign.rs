@@ -12,7 +12,6 @@ use crate::clock;
 use crate::cluster::Cluster;
 use crate::faults::{Fault, Kind};
 use crate::probe::Probes;
-use crate::slots::Lead;
 
 /// After a fault is undone, all must be well within this.
 pub const RECOVERY: Duration = Duration::from_secs(60);
@@ -83,9 +82,10 @@ async fn one(campaign: &Campaign<'_>, rng: &mut SmallRng) -> Result<Past, String
     let faults = draw(kinds, cluster, rng);
     let delay = rng.random_range(Duration::ZERO..Duration::from_secs(1));
     let led = cluster.leads().await.unwrap_or_default();
+    // Now, as a node may have another address afterwards.
+    let led: Vec<_> = led.into_iter().map(|(slots, owner)| (slots, cluster.index(owner))).collect();
     let leads = |index: usize, slot: u16| {
-        let leads = |(slots, owner): &Lead| slots.contains(&slot) && cluster.index(*owner) == Some(index);
-        led.iter().any(leads)
+        led.iter().any(|(slots, owner)| slots.contains(&slot) && *owner == Some(index))
     };
     calm.ends();
     let begin = clock::now();
@@ -109,7 +109,13 @@ async fn one(campaign: &Campaign<'_>, rng: &mut SmallRng) -> Result<Past, String
     let gap = faults
         .iter()
         .filter(|fault| !fault.kind.hits_caches())
-        .filter_map(|fault| probes.gap(|slot| fault.kind.hits_all() || leads(fault.victim, slot), begin, end))
+        .filter_map(|fault| {
+            probes.gap(
+                |slot| fault.kind.hits_all() || fault.kind == Kind::Shards || leads(fault.victim, slot),
+                begin,
+                end,
+            )
+        })
         .max();
     let ms = |ns: u64| ns as f64 / 1e6;
     println!(
@@ -136,6 +142,9 @@ fn draw(kinds: &[Kind], cluster: &Cluster, rng: &mut SmallRng) -> Vec<Fault> {
     let loses = cluster.forgets || kind == Kind::Power && cluster.mistrusts;
     let fits = |other: &Kind| match other {
         other if other.hits_all() => false,
+        // While a node leaves there may be only two copies, and one of two is no majority.
+        other if other.empties_a_node() && kind.changes_members() => false,
+        Kind::Leave if kind.empties_a_node() => false,
         Kind::Power => !kind.ends_a_life() || !cluster.mistrusts,
         other => !(loses && other.ends_a_life()),
     };

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use crate::calm::Pause;
 use crate::disk::Disk;
+use crate::members;
 use crate::network::{self, Network};
 use crate::node::{Launch, Node};
 use crate::slots::{self, Lead};
@@ -28,6 +29,8 @@ pub struct Cluster {
     pub forgets: bool,
     /// Whether a node that lost power comes back as a new member.
     pub mistrusts: bool,
+    /// Whether copies and shards come and go, so that it is in good health only when no step is left.
+    pub is_rearranged: bool,
     /// For near caches.
     pub cache_pause: Pause,
     returning: RefCell<Vec<Returning>>,
@@ -68,7 +71,16 @@ impl Cluster {
         }
         let (forgets, mistrusts) = (launch.forgets(), !launch.waits_for_disks());
         let (cache_pause, returning, shards) = Default::default();
-        let cluster = Cluster { nodes, network, forgets, mistrusts, cache_pause, returning, shards };
+        let cluster = Cluster {
+            nodes,
+            network,
+            forgets,
+            mistrusts,
+            is_rearranged: false,
+            cache_pause,
+            returning,
+            shards,
+        };
         for node in &cluster.nodes {
             node.start(&cluster.announced())
                 .map_err(|error| format!("{} cannot be started: {error}", launch.server.display()))?;
@@ -144,6 +156,11 @@ impl Cluster {
     }
 
     async fn unsettled(&self) -> Result<Vec<Lead>, String> {
+        for node in self.nodes.iter().filter(|_| self.is_rearranged) {
+            if let Some(why) = members::unarranged(node).await {
+                return Err(why);
+            }
+        }
         let leads = self.leads().await.ok_or("the nodes don't agree, or not every slot is led")?;
         if let Some(node) =
             self.nodes.iter().find(|node| !leads.iter().any(|(_, owner)| *owner == node.announced()))

@@ -6,15 +6,15 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use rand::Rng;
 use rand::rngs::SmallRng;
-use slotcast_wire::frame::Frame;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::connection::{ask, request};
 use crate::disk::fail_syncs;
+use crate::members;
 use crate::network::Sender;
-use crate::node::STOP;
+use crate::node::{Node, STOP};
 use crate::slots;
 
 /// Bytes of a value while a disk is full,
@@ -26,9 +26,6 @@ const FLOOD_PACE: Duration = Duration::from_millis(10);
 
 /// Slots that have not moved by then are left where they are.
 const RESHARDING: Duration = Duration::from_secs(10);
-
-/// A node that has not left by then stays.
-const LEAVING: Duration = Duration::from_secs(20);
 
 /// What was written longer ago is on the disks of all that run.
 const SYNCED: Duration = Duration::from_millis(1_200);
@@ -76,6 +73,12 @@ pub enum Kind {
     Reshard,
     /// A node leaves the cluster in order, and comes back: others take over its shards and copies, and give it others.
     Leave,
+    /// A node leaves for good, and an empty one joins and gets its part.
+    Join,
+    /// A node is lost with its disk, and an empty one at another address takes its place.
+    Replace,
+    /// Another number of shards, and the former one again.
+    Shards,
     /// The wall clock jumps, and back again.
     Clock,
     /// Nothing more fits on the disk.
@@ -89,7 +92,7 @@ pub enum Kind {
 }
 
 /// All kinds, by name.
-pub const KINDS: [(&str, Kind); 23] = [
+pub const KINDS: [(&str, Kind); 26] = [
     ("kill", Kind::Kill),
     ("restart", Kind::Restart),
     ("term", Kind::Term),
@@ -108,6 +111,9 @@ pub const KINDS: [(&str, Kind); 23] = [
     ("moveall", Kind::MoveAll),
     ("reshard", Kind::Reshard),
     ("leave", Kind::Leave),
+    ("join", Kind::Join),
+    ("replace", Kind::Replace),
+    ("shards", Kind::Shards),
     ("clock", Kind::Clock),
     ("diskfull", Kind::DiskFull),
     ("fsync", Kind::Fsync),
@@ -136,6 +142,7 @@ impl Kind {
     pub fn ends_a_life(self) -> bool {
         matches!(self, Kind::Kill | Kind::Restart | Kind::Term | Kind::Rolling | Kind::KillAll | Kind::Fsync)
             || self.ends_power()
+            || self.empties_a_node()
             || self.changes_addresses()
     }
 
@@ -146,13 +153,28 @@ impl Kind {
 
     /// Whether nodes come back at other addresses.
     pub fn changes_addresses(self) -> bool {
-        matches!(self, Kind::Move | Kind::MoveAll)
+        matches!(self, Kind::Move | Kind::MoveAll | Kind::Replace)
+    }
+
+    /// Whether all that a node had is thrown away.
+    pub fn empties_a_node(self) -> bool {
+        matches!(self, Kind::Join | Kind::Replace)
+    }
+
+    /// Whether the cluster has a node less for a while.
+    pub fn changes_members(self) -> bool {
+        self == Kind::Leave || self.empties_a_node()
+    }
+
+    /// Whether copies or shards come and go.
+    pub fn rearranges(self) -> bool {
+        self == Kind::Shards || self.changes_members()
     }
 
     /// Whether a campaign without `--faults` leaves it out: a second power loss while the first is still felt is rare, and
     /// addresses and members change far less often than nodes die.
     pub fn must_be_asked_for(self) -> bool {
-        matches!(self, Kind::PowerTwice | Kind::Leave) || self.changes_addresses()
+        self == Kind::PowerTwice || self.rearranges() || self.changes_addresses()
     }
 
     /// Whether it hits all nodes.
@@ -188,7 +210,8 @@ impl Fault {
     /// Draws what is open about a fault.
     pub fn draw(kind: Kind, victim: usize, rng: &mut SmallRng) -> Fault {
         let lasts = Duration::from_millis(match kind {
-            Kind::Restart | Kind::Rolling | Kind::PowerTwice | Kind::Reshard | Kind::Leave => 0,
+            Kind::Restart | Kind::Rolling | Kind::PowerTwice | Kind::Reshard => 0,
+            Kind::Leave | Kind::Join | Kind::Shards => 0,
             Kind::Stop => rng.random_range(150..4_000),
             Kind::Term | Kind::Move | Kind::MoveAll | Kind::KillAll | Kind::PowerAll => {
                 rng.random_range(0..3_000)
@@ -230,15 +253,7 @@ impl Fault {
                 Ok(())
             }
             Kind::Stutter => {
-                let count = 4 + self.lasts.as_millis() as u32 / 250;
-                for n in 0..count {
-                    let ms =
-                        |shift: u32, most: u32| u64::from(self.choice.rotate_left(n * 5 + shift) % most + 10);
-                    node.signal(Signal::SIGSTOP);
-                    sleep(Duration::from_millis(ms(0, 300))).await;
-                    node.signal(Signal::SIGCONT);
-                    sleep(Duration::from_millis(ms(13, 100))).await;
-                }
+                self.stutter(node).await;
                 Ok(())
             }
             Kind::Isolate | Kind::Split | Kind::OneWay | Kind::Loss | Kind::CacheCut => {
@@ -255,7 +270,10 @@ impl Fault {
                 let _ = timeout(RESHARDING, self.reshard(cluster)).await;
                 Ok(())
             }
-            Kind::Leave => self.leave(cluster).await,
+            Kind::Leave => members::leave(cluster, self.victim).await,
+            Kind::Join => members::join(cluster, self.victim).await,
+            Kind::Replace => members::replace(cluster, self.victim, self.lasts).await,
+            Kind::Shards => members::divide(node, self.shards(cluster.nodes.len())).await,
             Kind::Clock => {
                 // Up to a minute, either way.
                 node.set_clock(i64::from(self.choice % 120) - 60)?;
@@ -264,6 +282,17 @@ impl Fault {
             }
             Kind::Power | Kind::DiskFull | Kind::Fsync => self.break_disk(cluster).await,
             Kind::PowerTwice => self.cut_power_twice(cluster).await,
+        }
+    }
+
+    async fn stutter(&self, node: &Node) {
+        let count = 4 + self.lasts.as_millis() as u32 / 250;
+        for n in 0..count {
+            let ms = |shift: u32, most: u32| u64::from(self.choice.rotate_left(n * 5 + shift) % most + 10);
+            node.signal(Signal::SIGSTOP);
+            sleep(Duration::from_millis(ms(0, 300))).await;
+            node.signal(Signal::SIGCONT);
+            sleep(Duration::from_millis(ms(13, 100))).await;
         }
     }
 
@@ -285,10 +314,7 @@ impl Fault {
         let (slots, _) =
             leads.filter(|(_, owner)| *owner == giver.announced()).max_by_key(|(slots, _)| slots.len())?;
         let (first, last) = (slots.start().to_string(), slots.start().midpoint(*slots.end()));
-        let Frame::Bulk(id) = ask(taker.address, &["CLUSTER", "MYID"], GLANCE * 50).await? else {
-            return None;
-        };
-        let id = String::from_utf8_lossy(&id).into_owned();
+        let id = members::id(taker).await?;
         let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &first, &last.to_string(), "NODE", &id];
         ask(giver.address, &words, AGREEMENT).await?;
         let has_gone =
@@ -299,37 +325,10 @@ impl Fault {
         Some(())
     }
 
-    /// Has a node leave, waits a while until it has left, and takes it back.
-    async fn leave(&self, cluster: &Cluster) -> Result<(), String> {
-        let (node, other) =
-            (&cluster.nodes[self.victim], &cluster.nodes[(self.victim + 1) % cluster.nodes.len()]);
-        let Some(Frame::Bulk(id)) = ask(node.address, &["CLUSTER", "MYID"], GLANCE * 50).await else {
-            return Ok(());
-        };
-        let id = String::from_utf8_lossy(&id).into_owned();
-        let is_so = |frame: Option<Frame>| match frame {
-            Some(Frame::Error(text)) => text.contains("Nobody wants"),
-            other => matches!(other, Some(Frame::Simple(_))),
-        };
-        let tell = async |words: &[&str]| {
-            while !is_so(ask(other.address, words, AGREEMENT).await) {
-                sleep(GLANCE).await;
-            }
-        };
-        let knows = async || match ask(other.address, &["CLUSTER", "NODES"], GLANCE * 50).await {
-            Some(Frame::Bulk(nodes)) => String::from_utf8_lossy(&nodes).contains(&id),
-            _ => true,
-        };
-        let left = async {
-            tell(&["CLUSTER", "FORGET", &id]).await;
-            while knows().await {
-                sleep(GLANCE).await;
-            }
-        };
-        // Another fault may get in its way: then it stays.
-        let _ = timeout(LEAVING, left).await;
-        let back = timeout(AGREEMENT, tell(&["CLUSTER", "ARRANGE", "WITH", &id])).await;
-        back.map_err(|_| format!("node {} is not taken back", node.number))
+    /// From one shard to two a node, but not one a node: so many there are.
+    fn shards(&self, nodes: usize) -> usize {
+        let shards = 1 + self.choice as usize % (2 * nodes - 1);
+        shards + usize::from(shards >= nodes)
     }
 
     /// Tells a node to stop, and starts it again.

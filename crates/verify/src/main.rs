@@ -15,6 +15,7 @@ mod deadlines;
 mod disk;
 mod faults;
 mod freshness;
+mod members;
 mod network;
 mod node;
 mod probe;
@@ -140,7 +141,8 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     let kinds = kinds(&flags);
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     println!("seed {seed}, {} minutes of {}", flags.minutes, names.join(", "));
-    let cluster = cluster(&flags).await?;
+    let mut cluster = cluster(&flags).await?;
+    cluster.is_rearranged = kinds.iter().any(|kind| kind.rearranges());
     let leads = cluster.settled(FORMATION).await?;
     println!("{} nodes serve {} shards; logs in {}", cluster.nodes.len(), leads.len(), flags.dir.display());
 

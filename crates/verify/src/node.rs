@@ -188,6 +188,17 @@ impl Node {
         self.ended(STOP).await;
     }
 
+    /// SIGKILL, and all that it had is gone. Its directory stays: a disk may be mounted there.
+    pub async fn lose(&self) -> Result<(), String> {
+        self.kill().await;
+        let remove = |entry: io::Result<fs::DirEntry>| {
+            let path = entry?.path();
+            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
+        };
+        let emptied = fs::read_dir(&self.dir).and_then(|mut entries| entries.try_for_each(remove));
+        emptied.map_err(|error| format!("{}: {error}", self.dir.display()))
+    }
+
     /// Whether it ended within so long.
     pub async fn ended(&self, limit: Duration) -> bool {
         let until = Instant::now() + limit;
