@@ -146,6 +146,7 @@ speak TLS on further ports; with `replicas` clients find them as replicas on fur
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=900)
         if done.returncode != 0:
             raise RuntimeError(f"scripts/cluster {' '.join(map(str, words))} failed:\n{done.stdout}")
+        return done.stdout
 
     def start(self):
         self.script("up")

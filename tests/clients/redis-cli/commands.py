@@ -1,4 +1,4 @@
-"""usage: commands.py    (CLUSTER_NODE=host:port)
+"""usage: commands.py    (CLUSTER_NODE=host:port; CLI=valkey-cli: that instead of redis-cli)
 redis-cli and redis-benchmark (Debian's redis-tools) as an operator uses them; one line a test (TAP), exits 1 if one failed."""
 
 import os
@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 
+CLI = os.environ.get("CLI", "redis-cli")
 HOST, PORT = os.environ["CLUSTER_NODE"].split(":")
 FOLDER = os.environ.get("CLUSTER_TLS")
 SECURITY = ["--tls", "--cacert", f"{FOLDER}/ca.crt", "--cert", f"{FOLDER}/node.crt", "--key", f"{FOLDER}/node.key"] if FOLDER else []
@@ -29,7 +30,7 @@ def run(*words, typed=None):
 
 
 def cli(*words, port=PORT, typed=None):
-    return run("redis-cli", *SECURITY, "-h", HOST, "-p", port, *words, typed=typed).rstrip("\n")
+    return run(CLI, *SECURITY, "-h", HOST, "-p", port, *words, typed=typed).rstrip("\n")
 
 
 def equal(found, expected):
@@ -80,7 +81,7 @@ def reshards():
     for source, target in [(one, other), (other, one)]:
         before = count(target)
         words = ["--cluster-from", ids[source], "--cluster-to", ids[target], "--cluster-slots", 25, "--cluster-yes"]
-        run("redis-cli", *SECURITY, "--cluster", "reshard", f"{HOST}:{PORT}", *words)
+        run(CLI, *SECURITY, "--cluster", "reshard", f"{HOST}:{PORT}", *words)
         equal(count(target), before + 25)
     equal([cli("-c", "get", key) for key in keys], keys)
 
@@ -154,7 +155,7 @@ def cluster_check():
 @test
 def cluster_info():
     text = cli("--cluster", "info", f"{HOST}:{PORT}")
-    contains(text, "[OK] 40 keys in 3 masters.")
+    assert re.search(r"\[OK\] 40 keys in 3 (masters|primaries)", text), text
     equal(len(re.findall(r"\d+ keys \| \d+ slots", text)), 3)
 
 
@@ -165,7 +166,7 @@ def cluster_import_takes_another_server_s_keys_over():
         server = subprocess.Popen(["redis-server", "--port", str(port), "--save", "", "--dir", folder], stdout=subprocess.DEVNULL)
         try:
             until = time.monotonic() + LIMIT_S
-            while subprocess.run(["redis-cli", "-p", str(port), "ping"], capture_output=True).stdout != b"PONG\n":
+            while subprocess.run([CLI, "-p", str(port), "ping"], capture_output=True).stdout != b"PONG\n":
                 assert time.monotonic() < until, "redis-server does not answer"
                 time.sleep(0.05)
             flush()
@@ -200,7 +201,7 @@ def cluster_introspection():
 
 
 def supports_json():
-    return "--json" in subprocess.run(["redis-cli", "--help"], capture_output=True, text=True).stderr
+    return "--json" in subprocess.run([CLI, "--help"], capture_output=True, text=True).stderr
 
 
 @test
@@ -232,7 +233,7 @@ def tracking_pushes_an_invalidation():
     """A RESP3 redis-cli reads a key; another client writes it; the first is told."""
     cli("-c", "set", "tracked", "1")
     port, _ = owner_of("tracked")
-    watcher = subprocess.Popen(["redis-cli", *SECURITY, "-3", "--show-pushes", "yes", "-h", HOST, "-p", port], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+    watcher = subprocess.Popen([CLI, *SECURITY, "-3", "--show-pushes", "yes", "-h", HOST, "-p", port], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                                text=True, bufsize=1)
     try:
         watcher.stdin.write("client tracking on\nget tracked\n")
@@ -252,7 +253,7 @@ def tracking_pushes_an_invalidation():
 @test
 def a_subscriber_prints_what_is_published_at_another_node():
     for flags in ([], ["-3"]):
-        watcher = subprocess.Popen(["redis-cli", *SECURITY, *flags, "--no-raw", "-h", HOST, "-p", PORT, "psubscribe", "ne?s"], stdin=subprocess.DEVNULL,
+        watcher = subprocess.Popen([CLI, *SECURITY, *flags, "--no-raw", "-h", HOST, "-p", PORT, "psubscribe", "ne?s"], stdin=subprocess.DEVNULL,
                                    stdout=subprocess.PIPE, text=True, bufsize=1)
         try:
             said = ""
@@ -306,13 +307,13 @@ def makes_a_cluster_as_the_tutorial_does_and_adds_a_node():
                     file.write(f"port {port}\n{tutorial}")
                 nodes.append(subprocess.Popen([BINARY, "redis.conf"], cwd=home, stdout=subprocess.DEVNULL))
             deadline = time.monotonic() + LIMIT_S
-            while any(subprocess.run(["redis-cli", "-p", str(port), "ping"], capture_output=True).returncode for port in ports):
+            while any(subprocess.run([CLI, "-p", str(port), "ping"], capture_output=True).returncode for port in ports):
                 assert time.monotonic() < deadline, "a node does not answer"
-            made = run("redis-cli", "--cluster", "create", *addresses[:3], "--cluster-replicas", "0", "--cluster-yes")
+            made = run(CLI, "--cluster", "create", *addresses[:3], "--cluster-replicas", "0", "--cluster-yes")
             contains(made, "All nodes agree about slots configuration", "All 16384 slots covered")
-            equal(run("redis-cli", "-c", "-p", ports[0], "set", "k", "v"), "OK\n")
-            contains(run("redis-cli", "--cluster", "add-node", addresses[3], addresses[0]), "New node added correctly")
-            while len(run("redis-cli", "-p", ports[3], "cluster", "nodes").splitlines()) < 4:
+            equal(run(CLI, "-c", "-p", ports[0], "set", "k", "v"), "OK\n")
+            contains(run(CLI, "--cluster", "add-node", addresses[3], addresses[0]), "New node added correctly")
+            while len(run(CLI, "-p", ports[3], "cluster", "nodes").splitlines()) < 4:
                 assert time.monotonic() < deadline, "the node has not joined"
         finally:
             for node in nodes:
