@@ -43,8 +43,6 @@ const UNUSED: &[(&str, &str)] = &[
     ("latency-tracking", "yes"), ("latency-tracking-info-percentiles", "50 99 99.9"), ("shutdown-on-sigint", "default"),
     ("shutdown-on-sigterm", "default"),
     ("tls-session-caching", "yes"), ("tls-session-cache-size", "20480"), ("tls-session-cache-timeout", "300"),
-    ("cluster-config-file", "nodes.conf"), ("cluster-migration-barrier", "1"), ("cluster-allow-replica-migration", "yes"),
-    ("cluster-replica-validity-factor", "10"), ("cluster-link-sendbuf-limit", "0"),
     // Older names.
     ("slave-serve-stale-data", "yes"), ("slave-read-only", "yes"), ("slave-priority", "100"), ("slave-lazy-flush", "no"),
     ("slave-ignore-maxmemory", "yes"), ("repl-ping-slave-period", "10"), ("cluster-slave-validity-factor", "10"),
@@ -54,6 +52,8 @@ const UNUSED: &[(&str, &str)] = &[
     ("hide-user-data-from-log", "yes"), ("log-format", "legacy"), ("log-timestamp-format", "legacy"), ("rdb-version-check", "strict"),
     ("dual-channel-replication-enabled", "no"), ("commandlog-request-larger-than", "1048576"),
     ("commandlog-large-request-max-len", "128"), ("commandlog-reply-larger-than", "1048576"), ("commandlog-large-reply-max-len", "128"),
+    // valkey-cli asks for it before it moves a slot, and aborts if there is none.
+    ("cluster-databases", "1"),
 ];
 
 /// The directive of this name, in either case, with its default.

@@ -37,6 +37,8 @@ pub fn migrate(_: &mut Session, context: &Context, args: Args<'_>, _: &mut Reply
     let mut words = args.from(2).iter();
     let (mut wanted, mut named) = (Vec::new(), Ranges::new());
     while let Some(word) = words.next() {
+        // valkey-cli 9.1 sends the word with the zero that ends it in C.
+        let word = word.strip_suffix(b"\0").unwrap_or(word);
         if !word.eq_ignore_ascii_case(b"slotsrange") {
             return Err(CommandError::SYNTAX);
         }
