@@ -12,7 +12,11 @@ fn expired_fields_go_on_every_copy_and_take_the_key_along() {
     let slot = slot_of(b"h").to_string();
     let until_all_hold = |keys: &str| {
         let begun = Instant::now();
-        let held = |port: &u16| ask(*port, &["CLUSTER", "COUNTKEYSINSLOT", &slot]).unwrap() == keys;
+        let held = |port: &u16| {
+            let mut copy = Connection::open(*port);
+            assert_eq!(copy.ask("READONLY"), "+OK");
+            copy.ask(&format!("CLUSTER COUNTKEYSINSLOT {slot}")) == keys
+        };
         while !cluster.ports.iter().all(held) {
             assert!(begun.elapsed() < LIMIT, "the copies never hold {keys}");
             std::thread::sleep(Duration::from_millis(20));

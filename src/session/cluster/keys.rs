@@ -1,6 +1,6 @@
-//! CLUSTER KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT. The latter two look at this node's copy of the slot's shard,
-//! whether or not it leads it; without a copy here they find no key. Where `redis-cli` has just moved a slot away (SETSLOT) it
-//! is to find no key either.
+//! CLUSTER KEYSLOT, COUNTKEYSINSLOT, GETKEYSINSLOT. The latter two look at this node's copy of the slot's shard if it is the
+//! master, or is asked as a replica; otherwise they find no key. Where `redis-cli` has just moved a slot away (SETSLOT) it is to
+//! find no key either.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub fn slot(
 }
 
 pub fn count(
-    _: &mut Session,
+    session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -39,12 +39,12 @@ pub fn count(
     view(context)?;
     let slot = integer(args.at(2))?;
     let slot = slot_number(slot).ok_or(CommandError::text("ERR Invalid slot"))?;
-    reply.integer(copy_of(context, slot)?.map_or(0, |keyspace| keyspace.slot_len(slot)) as i64);
+    reply.integer(copy_of(session, context, slot)?.map_or(0, |keyspace| keyspace.slot_len(slot)) as i64);
     Ok(Verdict::Replied)
 }
 
 pub fn some(
-    _: &mut Session,
+    session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -58,7 +58,7 @@ pub fn some(
     if let Some(Leaving::Now) = leaving {
         return Ok(Verdict::AwaitMove);
     }
-    let Some(keyspace) = copy_of(context, slot)?.filter(|_| leaving.is_none()) else {
+    let Some(keyspace) = copy_of(session, context, slot)?.filter(|_| leaving.is_none()) else {
         reply.array(0);
         return Ok(Verdict::Replied);
     };
@@ -82,7 +82,10 @@ fn slot_number(number: i64) -> Option<u16> {
     u16::try_from(number).ok().filter(|slot| usize::from(*slot) < SLOTS)
 }
 
-fn copy_of(context: &Context, slot: u16) -> Result<Option<Arc<Keyspace>>, CommandError> {
-    let shard = view(context)?.topology.slots.owner(slot);
+/// `redis-cli --cluster check` and `fix` take each master with keys of a slot for one of its owners.
+fn copy_of(session: &Session, context: &Context, slot: u16) -> Result<Option<Arc<Keyspace>>, CommandError> {
+    let (view, as_replica) = (view(context)?, session.readonly || session.port.replica);
+    let shard = view.topology.slots.owner(slot);
+    let shard = shard.filter(|shard| as_replica || view.master(*shard) == Some(view.me));
     Ok(shard.and_then(|shard| context.keyspaces.load().get(&shard).cloned()))
 }
