@@ -38,6 +38,11 @@ pub trait Collection: Debug + Send + Sync {
         self.len()
     }
 
+    /// Where a slice ends that is to have the parts before this one.
+    fn slice_end(&self, wished: usize) -> usize {
+        wished.min(self.parts())
+    }
+
     /// Shows some of the parts in their order, each as two byte strings (one may be empty). A snapshot writes them all;
     /// that it can be some is for writing a huge value in slices.
     fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8]));

@@ -13,6 +13,8 @@
 //! it; what slots remember of it is overtaken by their next change.
 //!
 //! A large collection is only cloned under the lock, which shares its blocks (`collection`), and is written in slices afterwards.
+//! Like flushed tables, clones do not count towards the quarter, or a keyspace of a few busy queues could never be saved. At worst
+//! they hold what the keyspace held at the cut, as a fork would.
 //! A slot is walked as a whole: one with millions of keys (one hash tag) is locked for as long as copying them takes.
 
 use std::sync::Arc;

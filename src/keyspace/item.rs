@@ -89,7 +89,7 @@ fn put_slice(record: &Record, first: usize, bytes: usize, out: &mut Vec<u8>) -> 
     }
     let parts = collection.parts();
     let each = collection.memory() / parts.max(1) + PART_HEAD;
-    let end = (first + bytes.div_ceil(each)).min(parts);
+    let end = collection.slice_end(first + bytes.div_ceil(each));
     collection.write(first..end, &mut |one, other| {
         out.push(PART);
         put_bytes(out, one);

@@ -388,6 +388,11 @@ impl Collection for Stream {
         1 + self.0.len + self.0.groups.values().map(Group::parts).sum::<usize>()
     }
 
+    /// The parts of groups are found only by counting from the first, so they are one slice.
+    fn slice_end(&self, wished: usize) -> usize {
+        if wished <= self.0.len { wished } else { self.parts() }
+    }
+
     fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
         let at = Cell::new(0);
         let mut part = |write: &dyn Fn(&mut Vec<u8>, &mut Vec<u8>)| {
