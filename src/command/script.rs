@@ -214,7 +214,9 @@ pub(super) fn run(
         has_copies: keys.execution == Execution::Replicated,
     };
     let answer = &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
-        call_command(keys, request, bounds, &mut Reply::new(out, proto)).map_err(|error| error.0.into())
+        let (reply, checked) = (&mut Reply::new(out, proto), keys.permit.len() as u64 / PERMIT_BYTES);
+        let work = call_command(keys, request, bounds, reply).map_err(|error| reply.error(&error.0));
+        Ok(checked + work.unwrap_or(0))
     };
     interpreter::run(program, &call, answer, reply).map_err(|error| CommandError(error.into()))
 }
@@ -259,7 +261,7 @@ fn call_command(
     reply: &mut Reply<'_>,
 ) -> Result<u64, CommandError> {
     let Some(named) = table::find(args.name()) else {
-        return without_keys(keys, args, bounds, reply).map(|()| keys.permit.len() as u64 / PERMIT_BYTES);
+        return without_keys(keys, args, bounds, reply).map(|()| 0);
     };
     let row = named.for_args(args).map_err(|_| WRONG_NUMBER)?;
     // What would wait answers at once, as in a transaction.
@@ -284,7 +286,7 @@ fn call_command(
     if !is_near {
         return Err(FOREIGN_KEY);
     }
-    let work = work_of(row, keys, args) + keys.permit.len() as u64 / PERMIT_BYTES;
+    let work = work_of(row, keys, args);
     execute(row, keys, args, reply);
     Ok(work)
 }

@@ -20,6 +20,10 @@ pub const CALL: u64 = 100;
 pub const VALUE: u64 = 20;
 /// Bytes that the host puts together for a script at once; more are as if there was no memory.
 const MAX_TEXT: usize = 128 << 20;
+/// Values that a function returns at most: Lua has no room for more.
+pub const MAX_RESULTS: usize = 8000;
+/// What is said at that.
+pub const TOO_MANY_RESULTS: &str = "too many results to unpack";
 /// Instructions between two looks. A coroutine begins to count anew, so it costs as many.
 const STEP: u32 = 1000;
 /// What a script is told that has used it up.

@@ -49,16 +49,13 @@ impl Writer<'_> {
         } else if let Ok(Value::Number(number)) = table.raw_get("double") {
             reply.double(number);
         } else if let Ok(Value::Table(map)) = table.raw_get("map") {
-            let pairs: Vec<(Value, Value)> = map.pairs().filter_map(Result::ok).collect();
-            reply.map(pairs.len());
-            for part in pairs.iter().flat_map(|(key, value)| [key, value]) {
-                self.value(part, depth + 1, reply)?;
+            reply.map(pairs(&map).count());
+            for part in pairs(&map).flat_map(|(key, value)| [key, value]) {
+                self.value(&part, depth + 1, reply)?;
             }
         } else if let Ok(Value::Table(set)) = table.raw_get("set") {
-            let members: Vec<Value> =
-                set.pairs::<Value, Value>().filter_map(|pair| Some(pair.ok()?.0)).collect();
-            reply.set(members.len());
-            members.iter().try_for_each(|member| self.value(member, depth + 1, reply))?;
+            reply.set(pairs(&set).count());
+            pairs(&set).try_for_each(|(member, _)| self.value(&member, depth + 1, reply))?;
         } else {
             let (mark, mut count) = (reply.mark(), 0);
             while let Ok(value) = table.raw_get::<Value>(count + 1)
@@ -71,6 +68,11 @@ impl Writer<'_> {
         }
         Ok(())
     }
+}
+
+/// One at a time: the host can hold only some thousands of Lua's values.
+fn pairs(table: &Table) -> impl Iterator<Item = (Value, Value)> {
+    table.pairs().map_while(Result::ok)
 }
 
 /// Text without ends of lines, which would end the reply.

@@ -1,5 +1,6 @@
 //! What every script does, done on Lua's own stack: it gets its KEYS and ARGV, and calls commands. mlua's way is safe for any
 //! use, and makes a reference for each value and a protected call for each allocation; that was most of what a short script cost.
+//! The checks in front of some of Lua's own functions are here too, where they count as no instruction.
 //!
 //! # Safety argument
 //! Lua raises an error by a jump over the functions in between. So where one of its functions may raise one (it allocates, or
@@ -12,7 +13,7 @@ use std::ptr;
 
 use either::Either;
 use mlua::ffi::{self, lua_State};
-use mlua::{Function, IntoLuaMulti, Lua, Value};
+use mlua::{Function, IntoLuaMulti, Lua, Table, Value};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::number::{parse_i64, write_double_shortest};
 use slotcast_wire::reply::Proto;
@@ -63,6 +64,58 @@ pub fn enter(
 pub fn function(lua: &Lua) -> mlua::Result<Function> {
     // SAFETY: it does with the stack what Lua allows.
     unsafe { lua.create_c_function(call) }
+}
+
+/// Puts checks in front of the functions of Lua that count in a C `int` without looking whether a number fits. `unpack` would
+/// write behind its stack (CVE-2025-46817); the others would do much more than they were charged for.
+pub fn check_ranges(lua: &Lua) -> mlua::Result<()> {
+    let globals = lua.globals();
+    let (table, string): (Table, Table) = (globals.get("table")?, globals.get("string")?);
+    let checks: [(&Table, &str, ffi::lua_CFunction); 4] = [
+        (&globals, "unpack", unpack),
+        (&table, "insert", with_integer::<3>),
+        (&table, "remove", with_integer::<2>),
+        (&string, "rep", with_integer::<2>),
+    ];
+    for (library, name, check) in checks {
+        let unchecked: Function = library.get(name)?;
+        // SAFETY: the one value on the stack, a C function without upvalues, becomes the upvalue of the check.
+        let checked: Function =
+            unsafe { lua.exec_raw(unchecked, |state| ffi::lua_pushcclosure(state, check, 1))? };
+        library.set(name, checked)?;
+    }
+    Ok(())
+}
+
+unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> c_int {
+    // SAFETY: nothing here has to be dropped. The arguments are read as Lua's own function reads them.
+    unsafe {
+        ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
+        let first = ffi::luaL_optinteger(state, 2, 1) as c_int;
+        let last = ffi::luaL_optinteger(state, 3, ffi::lua_objlen(state, 1) as _) as c_int;
+        if first <= last && (last == c_int::MAX || (last + 1).checked_sub(first).is_none()) {
+            return ffi::luaL_error(state, c"too many results to unpack".as_ptr());
+        }
+        go_on(state)
+    }
+}
+
+/// For a function whose second argument is an integer if it gets so many.
+unsafe extern "C-unwind" fn with_integer<const ARGUMENTS: c_int>(state: *mut lua_State) -> c_int {
+    let integers = f64::from(c_int::MIN)..=f64::from(c_int::MAX);
+    // SAFETY: nothing here has to be dropped.
+    unsafe {
+        if ffi::lua_gettop(state) >= ARGUMENTS && !integers.contains(&ffi::lua_tonumber(state, 2)) {
+            return ffi::luaL_argerror(state, 2, c"number out of range".as_ptr());
+        }
+        go_on(state)
+    }
+}
+
+/// Runs the function that a check stands in front of, in the check's place: its errors are the same as without it.
+unsafe fn go_on(state: *mut lua_State) -> c_int {
+    // SAFETY: it finds the stack as if Lua had called it, and has no upvalues of its own.
+    unsafe { ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)).map_or(0, |unchecked| unchecked(state)) }
 }
 
 enum Told {
@@ -275,6 +328,25 @@ mod tests {
         let ended = run(program, &call, answer, &mut Reply::new(&mut out, Proto::Resp2));
         let shown = ended.map_or_else(|error| error, |()| String::from_utf8_lossy(&out).replace("\r\n", " "));
         format!("{}> {shown}", String::from_utf8_lossy(&asked))
+    }
+
+    #[test]
+    fn numbers_that_do_not_fit_an_int_are_refused() {
+        for (call, part) in [
+            ("unpack({}, 0, 2^31 - 1)", "too many results"),
+            ("unpack({}, -2^31, 2^31 - 1)", "too many results"),
+            ("unpack({1, 2}, '-2147483648')", "too many results"),
+            ("unpack({}, 2^31, 0)", "too many results"),
+            ("table.insert({}, 2^31, 1)", "out of range"),
+            ("table.insert({}, 0/0, 1)", "out of range"),
+            ("table.remove({1}, 2^32 + 1)", "out of range"),
+            ("('x'):rep(2e7 - 2^32)", "out of range"),
+            ("table.insert({}, 2^40), unpack({1, 2, 3}, 2)", "*0"),
+            ("table.remove({4}), unpack({1, 2, 3}, 2)", "*3 :4 :2 :3"),
+        ] {
+            let answer = answered(&format!("return {{{call}}}"), b"");
+            assert!(answer.contains(part), "{call}: {answer}");
+        }
     }
 
     #[test]

@@ -23,6 +23,10 @@ const KEPT_MEMORY: usize = 16 << 20;
 const MAX_COMPILED: usize = 500;
 /// Bytes that most replies to a script fit in.
 const SHORT_REPLY: usize = 128;
+/// Bytes by which the names, flags and descriptions of a library's functions may be longer than its text; beyond it is refused.
+const MAX_REGISTERED: usize = 1 << 20;
+/// Bytes of a line that a script logs; the rest is left out.
+const MAX_LOGGED: usize = 1024;
 /// What the first line of a script may ask for.
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
@@ -136,7 +140,10 @@ fn with<R>(f: impl FnOnce(&mut Interpreter) -> R) -> Option<R> {
             }
         }
         let done = interpreter.as_mut().map(f);
-        interpreter.take_if(|interpreter| interpreter.lua.used_memory() > KEPT_MEMORY);
+        // A script that was ended may have left its arguments behind.
+        interpreter.take_if(|interpreter| {
+            interpreter.budget.is_spent() || interpreter.lua.used_memory() > KEPT_MEMORY
+        });
         done
     })
 }
@@ -145,6 +152,7 @@ impl Interpreter {
     fn new() -> mlua::Result<Interpreter> {
         let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::default())?;
         lua.set_memory_limit(MAX_MEMORY)?;
+        direct::check_ranges(&lua)?;
         let budget = Budget::default();
         budget.begin(false);
         budget.watch(&lua)?;
@@ -161,6 +169,8 @@ impl Interpreter {
         host.raw_set("spend_coroutine", lua.create_function(spend)?)?;
         let left = budget.clone();
         host.raw_set("plain", lua.create_function(move |lua, problem| plain(lua, &left, problem))?)?;
+        let left = budget.clone();
+        host.raw_set("handled", lua.create_function(move |lua, problem| handled(lua, &left, problem))?)?;
         let clock = now.clone();
         host.raw_set("clock", lua.create_function(move |_, ()| Ok(clock.get() as f64 / 1000.0))?)?;
         let left = budget.clone();
@@ -218,12 +228,22 @@ impl Interpreter {
                 return Err(format!("ERR Error registering functions: {}", self.explain(&problem).0));
             }
         };
+        // Lua holds a text once, however often it is named; here each is a copy.
+        let mut room = library.text.len() + MAX_REGISTERED;
+        let mut kept = |text: String| {
+            room = room.checked_sub(text.len()).ok_or_else(|| mlua::Error::runtime(NO_MEMORY))?;
+            Ok(text)
+        };
         let functions = registered.sequence_values::<Table>().map(|about| {
             let about = about?;
             Ok(Function {
-                name: about.raw_get("function_name")?,
-                flags: about.raw_get::<Table>("flags")?.sequence_values().collect::<mlua::Result<_>>()?,
-                description: about.raw_get("description")?,
+                name: kept(about.raw_get("function_name")?)?,
+                flags: about
+                    .raw_get::<Table>("flags")?
+                    .sequence_values()
+                    .map(|flag| kept(flag?))
+                    .collect::<mlua::Result<_>>()?,
+                description: about.raw_get::<Option<String>>("description")?.map(&mut kept).transpose()?,
             })
         });
         let functions: Vec<Function> =
@@ -359,6 +379,15 @@ fn plain(lua: &Lua, budget: &Budget, problem: Value) -> mlua::Result<Value> {
     }
 }
 
+/// The same for the function that `xpcall` was given. A stack overflow ends the script instead: the garbage collector may have
+/// met it, within which no instructions are counted.
+fn handled(lua: &Lua, budget: &Budget, problem: Value) -> mlua::Result<Value> {
+    if problem.as_string().is_some_and(|text| text.as_bytes().ends_with(b"stack overflow")) {
+        budget.spend(u64::MAX).map_err(mlua::Error::runtime)?;
+    }
+    plain(lua, budget, problem)
+}
+
 /// What one of Lua's functions complains of, without the place in the sandbox that has called it.
 fn placeless(text: &str) -> Option<&str> {
     text.strip_prefix("sandbox:").and_then(|text| text.split_once(": ")).map(|(_, rest)| rest)
@@ -398,7 +427,8 @@ fn redis(lua: &Lua, proto: &Rc<Cell<Proto>>) -> mlua::Result<Table> {
     };
     table.raw_set("setresp", lua.create_function(setresp)?)?;
     let log = |_: &Lua, (level, text): (i64, LuaString)| {
-        let text = text.to_string_lossy();
+        let text = text.as_bytes();
+        let text = one_line(&String::from_utf8_lossy(&text[..text.len().min(MAX_LOGGED)]));
         match level {
             0 | 1 => tracing::debug!("a script: {text}"),
             2 => tracing::info!("a script: {text}"),
@@ -461,6 +491,42 @@ mod tests {
     }
 
     #[test]
+    fn a_function_that_is_ended_at_any_instruction_leaves_nothing_for_the_next_script() {
+        for steps in 0..1000 {
+            let text = format!("for i = 1, {steps} do end string.rep('x', 1e12)");
+            let sha = Sha::from(sha_of(text.as_bytes()));
+            let call = Call { keys: &[], arguments: &[], seed: 1, now: 0, limit: 100, has_copies: true };
+            let program = Program { sha: &sha, text: text.as_bytes(), function: Some("any") };
+            super::run(program, &call, &mut |_, _, _| Ok(0), &mut Reply::new(&mut Vec::new(), Proto::Resp2))
+                .unwrap_err();
+            assert_eq!(run_as("return redis.call('a')", true), "$1\r\na\r\n", "{steps}");
+        }
+    }
+
+    #[test]
+    fn long_sets_and_maps_are_answered_whole() {
+        for (kind, count) in [("set", 9000), ("map", 18000)] {
+            let text =
+                format!("local t = {{}} for i = 1, 9000 do t['k' .. i] = 'k' end return {{{kind} = t}}");
+            let answer = run_as(&text, true);
+            assert!(
+                answer.starts_with(&format!("*{count}\r")) && answer.matches('k').count() == count,
+                "{kind}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_host_holds_little_for_a_script() {
+        let library = b"local s = ('x'):rep(1e6)
+            for i = 1, 9 do redis.register_function{function_name = 'f' .. i, callback = type, description = s} end";
+        assert!(functions_of(&sha_of(library).into(), library).is_err_and(|error| error.contains(NO_MEMORY)));
+        for call in ["struct.unpack(('b'):rep(1e5), ('a'):rep(1e5))", "cmsgpack.unpack(('a'):rep(1e5))"] {
+            assert!(run_as(call, true).contains("too many results"), "{call}");
+        }
+    }
+
+    #[test]
     fn a_script_ends_whatever_it_catches_and_the_next_one_runs() {
         for endless in [
             "while true do end",
@@ -470,6 +536,9 @@ mod tests {
             "while true do coroutine.wrap(function() for i = 1, 200 do end end)() end",
             "while true do xpcall(function() while true do end end, function() while true do end end) end",
             "xpcall(error, function() while true do end end)",
+            "local function f(n) if n > 0 then return pcall(f, n - 1) end
+                xpcall(function() for i = 1, 5e4 do local t = {} end end, function() while true do end end) end
+            for d = 199, 185, -1 do for i = 1, 50 do pcall(bit.bnot) end f(d) end while true do end",
             "local t = setmetatable({}, {__index = function(t, k) return t[k + 1] end}) while true do pcall(function() return t[1] end) end",
             "while true do redis.call('x') end",
             "while true do pcall(redis.call) end",

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use crate::script::budget::{Budget, NO_MEMORY, VALUE};
+use crate::script::budget::{Budget, MAX_RESULTS, NO_MEMORY, TOO_MANY_RESULTS, VALUE};
 
 /// Tables deeper than this are packed as nil, as in Redis.
 const MAX_NESTING: usize = 16;
@@ -155,6 +155,7 @@ fn unpack(
     let mut values = MultiValue::new();
     while !rest.is_empty() && values.len() < most {
         match unpack_value(lua, &mut rest, 0, budget) {
+            Ok(_) if values.len() > MAX_RESULTS => return fail(TOO_MANY_RESULTS),
             Ok(value) => values.push_back(value),
             Err(failure) => return fail(failure),
         }

@@ -6,6 +6,8 @@
 
 use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
+use crate::script::budget::{MAX_RESULTS, TOO_MANY_RESULTS};
+
 /// One letter of a format, with what holds for it.
 #[derive(Clone, Copy)]
 struct Part {
@@ -170,6 +172,9 @@ fn unpack(lua: &Lua, format: &[u8], data: &[u8], from: i64) -> Result<MultiValue
     let mut at = usize::try_from(from - 1).map_err(|_| "offset must be 1 or greater".to_owned())?;
     let (mut format, mut values) = (Format::new(format), Vec::new());
     while let Some(Part { kind, size, little, padding }) = format.next(at)? {
+        if values.len() > MAX_RESULTS {
+            return Err(TOO_MANY_RESULTS.to_owned());
+        }
         at += padding;
         let rest = data.get(at..).ok_or_else(short)?;
         if kind == b's' {

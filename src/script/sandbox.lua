@@ -177,7 +177,7 @@ end
 -- Nothing is counted while an error is handled that came from counting: such a one is not for the script.
 function globals.xpcall(f, handler)
     return caught(raw_xpcall(f, function(problem)
-        return host.is_spent() and problem or handler(host.plain(problem))
+        return host.is_spent() and problem or handler(host.handled(problem))
     end))
 end
 
