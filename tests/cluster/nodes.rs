@@ -124,6 +124,7 @@ impl Cluster {
             .args(&line[1..])
             .args(configured)
             .args(["--port", &self.ports[n].to_string(), "--dir", &dir.to_string_lossy()])
+            .args(["--enable-debug-command", "local"])
             .args(&self.flags)
             .args(flags)
             .args((self.own_flags)(self.ports[n]))

@@ -315,8 +315,10 @@ async fn snapshots_let_the_log_go_and_both_together_bring_everything_back() {
         becomes(&group, "to lead", |state| state.ready).await;
         assert_eq!(*journal.0.lock(), (0..written).map(|n| numbered(n, 60_000)).collect::<Vec<_>>());
         assert_eq!((begun_with > 0, group.saved_snapshot().is_some()), (life > 0, life > 0));
-        write_all(&group, (written..written + 100).map(|n| numbered(n, 60_000))).await;
-        written += 100;
+        // A snapshot is due when the log is twice as long as the last one.
+        let more = 60 + 2 * written;
+        write_all(&group, (written..written + more).map(|n| numbered(n, 60_000))).await;
+        written += more;
         eventually("a snapshot", || group.saved_snapshot().filter(|index| *index > 0)).await;
         let oldest = || disk.list().unwrap().iter().filter_map(|name| number(name)).min();
         eventually("the log to go", || (oldest() > Some(gone)).then_some(())).await;

@@ -162,7 +162,7 @@ fn users_of_the_configuration_are_there() {
 
 #[test]
 fn a_script_may_do_what_its_user_may() {
-    let (_node, mut admin, mut user) = limited("~a* %R~r* &news +@all -@dangerous -xinfo|groups -time");
+    let (_node, mut admin, mut user) = limited("~a* %R~r* &news +@all -@dangerous +sort -xinfo|groups -time");
     let library = "#!lua name=all\nredis.register_function('any', function(_, words) return redis.call(unpack(words)) end)";
     admin.send(["FUNCTION", "LOAD", library].into_iter().collect::<OwnedArgs>().encoded());
     assert_eq!(admin.next().unwrap().to_string(), "\"all\"");
