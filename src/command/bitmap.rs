@@ -128,7 +128,7 @@ fn bitcount(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
     };
     let range = match args.len() {
         2 => 0..value.len() as u64 * 8,
-        4 | 5 => range(args.from(2), value.len())?,
+        4 | 5 => range(args.from(2), value.len(), false)?,
         _ => return Err(CommandError::SYNTAX),
     };
     reply.integer(count(value, range) as i64);
@@ -146,7 +146,7 @@ fn bitpos(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     };
     let range = match args.len() {
         3 => 0..value.len() as u64 * 8,
-        4..=6 => range(args.from(3), value.len())?,
+        4..=6 => range(args.from(3), value.len(), keys.rules >= 3)?,
         _ => return Err(CommandError::SYNTAX),
     };
     // Behind a string there are zeros, but not behind an end that was given.
@@ -155,8 +155,9 @@ fn bitpos(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     Ok(())
 }
 
-/// The bits that `start [end [BYTE | BIT]]` names in a string of so many bytes.
-fn range(args: Args<'_>, len: usize) -> Result<Range<u64>, CommandError> {
+/// The bits that `start [end [BYTE | BIT]]` names in a string of so many bytes. `clamps_first`: two places in front of
+/// the string are both its start, in whichever order. In Redis that is so for BITPOS only.
+fn range(args: Args<'_>, len: usize, clamps_first: bool) -> Result<Range<u64>, CommandError> {
     let first = integer(args.at(0))?;
     let last = args.get(1).map_or(Ok(-1), integer)?;
     let width = match args.get(2) {
@@ -165,7 +166,7 @@ fn range(args: Args<'_>, len: usize) -> Result<Range<u64>, CommandError> {
         Some(unit) if is_word(unit, "bit") => 1,
         Some(_) => return Err(CommandError::SYNTAX),
     };
-    if first < 0 && last < 0 && first > last {
+    if !clamps_first && first < 0 && last < 0 && first > last {
         return Ok(0..0);
     }
     let len = len as i64 * 8 / width;

@@ -130,7 +130,7 @@ fn sorted<'a>(
 ) -> Result<Vec<&'a [u8]>, CommandError> {
     if let Some(option) = options.reaches_beyond(key).filter(|_| !keys.holds_everything()) {
         return Err(CommandError(
-            format!("ERR {option} option of SORT denied in cluster mode when keys formed by the pattern may be in different slots.").into(),
+            format!("ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.").into(),
         ));
     }
     let Some(record) = keys.find(key) else { return Ok(Vec::new()) };

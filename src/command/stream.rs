@@ -309,7 +309,11 @@ pub fn edit<R>(
 }
 
 fn xdel(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let ids = args.from(2).iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>()?;
+    let ids = match args.from(2).iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>() {
+        // Redis looks at the key first.
+        Err(_) if keys.rules >= 3 && keys.get::<Stream>(args.at(1))?.is_none() => Vec::new(),
+        ids => ids?,
+    };
     let removed = edit(keys, args.at(1), |stream| {
         let removed = ids.into_iter().filter(|id| stream.remove(*id)).count();
         (removed > 0, removed)

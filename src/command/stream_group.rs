@@ -574,7 +574,7 @@ fn xautoclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
     let (mut count, mut only_ids, mut at) = (100, false, 6);
     while let Some(word) = args.get(at) {
         if is_word(word, "count") && at + 1 < args.len() {
-            count = usize::try_from(integer(args.at(at + 1))?).unwrap_or(0);
+            count = usize::try_from(integer(args.at(at + 1)).unwrap_or(0)).unwrap_or(0);
             if count == 0 || count > usize::MAX / LOOKS / 16 {
                 return Err(CommandError::text("ERR COUNT must be > 0"));
             }

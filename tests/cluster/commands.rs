@@ -38,7 +38,7 @@ fn sort_stays_in_its_slot() {
     assert_eq!(cluster.ask(&["SORT", "{l}"]), "*2");
     for (option, pattern) in [("BY", "w*"), ("GET", "*{l}")] {
         let refused = format!(
-            "-ERR {option} option of SORT denied in cluster mode when keys formed by the pattern may be in different slots."
+            "-ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
         );
         let ports = cluster.ports.iter();
         ports.for_each(|port| assert_eq!(ask(*port, &["SORT", "{l}", option, pattern]).unwrap(), refused));
