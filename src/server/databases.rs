@@ -15,7 +15,8 @@ use crate::session::entry::Entry;
 use crate::session::transaction::Queued;
 use crate::shard::Shard;
 use crate::shard::across::Placed;
-use crate::shard::unit::{Occasion, Resolved};
+use crate::shard::asker::Occasion;
+use crate::shard::unit::Resolved;
 
 impl<'a> Dispatch<'a> {
     /// The first database.

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::Guard;
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Reply;
@@ -28,7 +29,6 @@ use crate::metrics::slow::{Slow, shortened};
 use crate::server::batch::Prepared;
 use crate::server::outbox::Outbox;
 use crate::server::place::Place;
-use crate::server::reads::Leased;
 use crate::server::{SINGLE, Server, asker};
 use crate::session::entry::Entry;
 use crate::session::migration::Migration;
@@ -39,7 +39,8 @@ use crate::session::users::wish::Wish;
 use crate::session::verdict::{Copies, Verdict};
 use crate::session::{Replies, Session};
 use crate::shard::Shard;
-use crate::shard::unit::Occasion;
+use crate::shard::asker::Occasion;
+use crate::shard::proposer::Proposer;
 use crate::time::Millis;
 use crate::topology::change::Change;
 use crate::topology::route::{Route, route};
@@ -91,6 +92,14 @@ pub enum Step {
     Saved,
     /// Stop the server.
     Shutdown,
+}
+
+/// A lease that a turn has relied on.
+pub(super) struct Leased {
+    pub shard: GroupId,
+    pub proposer: Guard<Option<Arc<Proposer>>>,
+    /// When it was to end as the turn began.
+    pub until: tokio::time::Instant,
 }
 
 /// The requests of one turn of a connection, and what they share: one moment, one view.

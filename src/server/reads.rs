@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::Guard;
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
@@ -24,19 +23,11 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::locked::Needs;
 use crate::keyspace::territory::Territory;
 use crate::raft::lease::Lease;
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::{Dispatch, Leased, Step};
 use crate::server::moving::has_all;
 use crate::shard::Shard;
 use crate::shard::proposer::Proposer;
 use crate::topology::view::View;
-
-/// A lease that a turn has relied on.
-pub struct Leased {
-    shard: GroupId,
-    proposer: Guard<Option<Arc<Proposer>>>,
-    /// When it was to end as the turn began.
-    until: Instant,
-}
 
 impl Leased {
     #[inline]

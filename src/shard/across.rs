@@ -16,8 +16,9 @@ use crate::keyspace::databases::Databases;
 use crate::keyspace::locked::{Execution, Locked, Needs};
 use crate::keyspace::slot::KeyVersion;
 use crate::shard::Shard;
+use crate::shard::asker::Occasion;
 use crate::shard::ownership::Ownership;
-use crate::shard::unit::{Occasion, Resolved};
+use crate::shard::unit::Resolved;
 use crate::shard::waiters::Waiters;
 
 /// A request and the databases that it is about, the selected one first.

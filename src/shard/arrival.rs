@@ -8,13 +8,13 @@ use crate::id::TransferId;
 use crate::keyspace::locked::Needs;
 use crate::raft::machine::TooNew;
 use crate::shard::Shard;
-use crate::shard::asker::Asker;
+use crate::shard::asker::{Asker, Occasion};
 use crate::shard::departure::sweeps;
 use crate::shard::lookahead::Lookahead;
 use crate::shard::machine::{Entry, ShardMachine};
 use crate::shard::proposal;
 use crate::shard::transfer::{Piece, TransferStep, read_step};
-use crate::shard::unit::{Occasion, Resolved};
+use crate::shard::unit::Resolved;
 
 impl Shard {
     /// Whether the log's next unit is refused, and for which slot: one that it needs has gone, or is not here yet. What

@@ -1,4 +1,7 @@
-//! Who asks a shard for something, and what it is told.
+//! Who asks a shard for something, when, and what it is told.
+
+use crate::time::Millis;
+use crate::version::NEWEST;
 
 /// On whose behalf something executes. By default nobody's: upkeep, or a connection of another node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -11,6 +14,36 @@ pub struct Asker {
     pub stamped: bool,
     /// Its reads don't count as uses of keys (CLIENT NO-TOUCH).
     pub no_touch: bool,
+}
+
+/// When and for whom a unit executes.
+#[derive(Clone, Copy, Debug)]
+pub struct Occasion<'a> {
+    /// The log's time.
+    pub now: Millis,
+    /// Start of the unit's random sequence.
+    pub seed: u64,
+    /// Who asked.
+    pub asker: Asker,
+    /// What its scripts may call ([`permit`](crate::command::permit)).
+    pub permit: &'a [u8],
+    /// The log entry it is part of; none: it is a read, or runs without a log.
+    pub index: Option<u64>,
+    /// By the rules of which [version](crate::version): those that this entry's leader knew all nodes to know.
+    pub rules: u16,
+    /// Whether this node proposed the unit, or serves the read: no other announces the same.
+    pub here: bool,
+    /// A shard of this lineage has executed it, whose slot is on its way here: it changes the keys, and nobody hears of it
+    /// again.
+    pub repeated: Option<u64>,
+}
+
+impl Occasion<'_> {
+    /// Of what this node executes by itself, outside of any log.
+    #[inline]
+    pub fn local(now: Millis, seed: u64, asker: Asker) -> Self {
+        Self { now, seed, asker, permit: &[], index: None, rules: NEWEST, here: true, repeated: None }
+    }
 }
 
 /// What became of a piece.

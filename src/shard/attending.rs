@@ -14,11 +14,10 @@ use crate::command::execute::execute;
 use crate::command::needs::needs;
 use crate::command::table;
 use crate::shard::Shard;
-use crate::shard::asker::{Asker, PieceReply};
+use crate::shard::asker::{Asker, Occasion, PieceReply};
 use crate::shard::mailbox::ReturnAddress;
 use crate::shard::piece::{Piece, PieceStep};
 use crate::shard::proposal::put_request;
-use crate::shard::unit::Occasion;
 use crate::shard::waiters::Waiter;
 
 impl Shard {

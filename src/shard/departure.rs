@@ -17,10 +17,9 @@ use crate::id::TransferId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::effect::Change;
 use crate::keyspace::locked::Needs;
-use crate::shard::asker::Asker;
+use crate::shard::asker::{Asker, Occasion};
 use crate::shard::proposal::{self, Unit};
 use crate::shard::transfer::Piece;
-use crate::shard::unit::Occasion;
 use crate::topology::migrations::SINCE;
 use crate::tracking::slots::Slots;
 

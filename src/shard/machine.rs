@@ -21,7 +21,7 @@ use crate::keyspace::locked::Needs;
 use crate::keyspace::slot::KeyVersion;
 use crate::raft::machine::{Cut, Local, Machine, Stager, TooNew};
 use crate::shard::Shard;
-use crate::shard::asker::{Asker, PieceReply};
+use crate::shard::asker::{Asker, Occasion, PieceReply};
 use crate::shard::departure::Departure;
 use crate::shard::lookahead::{Lookahead, Parsed};
 use crate::shard::mailbox::{ReturnAddress, send_all};
@@ -31,7 +31,7 @@ use crate::shard::proposal::{self, Unit};
 use crate::shard::proposer::refuse;
 use crate::shard::snapshot;
 use crate::shard::transfer::entries;
-use crate::shard::unit::{Occasion, Resolved, parse_logged};
+use crate::shard::unit::{Resolved, parse_logged};
 use crate::shard::waiters::Waiter;
 use crate::time::Millis;
 

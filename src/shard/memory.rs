@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use crate::keyspace::effect::Change;
 use crate::keyspace::eviction::{Policy, victim};
 use crate::shard::Shard;
-use crate::shard::asker::Asker;
+use crate::shard::asker::{Asker, Occasion};
 use crate::shard::proposal;
-use crate::shard::unit::Occasion;
 
 /// A shard's limit and what is taken of it.
 #[derive(Clone, Copy, Debug)]

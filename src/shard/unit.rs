@@ -17,42 +17,12 @@ use crate::keyspace::locked::{Execution, Locked, Lookups, Needs};
 use crate::keyspace::slot::KeyVersion;
 use crate::keyspace::territory::Territory;
 use crate::shard::Shard;
-use crate::shard::asker::Asker;
+use crate::shard::asker::Occasion;
 use crate::time::Millis;
-use crate::version::{NEWEST, understood};
+use crate::version::understood;
 
 /// One request of a unit, resolved.
 pub type Resolved<'a> = (&'static Command, Args<'a>);
-
-/// When and for whom a unit executes.
-#[derive(Clone, Copy, Debug)]
-pub struct Occasion<'a> {
-    /// The log's time.
-    pub now: Millis,
-    /// Start of the unit's random sequence.
-    pub seed: u64,
-    /// Who asked.
-    pub asker: Asker,
-    /// What its scripts may call ([`permit`](crate::command::permit)).
-    pub permit: &'a [u8],
-    /// The log entry it is part of; none: it is a read, or runs without a log.
-    pub index: Option<u64>,
-    /// By the rules of which [version](crate::version): those that this entry's leader knew all nodes to know.
-    pub rules: u16,
-    /// Whether this node proposed the unit, or serves the read: no other announces the same.
-    pub here: bool,
-    /// A shard of this lineage has executed it, whose slot is on its way here: it changes the keys, and nobody hears of it
-    /// again.
-    pub repeated: Option<u64>,
-}
-
-impl Occasion<'_> {
-    /// Of what this node executes by itself, outside of any log.
-    #[inline]
-    pub fn local(now: Millis, seed: u64, asker: Asker) -> Self {
-        Self { now, seed, asker, permit: &[], index: None, rules: NEWEST, here: true, repeated: None }
-    }
-}
 
 impl Shard {
     /// Executes one request that may change keys.

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use crate::keyspace::effect::Change;
 use crate::keyspace::expiry::lapsed;
 use crate::shard::Shard;
-use crate::shard::asker::Asker;
+use crate::shard::asker::{Asker, Occasion};
 use crate::shard::proposal;
 use crate::shard::proposer::Proposer;
-use crate::shard::unit::Occasion;
 
 /// Records the walk looks at in a step.
 pub const WALK_BUDGET: usize = 20_000;
