@@ -72,7 +72,8 @@ impl Saving {
         let newest = inside.kept.newest();
         if newest > self.covered {
             self.covered = newest;
-            self.since = Some(cut_at.unwrap_or_else(|| wal.written()));
+            // The log behind one that was found at the start counts, or it would grow with every restart.
+            self.since = self.since.map(|_| cut_at.unwrap_or_else(|| wal.written()));
             newest.into_iter().for_each(|index| wal.release(key, index));
         }
     }
