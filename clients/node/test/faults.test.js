@@ -22,7 +22,7 @@ let cluster;
 before(async () => {
   cluster = await startCluster({ speaksTls: true });
   const admin = new Redis(cluster.port);
-  await admin.acl("SETUSER", LOGIN.username, "on", `>${LOGIN.password}`, "~*", "+@all");
+  await admin.acl("SETUSER", LOGIN.username, "on", `>${LOGIN.password}`, "~*", "+@all", "-@scripting");
   await admin.acl("SETUSER", ADMIN.username, "on", `>${ADMIN.password}`, "~*", "&*", "+@all");
   await admin.acl("SETUSER", "default", "off");
   admin.disconnect();
