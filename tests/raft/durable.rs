@@ -317,7 +317,10 @@ async fn snapshots_let_the_log_go_and_both_together_bring_everything_back() {
         assert_eq!((begun_with > 0, group.saved_snapshot().is_some()), (life > 0, life > 0));
         // A snapshot is due when the log is twice as long as the last one.
         let more = 60 + 2 * written;
-        write_all(&group, (written..written + more).map(|n| numbered(n, 60_000))).await;
+        // One by one: what is appended together goes into one segment, and the last segment always stays.
+        for n in written..written + more {
+            write_all(&group, std::iter::once(numbered(n, 60_000))).await;
+        }
         written += more;
         eventually("a snapshot", || group.saved_snapshot().filter(|index| *index > 0)).await;
         let oldest = || disk.list().unwrap().iter().filter_map(|name| number(name)).min();
