@@ -103,7 +103,7 @@ export class NearCache extends EventEmitter {
     return (await this.read(key, load, lifetime)).value;
   }
 
-  /** @param {string} key @param {Loader<any>} [load] @param {Lifetime} [lifetime] @returns {Promise<any>} */
+  /** @param {string} key @param {Loader<any>} [load] @param {Lifetime & { staleForMs?: number }} [lifetime] @returns {Promise<any>} */
   async read(key, load, lifetime) {
     const now = performance.now();
     const unwritten = this.#recovery.waiting(key, now);
@@ -111,7 +111,7 @@ export class NearCache extends EventEmitter {
     if (unwritten && (isNewest || !load)) return this.#answer("stale", this.#content.decode(key, unwritten.text));
     const entry = unwritten ? undefined : this.#l1.find(key, now);
     if (entry && (entry.value !== undefined || !load)) return this.#answer("near", entry.value);
-    const last = unwritten ? undefined : this.#l1.findLast(key, now);
+    const last = unwritten ? undefined : this.#l1.findLast(key, now, lifetime?.staleForMs);
     const breaker = last?.log.breaker ?? this.#breaker;
     if (last && ((load && now < last.retryAt) || !breaker.admits(now))) return this.#answer("stale", last.value);
 
@@ -399,7 +399,7 @@ export class NearCache extends EventEmitter {
 
   /**
    * Keeps what was loaded, unless the key has changed meanwhile, and gives the lease back. In this order: to remove any key of a slot
-   * gives the absent ones another version. It is no script, since only users who may do everything run those.
+   * gives the absent ones another version. It is no script, since the user may lack `@scripting`.
    * @param {string} key @param {string} token @param {{ text: string, ttlMs: number, version: string }} [loaded]
    */
   async #finish(key, token, loaded) {

@@ -82,10 +82,10 @@ export class L1 {
   }
 
   /** The last value known, if it may still stand in for a new one. @param {string} key @param {number} now */
-  findLast(key, now) {
+  findLast(key, now, staleForMs = this.#staleForMs) {
     const entry = this.#entries.get(key);
     const last = entry?.value === undefined ? entry?.last : entry;
-    return last && now < this.#servedUntil(last) + this.#staleForMs ? last : undefined;
+    return last && now < this.#servedUntil(last) + staleForMs ? last : undefined;
   }
 
   /**

@@ -5,7 +5,9 @@ import { randomBytes } from "node:crypto";
 /** @import { NearCache, Scope as Interface } from "../index.js" */
 
 /** A word is good for so long; then everything in the scope is loaded anew. */
-const LIFETIME = { ttlMs: 365 * 86_400_000 };
+const YEAR_MS = 365 * 86_400_000;
+/** While the cluster is away the last word stands: with a new one, changes would go to names that nobody reads. */
+const LIFETIME = { ttlMs: YEAR_MS, staleForMs: YEAR_MS };
 
 const word = () => randomBytes(8).toString("hex");
 

@@ -9,7 +9,7 @@ import { eventually, startCluster, startLine, startNode } from "./cluster.js";
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `key:${n}`);
 const LOGIN = { username: "shop", password: "secret" };
-/** Only who may do everything runs scripts. */
+/** It may run scripts too. */
 const ADMIN = { username: "admin", password: "another" };
 const LONG_MS = 30_000;
 /** For those who count reads: a slow machine is to send none past the cache. */
@@ -136,6 +136,20 @@ test("S24 a tag that is removed by who is cut off goes for all, and so does a sc
   assert.equal(await b(), first.b);
   await cache.scope("shop").clear();
   await eventually(async () => (await b()) !== first.b, "all goes", LONG_MS);
+});
+
+test("who is cut off still knows the names in a scope, and what it deletes there goes", async (t) => {
+  const { node, line, cache } = await behindLine(t, { maxStalenessMs: 500 }, { enableOfflineQueue: false });
+  const [shop, direct] = [cache.scope("shop"), during(t, new Redis(node.port))];
+  const name = await shop.key("a");
+  await direct.set(name, 1);
+  await become(cache, ["shop"], name.slice("a@".length));
+  line.cut();
+  await eventually(() => cache.get("shop").then(() => false, () => true), "the bound has passed", LONG_MS);
+  assert.equal(await shop.key("a"), name);
+  assert.equal(await cache.delete(name), "later");
+  line.lead(node.port);
+  await eventually(async () => (await direct.exists(name)) === 0, "the key goes", LONG_MS);
 });
 
 test("a cache has its client's user, password and certificates on every connection", async (t) => {
