@@ -55,6 +55,9 @@ def run_reshards(cluster, log, count):
     """Has a quarter of all slots go to another master, and back, and so on, `count` times."""
     reshards = []
     for turn in range(count):
+        # Only a leader gives slots away, and after a fault others than its victim may not lead yet.
+        for node in (1, 2, 3):
+            cluster.wait_home(node)
         reshard = Fault(RESHARD, begin=now_ms())
         source, target = (1, 2) if turn % 2 == 0 else (2, 1)
         cluster.move_slots(source, target, 0, 4095)
