@@ -167,6 +167,10 @@ impl Cluster {
         {
             return Err(format!("node {} leads nothing", node.number));
         }
+        // CLUSTER SLOTS also names a node that only stands in for a leader.
+        if let Some(why) = members::unserved(&self.nodes[0]).await {
+            return Err(why);
+        }
         let shards = *self.shards.get_or_init(|| leads.len());
         let mut returning = self.returning.borrow_mut();
         returning.retain(|returning| self.votes_not(returning, shards).is_some());

@@ -68,16 +68,24 @@ pub async fn divide(node: &Node, shards: usize) -> Result<(), String> {
 
 /// Why an operator who asks this node would still wait: a step that is left, or what is wrong.
 pub async fn unarranged(node: &Node) -> Option<String> {
-    for (question, wanted) in [("ARRANGE", &[][..]), ("HEALTH", &["good"][..])] {
-        let Some(Frame::Array(lines)) = ask(node.address, &["CLUSTER", question], ANSWER).await else {
-            return Some(format!("node {} does not answer CLUSTER {question}", node.number));
-        };
-        let lines: Vec<_> = lines.iter().filter_map(Frame::as_bytes).map(String::from_utf8_lossy).collect();
-        if lines != wanted {
-            return Some(format!("node {} says: {}", node.number, lines.join("; ")));
-        }
+    match objection(node, "ARRANGE", |lines| lines.is_empty()).await {
+        None => objection(node, "HEALTH", |lines| lines == "good").await,
+        why => why,
     }
-    None
+}
+
+/// What this node says, if some slots are not served.
+pub async fn unserved(node: &Node) -> Option<String> {
+    objection(node, "HEALTH", |lines| !lines.starts_with("down")).await
+}
+
+async fn objection(node: &Node, question: &str, is_fine: fn(&str) -> bool) -> Option<String> {
+    let Some(Frame::Array(lines)) = ask(node.address, &["CLUSTER", question], ANSWER).await else {
+        return Some(format!("node {} does not answer CLUSTER {question}", node.number));
+    };
+    let lines: Vec<_> = lines.iter().filter_map(Frame::as_bytes).map(String::from_utf8_lossy).collect();
+    let lines = lines.join("; ");
+    (!is_fine(&lines)).then(|| format!("node {} says: {lines}", node.number))
 }
 
 fn with_neighbour(cluster: &Cluster, index: usize) -> (&Node, &Node) {
