@@ -395,6 +395,7 @@ impl NodeIdentity {
     }
 
     /// Waits until nothing is left of this life on the disk: its members must never come back under their ids.
+    /// On a disk that has failed it waits for ever, and the next process goes on with this life.
     pub async fn forget(&self) {
         let Some(wal) = self.groups.wal() else { return };
         while let Err(error) = wal.clear().await {

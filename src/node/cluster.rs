@@ -245,7 +245,9 @@ async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shard
         if identity.life().borrow().resumed.is_some() && identity.runs(life.incarnation).is_none() {
             continue; // It has gone over into another cluster, with what it has.
         }
-        tracing::error!("this node begins anew, empty: {why}");
+        if !shards.groups.has_disk_failed() {
+            tracing::error!("this node begins anew, empty: {why}");
+        }
         identity.give_up(life.incarnation).await;
     }
 }

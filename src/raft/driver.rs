@@ -331,7 +331,7 @@ impl Driver {
         let group = self.inside.options.group;
         let outdated = self.inside.outdated.get().cloned();
         if !self.inside.stopped.load(Ordering::Acquire) && outdated.is_none() {
-            tracing::error!(%group, why, "a raft member has failed; it must be replaced by a new one");
+            tracing::error!(%group, why, "a raft member has stopped");
         }
         let failed = outdated.is_none().then_some(why);
         self.inside.state.send_modify(|state| {

@@ -83,7 +83,7 @@ impl Groups {
 
     /// Starts a member. Its tasks run on the calling runtime; a member that is new to its group does nothing
     /// until it is named in [`Group::initialize`] or added by the leader. `Stopped`: it has been here before, but
-    /// cannot go on; it must be replaced by a new one. `Outdated`: it must not be started again by this process.
+    /// cannot go on; it must be replaced by a new one, unless the disk has failed. `Outdated`: it must not be started again by this process.
     pub async fn start(&self, options: GroupOptions, machine: Box<dyn Machine>) -> Result<Group, GroupError> {
         let refused = |why: String| GroupError::Refused(why);
         if self.group(options.group).is_some() {
@@ -107,7 +107,7 @@ impl Groups {
         });
         let network = Factory(outside.clone());
         let dir = options.snapshots.clone().map(|disk| SnapshotDir::new(disk, options.group, options.member));
-        let kept = Arc::new(Kept::new(dir, self.sending.clone()));
+        let kept = Arc::new(Kept::new(dir, self.wal(), self.sending.clone()));
         let inbox = Inbox::new(machine.stager(), kept.clone());
         let outdated = Arc::default();
         if let Some(later) = self.later_member(&options) {
@@ -170,9 +170,14 @@ impl Groups {
             Ok((adapter, log))
         };
         let restored: Result<_, RestoreError> = match blocks {
-            true => spawn_blocking(work).await.map_err(|error| RestoreError::Unreadable(error.into()))?,
+            true => {
+                spawn_blocking(work).await.unwrap_or_else(|error| Err(RestoreError::Unreadable(error.into())))
+            }
             false => work(),
         };
+        if let Some(error) = restored.as_ref().err().filter(|error| error.is_disk_error()) {
+            durable.wal.fail(error);
+        }
         if was_here {
             // It may have promised a leader not to vote for another within the lease, and has forgotten when.
             sleep_until(self.begun + options.timing.election_max).await;
@@ -221,6 +226,11 @@ impl Groups {
     /// The write-ahead log, if there is one.
     pub fn wal(&self) -> Option<Wal> {
         self.durable.as_ref().map(|durable| durable.wal.clone())
+    }
+
+    /// Whether the disk has failed. Members that stop then are not to be replaced: the next process goes on with what they have.
+    pub fn has_disk_failed(&self) -> bool {
+        self.durable.as_ref().is_some_and(|durable| durable.wal.has_failed())
     }
 
     /// This node's member of a group.

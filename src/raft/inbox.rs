@@ -251,7 +251,7 @@ mod tests {
             *installed.lock() = chunks;
             Ok(())
         });
-        (Inbox::new(stager, Arc::new(Kept::new(None, Arc::new(Semaphore::new(1))))), seen)
+        (Inbox::new(stager, Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))))), seen)
     }
 
     fn take(inbox: &Inbox, transfer: (MemberId, u64), number: u32, text: &'static str) -> Result<(), String> {
@@ -297,10 +297,10 @@ mod tests {
         let disk = SimulatedDisk::default();
         disk.fail(Some(Failure { at: 1, times: u64::MAX, kind: io::ErrorKind::Other, half: false }));
         let dir = SnapshotDir::new(disk.mount("snapshots"), GroupId(1), 1);
-        inbox.kept = Arc::new(Kept::new(Some(dir), Arc::new(Semaphore::new(1))));
+        inbox.kept = Arc::new(Kept::new(Some(dir), None, Arc::new(Semaphore::new(1))));
         let why = take(&inbox, (1, 1), 0, "a").unwrap_err();
         assert!(why.contains("snapshots"), "{why}");
-        inbox.kept = Arc::new(Kept::new(None, Arc::new(Semaphore::new(1))));
+        inbox.kept = Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))));
         assert_eq!(take(&inbox, (1, 2), 0, "a"), Err(why));
         *inbox.disk.lock() = None;
         take(&inbox, (1, 3), 0, "a").unwrap();

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::raft::machine::Stager;
 use crate::raft::snapshot_file::{Finished, SnapshotDir, SnapshotError, Unfinished};
 use crate::raft::types::{Entry, SnapshotMeta};
+use crate::wal::log::Wal;
 
 /// A follower that had to do without a cut is waited for so long; it asks again sooner than that.
 const WAY: Duration = Duration::from_secs(1);
@@ -19,6 +20,8 @@ const WAY: Duration = Duration::from_secs(1);
 pub struct Kept {
     /// Where snapshots are kept on disk; nowhere, with `durability memory`.
     dir: Option<SnapshotDir>,
+    /// The log on the same disk.
+    wal: Option<Wal>,
     /// The index up to which the newest file goes.
     newest: Mutex<Option<u64>>,
     /// Its length.
@@ -35,10 +38,10 @@ pub struct Kept {
 
 impl Kept {
     /// Nothing known of `dir` yet.
-    pub fn new(dir: Option<SnapshotDir>, sending: Arc<Semaphore>) -> Kept {
+    pub fn new(dir: Option<SnapshotDir>, wal: Option<Wal>, sending: Arc<Semaphore>) -> Kept {
         let (newest, saving, wanting) = (Mutex::default(), tokio::sync::Mutex::default(), Mutex::default());
         let (newest_bytes, running) = Default::default();
-        Kept { dir, newest, newest_bytes, sending, saving, wanting, running }
+        Kept { dir, wal, newest, newest_bytes, sending, saving, wanting, running }
     }
 
     /// Brings the newest snapshot on disk, if there is one, into the machine; what it covers, and the entries behind it.
@@ -71,10 +74,10 @@ impl Kept {
         self.dir.as_ref().map(SnapshotDir::begin).transpose()
     }
 
-    /// Makes a whole file the one a restart begins with.
+    /// Makes a whole file the one a restart begins with. The member cannot go on without that, so an error is one of the whole disk.
     pub async fn publish(&self, file: Finished) -> Result<(), SnapshotError> {
         let index = file.index();
-        file.publish().await?;
+        file.publish().await.inspect_err(|error| self.wal.iter().for_each(|wal| wal.fail(error)))?;
         self.note(index);
         Ok(())
     }

@@ -24,7 +24,7 @@ use crate::wal::Key;
 use crate::wal::log::Wal;
 use crate::wal::scan::{Found, Located};
 
-/// Why a member cannot go on where it stopped; it must be replaced by a new one.
+/// Why a member cannot go on where it stopped.
 #[derive(Debug)]
 pub enum RestoreError {
     /// Its snapshot is of no use.
@@ -34,12 +34,21 @@ pub enum RestoreError {
         /// Where the snapshot ends.
         snapshot: Option<u64>,
     },
+    /// An entry is missing between others.
+    Gap(io::Error),
     /// An entry cannot be read.
     Unreadable(io::Error),
     /// An entry that another version wrote.
     Malformed(Malformed),
     /// An entry that a newer version wrote: it can go on later.
     Outdated(TooNew),
+}
+
+impl RestoreError {
+    /// Whether the files may be intact, and only could not be read this time.
+    pub fn is_disk_error(&self) -> bool {
+        matches!(self, RestoreError::Unreadable(_) | RestoreError::Snapshot(SnapshotError::Io(..)))
+    }
 }
 
 impl fmt::Display for RestoreError {
@@ -52,6 +61,7 @@ impl fmt::Display for RestoreError {
             RestoreError::Hole { snapshot: Some(index) } => {
                 write!(f, "its log begins after entry {index}, where its snapshot on disk ends")
             }
+            RestoreError::Gap(error) => error.fmt(f),
             RestoreError::Unreadable(error) => write!(f, "its log cannot be read: {error}"),
             RestoreError::Malformed(error) => write!(f, "its log holds what is no entry: {error}"),
             RestoreError::Outdated(why) => why.fmt(f),
@@ -111,7 +121,7 @@ pub fn restore(
         if committed.is_some_and(|committed| located.index <= committed) {
             adapter.apply_one(entry.clone()).map_err(RestoreError::Outdated)?;
         }
-        log.push(entry).map_err(RestoreError::Unreadable)?;
+        log.push(entry).map_err(RestoreError::Gap)?;
         log.shrink(keep, adapter.applied().map_or(0, |id| id.index));
     }
     log.committed = adapter.applied();

@@ -258,7 +258,7 @@ mod tests {
     #[tokio::test]
     async fn heartbeats_go_on_while_an_entry_takes_long() {
         let (go, told) = channel();
-        let kept = Arc::new(Kept::new(None, Arc::new(Semaphore::new(1))));
+        let kept = Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))));
         let (mut adapter, _) = Adapter::open(Box::new(Slow(told)), kept, Arc::default(), Arc::default())
             .unwrap_or_else(|_| panic!());
         let payload = EntryPayload::Normal(Proposal { bytes: Bytes::new(), local: None });

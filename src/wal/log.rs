@@ -1,6 +1,7 @@
 //! The handle to the log, and its flusher.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -170,6 +171,11 @@ impl Wal {
     /// Whether its disk takes time, so that a thread has to be found that may wait for it.
     pub fn blocks(&self) -> bool {
         self.shared.disk.blocks()
+    }
+
+    /// The disk has failed somebody else who keeps a part of the members' state there: the log takes nothing any more.
+    pub fn fail(&self, why: &impl Display) {
+        self.shared.write(|writer| writer.fail(Box::new(drop), &io::Error::other(why.to_string())));
     }
 
     /// Whether it will never take anything again.

@@ -37,7 +37,7 @@ impl Sizes {
     }
 }
 
-/// Bytes held back while the disk is full. A member that appends beyond that is told that it failed, and is replaced.
+/// Bytes held back while the disk is full. Beyond that it counts as failed.
 pub const MOST_HELD: usize = 64 << 20;
 /// Bytes that wait for one write; the next append has them written at once.
 const MOST_GATHERED: usize = 256 << 10;
@@ -331,8 +331,7 @@ impl Writer {
                 self.ledger.wrote(length as u64);
                 self.written(done, durable)
             }
-            Err(error) if is_full(&error) && self.held_bytes + length > MOST_HELD => Some((done, Err(error))),
-            Err(error) if is_full(&error) => {
+            Err(error) if is_full(&error) && self.held_bytes + length <= MOST_HELD => {
                 self.held_bytes += length;
                 self.held.push_back(Held { bytes: std::mem::take(&mut self.buffer), done, durable });
                 None
@@ -353,7 +352,8 @@ impl Writer {
         Some((done, Ok(())))
     }
 
-    fn fail(&mut self, done: Done, error: &io::Error) -> Option<Told> {
+    /// Takes nothing from now on; `done` hears so with all who wait.
+    pub fn fail(&mut self, done: Done, error: &io::Error) -> Option<Told> {
         self.waiting.push(done);
         self.failed.get_or_insert_with(|| error.to_string());
         None
@@ -381,8 +381,11 @@ impl Writer {
         told
     }
 
-    /// Begins anew: nothing written so far counts.
+    /// Begins anew: nothing written so far counts. A log that has failed stays as it is, for the next process.
     pub fn clear(&mut self, done: Done) -> Option<Told> {
+        if let Some(why) = &self.failed {
+            return Some((done, Err(io::Error::other(why.clone()))));
+        }
         (self.note, self.heads, self.held_bytes) = Default::default();
         self.waiting.extend(self.held.drain(..).map(|held| held.done));
         self.ledger.clear();

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask, ports};
 
@@ -44,6 +44,31 @@ fn a_directory_in_use_is_refused_to_a_second_process() {
     let said = String::from_utf8_lossy(&second.stdout) + String::from_utf8_lossy(&second.stderr);
     assert!(said.contains("another process uses this directory"), "{said}");
     assert_eq!(cluster.ask(&["SET", "key", "value"]), "+OK");
+}
+
+#[test]
+fn a_disk_error_on_all_nodes_takes_no_copy_away() {
+    let mut cluster = Cluster::start("disk-error", &[]);
+    cluster.write(0..20);
+    // A copy removes what is left of an unfinished snapshot when it starts, and cannot if that is a directory.
+    for (failures, name) in [(1, "1-1-0.part"), (2, "0-1-0.part")] {
+        let obstacles: Vec<_> =
+            (0..NODES).map(|n| cluster.dir.join(format!("{n}/snapshots/{name}"))).collect();
+        (0..NODES).for_each(|n| cluster.kill(n));
+        obstacles.iter().for_each(|path| std::fs::create_dir(path).unwrap());
+        (0..NODES).for_each(|n| cluster.run(n));
+        let begun = Instant::now();
+        while (0..NODES).any(|n| cluster.log(n).matches("the disk below dir has failed (").count() < failures)
+        {
+            assert!(begun.elapsed() < LIMIT, "{}", cluster.log(0));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        (0..NODES).for_each(|n| cluster.kill(n));
+        obstacles.iter().for_each(|path| std::fs::remove_dir(path).unwrap());
+        (0..NODES).for_each(|n| cluster.run(n));
+        cluster.serves();
+        cluster.has(0..20);
+    }
 }
 
 /// A small disk of a node's own, with what was in its directory. It is in memory and in a namespace of its own, so that no

@@ -7,8 +7,8 @@
 //!
 //! Where a node's copies are gone, two nodes lost at once may lose acknowledged writes, and nobody has promised otherwise.
 //! Such a node is therefore lost only while all copies of all groups vote, and no other is about to be lost. Machines lose
-//! power one after another, as soon as the others' disks have what the last one may have forgotten. Processes may die at
-//! any time, one or all.
+//! power one after another, as soon as the others' disks have what the last one may have forgotten. Processes may die and
+//! disks fail at any time, one or all.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -251,25 +251,34 @@ impl Faults {
             world.fill_disk(node, Some(room));
             return self.open.push((until, Remedy::MakeRoom(node)));
         }
+        if (55..75).contains(&kind) {
+            return self.fail_disks(world, node, until);
+        }
         let with_machine = self.rng.random();
-        let forgets = kind >= 60 || with_machine && world.durability() == Durability::Quorum;
+        let forgets = kind >= 75 || with_machine && world.durability() == Durability::Quorum;
         if forgets && !self.may_forget(world) {
             return;
         }
         self.renewing |= forgets;
         match kind {
-            15..60 => {
+            15..55 => {
                 let crash = self.draw_crash();
                 world.crash(node, crash, with_machine);
-            }
-            60..75 => {
-                let (after, half) = (self.rng.random_range(1..300), self.rng.random());
-                world.fail_disk(node, after, half);
             }
             75..88 => world.damage(node),
             _ => world.wipe(node),
         }
         self.open.push((until, Remedy::Restart { node, forgets }));
+    }
+
+    /// A node's disk fails once, or those of several do. No copy is lost by that.
+    fn fail_disks(&mut self, world: &mut World, first: usize, until: u64) {
+        for node in (first..).take(self.rng.random_range(1..=NODES)).map(|node| node % NODES) {
+            if world.nodes()[node].is_some() {
+                world.fail_disk(node, self.rng.random_range(1..300), self.rng.random());
+                self.open.push((until, Remedy::Restart { node, forgets: false }));
+            }
+        }
     }
 
     /// Writes are many, the others few.

@@ -232,8 +232,8 @@ impl Shards {
         self.opened.send_replace(Arc::new(open));
     }
 
-    /// A member that has stopped (its store failed, a snapshot did not fit, what it had on disk is not all there) needs a
-    /// fresh id to begin anew.
+    /// A member that has stopped (a snapshot did not fit, what it had on disk is not all there) needs a fresh id to begin anew.
+    /// Not if the disk has failed: that may happen to most nodes at once, and new members are no majority.
     async fn renew_stopped(&mut self) {
         let wanted = self.wanted(&self.identity.topology().borrow().clone());
         self.stopped.retain(|group, (member, _)| wanted.get(group) == Some(member));
@@ -241,6 +241,9 @@ impl Shards {
             |(group, open): (&GroupId, &Open)| Some((*group, open.group.member(), failure(&open.group)?));
         let stopped = self.stopped.iter().map(|(group, (member, why))| (*group, *member, why.clone()));
         let all: Vec<_> = self.open.iter().filter_map(failed).chain(stopped).collect();
+        if self.groups.has_disk_failed() {
+            return;
+        }
         for (group, member, why) in all {
             self.renew(group, member, &why).await;
         }
