@@ -126,6 +126,12 @@ async fn noted<R>(
     departing(shard, |departure| departure.as_mut().map_or(Err("nobody has noted changes"), &mut look)).await
 }
 
+/// The last transfer whose slots have gone over, if the topology does not say so yet.
+fn unpublished(giver: &Shard, topology: &Topology, migration: &Migration) -> Option<(TransferId, Slots)> {
+    let is_here = |slot| topology.slots.owner(slot) == Some(migration.from);
+    giver.ownership.went_over(migration.id).filter(|(_, slots)| slots.iter().any(is_here))
+}
+
 impl Giver<'_> {
     /// The next part of a migration.
     async fn advance(&mut self, view: &View, migration: &Migration) -> Result<(), String> {
@@ -134,9 +140,7 @@ impl Giver<'_> {
             self.decide(&giver, migration.to, frozen).await?;
         }
         let is_here = |slot: &u16| view.topology.slots.owner(*slot) == Some(migration.from);
-        if let Some((transfer, slots)) = giver.ownership.went_over(migration.id)
-            && slots.iter().any(|slot| is_here(&slot))
-        {
+        if let Some((transfer, slots)) = unpublished(&giver, &view.topology, migration) {
             return self.publish(transfer, slots.ranges(), None).await;
         }
         if migration.state == State::Cancelled {
@@ -280,6 +284,10 @@ impl Giver<'_> {
         log(giver, end, &TransferStep::Thaw, ANSWER).await?;
         if giver.ownership.standing(end) != TransferState::Ended(false) {
             return Err("slots are frozen for it".into());
+        }
+        // Once it has ended nobody would say where these are.
+        if unpublished(giver, &self.cluster.view().load().topology, migration).is_some() {
+            return Err("some have gone over, and the cluster doesn't know yet".into());
         }
         self.publish(end, Vec::new(), Some(why.to_owned())).await
     }
