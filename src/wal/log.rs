@@ -175,7 +175,7 @@ impl Wal {
 
     /// The disk has failed somebody else who keeps a part of the members' state there: the log takes nothing any more.
     pub fn fail(&self, why: &impl Display) {
-        self.shared.write(|writer| writer.fail(Box::new(drop), &io::Error::other(why.to_string())));
+        self.shared.fail(why.to_string());
     }
 
     /// Whether it will never take anything again.
@@ -216,6 +216,10 @@ impl Shared {
         }
     }
 
+    fn fail(&self, why: String) {
+        self.write(|writer| writer.fail(Box::new(drop), &io::Error::other(why)));
+    }
+
     /// Publishes how the writer is, if that has changed.
     fn turn(&self, writer: &Writer) {
         let condition = writer.condition();
@@ -253,10 +257,13 @@ impl Shared {
     }
 
     fn tidy_up(&self) {
-        let unneeded = self.writer.lock().ledger.take_unneeded();
+        let unneeded = self.writer.lock().take_unneeded();
         for number in unneeded {
-            if let Err(error) = self.disk.remove(&name(number)) {
-                tracing::warn!(segment = number, %error, "a segment of the log that is not needed cannot be removed");
+            if let Err(error) = self.disk.remove(&name(number))
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                // If later ones went, the next process would find a gap and believe none of the log.
+                return self.fail(format!("{} cannot be removed: {error}", name(number)));
             }
         }
         let wanted = self.writer.lock().unprepared();

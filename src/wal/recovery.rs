@@ -348,6 +348,28 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_that_cannot_be_removed_leaves_no_gap_and_a_failed_log_is_not_cleared() {
+        let disk = SimulatedDisk::default();
+        for index in 0..3 {
+            start(&disk, Sync::Background, 1).unwrap().0.append([append(index, b"a")], Box::new(drop));
+        }
+        let (wal, flusher, _) = start(&disk, Sync::Background, 1).unwrap();
+        flusher.turn();
+        wal.release(A, 1);
+        disk.fail(Some(Failure {
+            at: disk.operations() + 1,
+            times: 1,
+            kind: io::ErrorKind::Other,
+            half: false,
+        }));
+        flusher.turn();
+        assert!(futures::FutureExt::now_or_never(wal.clear()).is_some_and(|cleared| cleared.is_err()));
+        flusher.turn();
+        let (_, _, past) = start(&disk, Sync::Background, 1).unwrap();
+        assert_eq!((indexes(&past, A), past.distrusted), (vec![0, 1, 2], None));
+    }
+
+    #[test]
     fn clearing_leaves_nothing_of_a_former_life() {
         let disk = SimulatedDisk::default();
         let (wal, flusher, _) = start(&disk, Sync::Background, 1).unwrap();

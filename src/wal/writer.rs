@@ -415,6 +415,12 @@ impl Writer {
         }
     }
 
+    /// The segments that may be removed, oldest first. None until the disk has the newest one's head, which repeats their votes.
+    pub fn take_unneeded(&mut self) -> Vec<u64> {
+        let is_safe = self.failed.is_none() && self.synced.0 == self.header.number;
+        if is_safe { self.ledger.take_unneeded() } else { Vec::new() }
+    }
+
     /// Takes out everybody who waits for a log that has failed.
     pub fn take_failed(&mut self) -> (Option<String>, Vec<Done>) {
         let Some(why) = self.failed.clone() else { return (None, Vec::new()) };
