@@ -37,7 +37,7 @@ pub struct Memory {
 impl Note {
     /// As it is kept.
     pub fn encode(&self) -> Vec<u8> {
-        // Plain structs with finite numbers always have a JSON form; no note at all begins a new life.
+        // Plain structs with finite numbers always have a JSON form.
         let encoded = match self {
             Note::Life(memory) => serde_json::to_vec(memory),
             Note::Summons(members) => serde_json::to_vec(members),
@@ -45,7 +45,7 @@ impl Note {
         encoded.unwrap_or_default()
     }
 
-    /// What an earlier process has noted. `Err`: why a new life must begin.
+    /// What an earlier process has noted. `Err`: it was of another version.
     pub fn recall(note: &[u8]) -> Result<Note, String> {
         if let Ok(members) = serde_json::from_slice(note) {
             return Ok(Note::Summons(members));

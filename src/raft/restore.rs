@@ -11,7 +11,7 @@ use std::io;
 
 use openraft::vote::RaftLeaderId;
 
-use crate::raft::encoding::Malformed;
+use crate::raft::era::term_of;
 use crate::raft::heir::first_vote;
 use crate::raft::log_store::{Log, LogStore};
 use crate::raft::machine::TooNew;
@@ -22,6 +22,7 @@ use crate::raft::stored::decode_payload;
 use crate::raft::types::{Entry, LogId, Vote};
 use crate::wal::Key;
 use crate::wal::log::Wal;
+use crate::wal::record::{Kind, Record};
 use crate::wal::scan::{Found, Located};
 
 /// Why a member cannot go on where it stopped.
@@ -38,8 +39,6 @@ pub enum RestoreError {
     Gap(io::Error),
     /// An entry cannot be read.
     Unreadable(io::Error),
-    /// An entry that another version wrote.
-    Malformed(Malformed),
     /// An entry that a newer version wrote: it can go on later.
     Outdated(TooNew),
 }
@@ -63,7 +62,6 @@ impl fmt::Display for RestoreError {
             }
             RestoreError::Gap(error) => error.fmt(f),
             RestoreError::Unreadable(error) => write!(f, "its log cannot be read: {error}"),
-            RestoreError::Malformed(error) => write!(f, "its log holds what is no entry: {error}"),
             RestoreError::Outdated(why) => why.fmt(f),
         }
     }
@@ -113,11 +111,20 @@ pub fn restore(
         found.entries.iter().find(same).is_some_and(|entry| entry.term != id.committed_leader_id().term)
     };
     let given_up = snapshot.is_some_and(disagrees);
+    if let Some(id) = snapshot.filter(|_| given_up) {
+        // Or the next process would give up what is appended from now on along with it.
+        let records =
+            [Kind::Truncate, Kind::Purge].map(|kind| Record::new(kind, key, term_of(&id), id.index));
+        wal.append(records, Box::new(drop));
+    }
     let wanted = |entry: &&Located| !given_up && snapshot.is_none_or(|id| entry.index > id.index);
     let mut reader = wal.reader();
     for located in found.entries.iter().filter(wanted) {
         let bytes = reader.read(located).map_err(RestoreError::Unreadable)?;
-        let entry = decode_payload(located.term, located.index, bytes).map_err(RestoreError::Malformed)?;
+        // Its checksum was right, so it is what somebody wrote.
+        let unknown =
+            |error| RestoreError::Outdated(TooNew(format!("an entry of an unknown form ({error})")));
+        let entry = decode_payload(located.term, located.index, bytes).map_err(unknown)?;
         if committed.is_some_and(|committed| located.index <= committed) {
             adapter.apply_one(entry.clone()).map_err(RestoreError::Outdated)?;
         }
@@ -133,4 +140,75 @@ pub fn restore(
         );
     }
     Ok(LogStore::durable(log, wal, key))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use openraft::EntryPayload;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+    use crate::id::GroupId;
+    use crate::raft::encoding::log_id_of;
+    use crate::raft::kept::Kept;
+    use crate::raft::machine::{Cut, Local, Machine, Stager, gathering};
+    use crate::raft::wire::BLANK;
+    use crate::wal::recovery::{WalOptions, open};
+    use crate::wal::simulated::SimulatedDisk;
+    use crate::wal::trust::{Boot, Sync};
+
+    const KEY: Key = (GroupId(1), 11);
+
+    struct Stateless;
+
+    impl Machine for Stateless {
+        fn apply(&mut self, _: u64, _: u64, _: &Bytes, _: Option<Local>) -> Result<(), TooNew> {
+            Ok(())
+        }
+
+        fn snapshot(&mut self) -> Option<Cut> {
+            None
+        }
+
+        fn stager(&self) -> Stager {
+            gathering(|_| Ok(()))
+        }
+    }
+
+    /// Starts with a state up to entry 5 of term 2, then appends an entry of this form. Where the log ended before that.
+    fn start(
+        disk: &SimulatedDisk,
+        (term, index, form): (u64, u64, u8),
+    ) -> Result<Option<LogId>, RestoreError> {
+        let (disk, boot) = (Arc::new(disk.clone()), Some(Boot(1)));
+        let options = WalOptions { disk, sync: Sync::Background, boot, draw: 1, sizes: Default::default() };
+        let (wal, _, mut past) = open(options).unwrap();
+        let kept = Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))));
+        let (mut adapter, _) = Adapter::open(Box::new(Stateless), kept, Arc::default(), Arc::default())?;
+        let state = vec![Entry { log_id: log_id_of(2, 5), payload: EntryPayload::Blank }];
+        let found = past.members.remove(&KEY).unwrap_or_default();
+        let log = restore((&mut adapter, state), (wal.clone(), KEY), &found, 1 << 20)?;
+        wal.append(
+            [Record { body: [&[form], &[]], ..Record::new(Kind::Append, KEY, term, index) }],
+            Box::new(drop),
+        );
+        Ok(log.last())
+    }
+
+    #[test]
+    fn what_follows_a_log_that_was_given_up_for_a_snapshot_is_kept() {
+        let disk = SimulatedDisk::default();
+        let ends = [(1, 5, BLANK), (2, 6, BLANK), (2, 7, BLANK)].map(|entry| start(&disk, entry).unwrap());
+        assert_eq!(ends, [5, 5, 6].map(|index| Some(log_id_of(2, index))));
+    }
+
+    #[test]
+    fn an_entry_of_an_unknown_form_waits_for_an_upgrade() {
+        let disk = SimulatedDisk::default();
+        start(&disk, (2, 6, u8::MAX)).unwrap();
+        assert!(matches!(start(&disk, (2, 7, BLANK)), Err(RestoreError::Outdated(_))));
+    }
 }

@@ -30,7 +30,6 @@ pub fn open_groups(bus: &Bus, durable: Option<&Durable>) -> io::Result<(Groups, 
         true => flusher.spawn_thread()?,
         false => drop(tokio::spawn(flusher.run())),
     }
-    let mut unfit = past.distrusted;
     let (members, former) = match past.note.map(|note| Note::recall(&note)) {
         Some(Ok(Note::Summons(members))) => (BTreeMap::new(), Former::Summons(members)),
         Some(Ok(Note::Life(memory))) => {
@@ -41,13 +40,13 @@ pub fn open_groups(bus: &Bus, durable: Option<&Durable>) -> io::Result<(Groups, 
             (past.members, Former::Life(memory))
         }
         Some(Err(why)) => {
-            unfit = Some(why);
-            (BTreeMap::new(), Former::Remains)
+            let advice = "start the version that has written dir, or remove dir to join as an empty node";
+            return Err(io::Error::other(format!("{why}; {advice}")));
         }
         None if past.members.is_empty() => (BTreeMap::new(), Former::Nothing),
         None => (BTreeMap::new(), Former::Remains),
     };
-    if let Some(why) = unfit {
+    if let Some(why) = past.distrusted {
         tracing::warn!("this node begins a new life, empty, and is brought up by the others: {why}");
     }
     Ok((Groups::durable(bus.clone(), wal, members), former))
