@@ -145,6 +145,8 @@ fn draw(kinds: &[Kind], cluster: &Cluster, rng: &mut SmallRng) -> Vec<Fault> {
         // While a node leaves there may be only two copies, and one of two is no majority.
         other if other.empties_a_node() && kind.changes_members() => false,
         Kind::Leave if kind.empties_a_node() => false,
+        // The second pause would begin when the first has ended, and last into the calm.
+        Kind::CacheStop => kind != Kind::CacheStop,
         Kind::Power => !kind.ends_a_life() || !cluster.mistrusts,
         other => !(loses && other.ends_a_life()),
     };

@@ -116,7 +116,7 @@ impl Client {
             };
             match &outcome {
                 Outcome::Refused(error) if is_passing(error) && Instant::now() < until => {
-                    ask = self.learn(error);
+                    ask = self.learn(error).await;
                     if !error.starts_with("MOVED") || attempt > HURRY {
                         sleep(PAUSE).await;
                     }
@@ -136,7 +136,11 @@ impl Client {
     }
 
     /// Learns from a redirect; gives the node to ask this once.
-    fn learn(&mut self, error: &str) -> Option<usize> {
+    async fn learn(&mut self, error: &str) -> Option<usize> {
+        // An empty node at a lost one's address knows nobody to name.
+        if error.starts_with("CLUSTERDOWN") {
+            self.refresh().await;
+        }
         let position = |host: &str, port: u16| self.index(SocketAddr::new(host.parse().ok()?, port));
         match Redirect::parse(error)? {
             Redirect::Moved { slot, host, port } => {
@@ -198,7 +202,7 @@ impl Client {
                     NO_CONNECTION.to_owned()
                 }
             };
-            self.learn(&refused);
+            self.learn(&refused).await;
             if Instant::now() > until || !is_passing(&refused) {
                 return Err(refused);
             }

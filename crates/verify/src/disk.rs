@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 /// Size of an image, which takes only what is written.
 const BYTES: u64 = 512 << 20;
-/// An unmount that finds the file system in use is tried again this often.
+/// An unmount that finds the file system in use, or a copy of an image that changes, is tried again this often.
 const ATTEMPTS: u32 = 50;
 
 /// See the module's documentation.
@@ -40,7 +40,16 @@ impl Disk {
 
     /// Remembers what is on the disk, without what is on its way there.
     pub async fn copy(&self) -> Result<(), String> {
-        self.run("cp --sparse=always IMAGE IMAGE.copy").await
+        // The kernel goes on writing, and no power loss leaves a later write without an earlier one that was synced.
+        let changed = || fs::metadata(&self.image).and_then(|image| image.modified()).ok();
+        for _ in 0..ATTEMPTS {
+            let before = changed();
+            self.run("cp --sparse=always IMAGE IMAGE.copy").await?;
+            if changed() == before {
+                return Ok(());
+            }
+        }
+        Err(format!("{} keeps changing", self.image.display()))
     }
 
     /// The machine had lost power when [`Disk::copy`] was made, and starts anew. The node's process has ended.
