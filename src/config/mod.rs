@@ -441,6 +441,13 @@ mod tests {
     }
 
     #[test]
+    fn tls_replication_is_another_name_of_tls_cluster() {
+        let files = "tls-cert-file a\ntls-key-file b\ntls-ca-cert-file c\n";
+        let config = Config::from_text("x.conf", &format!("{files}tls-replication yes")).expect("good");
+        assert!(config.startup.tls_cluster);
+    }
+
+    #[test]
     fn reads_a_file() {
         let text =
             "# three nodes\nCluster-Enabled yes\ncluster-seeds a:1 b:2\n\nmaxmemory 1gb\nmaxmemory 2gb\n";
