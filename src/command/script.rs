@@ -5,6 +5,8 @@
 //! touch the slot of the keys that it declares. So the texts that EVALSHA knows are part of the state, and only what is
 //! executed everywhere adds to them.
 
+use std::borrow::Cow;
+
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
@@ -253,6 +255,31 @@ fn check_permit(keys: &Locked<'_>, name: &str, row: &Command, args: Args<'_>) ->
     permit::admit(keys.permit, name, row, args).map_err(|denied| denied.script_error())
 }
 
+fn whole_name(named: &Command, row: &Command) -> Cow<'static, str> {
+    match named.subcommands {
+        [] => row.name.into(),
+        _ => format!("{}|{}", named.name, row.name).into(),
+    }
+}
+
+/// The same check for the commands without keys; `None`: it is none of them.
+fn check_without_keys(keys: &Locked<'_>, args: Args<'_>) -> Option<Outcome> {
+    // Their rows are the sessions'. All that rights need to know of them is that they name no keys.
+    const ROW: Command = Command::read("", -1, kill);
+    let name = WITHOUT_KEYS.iter().find(|name| is_word(args.name(), name))?;
+    Some(check_permit(keys, name, &ROW, args))
+}
+
+/// `redis.acl_check_cmd`: whether the script's user may call this.
+fn is_permitted(keys: &Locked<'_>, args: Args<'_>) -> Result<bool, CommandError> {
+    let Some(named) = table::find(args.name()) else {
+        let invalid = CommandError::text("ERR Invalid command passed to redis.acl_check_cmd()");
+        return Ok(check_without_keys(keys, args).ok_or(invalid)?.is_ok());
+    };
+    let row = named.for_args(args).map_err(|_| WRONG_NUMBER)?;
+    Ok(check_permit(keys, &whole_name(named, row), row, args).is_ok())
+}
+
 /// Executes what a script calls.
 fn call_command(
     keys: &mut Locked<'_>,
@@ -268,10 +295,7 @@ fn call_command(
     if row.flags.has(Flags::NOSCRIPT) && !(row.flags.has(Flags::BLOCKING) && keys.rules >= BLOCKING_SINCE) {
         return Err(NOT_ALLOWED);
     }
-    match named.subcommands {
-        [] => check_permit(keys, row.name, row, args)?,
-        _ => check_permit(keys, &format!("{}|{}", named.name, row.name), row, args)?,
-    }
+    check_permit(keys, &whole_name(named, row), row, args)?;
     if keys.execution == Execution::Replicated && OF_ONE_COPY.contains(&row.name) {
         return Err(NOT_ALLOWED);
     }
@@ -307,12 +331,11 @@ fn work_of(row: &Command, keys: &Locked<'_>, args: Args<'_>) -> u64 {
 
 /// The few commands without keys that scripts call.
 fn without_keys(keys: &mut Locked<'_>, args: Args<'_>, bounds: Bounds, reply: &mut Reply<'_>) -> Outcome {
-    // Their rows are the sessions'. All that rights need to know of them is that they name no keys.
-    const ROW: Command = Command::read("", -1, kill);
-    if let Some(name) = WITHOUT_KEYS.iter().find(|name| is_word(args.name(), name)) {
-        check_permit(keys, name, &ROW, args)?;
-    }
+    check_without_keys(keys, args).transpose()?;
     match (args.name(), args.len()) {
+        (b"acl_check_cmd", 2..) if keys.rules >= permit::SINCE => {
+            reply.integer(is_permitted(keys, args.from(1))?.into())
+        }
         (name, 1) if is_word(name, "time") => {
             reply.array(2);
             reply.bulk((keys.now() / 1000).to_string().as_bytes());

@@ -1,7 +1,8 @@
 //! How much a script may do, counted in instructions of the interpreter.
 //!
 //! Instructions are the same on every copy, seconds are not. But some take long by themselves (comparing two huge strings),
-//! so where there is one copy only, the clock ends a script too.
+//! so the bytes that a script goes through are counted as well, where they can be seen; and where there is one copy only, the
+//! clock ends a script too.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,6 +15,10 @@ use mlua::{HookTriggers, Lua, VmState};
 pub const INSTRUCTIONS: u64 = if cfg!(test) { 2_000_000 } else { 100_000_000 };
 /// The same in time, where that may count.
 const LONGEST: Duration = if cfg!(test) { Duration::from_millis(200) } else { Duration::from_secs(5) };
+/// Bytes a script may go through, in replies, texts and garbage; more ends it. That takes some seconds.
+const BYTES: u64 = if cfg!(test) { 2 << 30 } else { 16 << 30 };
+/// A byte that is looked at by itself counts as so many that are copied.
+pub const SCANNED: usize = 8;
 /// What a call of the host counts as, so that a script of calls ends as soon as any.
 pub const CALL: u64 = 100;
 /// What a value counts as that is brought from the interpreter to the host, or back.
@@ -38,14 +43,17 @@ pub struct Budget(Rc<Left>);
 #[derive(Default)]
 struct Left {
     instructions: Cell<u64>,
+    bytes: Cell<u64>,
     until: Cell<Option<Instant>>,
     lacks_memory: Cell<bool>,
+    has_overflowed: Cell<bool>,
 }
 
 impl Budget {
     /// Begins anew. `by_clock`: the time counts too.
     pub fn begin(&self, by_clock: bool) {
         self.0.instructions.set(INSTRUCTIONS);
+        self.0.bytes.set(BYTES);
         self.0.until.set(by_clock.then(|| Instant::now() + LONGEST));
         self.0.lacks_memory.set(false);
     }
@@ -66,6 +74,30 @@ impl Budget {
         let left = self.0.instructions.get().saturating_sub(instructions);
         self.0.instructions.set(left);
         if left == 0 { Err(self.why().to_owned()) } else { Ok(()) }
+    }
+
+    /// Counts bytes. If none are left, the script ends when instructions are counted next.
+    pub fn spend_bytes(&self, bytes: usize) {
+        self.0.bytes.set(self.0.bytes.get().saturating_sub(bytes as u64));
+        if self.0.bytes.get() == 0 {
+            self.0.instructions.set(0);
+        }
+    }
+
+    /// Looks whether an error says that something had no room: how much there is depends on the scripts before.
+    pub fn note_error(&self, text: &str) {
+        // The second is mlua's place for what it lends.
+        if text.ends_with(NO_MEMORY) || text.contains("out of Lua stack") {
+            self.lack_memory();
+        }
+        if text.ends_with("stack overflow") || text.ends_with("error in error handling") {
+            self.0.has_overflowed.set(true);
+        }
+    }
+
+    /// Whether the interpreter's stack has ever overflowed. Lua allows deeper calls after that.
+    pub fn has_overflowed(&self) -> bool {
+        self.0.has_overflowed.get()
     }
 
     /// Counts the beginning of a coroutine.

@@ -1,6 +1,7 @@
 //! What every script does, done on Lua's own stack: it gets its KEYS and ARGV, and calls commands. mlua's way is safe for any
 //! use, and makes a reference for each value and a protected call for each allocation; that was most of what a short script cost.
-//! The checks in front of some of Lua's own functions are here too, where they count as no instruction.
+//! The checks in front of some of Lua's own functions are here too, where they count as no instruction, and what makes
+//! garbage collection the same on every copy.
 //!
 //! # Safety argument
 //! Lua raises an error by a jump over the functions in between. So where one of its functions may raise one (it allocates, or
@@ -18,7 +19,7 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::number::{parse_i64, write_double_shortest};
 use slotcast_wire::reply::Proto;
 
-use crate::script::budget::{Budget, CALL, VALUE};
+use crate::script::budget::{Budget, CALL, SCANNED, VALUE};
 use crate::script::heard::Answer;
 
 /// Who answers a script, and what that counts for.
@@ -67,15 +68,22 @@ pub fn function(lua: &Lua) -> mlua::Result<Function> {
 }
 
 /// Puts checks in front of the functions of Lua that count in a C `int` without looking whether a number fits. `unpack` would
-/// write behind its stack (CVE-2025-46817); the others would do much more than they were charged for.
-pub fn check_ranges(lua: &Lua) -> mlua::Result<()> {
+/// write behind its stack (CVE-2025-46817); the others would do much more than they were charged for. Those that make texts
+/// are charged for their length.
+pub fn check_functions(lua: &Lua) -> mlua::Result<()> {
     let globals = lua.globals();
     let (table, string): (Table, Table) = (globals.get("table")?, globals.get("string")?);
-    let checks: [(&Table, &str, ffi::lua_CFunction); 4] = [
+    let checks: [(&Table, &str, ffi::lua_CFunction); 10] = [
         (&globals, "unpack", unpack),
         (&table, "insert", with_integer::<3>),
         (&table, "remove", with_integer::<2>),
         (&string, "rep", with_integer::<2>),
+        (&string, "sub", making_text::<1>),
+        (&string, "format", making_text::<1>),
+        (&table, "concat", making_text::<1>),
+        (&string, "lower", making_text::<SCANNED>),
+        (&string, "upper", making_text::<SCANNED>),
+        (&string, "reverse", making_text::<SCANNED>),
     ];
     for (library, name, check) in checks {
         let unchecked: Function = library.get(name)?;
@@ -112,6 +120,76 @@ unsafe extern "C-unwind" fn with_integer<const ARGUMENTS: c_int>(state: *mut lua
     }
 }
 
+/// For a function that returns a string, each byte of which counts as so many.
+unsafe extern "C-unwind" fn making_text<const PRICE: usize>(state: *mut lua_State) -> c_int {
+    // SAFETY: nothing here has to be dropped; the result is on top of the stack.
+    unsafe {
+        let results = go_on(state);
+        spend_bytes(PRICE * ffi::lua_objlen(state, -1));
+        results
+    }
+}
+
+/// Charges the script that runs, if one does.
+fn spend_bytes(bytes: usize) {
+    // SAFETY: it lives as long as the script, and is taken out of `ASKED` while it is changed.
+    if let Some(asked) = unsafe { ASKED.get().as_ref() } {
+        asked.budget.spend_bytes(bytes);
+    }
+}
+
+/// Has garbage collected all at once, and scripts charged for each collection. Lua would go step by step, and how far a step
+/// gets depends on where things lie in memory. The first collection comes with about `first` bytes in use.
+pub fn count_garbage(lua: &Lua, first: usize) -> mlua::Result<()> {
+    // SAFETY: takes three places on the stack, and nothing has to be dropped.
+    unsafe {
+        lua.exec_raw((), |state| {
+            ffi::lua_gc(state, ffi::LUA_GCSETSTEPMUL, 0);
+            ffi::lua_gc(state, ffi::LUA_GCCOLLECT, 0);
+            // The pause is in percent of what a collection leaves.
+            let percent = (first >> 10) as c_int * 100 / ffi::lua_gc(state, ffi::LUA_GCCOUNT, 0).max(1);
+            let usual = ffi::lua_gc(state, ffi::LUA_GCSETPAUSE, percent);
+            ffi::lua_gc(state, ffi::LUA_GCCOLLECT, 0);
+            ffi::lua_gc(state, ffi::LUA_GCSETPAUSE, usual);
+            ffi::lua_newuserdata(state, 0);
+            push_field(state, b"__gc", |state| ffi::lua_pushcfunction(state, collected));
+            let_go(state);
+        })
+    }
+}
+
+/// The finalizer of a value that nothing refers to. It leaves another one, so each collection calls it. The next one comes when
+/// as much has been allocated as is in use now.
+unsafe extern "C-unwind" fn collected(state: *mut lua_State) -> c_int {
+    // SAFETY: its argument has a metatable, or it would not be called. Nothing has to be dropped.
+    unsafe {
+        spend_bytes((ffi::lua_gc(state, ffi::LUA_GCCOUNT, 0) as usize) << 10);
+        ffi::lua_newuserdata(state, 0);
+        ffi::lua_getmetatable(state, 1);
+        let_go(state);
+    }
+    0
+}
+
+/// Gives the metatable on top of the stack to the value below it, and overwrites that: the collector also looks at places on the
+/// stack that were only left.
+unsafe fn let_go(state: *mut lua_State) {
+    // SAFETY: both values are there, and nothing here raises an error.
+    unsafe {
+        ffi::lua_setmetatable(state, -2);
+        ffi::lua_pop(state, 1);
+        ffi::lua_pushnil(state);
+    }
+}
+
+/// A weak table shows when garbage was collected, which differs between copies, and any assignment to a metatable can make one.
+/// The collector knows the key `__mode` by its address; so that string gets another text, and a script's `__mode` is a new one.
+pub fn disable_weak_tables(lua: &Lua) -> mlua::Result<()> {
+    // SAFETY: the text lies on Lua's heap, and nobody has a reference to it. It stays in the bucket of its old hash. The changed
+    // bit is the lowest of the hash too, so the new text is looked for in another bucket: no script gets this string.
+    unsafe { lua.exec_raw("__mode", |state| *ffi::lua_tostring(state, -1).cast_mut() ^= 1) }
+}
+
 /// Runs the function that a check stands in front of, in the check's place: its errors are the same as without it.
 unsafe fn go_on(state: *mut lua_State) -> c_int {
     // SAFETY: it finds the stack as if Lua had called it, and has no upvalues of its own.
@@ -140,6 +218,7 @@ unsafe extern "C-unwind" fn call(state: *mut lua_State) -> c_int {
         let Asked { budget, out, .. } = &*asked;
         match told {
             Told::Reply => {
+                budget.spend_bytes(out.len());
                 ffi::lua_pushnil(state);
                 push_reply(state, budget, &mut &out[..]);
                 2

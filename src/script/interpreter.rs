@@ -1,4 +1,8 @@
 //! One thread's interpreter: compiles scripts once and runs them one at a time.
+//!
+//! A script can tell when garbage is collected: a key that is removed from a table and set again gets another place in its order.
+//! So where there are copies, garbage is collected between scripts. One that needs it sooner begins again in a new interpreter
+//! (`heard`), which collects at the same points on every copy.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -9,7 +13,7 @@ use mlua::{Function as LuaFunction, Lua, LuaOptions, LuaString, StdLib, Table, V
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
-use crate::script::budget::{Budget, NO_MEMORY};
+use crate::script::budget::{Budget, NO_MEMORY, SCANNED};
 use crate::script::direct::{self, Asked};
 use crate::script::heard::{Answer, Heard};
 use crate::script::sources::{Sha, sha_of};
@@ -19,6 +23,8 @@ use crate::script::{bits, convert, json, messagepack, numbers, packing, pattern}
 const MAX_MEMORY: usize = 256 << 20;
 /// An interpreter that holds more after a script gives way to a new one.
 const KEPT_MEMORY: usize = 16 << 20;
+/// A script that has begun again gets so far without a collection: further than its first attempt has on any copy.
+const FIRST_COLLECTION: usize = 4 * KEPT_MEMORY;
 /// Compiled scripts kept; then all go, and are compiled again when they come again.
 const MAX_COMPILED: usize = 500;
 /// Bytes that most replies to a script fit in.
@@ -76,6 +82,7 @@ pub fn run(
 ) -> Result<(), String> {
     let (mark, mut heard) = (reply.mark(), Heard::default());
     let ended = with(|interpreter| {
+        interpreter.defer_collections(call.has_copies);
         if !call.has_copies {
             return (interpreter.run(program, call, MAX_MEMORY, answer, reply), false);
         }
@@ -87,13 +94,12 @@ pub fn run(
             })
         };
         let ended = interpreter.run(program, call, 2 * KEPT_MEMORY, answer, reply);
-        (ended, interpreter.budget.lacks_memory())
+        (ended, budget.lacks_memory())
     });
     match ended {
         Some((_, true)) => {
             reply.truncate(mark);
-            let mut interpreter = Interpreter::new().map_err(|error| format!("ERR {error}"))?;
-            interpreter.run(program, call, MAX_MEMORY, &mut heard.again(answer), reply)
+            Interpreter::repeatable()?.run(program, call, MAX_MEMORY, &mut heard.again(answer), reply)
         }
         Some((ended, false)) => ended,
         None => Err("ERR no interpreter for scripts".to_owned()),
@@ -103,14 +109,12 @@ pub fn run(
 /// Compiles a script. `Err`: what is wrong with it; the same on every copy, as that is asked of a new interpreter.
 pub fn check(sha: &Sha, text: &[u8]) -> Result<(), String> {
     is_harmless(text)?;
-    let mut interpreter = Interpreter::new().map_err(|error| format!("ERR {error}"))?;
-    interpreter.compile(Program { sha, text, function: None }).map(drop)
+    Interpreter::repeatable()?.compile(Program { sha, text, function: None }).map(drop)
 }
 
 /// What a library registers; `Err`: as above.
 pub fn functions_of(sha: &Sha, text: &[u8]) -> Result<Vec<Function>, String> {
-    let mut interpreter = Interpreter::new().map_err(|error| format!("ERR {error}"))?;
-    interpreter.functions_of(Program { sha, text, function: Some("") })
+    Interpreter::repeatable()?.functions_of(Program { sha, text, function: Some("") })
 }
 
 /// See the module's documentation.
@@ -124,6 +128,8 @@ pub struct Interpreter {
     random: Rc<Cell<u64>>,
     now: Rc<Cell<u64>>,
     proto: Rc<Cell<Proto>>,
+    /// With so many bytes in use garbage is collected after a script; `None`: whenever Lua wants.
+    collects_at: Option<usize>,
 }
 
 /// Does something with this thread's interpreter. `None`: a script is running on it, or it cannot be made.
@@ -140,10 +146,7 @@ fn with<R>(f: impl FnOnce(&mut Interpreter) -> R) -> Option<R> {
             }
         }
         let done = interpreter.as_mut().map(f);
-        // A script that was ended may have left its arguments behind.
-        interpreter.take_if(|interpreter| {
-            interpreter.budget.is_spent() || interpreter.lua.used_memory() > KEPT_MEMORY
-        });
+        interpreter.take_if(|interpreter| !interpreter.tidy_up());
         done
     })
 }
@@ -152,7 +155,8 @@ impl Interpreter {
     fn new() -> mlua::Result<Interpreter> {
         let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::default())?;
         lua.set_memory_limit(MAX_MEMORY)?;
-        direct::check_ranges(&lua)?;
+        direct::check_functions(&lua)?;
+        direct::disable_weak_tables(&lua)?;
         let budget = Budget::default();
         budget.begin(false);
         budget.watch(&lua)?;
@@ -178,7 +182,7 @@ impl Interpreter {
         host.raw_set("call", direct::function(&lua)?)?;
         host.raw_set("pattern", pattern::library(&lua, &budget)?)?;
         host.raw_set("math", numbers::library(&lua, &random)?)?;
-        host.raw_set("redis", redis(&lua, &proto)?)?;
+        host.raw_set("redis", redis(&lua, &proto, budget.clone())?)?;
         host.raw_set("cjson", json::library(&lua, &budget)?)?;
         host.raw_set("cmsgpack", messagepack::library(&lua, &budget)?)?;
         host.raw_set("struct", packing::library(&lua)?)?;
@@ -186,7 +190,48 @@ impl Interpreter {
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
         let (environment, run, functions_of) = sandbox.call((host,))?;
         let compiled = HashMap::default();
-        Ok(Interpreter { lua, budget, environment, run, functions_of, compiled, random, now, proto })
+        Ok(Interpreter {
+            lua,
+            budget,
+            environment,
+            run,
+            functions_of,
+            compiled,
+            random,
+            now,
+            proto,
+            collects_at: None,
+        })
+    }
+
+    /// A new one, whose memory is used and collected in the same way on every copy.
+    fn repeatable() -> Result<Interpreter, String> {
+        let made = Interpreter::new()
+            .and_then(|new| direct::count_garbage(&new.lua, FIRST_COLLECTION).map(|()| new));
+        made.map_err(|error| format!("ERR {error}"))
+    }
+
+    fn defer_collections(&mut self, defers: bool) {
+        if defers != self.collects_at.is_some() {
+            self.collects_at = defers.then_some(0);
+            if defers { self.lua.gc_stop() } else { self.lua.gc_restart() }
+        }
+    }
+
+    /// After a script; whether it can run another one.
+    fn tidy_up(&mut self) -> bool {
+        // A script that was ended may have left its arguments behind.
+        if self.budget.is_spent() || self.budget.has_overflowed() {
+            return false;
+        }
+        if self.collects_at.is_some_and(|bytes| self.lua.used_memory() > bytes) {
+            if self.lua.gc_collect().is_err() {
+                return false;
+            }
+            self.lua.gc_stop();
+            self.collects_at = Some((2 * self.lua.used_memory()).min(KEPT_MEMORY));
+        }
+        self.lua.used_memory() <= KEPT_MEMORY
     }
 
     /// A program's text, compiled if it isn't yet. `Err`: what is wrong with it.
@@ -297,9 +342,7 @@ impl Interpreter {
             (Some(error), _) => error,
             (_, Some(Value::String(text))) => {
                 let text = text.to_string_lossy();
-                if says_of_memory(&text) {
-                    self.budget.lack_memory();
-                }
+                self.budget.note_error(&text);
                 match (placeless(&text), &place) {
                     (Some(rest), Some(place)) => format!("ERR {place}: {rest}"),
                     (rest, _) => format!("ERR {}", rest.unwrap_or(&text)),
@@ -307,9 +350,7 @@ impl Interpreter {
             }
             (_, Some(Value::Error(error))) => {
                 let text = innermost(error);
-                if says_of_memory(&text) {
-                    self.budget.lack_memory();
-                }
+                self.budget.note_error(&text);
                 format!("ERR {text}")
             }
             _ => "ERR unknown error".to_owned(),
@@ -344,12 +385,6 @@ pub fn is_harmless(text: &[u8]) -> Result<Option<bool>, String> {
     Ok(Some(no_writes))
 }
 
-/// Whether an error says that Lua, or mlua's place for what it lends, had no room. How much there is depends on the scripts
-/// before.
-fn says_of_memory(text: &str) -> bool {
-    text.ends_with(NO_MEMORY) || text.contains("out of Lua stack")
-}
-
 fn one_line(text: &str) -> String {
     text.replace(['\r', '\n'], " ")
 }
@@ -370,9 +405,7 @@ fn plain(lua: &Lua, budget: &Budget, problem: Value) -> mlua::Result<Value> {
         Value::Error(error) => innermost(error),
         _ => return Ok(problem),
     };
-    if says_of_memory(&text) {
-        budget.lack_memory();
-    }
+    budget.note_error(&text);
     match (placeless(&text), &problem) {
         (None, Value::String(_)) => Ok(problem),
         (rest, _) => lua.create_string(rest.unwrap_or(&text)).map(Value::String),
@@ -413,9 +446,12 @@ fn load(
 }
 
 /// What `redis` has besides `call`, `pcall` and the two makers of replies.
-fn redis(lua: &Lua, proto: &Rc<Cell<Proto>>) -> mlua::Result<Table> {
+fn redis(lua: &Lua, proto: &Rc<Cell<Proto>>, budget: Budget) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let sha1hex = |_: &Lua, text: LuaString| Ok((Value::Nil, sha_of(&text.as_bytes())));
+    let sha1hex = move |_: &Lua, text: LuaString| {
+        budget.spend_bytes(SCANNED * text.as_bytes().len());
+        Ok((Value::Nil, sha_of(&text.as_bytes())))
+    };
     table.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
     let proto = proto.clone();
     let setresp = move |_: &Lua, version: i64| match convert::proto(version) {
@@ -573,6 +609,68 @@ mod tests {
                 begun.elapsed()
             );
         }
+    }
+
+    #[test]
+    fn loops_over_long_texts_end_without_a_clock() {
+        for step in [
+            "s = s .. 'x'",
+            "s:upper()",
+            "s:sub(2)",
+            "table.concat({s})",
+            "cjson.encode(s)",
+            "redis.sha1hex(s)",
+        ] {
+            let ended =
+                run_as(&format!("local s = ('x'):rep(1e6) for i = 1, 9000 do {step} end return 1"), true);
+            assert!(ended.contains(SPENT), "{step}: {ended}");
+        }
+    }
+
+    #[test]
+    fn a_script_that_is_ended_has_made_the_same_calls_on_every_copy() {
+        for step in ["s = s .. 'x'", "t[{}] = s .. i local _ = {s .. -i, {}}"] {
+            let text =
+                format!("local s, t = ('x'):rep(4e5), {{}} for i = 1, 1e9 do {step} redis.call('a') end");
+            let program =
+                Program { sha: &sha_of(text.as_bytes()).into(), text: text.as_bytes(), function: None };
+            let call = Call { keys: &[], arguments: &[], seed: 1, now: 0, limit: 100, has_copies: true };
+            let calls = [0, 1_000, 50_000].map(|garbage| {
+                run_as(&format!("for i = 1, {garbage} do local _ = {{}} end"), true);
+                let mut calls = 0;
+                let answer = &mut |_: Args<'_>, _: Proto, _: &mut Vec<u8>| {
+                    calls += 1;
+                    Ok(0)
+                };
+                super::run(program, &call, answer, &mut Reply::new(&mut Vec::new(), Proto::Resp2))
+                    .unwrap_err();
+                calls
+            });
+            assert!(calls[0] > 100 && calls == [calls[0]; 3], "{step}: {calls:?}");
+        }
+    }
+
+    #[test]
+    fn order_and_depth_do_not_depend_on_the_scripts_before() {
+        let order = "local t = {} for i = 1, 30 do t['k' .. i] = i end
+            for i = 1, 30 do t['k' .. i] = nil for j = 1, 300 do local _ = {} end t['k' .. i] = i end
+            return cjson.encode(t)";
+        let depth = "local n = 0 local function f() n = n + 1 f() end pcall(f) return n";
+        for text in [order, depth] {
+            let first = run_as(text, true);
+            for garbage in [0, 700, 2_000, 9_000, 100_000] {
+                run_as(&format!("for i = 1, {garbage} do local _ = {{}} end"), true);
+                assert_eq!(run_as(text, true), first);
+            }
+        }
+    }
+
+    #[test]
+    fn no_table_is_weak() {
+        let text =
+            "local kind = {} local t = setmetatable({{}, {}}, kind) kind.__mode, kind['^_mode'] = 'v', 'v'
+            local s = ('x'):rep(1e6) for i = 1, 200 do local _ = s .. i end return #t";
+        assert_eq!(run_as(text, true), ":2\r\n");
     }
 
     #[test]

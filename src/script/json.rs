@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Table, Value};
 
-use crate::script::budget::{Budget, VALUE};
+use crate::script::budget::{Budget, SCANNED, VALUE};
 
 /// Tables within tables, and arrays within arrays.
 const MAX_DEPTH: usize = 1000;
@@ -28,12 +28,14 @@ pub fn library(lua: &Lua, budget: &Budget) -> mlua::Result<Table> {
     let encode = move |lua: &Lua, value: Value| {
         let mut writer = Writer { lua, budget: &counted, out: Vec::new() };
         let written = writer.value(&value, 0);
+        counted.spend_bytes(SCANNED * writer.out.len());
         answer(written.and_then(|()| lua.create_string(&writer.out).map_err(|error| error.to_string())))
     };
     table.raw_set("encode", lua.create_function(encode)?)?;
     let counted = budget.clone();
     let decode = move |lua: &Lua, text: mlua::LuaString| {
         let text = text.as_bytes();
+        counted.spend_bytes(SCANNED * text.len());
         let mut parser = Parser { lua, budget: &counted, text: &text, at: 0 };
         answer(parser.whole())
     };

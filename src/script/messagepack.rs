@@ -20,7 +20,9 @@ pub fn library(lua: &Lua, budget: &Budget) -> mlua::Result<Table> {
             return (failure, Value::Nil).into_lua_pair(lua);
         }
         let mut out = Vec::new();
-        match values.iter().try_for_each(|value| pack(value, 0, &counted, &mut out)) {
+        let packed = values.iter().try_for_each(|value| pack(value, 0, &counted, &mut out));
+        counted.spend_bytes(out.len());
+        match packed {
             Ok(()) => (Value::Nil, lua.create_string(&out)?).into_lua_pair(lua),
             Err(failure) => (failure, Value::Nil).into_lua_pair(lua),
         }
@@ -236,7 +238,9 @@ fn made<T>(budget: &Budget, made: mlua::Result<T>) -> Result<T, &'static str> {
 }
 
 fn unpack_text(lua: &Lua, from: &mut &[u8], length: usize, budget: &Budget) -> Result<Value, &'static str> {
-    made(budget, lua.create_string(take(from, length)?)).map(Value::String)
+    let text = take(from, length)?;
+    budget.spend_bytes(length);
+    made(budget, lua.create_string(text)).map(Value::String)
 }
 
 fn unpack_array(

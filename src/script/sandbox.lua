@@ -12,7 +12,7 @@ local is_replicated -- whether other copies of the shard run the same script
 local register -- takes the functions of a library, while its text runs
 
 -- Tables that scripts share are behind others, which are empty and refuse to be changed.
-local behind = setmetatable({}, { __mode = "k" })
+local behind = {}
 
 -- The line that a script has come to, `user_script:1`. None after `return f()`: then the script is over, as Lua sees it.
 local function line()
@@ -427,6 +427,11 @@ function redis.call(...)
         fail(failure)
     end
     return result
+end
+
+function redis.acl_check_cmd(...)
+    local allowed = redis.call("acl_check_cmd", ...)
+    return allowed == 1
 end
 
 local function reply(field, prefix)

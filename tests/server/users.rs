@@ -187,6 +187,15 @@ fn a_script_may_do_what_its_user_may() {
             assert!(replies[0].contains(part) && replies[5].contains(part), "{request}: {replies:?}");
         }
     }
+    let check = "EVAL return(tostring(redis.acl_check_cmd(unpack(ARGV)))) 0";
+    for (words, part) in [
+        ("set a 1", "true"),
+        ("flushall", "false"),
+        ("publish other 1", "false"),
+        ("what", "Invalid command"),
+    ] {
+        assert!(user.ask(&format!("{check} {words}")).contains(part), "{words}");
+    }
     admin.ask("ACL SETUSER bob -set");
     assert!(user.ask("FCALL any 0 set a 2").contains(command));
 }
