@@ -94,7 +94,7 @@ fn restore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     }
     let ttl = u64::try_from(integer(args.at(2))?)
         .map_err(|_| CommandError::text("ERR Invalid TTL value, must be >= 0"))?;
-    let value = payload::restore(args.at(3)).map_err(|refused| {
+    let value = payload::restore(args.at(3), keys.rules).map_err(|refused| {
         CommandError::text(match refused {
             Refused::Foreign => "ERR DUMP payload version or checksum are wrong",
             Refused::Unfit(_) => "ERR Bad data format",

@@ -158,7 +158,7 @@ fn restore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
         ));
     }
-    let texts = payload::restore_libraries(args.at(2)).map_err(|refused| match refused {
+    let texts = payload::restore_libraries(args.at(2), keys.rules).map_err(|refused| match refused {
         Refused::Foreign => CommandError::text("ERR DUMP payload version or checksum are wrong"),
         Refused::Unfit(why) => CommandError(format!("ERR {why}").into()),
     })?;

@@ -3,13 +3,13 @@
 use crate::keyspace::rdb::checksum::checksum;
 use crate::keyspace::rdb::source::{Source, put_string, read_array, read_string};
 use crate::keyspace::rdb::unfit::Unfit;
-use crate::keyspace::rdb::value::{kind, put_value, read_value};
+use crate::keyspace::rdb::value::{REDIS_8_8, kind, put_value, read_value};
 use crate::keyspace::value::{Value, ValueRef};
 
 /// The version that is written: Redis 7.0's, which all later ones read.
 pub const VERSION: u16 = 10;
-/// The newest versions that are read: Redis's up to 8.6, Valkey's up to 9.1.
-const KNOWN: [std::ops::RangeInclusive<u16>; 2] = [1..=13, 80..=80];
+/// The newest versions that are read: Redis's up to 8.8, Valkey's up to 9.1.
+const KNOWN: [std::ops::RangeInclusive<u16>; 2] = [1..=REDIS_8_8, 80..=80];
 
 /// What the text of a library of functions begins with, here as in a file.
 pub const FUNCTIONS: u8 = 245;
@@ -59,15 +59,15 @@ fn sealed(mut out: Vec<u8>) -> Vec<u8> {
     out
 }
 
-/// The value of a payload. It is not empty.
-pub fn restore(payload: &[u8]) -> Result<Value, Refused> {
-    let (value, version) = opened(payload)?;
+/// The value of a payload. It is not empty. `rules`: the [version](crate::version) that says what is known.
+pub fn restore(payload: &[u8], rules: u16) -> Result<Value, Refused> {
+    let (value, version) = opened(payload, rules)?;
     read(value, version).map_err(Refused::Unfit)
 }
 
 /// The texts of the libraries in a payload.
-pub fn restore_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, Refused> {
-    let (mut rest, _) = opened(payload)?;
+pub fn restore_libraries(payload: &[u8], rules: u16) -> Result<Vec<Vec<u8>>, Refused> {
+    let (mut rest, _) = opened(payload, rules)?;
     let mut texts = Vec::new();
     while let Some((kind, mut text)) = rest.split_first() {
         if *kind != FUNCTIONS {
@@ -80,11 +80,11 @@ pub fn restore_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, Refused> {
 }
 
 /// What a payload holds, and in which version.
-fn opened(payload: &[u8]) -> Result<(&[u8], u16), Refused> {
+fn opened(payload: &[u8], rules: u16) -> Result<(&[u8], u16), Refused> {
     let (summed, sum) = payload.split_last_chunk().ok_or(Refused::Foreign)?;
     let (value, version) = summed.split_last_chunk().ok_or(Refused::Foreign)?;
     let (sum, version) = (u64::from_le_bytes(*sum), u16::from_le_bytes(*version));
-    if !is_known(version) || sum != checksum(summed) {
+    if !is_known(version) || (version == REDIS_8_8 && rules < 3) || sum != checksum(summed) {
         return Err(Refused::Foreign);
     }
     Ok((value, version))
@@ -113,6 +113,7 @@ mod tests {
     use crate::keyspace::sorted_set::SortedSet;
     use crate::keyspace::stream::Stream;
     use crate::keyspace::value::Typed;
+    use crate::version::NEWEST;
 
     fn parts(value: &Value) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut parts = Vec::new();
@@ -170,7 +171,7 @@ mod tests {
             proptest::collection::vec(any::<u8>(), 0..70),
         ], 1..300)) {
             for value in values(&texts) {
-                let restored = restore(&dump(value.as_ref())).unwrap();
+                let restored = restore(&dump(value.as_ref()), NEWEST).unwrap();
                 prop_assert_eq!(parts(&restored), parts(&value));
             }
         }
@@ -182,7 +183,7 @@ mod tests {
                 let mut changed = whole.clone();
                 let at = at.index(changed.len());
                 changed[at] ^= byte;
-                prop_assert!(byte == 0 || restore(&changed).is_err());
+                prop_assert!(byte == 0 || restore(&changed, NEWEST).is_err());
                 // The same without a checksum: it may be anything, but no panic and no memory for what isn't there.
                 let body = changed.len() - 10;
                 let _ = read(&changed[..body], VERSION);
@@ -191,7 +192,7 @@ mod tests {
         }
 
         #[test]
-        fn nonsense_of_any_type_is_refused(kind in 0..30u8, bytes: Vec<u8>, version in prop_oneof![Just(13), Just(80)]) {
+        fn nonsense_of_any_type_is_refused(kind in 0..30u8, bytes: Vec<u8>, version in prop_oneof![Just(REDIS_8_8), Just(80)]) {
             let _ = read(&[&[kind], &bytes[..]].concat(), version);
         }
     }
@@ -222,11 +223,18 @@ mod tests {
     }
 
     #[test]
+    fn an_array_of_redis_8_is_refused_by_name() {
+        let why =
+            restore(b"\x1c\x01\x00\x00\x03\x01a\x0e\x000(\xe7\xc7\xa5\xbc\xbb\xf8", NEWEST).unwrap_err();
+        assert_eq!(why, Refused::Unfit(Unfit::new("it is an array, a type that slotcast lacks")));
+    }
+
+    #[test]
     fn a_payload_has_a_version_and_a_checksum() {
         // As redis-server 7.0 gives it.
         assert_eq!(dump(ValueRef::Bytes(b"10")), b"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb");
-        assert_eq!(restore(b"\x00\xc0\n\x0e\x00\0\0\0\0\0\0\0\0").unwrap_err(), Refused::Foreign);
-        assert_eq!(restore(b"").unwrap_err(), Refused::Foreign);
+        assert_eq!(restore(b"\x00\xc0\n\x0e\x00\0\0\0\0\0\0\0\0", NEWEST).unwrap_err(), Refused::Foreign);
+        assert_eq!(restore(b"", NEWEST).unwrap_err(), Refused::Foreign);
         assert_eq!(read(b"\x01\0", VERSION).unwrap_err(), Unfit::new("it is empty"));
     }
 }

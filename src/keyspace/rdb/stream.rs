@@ -51,7 +51,7 @@ pub fn read_stream(kind: u8, from: &mut Source<'_>) -> Result<Stream, Unfit> {
             return Err(Unfit::DAMAGED);
         }
     }
-    if kind == 26 {
+    if kind >= 26 {
         skip_producers(from)?;
     }
     Ok(stream)
@@ -144,6 +144,15 @@ fn read_group(kind: u8, stream: &Stream, from: &mut Source<'_>) -> Result<Group,
             let id = id(read_array(from)?);
             let (delivered, times) = pending.remove(&id).ok_or(Unfit::DAMAGED)?;
             group.assign(id, &name, delivered, times);
+        }
+    }
+    if kind >= 27 {
+        // Given back by XNACK, for anybody to claim. Here all have an owner: the empty name, which Redis shows for them.
+        for _ in 0..read_length(from)? {
+            let id = id(read_array(from)?);
+            let (delivered, times) = pending.remove(&id).ok_or(Unfit::DAMAGED)?;
+            group.join(b"", delivered);
+            group.assign(id, b"", delivered, times);
         }
     }
     Ok(group)

@@ -19,6 +19,8 @@ use crate::time::Millis;
 
 /// Versions from here on are Valkey's own; those between Redis 7.2's and these are Redis's.
 pub const VALKEY: u16 = 80;
+/// The version of Redis 8.8.
+pub const REDIS_8_8: u16 = 14;
 
 /// The value behind its type's number. `version`: of the format, since Redis and Valkey use some numbers for different things.
 pub fn read_value(kind: u8, version: u16, from: &mut Source<'_>) -> Result<Value, Unfit> {
@@ -69,6 +71,8 @@ pub fn read_value(kind: u8, version: u16, from: &mut Source<'_>) -> Result<Value
             }
             dated_hash(&read_listpack(&read_string(from)?)?)?
         }
+        27 if version == REDIS_8_8 => read_stream(kind, from)?.into_value(),
+        28 if version == REDIS_8_8 => return Err(Unfit::new("it is an array, a type that slotcast lacks")),
         6 | 7 => return Err(Unfit::new("it is of a module's type")),
         _ => {
             return Err(Unfit::new(format!(
