@@ -211,31 +211,58 @@ fn find(value: &[u8], range: Range<u64>, bit: bool) -> Option<u64> {
     (position < range.end).then_some(position)
 }
 
-fn bitop(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let combine: fn(u8, u8) -> u8 = match args.at(1) {
-        word if is_word(word, "and") => |a, b| a & b,
-        word if is_word(word, "or") => |a, b| a | b,
-        word if is_word(word, "xor") => |a, b| a ^ b,
-        word if is_word(word, "not") && args.len() == 4 => |a, _| !a,
-        word if is_word(word, "not") => {
-            return Err(CommandError::text("ERR BITOP NOT must be called with a single source key."));
+/// Combines each byte with that of a string, which is no longer and counts as filled up with zeros.
+fn merge(result: &mut [u8], string: &[u8], combine: impl Fn(u8, u8) -> u8) {
+    let (both, alone) = result.split_at_mut(string.len());
+    both.iter_mut().zip(string).for_each(|(byte, other)| *byte = combine(*byte, *other));
+    alone.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
+}
+
+/// What one of BITOP's operators makes of strings, of which the longest has `len` bytes.
+fn combined(operator: &str, strings: &[&[u8]], len: usize) -> Vec<u8> {
+    let mut result = vec![if operator == "AND" { u8::MAX } else { 0 }; len];
+    match operator {
+        "AND" => strings.iter().for_each(|string| merge(&mut result, string, |a, b| a & b)),
+        "OR" => strings.iter().for_each(|string| merge(&mut result, string, |a, b| a | b)),
+        "XOR" => strings.iter().for_each(|string| merge(&mut result, string, |a, b| a ^ b)),
+        "NOT" => merge(&mut result, strings[0], |_, byte| !byte),
+        "ONE" => {
+            let mut seen = vec![0; len];
+            for string in strings {
+                for ((once, seen), byte) in result.iter_mut().zip(&mut seen).zip(*string) {
+                    *once = (*once & !byte) | (byte & !*seen);
+                    *seen |= byte;
+                }
+            }
         }
-        _ => return Err(CommandError::SYNTAX),
-    };
+        // These set the first string against all others.
+        _ => {
+            strings[1..].iter().for_each(|string| merge(&mut result, string, |a, b| a | b));
+            match operator {
+                "DIFF" => merge(&mut result, strings[0], |others, first| first & !others),
+                "DIFF1" => merge(&mut result, strings[0], |others, first| others & !first),
+                _ => merge(&mut result, strings[0], |others, first| first & others),
+            }
+        }
+    }
+    result
+}
+
+fn bitop(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let newer: &[&str] = if keys.rules >= 3 { &["DIFF", "DIFF1", "ANDOR", "ONE"] } else { &[] };
+    let mut known = ["AND", "OR", "XOR", "NOT"].iter().chain(newer);
+    let operator =
+        *known.find(|name| args.at(1).eq_ignore_ascii_case(name.as_bytes())).ok_or(CommandError::SYNTAX)?;
+    let wants = |what| CommandError(format!("ERR BITOP {operator} must be called with {what}.").into());
+    match (operator, args.len() - 3) {
+        ("NOT", 2..) => return Err(wants("a single source key")),
+        ("DIFF" | "DIFF1" | "ANDOR", 1) => return Err(wants("at least two source keys")),
+        _ => {}
+    }
     let strings = args.from(3).iter().map(|key| Ok(keys.string(key)?.unwrap_or_default()));
     let strings = strings.collect::<Result<Vec<&[u8]>, CommandError>>()?;
     let len = strings.iter().map(|string| string.len()).max().unwrap_or_default();
-    let mut result = Vec::with_capacity(len);
-    result.extend_from_slice(strings[0]);
-    result.resize(len, 0);
-    if is_word(args.at(1), "not") {
-        result.iter_mut().for_each(|byte| *byte = combine(*byte, *byte));
-    }
-    for string in &strings[1..] {
-        let (both, alone) = result.split_at_mut(string.len());
-        both.iter_mut().zip(*string).for_each(|(byte, other)| *byte = combine(*byte, *other));
-        alone.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
-    }
+    let result = combined(operator, &strings, len);
     if result.is_empty() {
         keys.remove(args.at(2));
     } else {

@@ -84,12 +84,19 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum, with every score taken for 1.
+    Count,
 }
 
 impl Aggregate {
+    fn weighed(self, score: f64, weight: f64) -> f64 {
+        // Adding zero makes 0 of -0.
+        0.0 + if matches!(self, Aggregate::Count) { weight } else { score * weight }
+    }
+
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
-            Aggregate::Sum => number(one + other),
+            Aggregate::Sum | Aggregate::Count => number(one + other),
             Aggregate::Min => one.min(other),
             Aggregate::Max => one.max(other),
         }
@@ -107,6 +114,7 @@ struct Query<'k> {
     sources: Vec<(Source<'k>, f64)>,
     aggregate: Aggregate,
     with_scores: bool,
+    rules: u16,
 }
 
 /// The keys of a request and what is behind them.
@@ -153,6 +161,7 @@ impl<'k> Query<'k> {
                     word if is_word(word, "sum") => Aggregate::Sum,
                     word if is_word(word, "min") => Aggregate::Min,
                     word if is_word(word, "max") => Aggregate::Max,
+                    word if is_word(word, "count") && keys.rules >= 3 => Aggregate::Count,
                     _ => return Err(CommandError::SYNTAX),
                 };
             } else if !stored && is_word(word, "withscores") {
@@ -162,7 +171,7 @@ impl<'k> Query<'k> {
             }
             at += 1;
         }
-        Ok(Query { sources, aggregate, with_scores })
+        Ok(Query { sources, aggregate, with_scores, rules: keys.rules })
     }
 
     fn combine(mut self, how: Combine) -> SortedSet {
@@ -173,7 +182,7 @@ impl<'k> Query<'k> {
                 let mut scores: HashMap<&[u8], f64> = HashMap::new();
                 for (source, weight) in self.sources {
                     for (member, score) in source.entries() {
-                        let score = number(score * weight);
+                        let score = number(self.aggregate.weighed(score, weight));
                         let merged = scores.entry(member);
                         merged.and_modify(|old| *old = self.aggregate.of(*old, score)).or_insert(score);
                     }
@@ -184,8 +193,11 @@ impl<'k> Query<'k> {
                 self.sources.sort_by_key(|(source, _)| source.len());
                 let Some(((smallest, weight), others)) = self.sources.split_first() else { return result };
                 for (member, score) in smallest.entries() {
-                    let score = others.iter().try_fold(number(score * weight), |sum, (other, weight)| {
-                        Some(self.aggregate.of(sum, number(other.score(member)? * weight)))
+                    let first = number(self.aggregate.weighed(score, *weight));
+                    let score = others.iter().try_fold(first, |sum, (other, weight)| {
+                        let score = self.aggregate.weighed(other.score(member)?, *weight);
+                        // Here Redis lets what is no number spoil the whole sum, and MIN and MAX pass over it.
+                        Some(self.aggregate.of(sum, if self.rules >= 3 { score } else { number(score) }))
                     });
                     score.map(|score| result.set(member, score));
                 }
