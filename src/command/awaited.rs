@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use crate::command::argument::is_word;
 use crate::command::error::CommandError;
 use crate::command::spec::{Command, Flags};
-use crate::command::stream::{Reading, id};
+use crate::command::stream::{Reading, before_newest, id};
 use crate::id::StreamId;
 use crate::keyspace::locked::Locked;
 use crate::keyspace::stream::Stream;
@@ -115,17 +115,21 @@ fn has_behind(stream: &Stream, after: StreamId) -> bool {
     stream.marks().last > after && after.next().is_some_and(is_there)
 }
 
-/// XREAD with the id that `$` stands for now, so that it stays the same while the request waits; none: there is no `$`.
+/// XREAD with the ids that `$` and `+` stand for now, so that they stay the same while the request waits; none: it has neither.
 pub fn with_last_ids(command: &Command, args: Args<'_>, locked: &Locked<'_>) -> Option<OwnedArgs> {
-    let is_read = command.name == "xread" && args.iter().any(|arg| arg == b"$");
+    let is_read = command.name == "xread" && args.iter().any(|arg| arg == b"$" || arg == b"+");
     let streams: Vec<_> = Reading::parse(args, false).ok().filter(|_| is_read)?.streams().collect();
     let first = args.len() - streams.len();
-    let last = |key: &[u8]| {
+    let last = |key: &[u8], sign: &[u8]| {
         let stream = locked.live(key).and_then(|record| Stream::of(locked.collection(record)?));
-        stream.map_or(StreamId::MIN, |stream| stream.marks().last).to_string().into_bytes()
+        let id = match sign {
+            b"+" => before_newest(stream),
+            _ => stream.map_or(StreamId::MIN, |stream| stream.marks().last),
+        };
+        id.to_string().into_bytes()
     };
     let fixed = args.iter().enumerate().map(|(at, arg)| match at.checked_sub(first) {
-        Some(stream) if arg == b"$" => last(streams[stream].0),
+        Some(stream) if arg == b"$" || arg == b"+" => last(streams[stream].0, arg),
         _ => arg.to_vec(),
     });
     Some(fixed.collect())

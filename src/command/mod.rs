@@ -52,6 +52,7 @@ pub mod spec;
 pub mod stream;
 pub mod stream_group;
 pub mod stream_info;
+pub mod stream_removal;
 pub mod string;
 pub mod string_compare;
 pub mod string_increx;

@@ -20,6 +20,7 @@ use crate::command::needs::needs;
 use crate::command::permit::{self, WITHOUT_KEYS};
 use crate::command::reply_limit::MAX_REPLY;
 use crate::command::spec::{Command, Find, Flags, KeySpec};
+use crate::command::stream::passed_over;
 use crate::command::table;
 use crate::keyspace::Keyspace;
 use crate::keyspace::locked::{Execution, Locked, Needs};
@@ -100,6 +101,12 @@ pub const ROWS: &[Command] = &[
                     "O(N) with N being the number of scripts in cache",
                     "Removes all server-side Lua scripts from the script cache.",
                 ),
+            Command::read("show", 3, show).without(Flags::READONLY).flags(ALWAYS).docs(
+                GROUP,
+                "8.0.0",
+                "O(1)",
+                "Returns the text of a script in the script cache.",
+            ),
             Command::read("kill", 2, kill)
                 .without(Flags::READONLY)
                 .flags(Flags::NOSCRIPT.or(Flags::ALLOW_BUSY))
@@ -290,7 +297,12 @@ fn call_command(
     let Some(named) = table::find(args.name()) else {
         return without_keys(keys, args, bounds, reply).map(|()| 0);
     };
-    let row = named.for_args(args).map_err(|_| WRONG_NUMBER)?;
+    // A copy that doesn't know a command yet may execute the same entry. All that run scripts know version 2.
+    let is_known = |row: &Command| row.version <= keys.rules.max(2);
+    if !is_known(named) {
+        return Err(UNKNOWN);
+    }
+    let row = named.for_args(args).ok().filter(|row| is_known(row)).ok_or(WRONG_NUMBER)?;
     // What would wait answers at once, as in a transaction.
     if row.flags.has(Flags::NOSCRIPT) && !(row.flags.has(Flags::BLOCKING) && keys.rules >= BLOCKING_SINCE) {
         return Err(NOT_ALLOWED);
@@ -317,6 +329,9 @@ fn call_command(
 
 /// For how many instructions a call counts that looks at all of what its keys hold.
 fn work_of(row: &Command, keys: &Locked<'_>, args: Args<'_>) -> u64 {
+    if matches!(row.name, "xadd" | "xtrim") {
+        return 8 * passed_over(keys, args, row.name == "xadd") as u64;
+    }
     if !WALKS.contains(&row.name) {
         return 0;
     }
@@ -374,6 +389,13 @@ fn exists(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     for sha in args.from(2) {
         reply.integer(keys.keyspace().scripts.find(sha, false).is_some() as i64);
     }
+    Ok(())
+}
+
+fn show(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let found = keys.keyspace().scripts.find(args.at(2), false);
+    let (_, text) = found.ok_or(CommandError::text("NOSCRIPT No matching script."))?;
+    reply.bulk(&text);
     Ok(())
 }
 

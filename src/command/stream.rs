@@ -15,7 +15,7 @@ use crate::command::spec::{Command, Find, Flags, KeySpec, one_key};
 use crate::id::StreamId;
 use crate::keyspace::event::{Class, Event};
 use crate::keyspace::locked::Locked;
-use crate::keyspace::stream::{Entry, Keep, Marks, Stream};
+use crate::keyspace::stream::{Entry, Keep, Marks, References, Stream};
 
 const GROUP: &str = "stream";
 const RANGE_COST: &str = "O(N) with N being the number of elements returned.";
@@ -158,10 +158,27 @@ pub fn write_entries<'a>(
     Ok(())
 }
 
+/// The option that a word names, if it is one of these.
+pub fn references(word: &[u8]) -> Option<References> {
+    let options =
+        [("keepref", References::Keep), ("delref", References::Drop), ("acked", References::Respect)];
+    options.into_iter().find_map(|(name, option)| is_word(word, name).then_some(option))
+}
+
+/// How many pending entries XADD or XTRIM may pass over without removing one.
+pub fn passed_over(keys: &Locked<'_>, args: Args<'_>, is_add: bool) -> usize {
+    let trim = Options::parse(args, is_add, keys.rules).ok().and_then(|options| options.trim);
+    let stream = trim
+        .filter(|trim| trim.how == References::Respect)
+        .and_then(|_| keys.get::<Stream>(args.at(1)).ok()?);
+    stream.map_or(0, |stream| stream.groups().map(|(_, group)| group.pending_len()).sum())
+}
+
 /// Which entries go when a stream is trimmed.
 struct Trim {
     keep: Keep,
     most: usize,
+    how: References,
 }
 
 /// What stands before the fields of XADD, or behind the key of XTRIM.
@@ -174,7 +191,8 @@ struct Options {
 }
 
 impl Options {
-    fn parse(args: Args<'_>, is_add: bool) -> Result<Options, CommandError> {
+    fn parse(args: Args<'_>, is_add: bool, rules: u16) -> Result<Options, CommandError> {
+        let mut how = None;
         let (mut keep, mut limit, mut approximate, mut existing, mut at) = (None, None, false, false, 2);
         while let Some(word) = args.get(at) {
             let more = args.len() - at - 1;
@@ -202,7 +220,13 @@ impl Options {
                 limit = Some(most.map_err(|_| CommandError::text("ERR The LIMIT argument must be >= 0."))?);
             } else if is_add && is_word(word, "nomkstream") {
                 existing = true;
+            } else if let (None, Some(named), 3..) = (how, references(word), rules) {
+                how = Some(named);
             } else if is_add {
+                // Redis names a wrong id before a wrong LIMIT.
+                if limit.is_some() && rules >= 3 {
+                    wanted_id(word)?;
+                }
                 break;
             } else {
                 return Err(CommandError::SYNTAX);
@@ -228,21 +252,27 @@ impl Options {
             None if approximate => TRIMMED_AT_ONCE,
             None => usize::MAX,
         };
-        Ok(Options { trim: keep.map(|keep| Trim { keep, most }), existing, end: at })
+        let how = how.unwrap_or_default();
+        Ok(Options { trim: keep.map(|keep| Trim { keep, most, how }), existing, end: at })
     }
 }
 
-fn xadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let (key, options) = (args.at(1), Options::parse(args, true)?);
-    let wanted = args.get(options.end).ok_or(CommandError::arity("xadd"))?;
-    let (ms, seq) = match (wanted, wanted.strip_suffix(b"-*")) {
+/// The two parts of XADD's id; none: the stream chooses.
+fn wanted_id(wanted: &[u8]) -> Result<(Option<u64>, Option<u64>), CommandError> {
+    Ok(match (wanted, wanted.strip_suffix(b"-*")) {
         (b"*", _) => (None, None),
         (_, Some(ms)) => (Some(id(ms, 0)?.ms), None),
         _ => {
             let StreamId { ms, seq } = id(wanted, 0)?;
             (Some(ms), Some(seq))
         }
-    };
+    })
+}
+
+fn xadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (key, options) = (args.at(1), Options::parse(args, true, keys.rules)?);
+    let wanted = args.get(options.end).ok_or(CommandError::arity("xadd"))?;
+    let (ms, seq) = wanted_id(wanted)?;
     let fields = args.from(options.end + 1);
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(CommandError::arity("xadd"));
@@ -274,7 +304,7 @@ fn xadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
     let pairs = (0..fields.len() / 2).map(|pair| (fields.at(pair * 2), fields.at(pair * 2 + 1)));
     let trimmed = keys.edit(key, |stream: &mut Stream| {
         stream.append(id, pairs);
-        (true, options.trim.map_or(0, |Trim { keep, most }| stream.trim(keep, most)))
+        (true, options.trim.map_or(0, |Trim { keep, most, how }| stream.trim_with(keep, most, how)))
     })?;
     if trimmed > 0 {
         keys.events.call_changes(Some(TRIMMED));
@@ -285,11 +315,12 @@ fn xadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
 }
 
 fn xtrim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let Options { trim: Some(Trim { keep, most }), .. } = Options::parse(args, false)? else {
+    let Options { trim: Some(Trim { keep, most, how }), .. } = Options::parse(args, false, keys.rules)?
+    else {
         return Err(CommandError::SYNTAX);
     };
     let trimmed = edit(keys, args.at(1), |stream| {
-        let trimmed = stream.trim(keep, most);
+        let trimmed = stream.trim_with(keep, most, how);
         (trimmed > 0, trimmed)
     })?;
     reply.integer(trimmed.unwrap_or(0) as i64);
@@ -496,6 +527,11 @@ pub fn open_stream(key: &[u8], reply: &mut Reply<'_>) {
     reply.bulk(key);
 }
 
+/// What `+` stands for in XREAD: the id behind which only the newest entry lies.
+pub fn before_newest(stream: Option<&Stream>) -> StreamId {
+    stream.and_then(|stream| stream.last()?.id.previous()).unwrap_or(StreamId::MIN)
+}
+
 fn xread(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let reading = Reading::parse(args, false)?;
     let mut wanted = Vec::new();
@@ -503,6 +539,7 @@ fn xread(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         let stream = keys.get::<Stream>(key)?;
         let after = match after {
             b"$" => stream.map_or(StreamId::MIN, |stream| stream.marks().last),
+            b"+" if keys.rules >= 3 => before_newest(stream),
             b">" => {
                 return Err(CommandError::text(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

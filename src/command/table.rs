@@ -9,8 +9,8 @@ use crate::command::spec::Command;
 use crate::command::{
     bitmap, blocking, databases, dump, expire, function, geo, hash, hash_all, hash_expire, hyperloglog, keys,
     lcs, list, object, scan, script, set, set_algebra, sort, sorted_set, sorted_set_algebra,
-    sorted_set_range, stream, stream_group, stream_info, string, string_compare, string_increx,
-    string_number, string_set,
+    sorted_set_range, stream, stream_group, stream_info, stream_removal, string, string_compare,
+    string_increx, string_number, string_set,
 };
 
 /// The families' rows.
@@ -38,6 +38,7 @@ pub const FAMILIES: &[&[Command]] = &[
     stream::ROWS,
     stream_group::ROWS,
     stream_info::ROWS,
+    stream_removal::ROWS,
     set::ROWS,
     set_algebra::ROWS,
     list::ROWS,

@@ -55,6 +55,18 @@ pub enum Keep {
     From(StreamId),
 }
 
+/// What the removal of an entry does about groups that have not acknowledged it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum References {
+    /// It goes, and stays pending (KEEPREF).
+    #[default]
+    Keep,
+    /// It goes, and is pending no longer (DELREF).
+    Drop,
+    /// It stays (ACKED).
+    Respect,
+}
+
 /// One entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
@@ -232,6 +244,14 @@ impl Stream {
 
     /// Removes an entry; whether it was there.
     pub fn remove(&mut self, id: StreamId) -> bool {
+        let was_there = self.cut_one(id);
+        if was_there {
+            self.0.marks.deleted = self.0.marks.deleted.max(id);
+        }
+        was_there
+    }
+
+    fn cut_one(&mut self, id: StreamId) -> bool {
         let Some((first, block)) = self.0.blocks.range(..=id).next_back() else { return false };
         let (first, mut begin) = (*first, 0);
         let found = block.entries(first).find_map(|(end, entry)| {
@@ -240,8 +260,50 @@ impl Stream {
         });
         let Some(bytes) = found else { return false };
         self.cut(first, bytes, 1);
-        self.0.marks.deleted = self.0.marks.deleted.max(id);
         true
+    }
+
+    /// Whether a group has yet to read or to acknowledge an entry with this id.
+    pub fn is_needed(&self, id: StreamId) -> bool {
+        self.0.groups.values().any(|group| group.last < id || group.pending_at(id).is_some())
+    }
+
+    /// Acknowledges an entry for all groups; whether it was pending in one.
+    pub fn release(&mut self, id: StreamId) -> bool {
+        let State { groups, memory, .. } = &mut *self.0;
+        let mut was_pending = false;
+        for group in groups.values_mut() {
+            *memory -= group.memory();
+            was_pending |= group.release(id);
+            *memory += group.memory();
+        }
+        was_pending
+    }
+
+    /// [`Stream::trim`] with regard to the groups. In the place of entries that they need, newer ones go.
+    pub fn trim_with(&mut self, keep: Keep, most: usize, references: References) -> usize {
+        let end = match references {
+            References::Keep => return self.trim(keep, most),
+            References::Drop => None,
+            // All that the slowest group has not read is needed: no use in walking through it.
+            References::Respect => self.0.groups.values().map(|group| group.last).min(),
+        };
+        let (most, kept) = match keep {
+            Keep::Newest(count) => (self.0.len.saturating_sub(count).min(most), None),
+            Keep::From(first) => (most, Some(first)),
+        };
+        let going: Vec<_> = self
+            .range(StreamId::MIN, end.unwrap_or(StreamId::MAX))
+            .map(|entry| entry.id)
+            .take_while(|id| kept.is_none_or(|first| *id < first))
+            .filter(|id| references == References::Drop || !self.is_needed(*id))
+            .take(most)
+            .collect();
+        for id in &going {
+            self.release(*id);
+            self.cut_one(*id);
+        }
+        going.len()
     }
 
     /// Removes the oldest entries that need not stay, `most` of them; how many went.

@@ -54,6 +54,8 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("connection", "7.0.0", "O(1)", "Marks the connection as one not to close when memory is short."),
     Row::new("no-touch", 3, no_touch).flags(OWN)
         .docs("connection", "7.2.0", "O(1)", "Makes the connection's reads not count as uses of keys."),
+    Row::new("capa", -3, capa).flags(OWN.or(Flags::ALLOW_BUSY))
+        .docs("connection", "8.0.0", "O(1)", "Says what the client is capable of."),
     Row::new("reads", 3, reads).flags(OWN)
         .docs("connection", "8.0.0", "O(1)",
             "Says how the connection's reads know that they are current: by the leader's LEASE, or LINEARIZABLE by a quorum."),
@@ -331,6 +333,12 @@ fn no_touch(
 ) -> Result<Verdict, CommandError> {
     session.no_touch = on_or_off(args.at(2))?;
     session.client.profile.lock().no_touch = session.no_touch;
+    reply.ok();
+    Ok(Verdict::Replied)
+}
+
+/// Valkey ignores what it doesn't know, and `redirect` is about replicas outside a cluster, which don't exist here.
+fn capa(_: &mut Session, _: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Result<Verdict, CommandError> {
     reply.ok();
     Ok(Verdict::Replied)
 }
