@@ -18,6 +18,8 @@
 //! @near                          ... with a number that may be off by a second
 //! @alone                         the whole script is of what each server answers otherwise: only this test plays it
 //! @valkey                        the whole script is of commands that redis-server 7 lacks: its peer is Valkey 9.1
+//! @redis8                        ... that Valkey lacks too: its peer is Redis 8.8
+//! @rules 2                       from here as in a log's entry of this version
 //! ```
 
 use std::fmt::Write as _;
@@ -32,6 +34,7 @@ use slotcast::keyspace::effect::{Change, Effect, Everybody};
 use slotcast::keyspace::event::Occurrence;
 use slotcast::keyspace::locked::{Execution, Locked};
 use slotcast::session::table;
+use slotcast::version::NEWEST;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::frame::FrameDecoder;
 use slotcast_wire::inline;
@@ -45,6 +48,7 @@ struct Runner {
     keyspace: Keyspace,
     now: u64,
     seed: u64,
+    rules: u16,
     proto: Proto,
     effects: bool,
     events: bool,
@@ -56,6 +60,7 @@ impl Runner {
             keyspace: Keyspace::new(),
             now: START,
             seed: 0,
+            rules: NEWEST,
             proto: Proto::Resp2,
             effects: false,
             events: false,
@@ -69,8 +74,10 @@ impl Runner {
             ["@resp3"] => self.proto = Proto::Resp3,
             ["@effects"] => self.effects = true,
             ["@events"] => self.events = true,
+            ["@rules", version] => self.rules = version.parse().expect("a version"),
             ["@sleep", millis] => self.now += millis.parse::<u64>().expect("milliseconds"),
-            ["@differs", _, ..] | ["@unordered"] | ["@near"] | ["@random"] | ["@valkey"] | ["@alone"] => {}
+            ["@differs", _, ..] | ["@unordered"] | ["@near"] | ["@random"] => {}
+            ["@valkey" | "@redis8" | "@alone"] => {}
             _ => panic!("unknown directive: {directive}"),
         }
     }
@@ -106,6 +113,7 @@ impl Runner {
         self.seed += 1;
         let mut locked = Locked::new(&self.keyspace, &needs, self.now, self.seed, &Everybody);
         locked.execution = Execution::Alone;
+        locked.rules = self.rules;
         locked.events.note(self.events);
         execute(command, &mut locked, args, &mut Reply::new(out, self.proto));
         note_misses(command, &mut locked, args);
