@@ -7,7 +7,7 @@ use crate::command::argument::{integer, is_word};
 use crate::command::draw::{check_count, distinct, draw, repeats};
 use crate::command::error::{CommandError, Outcome};
 use crate::command::reply_limit::check;
-use crate::command::scan_options::{ScanOptions, cursor, positions, write_cursor};
+use crate::command::scan_options::{Own, ScanOptions, cursor, positions, write_cursor};
 use crate::command::spec::{Command, Flags, KeySpec, one_key};
 use crate::keyspace::collection::Collection;
 use crate::keyspace::hash::Hash;
@@ -95,15 +95,17 @@ fn hscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), false)?;
+    let options = ScanOptions::parse(args.from(3), (keys.rules >= 3).then_some(Own::NoValues))?;
     let positions = positions(cursor, hash.len(), options.count);
     write_cursor(reply, positions.start as u64);
     let (mark, mut found) = (reply.mark(), 0);
     for (field, value) in positions.filter_map(|position| hash.at(position, keys.now())) {
         if options.wants(field) {
             reply.bulk(field);
-            reply.bulk(value);
-            found += 2;
+            if options.with_values {
+                reply.bulk(value);
+            }
+            found += 1 + usize::from(options.with_values);
         }
     }
     reply.array_at(mark, found);

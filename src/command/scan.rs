@@ -8,7 +8,7 @@ use slotcast_wire::slot::SLOTS;
 
 use crate::command::argument::is_word;
 use crate::command::error::{CommandError, Outcome};
-use crate::command::scan_options::{ScanOptions, cursor};
+use crate::command::scan_options::{Own, ScanOptions, cursor};
 use crate::command::scan_order::{POSITION_BITS, POSITIONS, scan_some};
 use crate::command::spec::{Command, Flags};
 use crate::glob::matches;
@@ -58,7 +58,7 @@ pub const ROWS: &[Command] = &[
 
 fn scan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let start = cursor(args.at(1))?;
-    let options = ScanOptions::parse(args.from(2), true)?;
+    let options = ScanOptions::parse(args.from(2), Some(Own::Type))?;
     let (mut elements, mut found) = (Vec::new(), 0);
     let mut list = Reply::new(&mut elements, reply.proto());
     let next = scan_from(keys, start, options.count, |record| {

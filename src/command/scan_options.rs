@@ -12,21 +12,36 @@ use crate::glob::matches;
 /// Elements a call looks at without COUNT.
 const DEFAULT_COUNT: usize = 10;
 
-/// MATCH, COUNT and TYPE.
+/// An option that only one of the family knows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Own {
+    /// SCAN's.
+    Type,
+    /// HSCAN's.
+    NoValues,
+}
+
+/// MATCH, COUNT, TYPE and NOVALUES.
 pub struct ScanOptions<'a> {
     /// About how many elements a call looks at; at least one.
     pub count: usize,
+    /// Whether fields come with their values.
+    pub with_values: bool,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,
 }
 
 impl<'a> ScanOptions<'a> {
-    /// Reads the arguments behind the cursor; only SCAN knows `typed` elements.
-    pub fn parse(words: Args<'a>, typed: bool) -> Result<Self, CommandError> {
-        let mut options = Self { count: DEFAULT_COUNT, pattern: None, type_name: None };
-        for at in (0..words.len()).step_by(2) {
-            let word = words.at(at);
-            let value = words.get(at + 1).ok_or(CommandError::SYNTAX)?;
+    /// Reads the arguments behind the cursor.
+    pub fn parse(words: Args<'a>, own: Option<Own>) -> Result<Self, CommandError> {
+        let mut options = Self { count: DEFAULT_COUNT, with_values: true, pattern: None, type_name: None };
+        let mut words = words.iter();
+        while let Some(word) = words.next() {
+            if is_word(word, "novalues") && own == Some(Own::NoValues) {
+                options.with_values = false;
+                continue;
+            }
+            let value = words.next().ok_or(CommandError::SYNTAX)?;
             if is_word(word, "count") {
                 options.count = match integer(value)? {
                     count @ 1.. => count as usize,
@@ -34,7 +49,7 @@ impl<'a> ScanOptions<'a> {
                 };
             } else if is_word(word, "match") {
                 options.pattern = Some(value).filter(|pattern| *pattern != b"*");
-            } else if is_word(word, "type") && typed {
+            } else if is_word(word, "type") && own == Some(Own::Type) {
                 options.type_name = Some(value);
             } else {
                 return Err(CommandError::SYNTAX);

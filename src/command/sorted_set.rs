@@ -371,7 +371,7 @@ fn zscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), false)?;
+    let options = ScanOptions::parse(args.from(3), None)?;
     let (mut shown, mut found, mut text) = (Vec::new(), 0, Vec::new());
     let mut list = Reply::new(&mut shown, reply.proto());
     let mut show = |(member, score): &(&[u8], f64)| {
