@@ -229,7 +229,7 @@ impl Interpreter {
                 return false;
             }
             self.lua.gc_stop();
-            self.collects_at = Some((2 * self.lua.used_memory()).min(KEPT_MEMORY));
+            self.collects_at = Some(2 * self.lua.used_memory());
         }
         self.lua.used_memory() <= KEPT_MEMORY
     }
