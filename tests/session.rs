@@ -256,6 +256,7 @@ fn verdict_text(verdict: Verdict) -> String {
         }
         Verdict::Monitor => "~ show all requests\n".into(),
         Verdict::Saved => "~ wait for the save\n".into(),
+        Verdict::Backup => "~ send the keys as a file\n".into(),
         Verdict::Sleep(time) => format!("~ sleep {time:?}\n"),
         Verdict::ChangeUsers(_) => "~ change the users of the cluster\n".into(),
         Verdict::Examine => "~ ask all nodes how they are\n".into(),

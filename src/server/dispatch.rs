@@ -26,6 +26,7 @@ use crate::keyspace::locked::{Lookups, Needs};
 use crate::metrics::calls::{Calls, Figures, SAMPLED};
 use crate::metrics::latency::Event;
 use crate::metrics::slow::{Slow, shortened};
+use crate::server::backup::Backup;
 use crate::server::batch::Prepared;
 use crate::server::outbox::Outbox;
 use crate::server::place::Place;
@@ -90,6 +91,8 @@ pub enum Step {
     Migrate(Box<Migration>),
     /// SAVE: wait for its end.
     Saved,
+    /// SYNC: send the rest of this file, then close.
+    Backup(Box<Backup>),
     /// Stop the server.
     Shutdown,
 }
@@ -294,6 +297,10 @@ impl<'a> Dispatch<'a> {
             }
             Ok(Verdict::Sleep(time)) => Step::Sleep(time),
             Ok(Verdict::Saved) => Step::Saved,
+            Ok(Verdict::Backup) => match Backup::begin(self.server, self.out) {
+                Ok(backup) => Step::Backup(Box::new(backup)),
+                Err(error) => self.error(&error),
+            },
             Err(error) => self.error(&error),
         }
     }

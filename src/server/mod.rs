@@ -6,6 +6,7 @@
 //! sessions, shards and tracking meet.
 
 pub mod backlog;
+mod backup;
 pub mod batch;
 mod blocking;
 pub mod connection;

@@ -5,6 +5,7 @@
 //! time is answered with UNCERTAIN, so that a caller can tell the two apart.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::command::error::CommandError;
 use crate::command::execute::answer_nowhere;
 use crate::id::GroupId;
+use crate::server::backup::Backup;
 use crate::server::connection::Connection;
 use crate::server::dispatch::Step;
 use crate::server::pending::{Deferred, Pending};
@@ -210,6 +212,7 @@ impl Connection {
             }
             Pending::Step(Step::Sleep(time), _) => self.sleep(*time).await,
             Pending::Step(Step::Saved, _) => self.tell_saved().await,
+            Pending::Step(Step::Backup(backup), _) => self.send_backup(backup).await,
             Pending::Step(Step::Shutdown, _) => {
                 self.server.shutdown.notify_one();
                 Deferred::Close
@@ -245,6 +248,12 @@ impl Connection {
             }
         }
         Deferred::Answered { consumed: 0 }
+    }
+
+    /// SYNC.
+    async fn send_backup(&mut self, backup: &mut Backup) -> Deferred {
+        self.session.client.last_active.store(self.server.context.clock.now(), Relaxed);
+        if backup.go_on(&self.server, &mut self.output).await { Deferred::Later } else { Deferred::Close }
     }
 
     /// DEBUG SLEEP.

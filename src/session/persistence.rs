@@ -1,10 +1,11 @@
 //! SAVE, BGSAVE and LASTSAVE: what a restart begins with is written to disk. For a single node that is its keys (`dump.rdb`).
 //! In a cluster it is a snapshot of every copy here; no acknowledged write depends on it, since the log holds it and the copies
-//! do, it only makes the next restart shorter.
+//! do, it only makes the next restart shorter. SYNC and REPLCONF are here for backups (`server/backup`), not for replicas.
 
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
+use crate::command::argument::is_word;
 use crate::command::error::CommandError;
 use crate::command::spec::Flags;
 use crate::session::Session;
@@ -25,6 +26,10 @@ pub const ROWS: &[Row] = &[
         .categories(&["@admin", "@dangerous"])
         .tips(&["nondeterministic_output"])
         .docs("server", "1.0.0", "O(1)", "Returns the Unix time of the last SAVE or BGSAVE that succeeded."),
+    Row::new("sync", 1, |_, _, _, _| Ok(Verdict::Backup)).flags(ADMIN.or(Flags::NO_MULTI))
+        .docs("server", "1.0.0", "O(N) where N is the number of keys the node serves", "Sends the keys that this node of a cluster serves, as an RDB file."),
+    Row::new("replconf", -1, configure_sync).flags(Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::LOADING).or(Flags::STALE).or(Flags::ALLOW_BUSY))
+        .docs("server", "3.0.0", "O(1)", "Confirms what redis-cli says before SYNC."),
 ];
 
 /// Asks for a save.
@@ -54,6 +59,26 @@ fn save_in_background(
     }
     ask(context)?;
     reply.simple("Background saving started");
+    Ok(Verdict::Replied)
+}
+
+/// Takes only what SYNC does anyway.
+fn configure_sync(
+    _: &mut Session,
+    _: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    match args.len() {
+        3 if is_word(args.at(1), "capa") || is_word(args.at(1), "rdb-only") && args.at(2) == b"1" => {
+            reply.ok()
+        }
+        _ => {
+            return Err(CommandError::text(
+                "ERR Unrecognized REPLCONF option: SYNC sends a whole file and no changes",
+            ));
+        }
+    }
     Ok(Verdict::Replied)
 }
 

@@ -59,6 +59,8 @@ pub enum Verdict {
     Sleep(std::time::Duration),
     /// Reply OK once the save that was asked for has ended well.
     Saved,
+    /// Send the keys that this node serves as a file, then close the connection.
+    Backup,
     /// Stop the node in order, as SIGTERM does. Nothing is written: Redis answers by closing.
     Shutdown,
 }

@@ -17,6 +17,7 @@ from clusters import SLOTS, SlotcastCluster, wait_until  # noqa: E402
 from tap import equal  # noqa: E402
 
 CLI = os.environ.get("CLI", "redis-cli")
+SLOTCAST = os.environ.get("SLOTCAST_BINARY", HERE.parents[2] / "target/release/slotcast")
 KEYS = [f"key:{n}" for n in range(500)]
 NODES = (1, 2, 3)
 LIMIT_S = 60
@@ -120,11 +121,18 @@ def set_timeout_holds_at_once_and_says_that_no_file_is_written():
 
 
 @test
-def backup_fails_and_leaves_no_file_to_be_taken_for_one():
+def a_backup_brings_all_keys_back_after_flushall():
     folder = cluster.data / "backup"
     folder.mkdir()
-    contains(tool("backup", folder, code=1), "SYNC")
-    equal(list(folder.iterdir()), [])
+    equal(cluster.ask(1, "SET", "{b}expiring", "x" * 1_000_000, "EX", 1000), "OK")
+    equal(cluster.ask(1, "SADD", "{b}set", *range(5000)), 5000)
+    contains(tool("backup", folder), "[OK] Backup created")
+    equal([cluster.ask(node, "FLUSHALL") for node in NODES], ["OK"] * 3)
+    for file in folder.glob("*.rdb"):
+        subprocess.run(["redis-check-rdb", file], check=True, capture_output=True)
+        subprocess.run([SLOTCAST, "--load", file, "--to", f"127.0.0.1:{cluster.port(1)}"], check=True, capture_output=True)
+    equal((cluster.ask(1, "SCARD", "{b}set"), cluster.ask(1, "TTL", "{b}expiring") > 0), (5000, True))
+    equal(cluster.ask(1, "DEL", "{b}set", "{b}expiring"), 2)
 
 
 @test
