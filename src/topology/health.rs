@@ -119,6 +119,19 @@ impl Case<'_> {
         !self.view.unreachable.contains(&id) && !matches!(self.nodes.get(&id), Some(Known::Silent(_)))
     }
 
+    /// Who serves a shard. The topology still names a node that was just started again, so what nodes say themselves comes first.
+    fn leader(&self, shard: GroupId) -> Option<NodeId> {
+        let says_so = |node: &NodeId| match self.nodes.get(node) {
+            Some(Known::Says(report, _)) => Some(report.led.contains_key(&shard)),
+            _ => None,
+        };
+        let named = self.view.leader(shard)?;
+        match says_so(&named) {
+            Some(false) => self.nodes.keys().copied().find(|node| says_so(node) == Some(true)),
+            _ => Some(named),
+        }
+    }
+
     fn shards(&self) -> Vec<(State, String)> {
         let topology = &self.view.topology;
         let mut found = Vec::new();
@@ -127,7 +140,7 @@ impl Case<'_> {
             let lost: BTreeSet<NodeId> = shard.voting().filter(|node| !self.lives(*node)).collect();
             let wanted = shard.voting().count();
             let living = wanted - lost.len();
-            match self.view.leader(*id) {
+            match self.leader(*id) {
                 None => found.push((State::Down, self.leaderless(*id, shard, &lost))),
                 Some(leader) => {
                     found.extend(self.lagging(*id, leader));
@@ -387,10 +400,13 @@ mod tests {
         View { me: id(1), topology: topology.into(), observed: BTreeMap::new(), unreachable, waits: None }
     }
 
+    fn leading(shards: &[u32]) -> Report {
+        let led = shards.iter().map(|shard| (GroupId(*shard), Led { last: 0, copies: Vec::new() })).collect();
+        Report { software: "1".into(), led, ..Report::default() }
+    }
+
     fn well() -> BTreeMap<NodeId, Known> {
-        (1..=3)
-            .map(|n| (id(n), Known::Says(Report { software: "1".into(), ..Report::default() }, 0)))
-            .collect()
+        (1..=3).map(|n| (id(n), Known::Says(leading(&[n.into()]), 0))).collect()
     }
 
     #[track_caller]
@@ -404,6 +420,15 @@ mod tests {
     #[test]
     fn nothing_is_said_of_a_cluster_that_is_well() {
         assert_eq!(examine(&view(&[], 3), &well()), Health::default());
+    }
+
+    #[test]
+    fn a_shard_is_not_served_by_a_node_that_only_led_it_before_its_restart() {
+        let mut nodes = well();
+        nodes.insert(id(2), Known::Says(leading(&[]), 0));
+        assert_says(&examine(&view(&[], 3), &nodes), State::Down, &["Shard 2"]);
+        nodes.insert(id(3), Known::Says(leading(&[2, 3]), 0));
+        assert_says(&examine(&view(&[], 3), &nodes), State::Good, &[]);
     }
 
     #[test]
@@ -421,6 +446,7 @@ mod tests {
             leadership: crate::topology::Leadership { term: 9, node: id(n) },
         };
         std::sync::Arc::make_mut(&mut view.topology).apply(2, &lead(2, 3));
+        nodes.insert(id(3), Known::Says(leading(&[2, 3]), 0));
         let all = "of these shards: 1, 2, 3. They are served, but the loss of another node may stop them";
         assert_says(&examine(&view, &nodes), State::Degraded, &[all, silent]);
         nodes.insert(id(2), well()[&id(2)].clone());
@@ -453,11 +479,8 @@ mod tests {
         let led = BTreeMap::from([(GroupId(1), Led { last: 100, copies })]);
         nodes.insert(id(1), says(Report { led, ..Report::default() }, 0));
         let (disk, memory) = (Some((1 << 20, 9 << 20)), Some((96 << 20, 100 << 20)));
-        nodes.insert(id(2), says(Report { disk, memory, ..Report::default() }, 0));
-        nodes.insert(
-            id(3),
-            says(Report { disk_trouble: Some("it is full".into()), ..Report::default() }, -5000),
-        );
+        nodes.insert(id(2), says(Report { disk, memory, ..leading(&[2]) }, 0));
+        nodes.insert(id(3), says(Report { disk_trouble: Some("it is full".into()), ..leading(&[3]) }, -5000));
         let expected = [
             "The copy of shard 1 on h:7003 is being brought up: it lacks 70 entries",
             "The disk of h:7002 is nearly full: 1 MB free, and logs and snapshots may soon need 9 MB",
