@@ -216,7 +216,8 @@ impl Proposer {
                     parts::stamp(&mut part, time, self.stamp.seed());
                     (Vec::from_iter(piece), part)
                 }
-                None => self.gather(&mut queue.waiting, time),
+                // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
+                None => self.gather(&mut queue.waiting, if has_history { 1 } else { 2 }, time),
             };
             queue.is_proposing = true;
             drop(queue);
@@ -225,15 +226,20 @@ impl Proposer {
         }
     }
 
-    fn gather(&self, waiting: &mut VecDeque<(Piece, Vec<u8>)>, time: Millis) -> (Vec<Piece>, Vec<u8>) {
+    /// Takes the pieces that fit into an entry, and `least` of them in any case.
+    fn gather(
+        &self,
+        waiting: &mut VecDeque<(Piece, Vec<u8>)>,
+        least: usize,
+        time: Millis,
+    ) -> (Vec<Piece>, Vec<u8>) {
         let (mut units, mut len) = (0, proposal::header_len());
         let fitting = waiting.iter().take_while(|(piece, more)| {
-            let first = units == 0;
             units += piece.steps.len();
             len += more.len();
-            first || (len <= ENTRY_BYTES && units <= ENTRY_UNITS)
+            len <= ENTRY_BYTES && units <= ENTRY_UNITS
         });
-        let fitting = fitting.count();
+        let fitting = fitting.count().max(least).min(waiting.len());
         // Of exactly the size it needs: what is left over would be kept, and cleared by the kernel, for each entry.
         let len = waiting.iter().take(fitting).map(|(_, units)| units.len()).sum::<usize>();
         let mut bytes = Vec::with_capacity(proposal::header_len() + len);
@@ -247,7 +253,7 @@ impl Proposer {
     }
 
     fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: Millis, for_part: bool) {
-        let (more_follows, count) = (pieces.is_empty(), pieces.len());
+        let (more_follows, count) = (pieces.is_empty() || self.history.lineage() == 0, pieces.len());
         let pieces: Arc<Pieces> = Arc::new(Mutex::new(pieces));
         let local: Local = pieces.clone();
         let this = self.clone();
@@ -257,7 +263,7 @@ impl Proposer {
                     refuse(std::mem::take(&mut *pieces.lock()));
                     this.refuse_long();
                 }
-                // With a part missing nothing of a long piece is ever executed.
+                // With a part missing, or the history, nothing of a long piece is ever executed.
                 Outcome::Unknown if more_follows => this.refuse_long(),
                 // Applied: the machine has replied. Unknown: it still may; if the log drops the entry the reply's
                 // sender is dropped with it, and the connection learns that nobody knows.

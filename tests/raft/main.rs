@@ -7,6 +7,7 @@ mod doubt;
 mod durable;
 mod lease;
 mod leaving;
+mod proposer;
 mod scale;
 mod snapshots;
 
