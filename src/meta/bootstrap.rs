@@ -21,6 +21,13 @@ pub struct Seed {
     pub answer: Result<Hello, String>,
 }
 
+impl Seed {
+    /// Whether it belongs to a cluster.
+    pub fn is_member(&self) -> bool {
+        self.answer.as_ref().is_ok_and(|hello| matches!(hello.phase, Phase::Member(_)))
+    }
+}
+
 /// What an empty node does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {

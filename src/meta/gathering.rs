@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::bus::call::Peer;
 use crate::meta::bootstrap::Seed;
 use crate::meta::identity::NodeIdentity;
-use crate::meta::message::{Answer, Phase, Request, ask};
+use crate::meta::message::{Answer, Request, ask};
 use crate::topology::gathering::Acquaintance;
 
 /// For an answer.
@@ -32,9 +32,7 @@ pub async fn gather(identity: &NodeIdentity) -> Result<Vec<Seed>, String> {
     let me = Seed { name: identity.site.bus.to_string(), answer: Ok(identity.hello()) };
     let slots = identity.gathering.slots() + met.iter().map(|(_, slots)| slots).sum::<usize>();
     let mut seeds: Vec<Seed> = met.into_iter().map(|(seed, _)| seed).chain([me]).collect();
-    let is_member =
-        |seed: &Seed| seed.answer.as_ref().is_ok_and(|hello| matches!(hello.phase, Phase::Member(_)));
-    if seeds.iter().any(is_member) {
+    if seeds.iter().any(Seed::is_member) {
         return Ok(seeds);
     }
     if slots < SLOTS {

@@ -117,7 +117,13 @@ async fn ask_seeds(identity: &NodeIdentity, founding: &Founding) -> Vec<Seed> {
         };
         Seed { name: name.clone(), answer }
     };
-    join_all(founding.seeds.iter().enumerate().map(|(at, name)| ask(at, name))).await
+    let seeds = join_all(founding.seeds.iter().enumerate().map(|(at, name)| ask(at, name))).await;
+    if seeds.iter().any(Seed::is_member) {
+        return seeds;
+    }
+    // All seeds may have left the cluster that this node was in, or moved.
+    let former = ask_members(identity, &identity.gathering.met()).await;
+    if former.iter().any(Seed::is_member) { former } else { seeds }
 }
 
 async fn ask_members(identity: &NodeIdentity, members: &BTreeSet<SocketAddr>) -> Vec<Seed> {

@@ -115,3 +115,19 @@ fn copies_of_a_dead_node_go_to_others_and_the_cluster_bears_the_next_death() {
     until(&cluster, 1, "it comes back", |known| slots(known, port) > 0 && is_arranged(known));
     cluster.has(0..100);
 }
+
+#[test]
+fn the_last_seed_that_leaves_forms_no_second_cluster_and_can_come_back() {
+    let mut cluster = Cluster::of(1, "last-seed", &["--cluster-copies", "1"]);
+    cluster.write(0..50);
+    let other = cluster.add();
+    until(&cluster, other, "it has its part", |port| slots(port, port) > 0 && is_arranged(port));
+    let (seed, port) = (id(cluster.ports[0]), cluster.ports[0]);
+    assert_eq!(ask(cluster.ports[other], &["CLUSTER", "FORGET", &seed]).unwrap(), "+OK");
+    until(&cluster, 0, "the seed stays outside", |port| {
+        ask(port, &["CLUSTER", "INFO"]).is_ok_and(|text| text.contains("CLUSTER ARRANGE WITH"))
+    });
+    assert_eq!(ask(cluster.ports[other], &["CLUSTER", "ARRANGE", "WITH", &seed]).unwrap(), "+OK");
+    until(&cluster, other, "it comes back", |known| slots(known, port) > 0 && is_arranged(known));
+    cluster.has(0..50);
+}
