@@ -40,7 +40,9 @@ impl Backup {
         let view = server.context.view().ok_or(SINGLE)?;
         let (topology, shards) = (&view.topology, server.shards.load());
         // The nodes are asked one after the other: what is about to come here would be in nobody's file.
-        let is_coming = topology.shards.iter().any(|(id, shard)| shard.home == view.me && !view.serves(*id));
+        let is_coming = topology.shards.iter().any(|(id, shard)| {
+            (shard.home == view.me || view.leader(*id) == Some(view.me)) && !view.serves(*id)
+        });
         let is_served =
             !topology.shards.is_empty() && topology.shards.keys().all(|id| view.leader(*id).is_some());
         if is_coming || !is_served || !topology.migrations.open.is_empty() {

@@ -26,7 +26,7 @@ pub const ROWS: &[Row] = &[
         .categories(&["@admin", "@dangerous"])
         .tips(&["nondeterministic_output"])
         .docs("server", "1.0.0", "O(1)", "Returns the Unix time of the last SAVE or BGSAVE that succeeded."),
-    Row::new("sync", 1, |_, _, _, _| Ok(Verdict::Backup)).flags(ADMIN.or(Flags::NO_MULTI))
+    Row::new("sync", 1, sync).flags(ADMIN.or(Flags::NO_MULTI))
         .docs("server", "1.0.0", "O(N) where N is the number of keys the node serves", "Sends the keys that this node of a cluster serves, as an RDB file."),
     Row::new("replconf", -1, configure_sync).flags(Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::LOADING).or(Flags::STALE).or(Flags::ALLOW_BUSY))
         .docs("server", "3.0.0", "O(1)", "Confirms what redis-cli says before SYNC."),
@@ -60,6 +60,13 @@ fn save_in_background(
     ask(context)?;
     reply.simple("Background saving started");
     Ok(Verdict::Replied)
+}
+
+fn sync(session: &mut Session, _: &Context, _: Args<'_>, _: &mut Reply<'_>) -> Result<Verdict, CommandError> {
+    match session.port.replica {
+        true => Err(CommandError::text("ERR A replica-port sends no file: ask the master")),
+        false => Ok(Verdict::Backup),
+    }
 }
 
 /// Takes only what SYNC does anyway.
