@@ -13,6 +13,7 @@ use crate::command::error::{CommandError, Outcome};
 use crate::command::reply_limit::Room;
 use crate::command::spec::{Command, Find, Flags, KeySpec, one_key};
 use crate::id::StreamId;
+use crate::keyspace::collection::Collection;
 use crate::keyspace::event::{Class, Event};
 use crate::keyspace::locked::Locked;
 use crate::keyspace::stream::{Entry, Keep, Marks, References, Stream};
@@ -168,9 +169,10 @@ pub fn references(word: &[u8]) -> Option<References> {
 /// How many pending entries XADD or XTRIM may pass over without removing one.
 pub fn passed_over(keys: &Locked<'_>, args: Args<'_>, is_add: bool) -> usize {
     let trim = Options::parse(args, is_add, keys.rules).ok().and_then(|options| options.trim);
-    let stream = trim
-        .filter(|trim| trim.how == References::Respect)
-        .and_then(|_| keys.get::<Stream>(args.at(1)).ok()?);
+    let stream = trim.filter(|trim| trim.how == References::Respect).and_then(|trim| {
+        let is_short = |stream: &&Stream| matches!(trim.keep, Keep::Newest(most) if stream.len() < most);
+        keys.get::<Stream>(args.at(1)).ok()?.filter(|stream| !is_short(stream))
+    });
     stream.map_or(0, |stream| stream.groups().map(|(_, group)| group.pending_len()).sum())
 }
 
@@ -393,7 +395,6 @@ fn xsetid(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
 }
 
 fn stream_len(stream: &Stream) -> u64 {
-    use crate::keyspace::collection::Collection;
     stream.len() as u64
 }
 

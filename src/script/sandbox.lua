@@ -537,9 +537,7 @@ end
 -- library's text runs for each call: what it keeps in its variables would differ between threads, and between copies.
 local function run(script, name, has_copies, keys, arguments)
     is_replicated = has_copies
-    if last_number > 0 then
-        numbers, last_number = {}, 0
-    end
+    last_number = 0
     local f = script
     if name then
         f = function()
@@ -557,6 +555,10 @@ local function run(script, name, has_copies, keys, arguments)
     local ok, result = raw_xpcall(f, explain)
     register = nil
     globals.KEYS, globals.ARGV = nil, nil
+    -- Here, or the next script would be charged for it, and not on every copy.
+    if last_number > 0 then
+        numbers = {}
+    end
     return ok, result
 end
 
