@@ -34,8 +34,8 @@ pub struct Cluster {
     /// For near caches.
     pub cache_pause: Pause,
     returning: RefCell<Vec<Returning>>,
-    /// How many there are: each leads one range of slots at first.
-    shards: OnceCell<usize>,
+    /// The last slot of each shard at first.
+    pub ends: OnceCell<Vec<u16>>,
 }
 
 /// A node that comes back as a new member, and how long all logs were when it did.
@@ -70,7 +70,7 @@ impl Cluster {
             }
         }
         let (forgets, mistrusts) = (launch.forgets(), !launch.waits_for_disks());
-        let (cache_pause, returning, shards) = Default::default();
+        let (cache_pause, returning, ends) = Default::default();
         let cluster = Cluster {
             nodes,
             network,
@@ -79,7 +79,7 @@ impl Cluster {
             is_rearranged: false,
             cache_pause,
             returning,
-            shards,
+            ends,
         };
         for node in &cluster.nodes {
             node.start(&cluster.announced())
@@ -171,7 +171,7 @@ impl Cluster {
         if let Some(why) = members::unserved(&self.nodes[0]).await {
             return Err(why);
         }
-        let shards = *self.shards.get_or_init(|| leads.len());
+        let shards = self.ends.get_or_init(|| leads.iter().map(|(slots, _)| *slots.end()).collect()).len();
         let mut returning = self.returning.borrow_mut();
         returning.retain(|returning| self.votes_not(returning, shards).is_some());
         match returning.first().and_then(|returning| self.votes_not(returning, shards)) {

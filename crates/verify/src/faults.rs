@@ -313,7 +313,11 @@ impl Fault {
         let leads = slots::leads(giver.address).await?.into_iter();
         let (slots, _) =
             leads.filter(|(_, owner)| *owner == giver.announced()).max_by_key(|(slots, _)| slots.len())?;
-        let (first, last) = (slots.start().to_string(), slots.start().midpoint(*slots.end()));
+        // The range may be of several shards. Each keeps a slot, as every node leads some in good health.
+        let ends = cluster.ends.get()?;
+        let half = *slots.start()..=slots.start().midpoint(*slots.end());
+        let mut moving = half.skip_while(|slot| ends.contains(slot)).take_while(|slot| !ends.contains(slot));
+        let (first, last) = (moving.next()?.to_string(), moving.last()?);
         let id = members::id(taker).await?;
         let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &first, &last.to_string(), "NODE", &id];
         ask(giver.address, &words, AGREEMENT).await?;
