@@ -363,6 +363,8 @@ impl Machine for Witnessed {
     }
 
     fn begin_era(&mut self, index: u64) {
+        // What a leader has brought back in its snapshot alone, no copy has applied since the loss.
+        self.staleness.applied(self.shard.history.applied(), &self.shard, false);
         self.machine.begin_era(index);
     }
 
