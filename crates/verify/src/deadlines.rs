@@ -22,8 +22,8 @@ const PACE: Duration = Duration::from_millis(120);
 /// A node's clock has milliseconds, and may be so much beside the campaign's.
 const EARLY: Duration = Duration::from_millis(20);
 /// Reads happen no later than the oldest entry under way was stamped, and under two faults at once it may be under way
-/// for as long as there is no majority: seven seconds, and the time to connect again.
-const LATE: Duration = Duration::from_secs(9);
+/// until its write is given up as uncertain.
+const LATE: Duration = Duration::from_millis(5_000);
 /// A clock jumps so far at most, and so far a leader may be behind the one before it.
 const JUMP: Duration = Duration::from_secs(62);
 
