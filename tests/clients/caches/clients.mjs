@@ -31,8 +31,10 @@ async function glide() {
 async function slotcast() {
   const { connect } = await import("../../../clients/node/test/connect.js");
   const codec = { encode: String, decode: String };
-  const { client: plain, cache: cached } = connect(Number(port), { codec });
-  return { plain, cached, hits: () => cached.stats().near, close: () => plain.disconnect() };
+  const { client: plain, cache } = connect(Number(port), { codec });
+  // Of a key that was never written it says undefined, and ioredis null.
+  const cached = { get: async (key) => (await cache.get(key)) ?? null };
+  return { plain, cached, hits: () => cache.stats().near, close: () => plain.disconnect() };
 }
 
 /** By name. */
