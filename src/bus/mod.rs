@@ -172,6 +172,11 @@ impl Bus {
         self.0.outgoing.reach.changes()
     }
 
+    /// When this node started: no earlier process of it has said anything since.
+    pub fn begun(&self) -> Instant {
+        self.0.outgoing.reach.begun
+    }
+
     /// The next of the moments, `pace` apart, that are counted from this node's start. Whatever is done regularly is done then, so that
     /// one wake-up of the thread serves all of it.
     pub fn tick(&self, pace: Duration) -> Instant {

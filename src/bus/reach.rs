@@ -24,7 +24,7 @@ pub struct Reach {
     nodes: Mutex<HashMap<NodeId, Found>>,
     changes: watch::Sender<u64>,
     /// When this node's bus began.
-    begun: Instant,
+    pub begun: Instant,
 }
 
 /// What is known of a node.

@@ -51,7 +51,6 @@ pub struct Groups {
     sending: Arc<Semaphore>,
     saving: Arc<Semaphore>,
     durable: Option<Arc<Durable>>,
-    begun: Instant,
 }
 
 /// What outlasts the process, and did.
@@ -78,7 +77,7 @@ impl Groups {
         bus.serve(RAFT_SERVICE, Arc::new(move |_from, body| Box::pin(answer(directory.clone(), body))));
         let sending = Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE));
         let saving = Arc::new(Semaphore::new(1));
-        Groups { bus, members, sending, saving, durable, begun: Instant::now() }
+        Groups { bus, members, sending, saving, durable }
     }
 
     /// Starts a member. Its tasks run on the calling runtime; a member that is new to its group does nothing
@@ -180,7 +179,7 @@ impl Groups {
         }
         if was_here {
             // It may have promised a leader not to vote for another within the lease, and has forgotten when.
-            sleep_until(self.begun + options.timing.election_max).await;
+            sleep_until(self.bus.begun() + options.timing.election_max).await;
         }
         let (adapter, log) = restored?;
         // All that the metadata group has acknowledged was on the disk.
