@@ -126,20 +126,15 @@ fn log(cluster: &Cluster, n: usize) -> (Wal, Flusher, BTreeMap<Key, Found>) {
     (wal, flusher, members.collect())
 }
 
-/// As if a node had written entries of one SET each before it died, the same ones as the others.
-fn lengthen(wal: &Wal, key: Key, (term, after): (u64, u64), entries: u64) {
-    let (mut written, mut request) = (Vec::new(), String::new());
-    for index in after + 1..=after + entries {
-        request.clear();
-        let name = format!("key:{}:{index:09}", key.0.0);
-        request += &format!("*3\r\n$3\r\nSET\r\n${}\r\n{name}\r\n$5\r\nvalue\r\n", name.len());
-        written.clear();
-        begin(NEWEST, 1, index, &mut written);
-        put_request(request.as_bytes(), &mut written);
-        let record = Record { body: [&[1], &written], ..Record::new(Kind::Append, key, term, index) };
-        wal.append([record], Box::new(drop));
-    }
-    wal.append([Record::new(Kind::Committed, key, term, after + entries)], Box::new(drop));
+/// As if a node had written an entry of one SET, the same one as the others, and had heard that it is committed.
+fn append_set(wal: &Wal, key: Key, (term, index): (u64, u64)) {
+    let name = format!("key:{}:{index:09}", key.0.0);
+    let request = format!("*3\r\n$3\r\nSET\r\n${}\r\n{name}\r\n$5\r\nvalue\r\n", name.len());
+    let mut written = Vec::new();
+    begin(NEWEST, 1, index, &mut written);
+    put_request(request.as_bytes(), &mut written);
+    let record = Record { body: [&[1], &written], ..Record::new(Kind::Append, key, term, index) };
+    wal.append([record, Record::new(Kind::Committed, key, term, index)], Box::new(drop));
 }
 
 /// With a million entries, and the times that are meant for them:
@@ -161,11 +156,14 @@ fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any(
     }
     for n in 0..NODES {
         let (wal, flusher, members) = log(&cluster, n);
-        for key in members.into_keys() {
-            lengthen(&wal, key, ends[&key.0], entries / 3);
-            // All but the last second is on the disk when a process dies, and the log says so.
-            flusher.turn();
-            wal.append([Record::new(Kind::Committed, key, ends[&key.0].0, ends[&key.0].1)], Box::new(drop));
+        for nth in 1..=entries / 3 {
+            if nth == entries / 3 - 1000 {
+                flusher.turn(); // All but the last second is on the disk when a process dies.
+            }
+            for key in members.keys() {
+                let (term, end) = ends[&key.0];
+                append_set(&wal, *key, (term, end + nth));
+            }
         }
     }
     let writes = |cluster: &Cluster| {
