@@ -11,6 +11,8 @@ use crate::keyspace::record::{Record, prefetch_record};
 
 /// Records that are on their way from memory during a walk.
 const FETCHED_AHEAD: usize = 16;
+/// A table that grows reads every key. Up to so many are fetched together first; more would push each other out of the cache.
+const FETCHED_TO_GROW: usize = 4096;
 
 /// The records of one hash slot.
 #[derive(Default)]
@@ -52,6 +54,9 @@ impl Slot {
 
     /// Puts a record in, returning the one it replaces. The caller has stamped it with [`Slot::next_version`].
     pub fn insert(&mut self, hash: u64, record: Record, rehash: impl Fn(&[u8]) -> u64) -> Option<Record> {
+        if self.table.len() == self.table.capacity() && self.table.len() <= FETCHED_TO_GROW {
+            self.table.iter().for_each(prefetch_record);
+        }
         match self.table.entry(hash, |other| other.key() == record.key(), |other| rehash(other.key())) {
             Entry::Occupied(mut found) => Some(std::mem::replace(found.get_mut(), record)),
             Entry::Vacant(free) => {
