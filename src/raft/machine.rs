@@ -28,6 +28,12 @@ pub trait Machine: Send + 'static {
     /// ([`crate::raft::state::GroupState::outdated`]); nothing is applied or read any more.
     fn apply(&mut self, index: u64, term: u64, bytes: &Bytes, local: Option<Local>) -> Result<(), TooNew>;
 
+    /// Applies committed entries of one term from `first` on, when a member comes back: nobody waits for them, and nobody reads
+    /// between them. The state must be the same as if each had been applied by itself.
+    fn replay(&mut self, first: u64, term: u64, entries: &[&[u8]]) -> Result<(), TooNew> {
+        apply_each(self, first, term, entries)
+    }
+
     /// The entry at `index` is the first of another era: entries that were acknowledged may be missing before it.
     fn begin_era(&mut self, _index: u64) {}
 
@@ -45,6 +51,18 @@ pub trait Machine: Send + 'static {
     /// What makes the states in which snapshots from elsewhere are put together. It outlives the borrow: chunks come
     /// in while entries are applied.
     fn stager(&self) -> Stager;
+}
+
+/// [`Machine::replay`], one entry after the other.
+pub fn apply_each<M: Machine + ?Sized>(
+    machine: &mut M,
+    first: u64,
+    term: u64,
+    entries: &[&[u8]],
+) -> Result<(), TooNew> {
+    (first..)
+        .zip(entries)
+        .try_for_each(|(index, entry)| machine.apply(index, term, &Bytes::copy_from_slice(entry), None))
 }
 
 /// A state that is being put together from a snapshot's chunks, to replace that of the machine it was made by.

@@ -2,13 +2,14 @@
 //! to be committed, then the rest of its log.
 //!
 //! openraft would apply committed entries again by itself, but only out of a log that is in memory as a whole; here
-//! they are read one by one and only the end of them stays. With a million entries that takes a second, and so it has a
+//! they are read run by run and only the end of them stays. With a million entries that takes a second, and so it has a
 //! thread of its own: the raft thread carries the members that are back already, and the answers by which other nodes
 //! know that this one lives.
 
 use std::fmt;
 use std::io;
 
+use bytes::Bytes;
 use openraft::vote::RaftLeaderId;
 
 use crate::raft::era::term_of;
@@ -18,12 +19,16 @@ use crate::raft::machine::TooNew;
 use crate::raft::snapshot_file::SnapshotError;
 use crate::raft::state::GroupError;
 use crate::raft::state_machine::Adapter;
-use crate::raft::stored::decode_payload;
+use crate::raft::stored::{decode_payload, proposal_in};
 use crate::raft::types::{Entry, LogId, Vote};
 use crate::wal::Key;
 use crate::wal::log::Wal;
 use crate::wal::record::{Kind, Record};
-use crate::wal::scan::{Found, Located};
+use crate::wal::scan::Found;
+
+/// Applied entries that stay in memory, about: some seconds of writes. A follower that lacks more gets a snapshot. To keep
+/// all that the log's bytes allow would take as long as to apply them, if they are short.
+const KEPT_ENTRIES: u64 = 1 << 15;
 
 /// Why a member cannot go on where it stopped.
 #[derive(Debug)]
@@ -103,13 +108,10 @@ pub fn restore(
     }
     let vote = |(term, member, committed)| Vote { leader_id: RaftLeaderId::new(term, member), committed };
     let begins = snapshot.filter(|_| adapter.is_alone(key.1)).map(first_vote);
-    let mut log = Log::after(found.vote.map(vote).or(begins), snapshot);
-    let committed = found.committed.map(|(_, index)| index);
+    let vote = found.vote.map(vote).or(begins);
+    let mut log = Log::after(vote, snapshot);
     // A log that disagrees with the snapshot was about to be given up for it.
-    let disagrees = |id: LogId| {
-        let same = |entry: &&Located| entry.index == id.index;
-        found.entries.iter().find(same).is_some_and(|entry| entry.term != id.committed_leader_id().term)
-    };
+    let disagrees = |id: LogId| found.entries.term_of(id.index).is_some_and(|term| term != term_of(&id));
     let given_up = snapshot.is_some_and(disagrees);
     if let Some(id) = snapshot.filter(|_| given_up) {
         // Or the next process would give up what is appended from now on along with it.
@@ -117,18 +119,22 @@ pub fn restore(
             [Kind::Truncate, Kind::Purge].map(|kind| Record::new(kind, key, term_of(&id), id.index));
         wal.append(records, Box::new(drop));
     }
-    let wanted = |entry: &&Located| !given_up && snapshot.is_none_or(|id| entry.index > id.index);
+    let begin = snapshot.map_or(0, |id| id.index + 1);
+    let uncommitted = found.committed.map_or(0, |(_, index)| index + 1);
     let mut reader = wal.reader();
-    for located in found.entries.iter().filter(wanted) {
-        let bytes = reader.read(located).map_err(RestoreError::Unreadable)?;
-        // Its checksum was right, so it is what somebody wrote.
-        let unknown =
-            |error| RestoreError::Outdated(TooNew(format!("an entry of an unknown form ({error})")));
-        let entry = decode_payload(located.term, located.index, bytes).map_err(unknown)?;
-        if committed.is_some_and(|committed| located.index <= committed) {
-            adapter.apply_one(entry.clone()).map_err(RestoreError::Outdated)?;
+    for run in found.entries.runs().filter(|run| !given_up && run.end() > begin) {
+        let bodies = reader.read(run).map_err(RestoreError::Unreadable)?;
+        let first = run.first.max(begin);
+        let bodies = &bodies[(first - run.first) as usize..];
+        let committed = bodies.len().min(uncommitted.saturating_sub(first) as usize);
+        apply(adapter, (run.term, first), &bodies[..committed])?;
+        if run.end() + KEPT_ENTRIES <= uncommitted {
+            log = Log::after(vote, adapter.applied());
+            continue;
         }
-        log.push(entry).map_err(RestoreError::Gap)?;
+        for (index, body) in (first..).zip(bodies) {
+            log.push(decode(run.term, index, body)?).map_err(RestoreError::Gap)?;
+        }
         log.shrink(keep, adapter.applied().map_or(0, |id| id.index));
     }
     log.committed = adapter.applied();
@@ -142,11 +148,35 @@ pub fn restore(
     Ok(LogStore::durable(log, wal, key))
 }
 
+/// Applies committed entries of one term; proposals that follow each other, together.
+fn apply(
+    adapter: &mut Adapter,
+    (term, mut index): (u64, u64),
+    mut bodies: &[&[u8]],
+) -> Result<(), RestoreError> {
+    while let Some(body) = bodies.first() {
+        let proposals: Vec<&[u8]> = bodies.iter().map_while(|body| proposal_in(body)).collect();
+        let applied = match proposals.is_empty() {
+            true => adapter.apply_one(decode(term, index, body)?),
+            false => adapter.replay(index, term, &proposals),
+        };
+        applied.map_err(RestoreError::Outdated)?;
+        let taken = proposals.len().max(1);
+        (index, bodies) = (index + taken as u64, &bodies[taken..]);
+    }
+    Ok(())
+}
+
+fn decode(term: u64, index: u64, body: &[u8]) -> Result<Entry, RestoreError> {
+    // Its checksum was right, so it is what somebody wrote.
+    let unknown = |error| RestoreError::Outdated(TooNew(format!("an entry of an unknown form ({error})")));
+    decode_payload(term, index, Bytes::copy_from_slice(body)).map_err(unknown)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use openraft::EntryPayload;
     use tokio::sync::Semaphore;
 
@@ -154,8 +184,9 @@ mod tests {
     use crate::id::GroupId;
     use crate::raft::encoding::log_id_of;
     use crate::raft::kept::Kept;
+    use crate::raft::log_store::entry_bytes;
     use crate::raft::machine::{Cut, Local, Machine, Stager, gathering};
-    use crate::raft::wire::BLANK;
+    use crate::raft::wire::{BLANK, NORMAL};
     use crate::wal::recovery::{WalOptions, open};
     use crate::wal::simulated::SimulatedDisk;
     use crate::wal::trust::{Boot, Sync};
@@ -178,11 +209,8 @@ mod tests {
         }
     }
 
-    /// Starts with a state up to entry 5 of term 2, then appends an entry of this form. Where the log ended before that.
-    fn start(
-        disk: &SimulatedDisk,
-        (term, index, form): (u64, u64, u8),
-    ) -> Result<Option<LogId>, RestoreError> {
+    /// Starts with a state up to entry 5 of term 2.
+    fn restored(disk: &SimulatedDisk) -> Result<(Wal, LogStore), RestoreError> {
         let (disk, boot) = (Arc::new(disk.clone()), Some(Boot(1)));
         let options = WalOptions { disk, sync: Sync::Background, boot, draw: 1, sizes: Default::default() };
         let (wal, _, mut past) = open(options).unwrap();
@@ -190,7 +218,16 @@ mod tests {
         let (mut adapter, _) = Adapter::open(Box::new(Stateless), kept, Arc::default(), Arc::default())?;
         let state = vec![Entry { log_id: log_id_of(2, 5), payload: EntryPayload::Blank }];
         let found = past.members.remove(&KEY).unwrap_or_default();
-        let log = restore((&mut adapter, state), (wal.clone(), KEY), &found, 1 << 20)?;
+        let log = restore((&mut adapter, state), (wal.clone(), KEY), &found, 1 << 30)?;
+        Ok((wal, log))
+    }
+
+    /// The same, then appends an entry of this form. Where the log ended before that.
+    fn start(
+        disk: &SimulatedDisk,
+        (term, index, form): (u64, u64, u8),
+    ) -> Result<Option<LogId>, RestoreError> {
+        let (wal, log) = restored(disk)?;
         wal.append(
             [Record { body: [&[form], &[]], ..Record::new(Kind::Append, KEY, term, index) }],
             Box::new(drop),
@@ -203,6 +240,22 @@ mod tests {
         let disk = SimulatedDisk::default();
         let ends = [(1, 5, BLANK), (2, 6, BLANK), (2, 7, BLANK)].map(|entry| start(&disk, entry).unwrap());
         assert_eq!(ends, [5, 5, 6].map(|index| Some(log_id_of(2, index))));
+    }
+
+    #[test]
+    fn of_a_long_log_the_end_stays_and_all_that_is_not_committed() {
+        let disk = SimulatedDisk::default();
+        let (committed, last) = (2 * KEPT_ENTRIES, 2 * KEPT_ENTRIES + 10);
+        let entry = |index| {
+            let form: &[u8] = if index % 1000 == 0 { &[BLANK] } else { &[NORMAL] };
+            Record { body: [form, &[]], ..Record::new(Kind::Append, KEY, 2, index) }
+        };
+        let records = (6..=last).map(entry).chain([Record::new(Kind::Committed, KEY, 2, committed)]);
+        restored(&disk).unwrap().0.append(records, Box::new(drop));
+        let (_, log) = restored(&disk).unwrap();
+        assert_eq!((log.committed(), log.last()), (Some(log_id_of(2, committed)), Some(log_id_of(2, last))));
+        let kept = (log.bytes() / entry_bytes(&decode(2, 6, &[BLANK]).unwrap())) as u64;
+        assert!((KEPT_ENTRIES..KEPT_ENTRIES + 2000).contains(&kept), "{kept}");
     }
 
     #[test]

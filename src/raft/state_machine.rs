@@ -15,6 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::id::MemberId;
+use crate::raft::encoding::log_id_of;
 use crate::raft::era::{era_of, term_of};
 use crate::raft::kept::Kept;
 use crate::raft::machine::{Cut, Machine, Staged, TooNew};
@@ -114,7 +115,17 @@ impl Adapter {
         Ok(())
     }
 
-    /// The same on another thread, if it may take long: heartbeats go on meanwhile.
+    /// The same for proposals of one term, at least one, that a member finds in its log when it comes back.
+    pub fn replay(&mut self, first: u64, term: u64, proposals: &[&[u8]]) -> Result<(), TooNew> {
+        self.reach(log_id_of(term, first));
+        let last = log_id_of(term, first + proposals.len() as u64 - 1);
+        self.reached.store(last.index, Ordering::Release);
+        self.machine.lock().replay(first, term, proposals)?;
+        self.applied = Some(last);
+        Ok(())
+    }
+
+    /// Applies an entry on another thread, if it may take long: heartbeats go on meanwhile.
     async fn apply_aside(&mut self, entry: Entry) -> Result<(), io::Error> {
         let id = entry.log_id;
         let proposal = match entry.payload {
@@ -231,7 +242,6 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
-    use crate::raft::encoding::log_id_of;
     use crate::raft::machine::{Local, Stager, gathering};
 
     /// Applies an entry as soon as it is told to.

@@ -21,6 +21,11 @@ pub fn encode_payload(entry: &Entry) -> ([u8; 1], Bytes) {
     }
 }
 
+/// The proposal in an entry's bytes, if it is one.
+pub fn proposal_in(bytes: &[u8]) -> Option<&[u8]> {
+    bytes.strip_prefix(&[NORMAL])
+}
+
 /// The entry with what the bytes say.
 pub fn decode_payload(term: u64, index: u64, mut bytes: Bytes) -> Result<Entry, Malformed> {
     let payload = match bytes.try_get_u8()? {

@@ -110,18 +110,7 @@ impl ShardMachine {
             return Err(TooNew("an unknown form of entries".into()));
         };
         let units = Lookahead::new(units, Vec::new());
-        let mut entry = Entry {
-            index,
-            rules,
-            units,
-            now,
-            seed,
-            here: false,
-            repeated: Some(lineage),
-            departure: None,
-            refused: None,
-            unknown: None,
-        };
+        let mut entry = Entry { index, rules, now, seed, repeated: Some(lineage), ..Entry::new(units) };
         let mut nowhere = Vec::new();
         while !entry.units.is_done() {
             self.unit(&mut entry, Asker::default(), &mut Reply::new(&mut nowhere, Proto::Resp2));

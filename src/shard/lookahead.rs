@@ -1,4 +1,4 @@
-//! An entry's units, parsed a few dozen ahead of their execution.
+//! The units of an entry, or of several, parsed a few dozen ahead of their execution.
 //!
 //! Each request waits for memory: the slot's table, then the record. So those are fetched for all at once while others
 //! are still on their way, as `server/batch` does it with what clients send.
@@ -27,11 +27,15 @@ pub struct Parsed<'a> {
     pub permit: &'a [u8],
     /// A request's row and the slots it needs; none: a newer version wrote it, or it is another kind of unit.
     pub resolved: Option<(&'static Command, Option<Needs>)>,
+    /// How many entries come after its own.
+    later: usize,
 }
 
 /// See the module's documentation.
 pub struct Lookahead<'a> {
     units: Units<'a>,
+    /// Those of the entries after it.
+    later: std::vec::IntoIter<Units<'a>>,
     parsed: VecDeque<Parsed<'a>>,
     /// Of those that were parsed last, so many are taken.
     taken: usize,
@@ -42,14 +46,25 @@ pub struct Lookahead<'a> {
 impl<'a> Lookahead<'a> {
     /// Over an entry's units. `requests` may hold anything.
     pub fn new(units: Units<'a>, requests: Vec<Request>) -> Self {
-        Lookahead { units, parsed: VecDeque::new(), taken: 0, requests }
+        Lookahead { units, later: Default::default(), parsed: VecDeque::new(), taken: 0, requests }
+    }
+
+    /// Over those of several entries, so that short ones too have their memory fetched together.
+    pub fn of_several(entries: Vec<Units<'a>>, requests: Vec<Request>) -> Self {
+        Lookahead { later: entries.into_iter(), ..Lookahead::new(Units::default(), requests) }
+    }
+
+    /// How many entries come after that of the next unit; none: no unit is left.
+    pub fn later_entries(&mut self, keyspace: &Keyspace) -> Option<usize> {
+        if self.parsed.is_empty() {
+            self.look(keyspace);
+        }
+        self.parsed.front().map(|next| next.later)
     }
 
     /// The next unit, and the arguments if it is a request.
     pub fn next(&mut self, keyspace: &Keyspace) -> Option<(Parsed<'a>, &Request)> {
-        if self.parsed.is_empty() {
-            self.look(keyspace);
-        }
+        self.later_entries(keyspace)?;
         let next = self.parsed.pop_front()?;
         self.taken += 1;
         Some((next, self.requests.get(self.taken - 1)?))
@@ -57,13 +72,13 @@ impl<'a> Lookahead<'a> {
 
     /// Whether no unit is left.
     pub fn is_done(&self) -> bool {
-        self.parsed.is_empty() && self.units.is_done()
+        self.parsed.is_empty() && self.units.is_done() && self.later.len() == 0
     }
 
     /// Leaves out what is left.
     pub fn stop(&mut self) {
         self.parsed.clear();
-        self.units = Units::default();
+        (self.units, self.later) = Default::default();
     }
 
     /// Gives back what can be used again.
@@ -74,9 +89,12 @@ impl<'a> Lookahead<'a> {
     fn look(&mut self, keyspace: &Keyspace) {
         self.taken = 0;
         self.parsed.reserve(AHEAD);
-        while self.parsed.len() < AHEAD
-            && let Some(unit) = self.units.next()
-        {
+        while self.parsed.len() < AHEAD {
+            let Some(unit) = self.units.next() else {
+                let Some(units) = self.later.next() else { break };
+                self.units = units;
+                continue;
+            };
             let (permit, unit) = match unit {
                 Ok(Unit::Permit(permit)) => (permit, self.units.next().unwrap_or(Err(Malformed))),
                 unit => (&[][..], unit),
@@ -93,7 +111,7 @@ impl<'a> Lookahead<'a> {
             if let Some((_, Some(Needs::Slot(slot)))) = resolved {
                 keyspace.prefetch_slot(slot);
             }
-            self.parsed.push_back(Parsed { unit, permit, resolved });
+            self.parsed.push_back(Parsed { unit, permit, resolved, later: self.later.len() });
         }
         if self.parsed.len() > 1 {
             self.fetch(keyspace);

@@ -19,7 +19,7 @@ use crate::command::table;
 use crate::keyspace::effect::Change;
 use crate::keyspace::locked::Needs;
 use crate::keyspace::slot::KeyVersion;
-use crate::raft::machine::{Cut, Local, Machine, Stager, TooNew};
+use crate::raft::machine::{Cut, Local, Machine, Stager, TooNew, apply_each};
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, Occasion, PieceReply};
 use crate::shard::departure::Departure;
@@ -34,6 +34,7 @@ use crate::shard::transfer::entries;
 use crate::shard::unit::{Resolved, parse_logged};
 use crate::shard::waiters::Waiter;
 use crate::time::Millis;
+use crate::version::FIRST;
 
 /// Of the buffer for replies that nobody reads so much is kept.
 const KEEP_BYTES: usize = 1 << 20;
@@ -69,7 +70,24 @@ pub(super) struct Entry<'a> {
     pub unknown: Option<TooNew>,
 }
 
-impl Entry<'_> {
+impl<'a> Entry<'a> {
+    /// One that another node has proposed; its index, rules, time and seed are still to be set.
+    pub fn new(units: Lookahead<'a>) -> Self {
+        let (repeated, departure, refused, unknown) = (None, None, None, None);
+        Entry {
+            index: 0,
+            rules: FIRST,
+            units,
+            now: 0,
+            seed: 0,
+            here: false,
+            repeated,
+            departure,
+            refused,
+            unknown,
+        }
+    }
+
     #[cold]
     pub fn stop_at(&mut self, what: String) {
         self.unknown = Some(TooNew(what));
@@ -98,7 +116,7 @@ impl ShardMachine {
         reply: &mut Reply<'_>,
     ) -> Option<Option<Vec<usize>>> {
         let occasion = entry.occasion(asker);
-        let (Parsed { unit, permit, resolved }, request) = entry.units.next(&self.shard.keyspace)?;
+        let (Parsed { unit, permit, resolved, .. }, request) = entry.units.next(&self.shard.keyspace)?;
         let occasion = Occasion { permit, ..occasion };
         match &unit {
             Ok(Unit::Request(encoded)) => {
@@ -280,18 +298,8 @@ impl Machine for ShardMachine {
         let shard = self.shard.clone();
         let mut departure = shard.departure.lock();
         departure.take_if(|departure| !departure.is_wanted());
-        let mut entry = Entry {
-            index,
-            rules,
-            units,
-            now,
-            seed,
-            here,
-            repeated: None,
-            departure: departure.as_mut(),
-            refused: None,
-            unknown: None,
-        };
+        let mut entry =
+            Entry { index, rules, now, seed, here, departure: departure.as_mut(), ..Entry::new(units) };
         let mut scratch = std::mem::take(&mut self.scratch);
         let mut answers = Vec::new();
         if let Some(pieces) = pieces {
@@ -315,6 +323,33 @@ impl Machine for ShardMachine {
         // What is acknowledged is in the invalidation log: whoever asks where it stands learns of it.
         send_all(answers);
         self.shard.attend();
+        Ok(())
+    }
+
+    fn replay(&mut self, first: u64, term: u64, entries: &[&[u8]]) -> Result<(), TooNew> {
+        let split =
+            |entry| proposal::decode(entry).map(|(rules, time, seed, units)| ((rules, time, seed), units));
+        let Ok((heads, units)) = entries.iter().copied().map(split).collect::<Result<(Vec<_>, Vec<_>), _>>()
+        else {
+            return apply_each(self, first, term, entries); // Parts of a long entry are among them.
+        };
+        self.unfinished.lock().enter(term);
+        let units = Lookahead::of_several(units, std::mem::take(&mut self.requests));
+        let (mut entry, mut replies) = (Entry::new(units), Vec::new());
+        for (nth, (rules, time, seed)) in heads.into_iter().enumerate() {
+            (entry.index, entry.rules, entry.seed) = (first + nth as u64, rules, seed);
+            entry.now = self.shard.stamp.advance(time);
+            while entry.units.later_entries(&self.shard.keyspace) == Some(entries.len() - 1 - nth) {
+                replies.clear();
+                self.unit(&mut entry, Asker::default(), &mut Reply::new(&mut replies, Proto::Resp2));
+            }
+            if let Some(unknown) = entry.unknown {
+                return Err(unknown);
+            }
+            self.shard.history.advance(entry.index);
+        }
+        self.shard.observer.applied(entry.index);
+        self.requests = entry.units.into_requests();
         Ok(())
     }
 
@@ -367,6 +402,7 @@ fn named(encoded: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use slotcast_wire::args::OwnedArgs;
+    use slotcast_wire::slot::SLOTS;
 
     use super::*;
     use crate::command::reply_limit::MAX_REPLY;
@@ -452,6 +488,48 @@ mod tests {
         assert_eq!(*told.0.lock(), [(77, 5)], "caches forget the replaced state");
         assert_eq!((copy.history.lineage(), copy.history.applied()), (77, 5));
         assert!(from.snapshot().is_some());
+    }
+
+    #[test]
+    fn entries_that_are_replayed_together_make_the_same_state_as_one_by_one() {
+        let entry = |index: u64| {
+            let mut bytes = Vec::new();
+            proposal::begin(NEWEST, index * 10, index, &mut bytes);
+            // None, some, and more than are parsed ahead.
+            for n in 0..[0, 1, 1, 3, 70][index as usize % 5] {
+                let lines = [
+                    format!("sadd s {index}-{n} {n}"),
+                    "spop s".into(),
+                    format!("set k{n} {index} px 25 nx"),
+                ];
+                let request: OwnedArgs = lines[(index + n) as usize % 3].split(' ').collect();
+                proposal::put_request(request.encoded(), &mut bytes);
+            }
+            bytes
+        };
+        let mut entries: Vec<Vec<u8>> = (1..200).map(entry).collect();
+        let long: OwnedArgs = ["set", "long", &"x".repeat(PART_BYTES)].into_iter().collect();
+        let mut units = Vec::new();
+        proposal::put_request(long.encoded(), &mut units);
+        entries.splice(100..100, cut_units(&units));
+        let entries: Vec<&[u8]> = entries.iter().map(Vec::as_slice).collect();
+        let state = |shard: &Shard| {
+            let slots = (0..SLOTS as u16).map(|slot| digest(&shard.keyspace, slot));
+            (slots.fold(0, u64::wrapping_add), shard.history.applied())
+        };
+        let (mut single, expected, _) = machine();
+        apply_each(&mut single, 1, 1, &entries).unwrap();
+        for together in [1, 7, 90] {
+            let (mut replaying, shard, _) = machine();
+            for (first, entries) in (1..).step_by(together).zip(entries.chunks(together)) {
+                replaying.replay(first, 1, entries).unwrap();
+            }
+            assert_eq!(state(&shard), state(&expected), "{together} at a time");
+        }
+        let mut unknown = entry(200);
+        proposal::put_request(["nosuchcommand"].into_iter().collect::<OwnedArgs>().encoded(), &mut unknown);
+        assert!(single.replay(202, 1, &[&unknown, &entry(204)]).is_err());
+        assert_eq!(expected.history.applied(), 201, "nothing behind it is applied");
     }
 
     #[test]

@@ -64,12 +64,17 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Takes the log's next entry: gives it back, or what it makes whole. `None`: more has to come, or its beginning was
-    /// given up.
-    pub fn take<'a>(&mut self, term: u64, entry: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+    /// The log goes on in this term. What the leader of another one has begun is given up.
+    pub fn enter(&mut self, term: u64) {
         if self.term != term {
             *self = Unfinished { term, ..Unfinished::default() };
         }
+    }
+
+    /// Takes the log's next entry: gives it back, or what it makes whole. `None`: more has to come, or its beginning was
+    /// given up.
+    pub fn take<'a>(&mut self, term: u64, entry: &'a [u8]) -> Option<Cow<'a, [u8]>> {
+        self.enter(term);
         match entry.strip_prefix(&[PART]) {
             // One that cannot be read is the caller's to complain about.
             Some(part) if understood() >= SINCE => self.add(part).unwrap_or(Some(entry.into())),

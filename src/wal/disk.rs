@@ -42,7 +42,13 @@ pub trait DiskFile: Send + Sync {
         self.read_at(0, usize::try_from(self.length()?).map_err(io::Error::other)?)
     }
     /// So many bytes from `at`; fewer: an error.
-    fn read_at(&self, at: u64, length: usize) -> io::Result<Vec<u8>>;
+    fn read_at(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        self.read_into(at, &mut bytes)?;
+        Ok(bytes)
+    }
+    /// The same into memory that is there. For who reads much: fresh memory costs more than the read.
+    fn read_into(&self, at: u64, bytes: &mut [u8]) -> io::Result<()>;
     /// Writes all of `bytes` at `at`, or fails, perhaps having written some of them.
     fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()>;
     /// Has the disk keep room for these bytes of the file, which stays as long as it is: a later write there finds some.
@@ -110,10 +116,8 @@ impl DiskFile for File {
         Ok(self.metadata()?.len())
     }
 
-    fn read_at(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; length];
-        self.read_exact_at(&mut bytes, at)?;
-        Ok(bytes)
+    fn read_into(&self, at: u64, bytes: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(bytes, at)
     }
 
     fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {

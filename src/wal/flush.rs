@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::wal::disk::{Disk, DiskFile};
-use crate::wal::scan::Position;
+use crate::wal::segment::Position;
 
 /// Gets the outcome of an append, exactly once. It must be short and must not append itself.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;

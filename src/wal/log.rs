@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::wal::disk::Disk;
+use crate::wal::entries::Reader;
 use crate::wal::flush::{Condition, Done, Told, tell_all};
-use crate::wal::reader::Reader;
 use crate::wal::record::{Kind, Record};
 use crate::wal::segment::name;
 use crate::wal::writer::Writer;

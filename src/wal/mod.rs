@@ -17,11 +17,11 @@
 //! mean, what a snapshot is, who leads.
 
 pub mod disk;
+pub mod entries;
 pub mod flush;
 pub mod ledger;
 pub mod log;
 mod pages;
-pub mod reader;
 pub mod record;
 pub mod recovery;
 pub mod scan;

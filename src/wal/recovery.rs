@@ -5,15 +5,17 @@ use std::io;
 use std::sync::Arc;
 
 use crate::wal::Key;
-use crate::wal::disk::Disk;
+use crate::wal::disk::{Disk, DiskFile};
 use crate::wal::log::{Flusher, Wal};
-use crate::wal::scan::{Found, Scan};
-use crate::wal::segment::{Header, name, number};
+use crate::wal::scan::{Corrupt, Found, Scan};
+use crate::wal::segment::{HEADER, Header, name, number};
 use crate::wal::trust::{Boot, Sync, trust};
 use crate::wal::writer::{Sizes, UNFINISHED, Writer};
 
 /// While this file is there, the log counts as gone: its removal was begun.
 const GONE: &str = "gone";
+/// Bytes of a segment that are read at once: they stay in the processor's cache. More where records are long.
+const PIECE: u64 = 256 << 10;
 
 /// How to open a log.
 #[derive(Clone)]
@@ -105,15 +107,43 @@ fn numbers(disk: &dyn Disk) -> io::Result<Vec<u64>> {
 /// `Err(why)`: it must not be believed.
 fn read(disk: &dyn Disk, numbers: &[u64], boot: Option<Boot>) -> io::Result<Result<Scan, String>> {
     let mut scan = Scan::new(boot);
+    let mut buffer = Vec::new();
     for number in numbers {
-        let bytes = disk.open(&name(*number))?.read()?;
-        if let Err(corrupt) = scan.read(*number, &bytes) {
+        if let Err(corrupt) = read_segment(&mut scan, *number, &*disk.open(&name(*number))?, &mut buffer)? {
             return Ok(Err(corrupt.to_string()));
         }
     }
     match scan.end {
         None if !numbers.is_empty() => Ok(Err("its first segment is damaged".to_owned())),
         _ => Ok(Ok(scan)),
+    }
+}
+
+/// Piece by piece into the same memory: fresh memory costs more than the read.
+fn read_segment(
+    scan: &mut Scan,
+    number: u64,
+    file: &dyn DiskFile,
+    buffer: &mut Vec<u8>,
+) -> io::Result<Result<(), Corrupt>> {
+    let length = file.length()?;
+    let header = match scan.begin(number, length, &file.read_at(0, length.min(PIECE) as usize)?) {
+        Ok(Some(header)) => header,
+        nothing => return Ok(nothing.map(drop)),
+    };
+    let (mut at, mut most) = (HEADER as u64, PIECE);
+    loop {
+        buffer.resize(most.min(length - at) as usize, 0);
+        file.read_into(at, buffer)?;
+        let is_last = at + buffer.len() as u64 == length;
+        let taken = scan.records(&header, at, buffer);
+        at += taken as u64;
+        if is_last {
+            return Ok(scan.finish(&header, at, &buffer[taken..]));
+        }
+        if taken < buffer.len() / 4 * 3 {
+            most *= 2;
+        }
     }
 }
 
@@ -133,9 +163,9 @@ fn cut(disk: &dyn Disk, scan: &mut Scan, numbers: &mut Vec<u64>) -> io::Result<(
     let (segment, offset) = scan.synced;
     for number in numbers.iter().filter(|number| **number >= segment) {
         // Written again, not only synced: after a failed fsync the kernel takes for clean what is on no disk.
-        let (file, from) = (disk.open(&name(*number))?, if *number == segment { offset as usize } else { 0 });
-        if let Some(tail) = file.read()?.get(from..) {
-            file.write_at(from as u64, tail)?;
+        let (file, from) = (disk.open(&name(*number))?, if *number == segment { offset } else { 0 });
+        if let Some(length) = file.length()?.checked_sub(from) {
+            file.write_at(from, &file.read_at(from, length as usize)?)?;
         }
         file.sync()?;
     }
@@ -181,7 +211,7 @@ mod tests {
     }
 
     fn indexes(past: &Past, key: Key) -> Vec<u64> {
-        past.members.get(&key).map_or(Vec::new(), |found| found.entries.iter().map(|e| e.index).collect())
+        past.members.get(&key).map_or(Vec::new(), |found| found.entries.indexes().collect())
     }
 
     #[derive(Clone, Default)]
@@ -211,8 +241,9 @@ mod tests {
             );
             if let Some(found) = past.members.get(&A) {
                 let mut reader = wal.reader();
-                let bodies: Vec<_> = found.entries.iter().map(|entry| reader.read(entry).unwrap()).collect();
-                assert_eq!(bodies[0], &b"even"[..]);
+                for run in found.entries.runs() {
+                    assert_eq!(reader.read(run).unwrap(), [&b"even"[..], b"odd"]);
+                }
             }
             let heard = Heard::default();
             wal.append([append(life * 2, b"even"), append(life * 2 + 1, b"odd")], heard.done(1));
@@ -300,13 +331,26 @@ mod tests {
             disk.kill();
             let (wal, _, past) = start(&disk, sync, 1).unwrap();
             let found = &past.members[&A];
-            assert_eq!(
-                (found.vote, found.entries.back().map(|last| last.index)),
-                (Some((4, 11, false)), Some(199))
-            );
+            assert_eq!((found.vote, found.entries.indexes().end), (Some((4, 11, false)), 200));
             assert!(found.follows(Some(150)) && !found.follows(None));
-            assert_eq!(wal.reader().read(found.entries.back().unwrap()).unwrap(), body);
+            assert_eq!(wal.reader().read(found.entries.runs().last().unwrap()).unwrap(), [&body[..]]);
         }
+    }
+
+    #[test]
+    fn records_of_any_length_come_back_whichever_pieces_they_are_read_in() {
+        let disk = SimulatedDisk::default();
+        let lengths = [1, 200_000, 100_000, 0, 3 * PIECE as usize, 7, 50_000, 2_000_000, 9];
+        let bodies: Vec<Vec<u8>> = (1..).zip(lengths).map(|(byte, length)| vec![byte; length]).collect();
+        let (wal, ..) = start(&disk, Sync::Background, 1).unwrap();
+        (0..).zip(&bodies).for_each(|(index, body)| wal.append([append(index, body)], Box::new(drop)));
+        disk.kill();
+        let (wal, _, past) = start(&disk, Sync::Background, 1).unwrap();
+        let (mut reader, mut found) = (wal.reader(), Vec::new());
+        for run in past.members[&A].entries.runs() {
+            found.extend(reader.read(run).unwrap().into_iter().map(<[u8]>::to_vec));
+        }
+        assert!(found == bodies);
     }
 
     #[test]

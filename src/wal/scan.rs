@@ -4,30 +4,15 @@
 //! that was on the disk for certain (a later `Synced` record says so, or no machine died at all and yet good records
 //! follow the bad one) and is not there now means that the disk forgets, and then nothing is guessed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::wal::entries::Entries;
 use crate::wal::ledger::Ledger;
-use crate::wal::record::{Kind, Record};
-use crate::wal::segment::{HEADER, Header};
+use crate::wal::record::{HEAD, Kind, Record};
+use crate::wal::segment::{Header, Position, name};
 use crate::wal::trust::{Boot, End};
 use crate::wal::{Key, NODE};
-
-/// A place in the log: segment, and offset in its file.
-pub type Position = (u64, u64);
-
-/// Where an entry's body is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Located {
-    /// Its term.
-    pub term: u64,
-    /// Its index.
-    pub index: u64,
-    /// Its body's place.
-    pub at: Position,
-    /// Its body's bytes.
-    pub length: usize,
-}
 
 /// What the log says of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,8 +23,8 @@ pub struct Found {
     pub committed: Option<(u64, u64)>,
     /// (term, index) of a snapshot that was installed: all up to there is in it, if anywhere.
     pub base: Option<(u64, u64)>,
-    /// Entries without a gap. They may begin anywhere: what a snapshot covers may be gone.
-    pub entries: VecDeque<Located>,
+    /// Where its entries are.
+    pub entries: Entries,
     /// Whether there may have been more of them, which others counted on.
     pub doubted: bool,
 }
@@ -56,7 +41,7 @@ impl fmt::Display for Corrupt {
 
 impl std::error::Error for Corrupt {}
 
-/// The state of reading. Give it every segment, in order.
+/// The state of reading. Give it every segment, in order: [`Scan::begin`], its [`Scan::records`] piece by piece, [`Scan::finish`].
 #[derive(Debug, Default)]
 pub struct Scan {
     /// The present boot.
@@ -85,50 +70,54 @@ impl Scan {
         Scan { boot, ..Scan::default() }
     }
 
-    /// Reads the next segment.
-    pub fn read(&mut self, number: u64, bytes: &[u8]) -> Result<(), Corrupt> {
+    /// Begins the next segment, of `length` bytes, by its first ones. Its header; none: there is nothing to read in it.
+    pub fn begin(&mut self, number: u64, length: u64, first: &[u8]) -> Result<Option<Header>, Corrupt> {
         if let Some(last) = self.last.replace(number)
             && number != last + 1
         {
             return Err(Corrupt(format!("segment {} is missing", last + 1)));
         }
-        let header = Header::parse(bytes)
+        let header = Header::parse(first)
             .filter(|header| header.number == number && self.wal.is_none_or(|wal| wal == header.wal));
         let Some(header) = header else {
             self.cut.get_or_insert((number, 0));
-            return Ok(());
+            return Ok(None);
         };
-        if self.cut.is_some() {
-            return self.vouch(&header, bytes, HEADER);
+        if self.cut.is_none() {
+            self.wal = Some(header.wal);
+            self.end = Some(End { boot: header.boot, sync: header.sync, stopped: false });
+            self.ledger.begin(number);
+            self.ledger.wrote(length);
         }
-        self.wal = Some(header.wal);
-        self.end = Some(End { boot: header.boot, sync: header.sync, stopped: false });
-        self.ledger.begin(number);
-        self.ledger.wrote(bytes.len() as u64);
-        let mut at = HEADER;
-        while let Some(rest) = bytes.get(at..).filter(|rest| rest.iter().take(4).any(|byte| *byte != 0)) {
-            let Some(record) = Record::parse(header.mark(), rest) else {
-                self.cut = Some((number, at as u64));
-                return self.vouch(&header, bytes, at + 1);
-            };
-            self.take(&record, (number, at as u64));
-            at += record.size();
+        Ok(Some(header))
+    }
+
+    /// Takes the whole records that `bytes`, which are at `offset` of the segment, begin with; how long they are.
+    pub fn records(&mut self, header: &Header, offset: u64, bytes: &[u8]) -> usize {
+        let (mark, mut taken) = (header.mark(), 0);
+        while self.cut.is_none()
+            && let Some(record) = Record::parse(mark, &bytes[taken..])
+        {
+            self.take(&record, (header.number, offset + taken as u64));
+            taken += record.size();
         }
-        // Zeros: the end, or a page that never reached the disk.
-        let torn = bytes.get(at..).is_some_and(|rest| rest.iter().any(|byte| *byte != 0));
-        if torn {
-            self.cut = Some((number, at as u64));
-            return self.vouch(&header, bytes, at);
+        taken
+    }
+
+    /// Ends the segment with all that is behind its last whole record. Zeros are its end; anything else is torn.
+    pub fn finish(&mut self, header: &Header, offset: u64, rest: &[u8]) -> Result<(), Corrupt> {
+        if rest.iter().any(|byte| *byte != 0) {
+            self.cut.get_or_insert((header.number, offset));
         }
-        Ok(())
+        self.vouch(header, rest)
     }
 
     /// Whether something after the cut says that what is cut off was kept.
-    fn vouch(&mut self, header: &Header, bytes: &[u8], from: usize) -> Result<(), Corrupt> {
+    fn vouch(&mut self, header: &Header, bytes: &[u8]) -> Result<(), Corrupt> {
         let Some(cut) = self.cut else { return Ok(()) };
         let mark = header.mark().to_le_bytes();
         let same_boot = header.boot.is_some() && header.boot == self.boot;
-        let mut at = from;
+        let mut at = 0;
         while let Some(found) = bytes.get(at..).and_then(|rest| rest.windows(4).position(|four| four == mark))
         {
             at += found;
@@ -136,7 +125,7 @@ impl Scan {
                 let synced = record.kind == Kind::Synced && (record.term, record.index) > cut;
                 if synced || same_boot {
                     let (segment, offset) = cut;
-                    let file = crate::wal::segment::name(segment);
+                    let file = name(segment);
                     return Err(Corrupt(format!("{file} is bad at byte {offset}, and good records follow")));
                 }
             }
@@ -171,12 +160,14 @@ impl Scan {
         match kind {
             Kind::Vote => member.vote = Some((term, index, body[1] == [1])),
             Kind::Append => {
-                let at = (segment, at + crate::wal::record::HEAD as u64);
-                member.append(Located { term, index, at, length: body[1].len() });
+                member.entries.append((term, index), (segment, at + HEAD as u64), body[1].len() as u32);
                 self.ledger.appended(key, index);
             }
-            Kind::Truncate => member.truncate(index),
-            Kind::Purge => member.purge(term, index),
+            Kind::Truncate => member.entries.truncate(index),
+            Kind::Purge => {
+                member.entries.purge(index);
+                member.base = Some((term, index));
+            }
             Kind::Committed => member.committed = member.committed.max(Some((term, index))),
             Kind::Doubt => member.doubted = index == 1,
             _ => {}
@@ -185,45 +176,37 @@ impl Scan {
 }
 
 impl Found {
-    fn append(&mut self, entry: Located) {
-        self.truncate(entry.index);
-        let next = self.entries.back().map(|last| last.index + 1);
-        if next.is_some_and(|next| next != entry.index) {
-            self.entries.clear();
-        }
-        self.entries.push_back(entry);
-    }
-
-    fn truncate(&mut self, index: u64) {
-        while self.entries.back().is_some_and(|entry| entry.index >= index) {
-            self.entries.pop_back();
-        }
-    }
-
-    fn purge(&mut self, term: u64, index: u64) {
-        while self.entries.front().is_some_and(|entry| entry.index <= index) {
-            self.entries.pop_front();
-        }
-        self.base = Some((term, index));
-    }
-
     /// Whether the entries go on, without a gap, from a state that holds all up to `state` (`None`: the empty one).
     pub fn follows(&self, state: Option<u64>) -> bool {
         let next = state.map_or(0, |state| state + 1);
-        self.base.is_none_or(|(_, base)| base < next)
-            && self.entries.front().is_none_or(|first| first.index <= next)
+        self.base.is_none_or(|(_, base)| base < next) && self.entries.indexes().start <= next
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::id::GroupId;
+    use crate::wal::disk::Disk;
+    use crate::wal::entries::Reader;
+    use crate::wal::segment::HEADER;
+    use crate::wal::simulated::SimulatedDisk;
     use crate::wal::trust::Sync;
     use proptest::prelude::*;
 
     const A: Key = (GroupId(1), 11);
     const BOOT: Option<Boot> = Some(Boot(1));
+
+    impl Scan {
+        /// A segment in one piece.
+        fn read(&mut self, number: u64, bytes: &[u8]) -> Result<(), Corrupt> {
+            let Some(header) = self.begin(number, bytes.len() as u64, bytes)? else { return Ok(()) };
+            let end = HEADER + self.records(&header, HEADER as u64, &bytes[HEADER..]);
+            self.finish(&header, end as u64, &bytes[end..])
+        }
+    }
 
     fn header(number: u64) -> Header {
         Header { number, wal: 5, boot: BOOT, sync: Sync::Background }
@@ -245,7 +228,7 @@ mod tests {
     }
 
     fn indexes(found: &Found) -> Vec<u64> {
-        found.entries.iter().map(|entry| entry.index).collect()
+        found.entries.indexes().collect()
     }
 
     /// Scanned after the machine has died.
@@ -271,9 +254,10 @@ mod tests {
         let found = &scan.members[&A];
         assert_eq!((found.vote, found.committed, found.base), (Some((3, 12, true)), Some((1, 1)), None));
         assert_eq!((indexes(found), scan.cut), (vec![0, 1, 2], None));
-        let Located { at: (number, offset), length, .. } = found.entries[1];
-        let body = &segments[number as usize - 1][offset as usize..][..length];
-        assert_eq!(body, b"other");
+        let disk = SimulatedDisk::default();
+        disk.create(&name(1)).unwrap().write_at(0, &segments[0]).unwrap();
+        let (mut reader, run) = (Reader::new(Arc::new(disk)), found.entries.runs().next().unwrap());
+        assert_eq!(reader.read(run).unwrap(), [&b"a"[..], b"other"]);
         assert!(found.follows(None) && found.follows(Some(2)) && found.follows(Some(90)));
         assert_eq!(scan.end, Some(End { boot: BOOT, sync: Sync::Background, stopped: false }));
     }

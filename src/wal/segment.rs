@@ -11,6 +11,9 @@ pub const HEADER: usize = 45;
 const MAGIC: &[u8; 8] = b"SLOTWAL1";
 const SUFFIX: &str = ".wal";
 
+/// A place in the log: segment, and offset in its file.
+pub type Position = (u64, u64);
+
 /// What the header of a segment says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {

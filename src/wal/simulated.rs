@@ -301,11 +301,12 @@ impl DiskFile for SimulatedFile {
         self.with(|state, file| Ok(state.files.get(&file).map_or(0, |file| file.bytes().len() as u64)))
     }
 
-    fn read_at(&self, at: u64, length: usize) -> io::Result<Vec<u8>> {
+    fn read_into(&self, at: u64, bytes: &mut [u8]) -> io::Result<()> {
         self.with(|state, file| {
-            let bytes =
-                state.files.get(&file).and_then(|file| file.bytes().get(at as usize..at as usize + length));
-            bytes.map(<[u8]>::to_vec).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+            let wanted = at as usize..at as usize + bytes.len();
+            let found = state.files.get(&file).and_then(|file| file.bytes().get(wanted));
+            bytes.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
+            Ok(())
         })
     }
 

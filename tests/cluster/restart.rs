@@ -150,7 +150,7 @@ fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any(
     let mut ends: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();
     for n in 0..NODES {
         for (key, found) in log(&cluster, n).2 {
-            let end = found.entries.back().map(|last| (last.term, last.index)).unwrap();
+            let end = found.entries.runs().last().map(|run| (run.term, run.end() - 1)).unwrap();
             ends.entry(key.0).and_modify(|least| *least = end.min(*least)).or_insert(end);
         }
     }
