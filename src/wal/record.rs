@@ -26,7 +26,7 @@ pub enum Kind {
     Vote = 1,
     /// Its log goes on with entry (`term`, `index`); what came at `index` and after it before is gone.
     Append = 2,
-    /// Its log ends before `index`.
+    /// Its log ends before `index`. The node's own, first in a segment: segment `term` before it ends at offset `index`.
     Truncate = 3,
     /// Its log begins after (`term`, `index`): the state up to there is elsewhere.
     Purge = 4,

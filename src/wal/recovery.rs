@@ -354,6 +354,23 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_that_reached_the_disk_before_the_end_of_the_last_one_takes_nothing_away() {
+        let disk = SimulatedDisk::default();
+        let sizes = Sizes { first: 4 << 10, longest: 4 << 10, room: 1 << 10 };
+        let (wal, flusher, _) = start_sized(&disk, Sync::Always, 1, sizes).unwrap();
+        wal.append([append(0, b"acknowledged")], Box::new(drop));
+        flusher.turn();
+        let synced = disk.open(&name(1)).unwrap().length().unwrap();
+        wal.append([append(1, &[7; 5000])], Box::new(drop));
+        wal.append([append(2, b"in the next segment")], Box::new(drop));
+        disk.kill();
+        disk.open(&name(1)).unwrap().truncate(synced).unwrap();
+        assert!(disk.open(&name(2)).is_ok());
+        let past = start_sized(&disk, Sync::Always, 2, sizes).unwrap().2;
+        assert_eq!((indexes(&past, A), past.distrusted), (vec![0], None));
+    }
+
+    #[test]
     fn a_full_disk_lets_everybody_wait_until_there_is_room() {
         let disk = SimulatedDisk::default();
         let (wal, flusher, _) = start(&disk, Sync::Background, 1).unwrap();

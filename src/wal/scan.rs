@@ -10,7 +10,7 @@ use std::fmt;
 use crate::wal::entries::Entries;
 use crate::wal::ledger::Ledger;
 use crate::wal::record::{HEAD, Kind, Record};
-use crate::wal::segment::{Header, Position, name};
+use crate::wal::segment::{HEADER, Header, Position, name};
 use crate::wal::trust::{Boot, End};
 use crate::wal::{Key, NODE};
 
@@ -62,6 +62,8 @@ pub struct Scan {
     pub cut: Option<Position>,
     /// The last segment read.
     last: Option<u64>,
+    /// Where its last whole record ends. The next segment says whether there were more.
+    ended: Option<Position>,
 }
 
 impl Scan {
@@ -83,6 +85,12 @@ impl Scan {
             self.cut.get_or_insert((number, 0));
             return Ok(None);
         };
+        let leading = first.get(HEADER..).and_then(|bytes| Record::parse(header.mark(), bytes));
+        if let Some(Record { kind: Kind::Truncate, key: NODE, term, index, .. }) = leading
+            && let Some(ended) = self.ended.filter(|ended| *ended < (term, index))
+        {
+            self.cut.get_or_insert(ended);
+        }
         if self.cut.is_none() {
             self.wal = Some(header.wal);
             self.end = Some(End { boot: header.boot, sync: header.sync, stopped: false });
@@ -106,6 +114,7 @@ impl Scan {
 
     /// Ends the segment with all that is behind its last whole record. Zeros are its end; anything else is torn.
     pub fn finish(&mut self, header: &Header, offset: u64, rest: &[u8]) -> Result<(), Corrupt> {
+        self.ended = Some((header.number, offset));
         if rest.iter().any(|byte| *byte != 0) {
             self.cut.get_or_insert((header.number, offset));
         }
@@ -191,7 +200,6 @@ mod tests {
     use crate::id::GroupId;
     use crate::wal::disk::Disk;
     use crate::wal::entries::Reader;
-    use crate::wal::segment::HEADER;
     use crate::wal::simulated::SimulatedDisk;
     use crate::wal::trust::Sync;
     use proptest::prelude::*;

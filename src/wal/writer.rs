@@ -144,6 +144,9 @@ impl Writer {
         let mut put = |record: Record| record.put(mark, &mut self.buffer);
         if cleared {
             put(Record::new(Kind::Cleared, NODE, 0, 0));
+        } else if header.number > self.header.number {
+            // This file may reach the disk before the end of the last one does.
+            put(Record::new(Kind::Truncate, NODE, self.header.number, self.tail.at));
         }
         if let Some(note) = &self.note {
             put(Record { body: [&[], note], ..Record::new(Kind::Note, NODE, 0, 0) });
