@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use crate::bus::Bus;
-use crate::id::{GroupId, MemberId};
+use crate::id::{GroupId, MemberId, NodeId};
 use crate::raft::client::Outside;
 use crate::raft::doubt::Doubt;
 use crate::raft::driver;
@@ -74,7 +74,7 @@ impl Groups {
     fn with(bus: Bus, durable: Option<Arc<Durable>>) -> Groups {
         let members = Arc::<Members>::default();
         let directory = members.clone();
-        bus.serve(RAFT_SERVICE, Arc::new(move |_from, body| Box::pin(answer(directory.clone(), body))));
+        bus.serve(RAFT_SERVICE, Arc::new(move |from, body| Box::pin(answer(directory.clone(), from, body))));
         let sending = Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE));
         let saving = Arc::new(Semaphore::new(1));
         Groups { bus, members, sending, saving, durable }
@@ -248,7 +248,7 @@ pub fn seed_elections(seed: u64) {
     runtime::seed(seed);
 }
 
-async fn answer(members: Arc<Members>, body: Bytes) -> Bytes {
+async fn answer(members: Arc<Members>, from: NodeId, body: Bytes) -> Bytes {
     let refused = |why: String| wire::encode_answer(&Answer::Refused(why));
     let (to, message) = match wire::decode(body) {
         Ok(decoded) => decoded,
@@ -256,7 +256,7 @@ async fn answer(members: Arc<Members>, body: Bytes) -> Bytes {
     };
     let member = members.read().get(&to.group).cloned();
     match member.filter(|there| there.options.member == to.member) {
-        Some(there) => there.answer(message).await,
+        Some(there) => there.answer(from, message).await,
         None => refused(format!("no member {} of {} lives here", to.member, to.group)),
     }
 }

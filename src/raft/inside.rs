@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::id::GroupId;
+use crate::id::{GroupId, NodeId};
 use crate::raft::client::Outside;
 use crate::raft::doubt::{Doubt, asks_for_end};
 use crate::raft::era::Descent;
@@ -81,7 +81,7 @@ impl Inside {
     }
 
     /// Answers another member's message.
-    pub async fn answer(self: &Arc<Self>, message: Message) -> Bytes {
+    pub async fn answer(self: &Arc<Self>, from: NodeId, message: Message) -> Bytes {
         if !message.is_heartbeat() {
             self.stir();
         }
@@ -95,7 +95,7 @@ impl Inside {
             false if self.doubt.lock().is_some_and(|doubt| !doubt.admits(&message)) => {
                 Answer::Refused("this member's log may lack its end: it does not vote for that".into())
             }
-            false if message.leader().is_some_and(|leader| !self.descends(leader)) => {
+            false if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {
                 Answer::Refused("it is not known yet whether this leader has what is committed here".into())
             }
             false

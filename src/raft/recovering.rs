@@ -12,7 +12,7 @@ use openraft::raft::VoteResponse;
 use tokio::time::{Instant, sleep};
 
 use crate::bus::call::{Lane, Peer};
-use crate::id::MemberId;
+use crate::id::{MemberId, NodeId};
 use crate::raft::client::Client;
 use crate::raft::doubt::{Doubt, Finding, Round, question};
 use crate::raft::era::{era_of, term_of};
@@ -31,8 +31,8 @@ const ANOTHER_BAR: Duration = Duration::from_secs(3);
 const REMIND: Duration = Duration::from_secs(10);
 
 impl Inside {
-    /// Whether a leader may be heard. If that is not known yet it is asked, and will try again.
-    pub fn descends(self: &Arc<Self>, leader: &Vote) -> bool {
+    /// Whether a leader, which lives on `node`, may be heard. If that is not known yet it is asked, and will try again.
+    pub fn descends(self: &Arc<Self>, leader: &Vote, node: NodeId) -> bool {
         let (descent, term) = (&self.descent, leader.leader_id.term);
         let heard = descent.heard.load(Ordering::Acquire);
         if term == heard && term == descent.followed.load(Ordering::Acquire) {
@@ -44,7 +44,7 @@ impl Inside {
         match self.log.committed().filter(|id| era_of(term_of(id)) != era_of(term)) {
             None => descent.followed.store(term, Ordering::Release),
             Some(_) if !descent.asking.swap(true, Ordering::AcqRel) => {
-                tokio::spawn(self.clone().ask_for_committed(*leader));
+                tokio::spawn(self.clone().ask_for_committed(*leader, node));
                 return false;
             }
             Some(_) => return false,
@@ -53,7 +53,7 @@ impl Inside {
     }
 
     /// Asks a leader of a later era whether it holds the last entry committed here.
-    async fn ask_for_committed(self: Arc<Self>, leader: Vote) {
+    async fn ask_for_committed(self: Arc<Self>, leader: Vote, node: NodeId) {
         let (member, term) = (leader.leader_id.voted_for, leader.leader_id.term);
         // Asked there, behind whatever an earlier leader has sent.
         let known = self.raft.with_raft_state(move |state| {
@@ -61,15 +61,17 @@ impl Inside {
             (state.local_committed().copied(), members.get_node(&member).cloned())
         });
         let answer = match known.await {
-            Ok((Some(committed), Some(there))) => {
-                let peer = Peer { node: Some(there.node), addr: there.addr };
+            Ok((Some(committed), there)) => {
+                // One that has joined while this member was away is not in its log.
+                let Some(addr) = there.map(|there| there.addr).or(self.outside.bus.find(node).ok()) else {
+                    return self.descent.asking.store(false, Ordering::Release);
+                };
+                let peer = Peer { node: Some(node), addr };
                 let client =
                     Client { outside: self.outside.clone(), target: member, peer, lane: Lane::Control };
                 client.call(Lane::Control, &Message::Continues(committed), ANSWER_TIMEOUT).await.ok()
             }
             Ok((None, _)) => Some(Answer::Continues(true)),
-            // It came while this one was away, for so long that nothing is lost by beginning anew.
-            Ok((_, None)) => Some(Answer::Continues(false)),
             Err(_) => None,
         };
         match answer {

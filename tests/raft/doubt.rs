@@ -85,3 +85,25 @@ fn a_majority_goes_on_after_a_while_and_who_comes_later_with_more_is_over() {
         assert!(matches!(write(&machines.life(leader).group, "and on").await, Outcome::Applied { .. }));
     });
 }
+
+#[test]
+fn who_was_away_follows_a_leader_of_another_era_that_has_joined_meanwhile() {
+    in_virtual_time(async {
+        let mut machines = Machines::start(9, Sync::Background).await;
+        machines.write(payloads(0..50).into_iter()).await;
+        let leader = machines.leader().await;
+        let (away, replaced) = ((leader + 1) % 3, (leader + 2) % 3);
+        machines.write(payloads(50..60).into_iter()).await;
+        machines.all_have(&payloads(0..60)).await;
+        machines.kill(away).await;
+        machines.replace(replaced).await;
+        sleep(SYNCED).await;
+        machines.kill(leader).await;
+        machines.lose_power(3, 1).await;
+        machines.start_one(3).await.unwrap();
+        machines.start_one(away).await.unwrap();
+        sleep(Timing::default().missing_copies).await;
+        machines.write(payloads(60..70).into_iter()).await;
+        machines.all_have(&payloads(0..70)).await;
+    });
+}

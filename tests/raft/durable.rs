@@ -42,20 +42,20 @@ pub struct Life {
     flusher: JoinHandle<()>,
 }
 
-/// Three nodes in a network in memory.
+/// Three nodes in a network in memory, and one more that has not been started.
 pub struct Machines {
     network: Network,
-    disks: [SimulatedDisk; 3],
-    boots: [u128; 3],
+    disks: [SimulatedDisk; 4],
+    boots: [u128; 4],
     sync: Sync,
-    lives: [Option<Life>; 3],
+    lives: [Option<Life>; 4],
 }
 
 impl Machines {
     pub async fn start(seed: u64, sync: Sync) -> Machines {
         seed_elections(seed);
-        let (disks, lives) = (Default::default(), [None, None, None]);
-        let mut machines = Machines { network: network(seed), disks, boots: [1; 3], sync, lives };
+        let (disks, lives) = Default::default();
+        let mut machines = Machines { network: network(seed), disks, boots: [1; 4], sync, lives };
         machines.start_all().await;
         let members = (0..3).map(|n| (11 + n as u64, machines.life(n).node.as_member())).collect();
         machines.life(0).group.initialize(members).await.unwrap();
@@ -88,11 +88,26 @@ impl Machines {
         let flusher = tokio::spawn(flusher.run());
         let (id, addr) = (NodeId::from_bytes([n as u8 + 1; 20]), host(n as u8 + 1));
         let bus = Bus::start(id, Secret::none(), addr, self.network.host(addr)).await.unwrap();
+        // As a node does with all that its topology names.
+        bus.keep(&(1..=self.lives.len() as u8).map(host).filter(|other| *other != addr).collect());
         let groups = Groups::durable(bus.clone(), wal, past.members);
         let node = Node { id, bus, groups };
         let (group, journal) = node.join(11 + n as u64, LOG).await;
         self.lives[n] = Some(Life { node, group, journal, flusher });
         Ok(())
+    }
+
+    /// The fourth machine gets the place of a member that does not lead, and that one's machine is switched off.
+    pub async fn replace(&mut self, n: usize) {
+        self.start_one(3).await.unwrap();
+        let leader = self.life(self.leader().await).group.clone();
+        leader.add_learner(14, self.life(3).node.as_member()).await.unwrap();
+        becomes(&leader, "the learner to catch up", |state| {
+            state.followers.get(&14).is_some_and(|follower| follower.matched == Some(state.last_log))
+        })
+        .await;
+        leader.change_voters((11..=14).filter(|member| *member != 11 + n as u64).collect()).await.unwrap();
+        self.kill(n).await;
     }
 
     /// The process dies.
@@ -118,7 +133,7 @@ impl Machines {
 
     pub async fn leader(&self) -> usize {
         eventually("a leader", || {
-            (0..3).find(|n| {
+            (0..self.lives.len()).find(|n| {
                 let Some(life) = &self.lives[*n] else { return false };
                 life.group.state().borrow().ready && life.group.lease().is_valid(tokio::time::Instant::now())
             })
