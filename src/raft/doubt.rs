@@ -14,6 +14,10 @@
 //!
 //! In the last two cases something acknowledged may be lost, so the promise begins another era (`raft/era`).
 //!
+//! The voters may have changed while it was away, so that too few of those it asks are left. So it also asks each candidate for
+//! its last change of members. One that it lacks itself, of no older term than any it had known, is a bar: such entries are on
+//! the disk before they are acknowledged, so what it has forgotten came earlier.
+//!
 //! [`Timing::missing_copies`]: crate::raft::state::Timing::missing_copies
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::raft::{VoteRequest, VoteResponse};
 
 use crate::id::MemberId;
-use crate::raft::era::{era_of, next_era};
+use crate::raft::era::{era_of, next_era, term_of};
 use crate::raft::types::{LogId, TypeConfig, Vote};
 use crate::raft::wire::Message;
 
@@ -55,6 +59,11 @@ impl Doubt {
             Message::Transfer(_) => false,
             _ => true,
         }
+    }
+
+    /// Whether somebody's last change of members is a bar for this member, whose log ends at `own`.
+    pub fn is_bar(&self, change: End, own: End) -> bool {
+        change > own && change.is_some_and(|id| term_of(&id) >= self.term)
     }
 
     /// Whether a log that ends there has all it may have lacked.
@@ -167,6 +176,14 @@ mod tests {
         doubt.bar = Some(end(7, 40));
         assert!(!doubt.admits(&vote(end(7, 39))) && doubt.admits(&vote(end(7, 40))));
         assert!(!doubt.is_over(end(7, 39)) && doubt.is_over(end(8, 3)));
+    }
+
+    #[test]
+    fn a_change_of_members_that_it_lacks_is_a_bar_unless_others_have_led_since() {
+        let doubt = Doubt::new(7);
+        assert!(doubt.is_bar(end(7, 21), end(7, 20)) && doubt.is_bar(end(8, 5), end(7, 20)));
+        assert!(!doubt.is_bar(end(7, 20), end(7, 20)) && !doubt.is_bar(None, None));
+        assert!(!doubt.is_bar(end(6, 90), end(6, 20)));
     }
 
     #[test]

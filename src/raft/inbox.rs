@@ -72,7 +72,7 @@ impl Inbox {
             Message::Append { request, under_lease } => self.append(raft, request, under_lease).await,
             Message::Vote(request) => raft.vote(request).await.map(Answer::Vote).map_err(stopped),
             Message::PreVote(request) => raft.pre_vote(request).await.map(Answer::Vote).map_err(stopped),
-            Message::Flush(_) => Err("a question for the log".into()),
+            Message::Flush(_) | Message::LastChange => Err("a question for the log".into()),
             Message::Leave(_) | Message::Continues(_) => Err("a question for the leader".into()),
             Message::Transfer(request) => match raft.handle_transfer_leader(request).await {
                 Ok(Ok(())) => Ok(Answer::Accepted),

@@ -92,7 +92,7 @@ impl Inside {
             false if matches!(message, Message::Transfer(_)) && !self.log.takes_entries() => {
                 Answer::Refused("this node cannot lead: its disk takes nothing".into())
             }
-            false if self.doubt.lock().is_some_and(|doubt| !doubt.admits(&message)) => {
+            false if !self.admits(&message, from).await => {
                 Answer::Refused("this member's log may lack its end: it does not vote for that".into())
             }
             false if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {
@@ -108,6 +108,9 @@ impl Inside {
                 true => Answer::Continues(self.log.continues(id)),
                 false => Answer::Refused("this member does not lead".into()),
             },
+            false if matches!(message, Message::LastChange) => {
+                Answer::LastChange(*self.raft.metrics().borrow_watched().membership_config.log_id())
+            }
             false if let Message::Flush(index) = message => match self.log.is_on_disk(index).await {
                 true => Answer::Accepted,
                 false => Answer::Refused("that is not on this disk".into()),

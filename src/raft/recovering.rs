@@ -2,6 +2,7 @@
 //! own log ends when others are, asks the first leader of another era whether it goes on from here (`raft/era`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -62,14 +63,8 @@ impl Inside {
         });
         let answer = match known.await {
             Ok((Some(committed), there)) => {
-                // One that has joined while this member was away is not in its log.
-                let Some(addr) = there.map(|there| there.addr).or(self.outside.bus.find(node).ok()) else {
-                    return self.descent.asking.store(false, Ordering::Release);
-                };
-                let peer = Peer { node: Some(node), addr };
-                let client =
-                    Client { outside: self.outside.clone(), target: member, peer, lane: Lane::Control };
-                client.call(Lane::Control, &Message::Continues(committed), ANSWER_TIMEOUT).await.ok()
+                let addr = there.map(|there| there.addr);
+                self.ask(member, (node, addr), &Message::Continues(committed)).await
             }
             Ok((None, _)) => Some(Answer::Continues(true)),
             Err(_) => None,
@@ -81,6 +76,33 @@ impl Inside {
         }
         self.descent.asking.store(false, Ordering::Release);
         self.wake.notify_one();
+    }
+
+    /// Whether this member may hear a message from `node`. In doubt it first looks for a bar at a candidate (`raft/doubt`).
+    pub async fn admits(&self, message: &Message, node: NodeId) -> bool {
+        let Some(doubt) = *self.doubt.lock() else { return true };
+        if let Message::Vote(request) | Message::PreVote(request) = message
+            && !doubt.admits(message)
+            && request.last_log_id > self.log.last()
+            && let Some(Answer::LastChange(change)) =
+                self.ask(request.vote.leader_id.voted_for, (node, None), &Message::LastChange).await
+            && doubt.is_bar(change, self.log.last())
+        {
+            self.doubt.lock().iter_mut().for_each(|doubt| doubt.bar = Some(change));
+        }
+        self.doubt.lock().is_none_or(|doubt| doubt.admits(message))
+    }
+
+    /// Asks another member. One that has joined while this one was away has no address in its log.
+    async fn ask(
+        &self,
+        member: MemberId,
+        (node, addr): (NodeId, Option<SocketAddr>),
+        message: &Message,
+    ) -> Option<Answer> {
+        let peer = Peer { node: Some(node), addr: addr.or_else(|| self.outside.bus.find(node).ok())? };
+        let client = Client { outside: self.outside.clone(), target: member, peer, lane: Lane::Control };
+        client.call(Lane::Control, message, ANSWER_TIMEOUT).await.ok()
     }
 
     /// Answers a request for a vote for nobody (`raft/doubt`).
@@ -174,9 +196,7 @@ async fn ask_all(
             return Some((id, inside.tell_end(message()).await));
         }
         let Member { node, addr } = membership.get_node(&id)?.clone();
-        let peer = Peer { node: Some(node), addr };
-        let client = Client { outside: inside.outside.clone(), target: id, peer, lane: Lane::Control };
-        client.call(Lane::Control, &message(), ANSWER_TIMEOUT).await.ok().map(|answer| (id, answer))
+        Some((id, inside.ask(id, (node, Some(addr)), &message()).await?))
     };
     let answers = join_all(membership.voter_ids().map(ask)).await.into_iter().flatten();
     let answered =

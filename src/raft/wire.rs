@@ -31,6 +31,7 @@ const SNAPSHOT_END: u8 = 6;
 const FLUSH: u8 = 7;
 const LEAVE: u8 = 8;
 const CONTINUES: u8 = 9;
+const LAST_CHANGE: u8 = 10;
 
 pub const BLANK: u8 = 0;
 pub const NORMAL: u8 = 1;
@@ -60,6 +61,8 @@ pub enum Message {
     Leave(MemberId),
     /// Does the log that you lead with go on from this entry, the last one committed here?
     Continues(LogId),
+    /// Which is the last entry in your log that changes the members? Older nodes refuse it, and the asker does without.
+    LastChange,
     /// The next chunk of a snapshot; number 0 begins one.
     SnapshotChunk {
         /// Names the transfer: the sending member and its count.
@@ -111,6 +114,8 @@ pub enum Answer {
     Accepted,
     /// Whether it does.
     Continues(bool),
+    /// This one.
+    LastChange(Option<LogId>),
     /// It cannot be: no such member here, stopped, out of order, not understood.
     Refused(String),
 }
@@ -168,6 +173,7 @@ pub fn encode(to: Address, message: &Message) -> Bytes {
             head(CONTINUES);
             put_log_id(&mut out, Some(id));
         }
+        Message::LastChange => head(LAST_CHANGE),
         Message::SnapshotChunk { transfer, number, chunk } => {
             head(SNAPSHOT_CHUNK);
             put_transfer(&mut out, *transfer);
@@ -218,6 +224,7 @@ pub fn decode(mut input: Bytes) -> Result<(Address, Message), Malformed> {
         FLUSH => Message::Flush(input.try_get_u64()?),
         LEAVE => Message::Leave(input.try_get_u64()?),
         CONTINUES => Message::Continues(log_id(&mut input)?.ok_or(Malformed("no entry"))?),
+        LAST_CHANGE => Message::LastChange,
         SNAPSHOT_CHUNK => Message::SnapshotChunk {
             transfer: transfer(&mut input)?,
             number: input.try_get_u32()?,
@@ -259,6 +266,10 @@ pub fn encode_answer(answer: &Answer) -> Bytes {
         Answer::Continues(yes) => {
             out.put_u8(8);
             out.put_u8(u8::from(*yes));
+        }
+        Answer::LastChange(id) => {
+            out.put_u8(9);
+            put_log_id(&mut out, id.as_ref());
         }
         Answer::Refused(why) => {
             out.put_u8(7);
@@ -312,6 +323,7 @@ pub fn decode_answer(mut input: Bytes) -> Result<Answer, Malformed> {
         6 => Answer::Accepted,
         7 => Answer::Refused(String::from_utf8_lossy(&input).into_owned()),
         8 => Answer::Continues(input.try_get_u8()? != 0),
+        9 => Answer::LastChange(log_id(&mut input)?),
         _ => return Err(Malformed("unknown answer")),
     })
 }
@@ -447,6 +459,7 @@ mod tests {
             Message::Flush(9),
             Message::Leave(3),
             Message::Continues(id(5, 13)),
+            Message::LastChange,
             Message::SnapshotChunk { transfer: (1, 2), number: 3, chunk: Bytes::from_static(b"chunk") },
             Message::SnapshotEnd { transfer: (1, 2), chunks: 4, vote, meta },
         ];
@@ -468,6 +481,7 @@ mod tests {
             Answer::Accepted,
             Answer::Continues(true),
             Answer::Continues(false),
+            Answer::LastChange(Some(id(1, 2))),
             Answer::Refused("gone".into()),
         ];
         for answer in answers {

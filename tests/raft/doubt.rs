@@ -107,3 +107,21 @@ fn who_was_away_follows_a_leader_of_another_era_that_has_joined_meanwhile() {
         machines.all_have(&payloads(0..70)).await;
     });
 }
+
+#[test]
+fn who_lost_power_votes_for_a_member_that_has_joined_meanwhile() {
+    in_virtual_time(async {
+        let mut machines = Machines::start(10, Sync::Background).await;
+        machines.write(payloads(0..50).into_iter()).await;
+        machines.all_have(&payloads(0..50)).await;
+        let leader = machines.leader().await;
+        let (away, replaced) = ((leader + 1) % 3, (leader + 2) % 3);
+        machines.lose_power(away, 1).await;
+        machines.replace(replaced).await;
+        machines.write(payloads(50..60).into_iter()).await;
+        machines.kill(leader).await;
+        machines.start_one(away).await.unwrap();
+        machines.write(payloads(60..70).into_iter()).await;
+        machines.all_have(&payloads(0..70)).await;
+    });
+}
