@@ -9,6 +9,7 @@ mod failover;
 mod forming;
 mod growing;
 mod health;
+mod identity;
 mod invalidations;
 mod large;
 mod migrations;

@@ -24,6 +24,8 @@ pub struct Cluster {
     pub version: Option<u16>,
     /// Words in front of a node's command line, by its number.
     pub through: BTreeMap<usize, Vec<String>>,
+    /// What seeds are called in place of 127.0.0.1, by their numbers.
+    pub names: BTreeMap<usize, String>,
     /// The text of their configuration file in place of seeds.
     file: Option<&'static str>,
     nodes: Vec<Option<Child>>,
@@ -81,8 +83,8 @@ impl Cluster {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let ports = ports(nodes);
         let nodes: Vec<Option<Child>> = (0..nodes).map(|_| None).collect();
-        let through = BTreeMap::new();
-        Cluster { dir, ports, version, through, flags, own_flags, file: None, nodes }
+        let (through, names) = Default::default();
+        Cluster { dir, ports, version, through, names, flags, own_flags, file: None, nodes }
     }
 
     /// One more, which knows those that are there; its number.
@@ -107,7 +109,8 @@ impl Cluster {
         let dir = self.dir.join(n.to_string());
         std::fs::create_dir_all(&dir).unwrap();
         let log = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("log")).unwrap();
-        let seeds = self.ports.iter().map(|port| format!("127.0.0.1:{port}"));
+        let host = |n| self.names.get(&n).map_or("127.0.0.1", String::as_str);
+        let seeds = self.ports.iter().enumerate().map(|(n, port)| format!("{}:{port}", host(n)));
         let seeds =
             ["--cluster-enabled", "yes", "--cluster-seeds"].map(str::to_owned).into_iter().chain(seeds);
         let configured: Vec<String> = match self.file {
@@ -169,6 +172,21 @@ impl Cluster {
 
     pub fn log(&self, n: usize) -> String {
         std::fs::read_to_string(self.dir.join(n.to_string()).join("log")).unwrap()
+    }
+
+    #[track_caller]
+    pub fn eventually(&self, what: &str, holds: impl Fn() -> bool) {
+        let begun = Instant::now();
+        while !holds() {
+            assert!(begun.elapsed() < LIMIT, "in vain: {what}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Waits until a node's log has these words.
+    #[track_caller]
+    pub fn says(&self, n: usize, words: &str) {
+        self.eventually(&format!("node {n} says {words:?}"), || self.log(n).contains(words));
     }
 
     /// A request to whoever serves it, in time.

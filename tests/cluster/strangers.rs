@@ -2,21 +2,12 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
-use crate::nodes::{Cluster, LIMIT, NODES};
+use crate::nodes::{Cluster, NODES};
 
 const OLD: &[&str] = &["--cluster-secret", "old"];
 const BOTH: &[&str] = &["--cluster-secret", "new", "old"];
 const NEW: &[&str] = &["--cluster-secret", "new"];
-
-fn wait_for(cluster: &Cluster, n: usize, words: &str) {
-    let begun = Instant::now();
-    while !cluster.log(n).contains(words) {
-        assert!(begun.elapsed() < LIMIT, "node {n} does not say {words:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 #[test]
 fn a_node_with_another_secret_stays_outside_and_both_sides_say_why() {
@@ -25,8 +16,8 @@ fn a_node_with_another_secret_stays_outside_and_both_sides_say_why() {
     cluster.kill(2);
     std::fs::remove_dir_all(cluster.dir.join("2")).unwrap();
     cluster.run_with(2, NEW);
-    wait_for(&cluster, 2, "no connection to a node: the two nodes have different secrets");
-    wait_for(&cluster, 0, "a connection to the node bus is refused: the two nodes have different secrets");
+    cluster.says(2, "no connection to a node: the two nodes have different secrets");
+    cluster.says(0, "a connection to the node bus is refused: the two nodes have different secrets");
     cluster.write(50..60);
     assert!(!cluster.log(2).contains("is let into cluster"), "{}", cluster.log(2));
     assert!(cluster.log(0).matches("different secrets").count() < 10, "{}", cluster.log(0));
