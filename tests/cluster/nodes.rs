@@ -122,7 +122,7 @@ impl Cluster {
             None => seeds.collect(),
         };
         let mut line = self.through.get(&n).cloned().unwrap_or_default();
-        line.push(env!("CARGO_BIN_EXE_slotcast").into());
+        line.push(std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into()));
         let child = Command::new(&line[0])
             .args(&line[1..])
             .args(configured)
