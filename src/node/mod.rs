@@ -110,7 +110,11 @@ impl Node {
         let server = Arc::new(server(config.clone(), users, rooms, &hosted, cluster.as_ref(), certificates));
         if let Some(cluster) = &cluster {
             server.context.users.replicate(cluster.changes.clone());
-            tokio::spawn(follow_users(server.context.clone(), cluster.changed.clone()));
+            tokio::spawn(follow_users(
+                server.context.clone(),
+                cluster.changed.clone(),
+                cluster.caught_up.clone(),
+            ));
         }
         let threads = IoThreads::start(config.startup.threads(), &server)
             .map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -209,14 +213,26 @@ fn listen(config: &Config, port: u16) -> io::Result<Vec<TcpListener>> {
 }
 
 /// Lets the users be those of the metadata group, for ever. Connections look whether theirs is concerned.
-async fn follow_users(context: Arc<Context>, mut changes: watch::Receiver<u64>) {
+async fn follow_users(
+    context: Arc<Context>,
+    mut changes: watch::Receiver<u64>,
+    mut caught_up: watch::Receiver<Option<u64>>,
+) {
     loop {
         // Seen first, then read: whatever changes from here on is noticed.
         changes.borrow_and_update();
-        if context.view().is_some_and(|view| context.users.adopt(&view.topology.accounts)) {
+        let revision = *caught_up.borrow_and_update();
+        let Some(topology) = context.view().map(|view| view.topology.clone()) else { return };
+        let is_behind = topology.nodes.is_empty()
+            || revision.is_none_or(|revision| topology.accounts.revision < revision);
+        if context.users.adopt(&topology.accounts, is_behind) {
             context.clients.wake_all();
         }
-        if changes.changed().await.is_err() {
+        let changed = tokio::select! {
+            changed = changes.changed() => changed,
+            changed = caught_up.changed() => changed,
+        };
+        if changed.is_err() {
             return;
         }
     }

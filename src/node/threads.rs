@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures::future::{join, join4};
+use futures::future::{join, join3, join4};
 use rand::RngCore;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{self, Receiver, Sender, channel};
@@ -91,6 +91,8 @@ pub struct ClusterThread {
     pub view: Arc<ArcSwap<View>>,
     /// Changes with it.
     pub changed: watch::Receiver<u64>,
+    /// The revision of the users when this node had caught up with the metadata group; none: it has not yet.
+    pub caught_up: watch::Receiver<Option<u64>>,
     /// To the other nodes.
     pub bus: Bus,
     /// What tools say to the node while it belongs to no cluster.
@@ -119,17 +121,18 @@ impl ClusterThread {
         let (changes, proposals) = mpsc::channel(PROPOSALS);
         let (takeovers, partings) = mpsc::channel(1);
         let (started, running) = oneshot::channel();
+        let (catching_up, caught_up) = watch::channel(None);
         let runtime = Builder::new_current_thread().thread_stack_size(STACK).enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
         let (config, hosted) = (config.clone(), hosted.clone());
-        let wanted = Wanted { started, wishes, proposals, partings, stopping };
+        let wanted = Wanted { started, catching_up, wishes, proposals, partings, stopping };
         let transport = transport(&config, certificates);
         let body = move || runtime.block_on(live(config, hosted, carrier, transport, wanted));
         let thread = std::thread::Builder::new().name("cluster".into()).stack_size(STACK).spawn(body);
         thread.map_err(|error| format!("cannot start a thread: {error}"))?;
         let Running { me, view, changed, bus, gathering, disk } =
             running.await.map_err(|_| "the cluster's thread has ended")??;
-        Ok(Self { me, view, changed, bus, gathering, disk, homes, changes, takeovers, stop })
+        Ok(Self { me, view, changed, caught_up, bus, gathering, disk, homes, changes, takeovers, stop })
     }
 
     /// Hands leaderships over and leaves in order.
@@ -154,6 +157,7 @@ struct Running {
 /// What the rest of the node wants of the thread: to hear that it runs, homes for shards, another topology, an end.
 struct Wanted {
     started: oneshot::Sender<Result<Running, String>>,
+    catching_up: watch::Sender<Option<u64>>,
     wishes: mpsc::Receiver<GroupId>,
     proposals: mpsc::Receiver<Proposed>,
     partings: mpsc::Receiver<Takeover>,
@@ -175,7 +179,7 @@ async fn live(
     transport: Arc<dyn Transport>,
     wanted: Wanted,
 ) {
-    let Wanted { started, mut wishes, mut proposals, mut partings, mut stopping } = wanted;
+    let Wanted { started, catching_up, mut wishes, mut proposals, mut partings, mut stopping } = wanted;
     // Held until the thread ends.
     let held = lock(Path::new(&config.startup.dir));
     let entered = match &held {
@@ -216,7 +220,7 @@ async fn live(
             let _ = done.send(cluster.go_alone(&region, hosted.clock.now()).await);
         }
     };
-    let change = join(change, take_over);
+    let change = join3(change, take_over, tell_caught_up(&cluster, &catching_up));
     let shape = Shape { shards: config.startup.cluster_shards, copies: config.startup.cluster_copies };
     let arrange = join(migrate(&cluster, &hosted, config.clone()), cluster.arrange(hosted.clock, shape));
     let stop = tokio::select! {
@@ -232,6 +236,29 @@ async fn live(
     cluster.stop().await;
     if let Some(done) = stop {
         let _ = done.send(());
+    }
+}
+
+/// Between two looks whether this node has caught up with the metadata group.
+const GLANCE: Duration = Duration::from_millis(10);
+
+/// See [`ClusterThread::caught_up`]. Its own log doesn't tell: users may have been changed while it was away.
+async fn tell_caught_up(cluster: &Cluster, told: &watch::Sender<Option<u64>>) {
+    let mut topology = cluster.topology();
+    loop {
+        let is_current =
+            cluster.groups().iter().any(|group| group.id() == GroupId::META && group.as_of().is_some());
+        let now = topology.borrow().clone();
+        if !is_current || now.nodes.is_empty() {
+            tokio::time::sleep(GLANCE).await;
+            continue;
+        }
+        told.send_replace(Some(now.accounts.revision));
+        // A node that begins anew knows nothing again.
+        if topology.wait_for(|topology| topology.nodes.is_empty()).await.is_err() {
+            return;
+        }
+        told.send_replace(None);
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::Guard;
-use slotcast_wire::args::Args;
+use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
@@ -34,6 +34,7 @@ use crate::server::{SINGLE, Server, asker};
 use crate::session::entry::Entry;
 use crate::session::migration::Migration;
 use crate::session::reading::Reading;
+use crate::session::rights::NO_AUTH;
 use crate::session::table::entry_of;
 use crate::session::transaction::{Queued, Watched};
 use crate::session::users::wish::Wish;
@@ -73,8 +74,8 @@ pub enum Step {
     Wait(Copies),
     /// XREAD BLOCK.
     Read(Box<Reading>),
-    /// ACL SETUSER and its kin, in a cluster.
-    ChangeUsers(Box<Wish>),
+    /// ACL SETUSER and its kin, in a cluster; with the request, which is asked for again.
+    ChangeUsers(Box<(Wish, OwnedArgs)>),
     /// CLUSTER HEALTH.
     Examine,
     /// CLUSTER MIGRATESLOTS and its kin.
@@ -232,7 +233,7 @@ impl<'a> Dispatch<'a> {
         self.session.last_command = entry.name;
         if !self.session.login.is_authenticated() && !entry.command.flags.has(Flags::NO_AUTH) {
             self.spoil();
-            return self.error(&CommandError::text("NOAUTH Authentication required."));
+            return self.error(&NO_AUTH);
         }
         if let Err(denied) = self.session.admit(&self.server.context, entry, args) {
             self.spoil();
@@ -282,7 +283,7 @@ impl<'a> Dispatch<'a> {
                 Step::Done
             }
             Ok(Verdict::Read(reading)) => Step::Read(reading),
-            Ok(Verdict::ChangeUsers(wish)) => Step::ChangeUsers(wish),
+            Ok(Verdict::ChangeUsers(wish)) => Step::ChangeUsers(Box::new((*wish, args.iter().collect()))),
             Ok(Verdict::Examine) => Step::Examine,
             Ok(Verdict::Migrate(migration)) => match self.target(entry.command, args, None) {
                 Ok(_) => Step::Migrate(migration),

@@ -10,6 +10,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::future::join_all;
+use slotcast_wire::args::Args;
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Request, RequestParser};
@@ -32,6 +33,7 @@ use crate::session::clients::Unblocked;
 use crate::session::log_stream::NO_PREFIX;
 use crate::session::proposed::Failure;
 use crate::session::reading::Reading;
+use crate::session::rights::NO_AUTH;
 use crate::session::tracking::Scope;
 use crate::session::transaction::Queued;
 use crate::session::users::wish::Wish;
@@ -194,8 +196,8 @@ impl Connection {
                 self.read_log(reading).await;
                 Deferred::Answered { consumed: 0 }
             }
-            Pending::Step(Step::ChangeUsers(wish), _) => {
-                self.change_users(wish).await;
+            Pending::Step(Step::ChangeUsers(asked), _) => {
+                self.change_users(&asked.0, asked.1.as_args()).await;
                 Deferred::Answered { consumed: 0 }
             }
             Pending::Step(Step::Examine, _) => self.tell_health().await,
@@ -451,6 +453,10 @@ impl Connection {
             if !goes_on {
                 return self.answer_down();
             }
+            self.session.renew_rights(&self.server.context);
+            if !self.session.login.is_authenticated() {
+                return Reply::new(&mut self.output, self.session.proto).error(&NO_AUTH.0);
+            }
         }
     }
 }
@@ -458,11 +464,15 @@ impl Connection {
 /// Changes that others may make first before this one is given up.
 const ATTEMPTS: usize = 100;
 
+/// Until then it is not known who may change users.
+const BEHIND: CommandError =
+    CommandError::text("CLUSTERDOWN Users cannot be changed before this node has caught up with its cluster");
+
 /// ACL SETUSER, DELUSER and LOAD in a cluster: a connection that waits until the change holds.
 impl Connection {
     /// Works a change of the users out, again if another one comes first, and answers when it holds.
-    pub(super) async fn change_users(&mut self, wish: &Wish) {
-        let changed = self.changed_users(wish).await;
+    pub(super) async fn change_users(&mut self, wish: &Wish, request: Args<'_>) {
+        let changed = self.changed_users(wish, request).await;
         let mut reply = Reply::new(&mut self.output, self.session.proto);
         match changed {
             Ok(change) => wish.confirm(&change, &mut reply),
@@ -473,10 +483,21 @@ impl Connection {
         }
     }
 
-    async fn changed_users(&self, wish: &Wish) -> Result<AccountsChange, CommandError> {
-        let users = &self.server.context.users;
+    async fn changed_users(
+        &mut self,
+        wish: &Wish,
+        request: Args<'_>,
+    ) -> Result<AccountsChange, CommandError> {
+        let context = self.server.context.clone();
+        let users = &context.users;
         for _ in 0..ATTEMPTS {
-            let change = wish.change(users)?;
+            if !users.catch_up().await {
+                return Err(BEHIND);
+            }
+            let change = wish.change(users);
+            // Asked behind it: the change only counts if it was worked out from the newest users.
+            self.session.admit_again(&context, request)?;
+            let change = change?;
             if change.is_empty() {
                 return Ok(change);
             }

@@ -250,6 +250,11 @@ impl Clients {
         self.strangers.lock().remove(&id);
     }
 
+    /// A connection has to say who it is after all.
+    pub fn distrust(&self, client: &Arc<Client>) {
+        self.strangers.lock().insert(client.id, client.clone());
+    }
+
     /// Whether one more may connect. Where `limit` is reached, the oldest stranger gives way: nobody keeps others out who
     /// doesn't know a password.
     pub fn has_room(&self, limit: usize) -> bool {

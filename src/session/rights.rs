@@ -12,11 +12,14 @@ use crate::session::Session;
 use crate::session::client_line::line;
 use crate::session::context::Context;
 use crate::session::entry::Entry;
+use crate::session::table::entry_of;
 use crate::session::tracking::Scope;
 use crate::session::users::admission::{admit, may_hear};
 use crate::session::users::denials::{Denial, MAX_OBJECT};
 use crate::session::users::login::Login;
 
+/// The answer to who has not said who it is.
+pub const NO_AUTH: CommandError = CommandError::text("NOAUTH Authentication required.");
 const WRONG_PASSWORD: CommandError =
     CommandError::text("WRONGPASS invalid username-password pair or user is disabled.");
 
@@ -59,8 +62,11 @@ impl Session {
 
     #[cold]
     fn look_again(&mut self, context: &Context) {
+        let was_in = self.login.is_authenticated();
         if self.login.renew(&context.users).is_err() || !self.may_go_on_listening() {
             self.client.kill();
+        } else if was_in && !self.login.is_authenticated() {
+            context.clients.distrust(&self.client);
         }
         self.make_known(context);
     }
@@ -73,6 +79,9 @@ impl Session {
     }
 
     fn may_go_on_listening(&self) -> bool {
+        if !self.login.is_authenticated() {
+            return self.subscriptions.is_empty() && !self.tracking.on && self.following.is_none();
+        }
         let user = self.login.user();
         let admits = |kind, name: &[u8]| {
             user.selectors().any(|selector| selector.admits_channel(name, kind == Kind::Pattern))
@@ -94,7 +103,8 @@ impl Session {
     fn hears(&self, prefixes: &[impl AsRef<[u8]>]) -> bool {
         let user = self.login.user();
         let all = prefixes.is_empty().then_some(&b""[..]);
-        prefixes.iter().map(AsRef::as_ref).chain(all).all(|prefix| may_hear(user, prefix))
+        self.login.is_authenticated()
+            && prefixes.iter().map(AsRef::as_ref).chain(all).all(|prefix| may_hear(user, prefix))
     }
 
     /// The same, as a request's answer. Such streams tell the names of keys that were never read.
@@ -151,6 +161,16 @@ impl Session {
             return Ok(());
         }
         admit(self.login.user(), entry.name, entry.command, args)
+    }
+
+    /// Asks again, by the users as they are now, for a request that has waited.
+    pub fn admit_again(&mut self, context: &Context, args: Args<'_>) -> Result<(), CommandError> {
+        self.renew_rights(context);
+        if !self.login.is_authenticated() {
+            return Err(NO_AUTH);
+        }
+        let entry = entry_of(args)?;
+        self.admits(entry, args).map_err(|denied| denied.error(entry.name))
     }
 
     /// What a command's script may call ([`permit`](crate::command::permit)); none: everything, or it runs no script.

@@ -145,3 +145,48 @@ async fn a_near_cache_logs_in_and_keeps_what_its_user_may_read() {
         assert!(begun.elapsed() < LIMIT, "it is served from this process");
     }
 }
+
+/// A connection to a node that has just been started, and its answer to a first request.
+fn early(port: u16, request: &str, expected: &str) -> Connection {
+    let begun = Instant::now();
+    while ask(port, &["PING"]).is_err() {
+        assert!(begun.elapsed() < LIMIT, "the node does not answer");
+    }
+    let mut connection = Connection::open(port);
+    assert_eq!(connection.ask(request), expected, "{request}");
+    connection
+}
+
+#[test]
+fn logins_at_a_node_that_starts_are_checked_again_when_it_has_caught_up() {
+    let users = ["boss", "changed", "deleted", "off"].map(|name| format!("{name} on >pw ~* &* +@all"));
+    let flags: Vec<&str> = users.iter().flat_map(|user| ["--user", user]).collect();
+    let mut cluster = Cluster::start("users-early", &flags);
+    let ports = cluster.ports.clone();
+    // Its own log has none of the changes, and the others cannot tell it before they are back.
+    cluster.kill(0);
+    for change in ["SETUSER changed resetpass >new", "SETUSER off off", "SETUSER default resetpass >new"] {
+        until(ports[1], "AUTH boss pw", &format!("ACL {change}"), "+OK");
+    }
+    until(ports[1], "AUTH boss pw", "ACL DELUSER deleted", ":");
+    (1..NODES).for_each(|n| cluster.kill(n));
+    cluster.run(0);
+    let [mut boss, mut changed, mut deleted, mut off] =
+        ["boss", "changed", "deleted", "off"].map(|name| early(ports[0], &format!("AUTH {name} pw"), "+OK"));
+    let mut default = early(ports[0], "PING", "+PONG");
+    let mut subscriber = early(ports[0], "SUBSCRIBE news", "*3");
+    assert!(boss.ask("CLUSTER MYID").starts_with('$') && !boss.line().is_empty(), "an operator is served");
+    deleted.send("ACL SETUSER evil on nopass +@all\r\n");
+    changed.send("ACL SETUSER evil on nopass +@all\r\n");
+    (1..NODES).for_each(|n| cluster.run(n));
+    for connection in [&mut changed, &mut deleted, &mut off, &mut subscriber] {
+        let mut lines = std::iter::repeat_with(|| connection.line()).take_while(|line| !line.is_empty());
+        assert!(lines.all(|line| line != "+OK"), "it is closed, and has changed nothing");
+    }
+    assert!(default.ask("PING").starts_with("-NOAUTH"));
+    assert_eq!(default.ask("AUTH new"), "+OK");
+    assert_eq!(boss.ask("ACL GETUSER evil"), "$-1");
+    // From here on it is as ever: who is in stays.
+    until(ports[0], "AUTH new", "ACL SETUSER boss resetpass", "+OK");
+    assert_eq!(boss.ask("PING"), "+PONG");
+}

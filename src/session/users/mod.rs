@@ -40,6 +40,8 @@ use crate::topology::change::Change;
 
 /// How long a change is waited for: proposing gives up by itself a little earlier.
 const TIMEOUT: Duration = Duration::from_secs(6);
+/// How long a change waits for this node to catch up with its cluster; then it is refused.
+const CATCH_UP: Duration = Duration::from_secs(4);
 /// The user that every connection begins as. It can be turned off, not deleted.
 pub const DEFAULT: &[u8] = b"default";
 
@@ -54,7 +56,7 @@ pub struct Users {
     table: ArcSwap<Table>,
     /// Changes with each table.
     version: AtomicU64,
-    /// The revision of the accounts that the table was made from.
+    /// The revision of the accounts that the table was made from; sent with each table.
     revisions: watch::Sender<u64>,
     /// Takes changes to the metadata group; none: a single node's changes are its own.
     proposals: OnceLock<mpsc::Sender<Proposed>>,
@@ -68,6 +70,8 @@ struct Facts {
     configured: Rules,
     requirepass: String,
     accounts: Accounts,
+    /// See [`Table::is_behind`].
+    is_behind: bool,
 }
 
 /// All users at one moment.
@@ -75,6 +79,8 @@ struct Facts {
 pub struct Table {
     /// Of the accounts it was made from.
     pub revision: u64,
+    /// This node has not caught up with its cluster yet: users and passwords may have been taken away since.
+    pub is_behind: bool,
     /// By name.
     pub users: BTreeMap<Vec<u8>, Known>,
 }
@@ -104,7 +110,7 @@ impl Users {
     pub fn new(config: &Config, vocabulary: &'static Vocabulary, mut configured: Rules) -> Arc<Self> {
         let requirepass = config.live().requirepass.clone();
         configured.entry(DEFAULT.to_vec()).or_insert_with(|| default_rules(&requirepass, vocabulary));
-        let facts = Facts { configured, requirepass, accounts: Accounts::default() };
+        let facts = Facts { configured, requirepass, accounts: Accounts::default(), is_behind: false };
         let users = Arc::new(Self {
             vocabulary,
             facts: Mutex::new(facts),
@@ -145,10 +151,18 @@ impl Users {
         self.table.load().users.get(name).cloned()
     }
 
-    /// From now on changes go to the metadata group.
+    /// From now on changes go to the metadata group, of which nothing is known yet.
     pub fn replicate(&self, proposals: mpsc::Sender<Proposed>) {
         // It is set once, when the node starts.
         let _ = self.proposals.set(proposals);
+        self.adopt(&Accounts::default(), true);
+    }
+
+    /// Waits until the table [is not behind](Table::is_behind); false: it still is.
+    pub async fn catch_up(&self) -> bool {
+        let mut revisions = self.revisions.subscribe();
+        let caught_up = revisions.wait_for(|_| !self.table.load().is_behind);
+        tokio::time::timeout(CATCH_UP, caught_up).await.is_ok()
     }
 
     /// Whether they do.
@@ -239,11 +253,11 @@ impl Users {
     }
 
     /// Takes over what the metadata group says; whether that is anything new.
-    pub fn adopt(&self, accounts: &Accounts) -> bool {
+    pub fn adopt(&self, accounts: &Accounts, is_behind: bool) -> bool {
         let mut facts = self.facts.lock();
-        let changed = facts.accounts != *accounts;
+        let changed = facts.accounts != *accounts || facts.is_behind != is_behind;
         if changed {
-            facts.accounts = accounts.clone();
+            (facts.accounts, facts.is_behind) = (accounts.clone(), is_behind);
             self.publish(&facts);
         }
         changed
@@ -267,7 +281,8 @@ impl Users {
                 put(to_bytes(name), account.since, rules.iter().map(|rule| to_bytes(rule)).collect());
             }
         }
-        self.table.store(Arc::new(Table { revision: facts.accounts.revision, users }));
+        let table = Table { revision: facts.accounts.revision, is_behind: facts.is_behind, users };
+        self.table.store(Arc::new(table));
         self.version.fetch_add(1, Ordering::Release);
         self.revisions.send_replace(facts.accounts.revision);
     }

@@ -122,7 +122,12 @@ impl User {
 
     /// Whether this password lets somebody in. Hashes are compared: how long that takes tells nothing of a password.
     pub fn accepts(&self, password: &[u8]) -> bool {
-        self.enabled && (self.open || self.passwords.contains(&hash(password)))
+        self.accepts_hash(&hash(password))
+    }
+
+    /// The same for a password's [`hash`].
+    pub fn accepts_hash(&self, hash: &str) -> bool {
+        self.enabled && (self.open || self.passwords.iter().any(|known| known == hash))
     }
 
     /// Whether it may log in at all.
