@@ -1,10 +1,11 @@
 //! A connection that waits for an element or an entry (BLPOP and its kin, XREAD, XREADGROUP): until it is served, its time
-//! is over, somebody unblocks it, the shard has another leader, or it closes.
+//! is over, somebody unblocks it, the shard has another leader, its user loses the right, or it closes.
 //!
 //! Whose turn it is, the shard knows (`shard::waiters`). Whoever is asked just now awaits the outcome first, whatever else
 //! happens: an element that its client doesn't take any more is put back.
 
 use std::sync::{Arc, LazyLock};
+use std::task::Poll;
 
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
@@ -126,9 +127,12 @@ impl Connection {
                     end = self.end_of_wait(until, (place.shard.id, slot), reads) => place.end = Some(end),
                 }
             }
-            if let Some(End::Rerouted) = place.end
-                && self.may_stay((place.shard.id, slot), reads)
-            {
+            let stays = match place.end {
+                Some(End::Rerouted) => self.may_stay((place.shard.id, slot), reads),
+                Some(End::UsersChanged) => self.is_admitted(place),
+                _ => false,
+            };
+            if stays {
                 place.end = None;
                 place.shard.look_for(&place.waiter);
                 continue;
@@ -143,11 +147,16 @@ impl Connection {
                     Reply::new(&mut self.output, self.session.proto).null_array();
                 }
                 End::Unblocked(Unblocked::WithError) => self.answer_unblocked(),
-                End::Rerouted => return Deferred::Again,
+                End::Rerouted | End::UsersChanged => return Deferred::Again,
                 End::Gone => return Deferred::Close,
             }
             return Deferred::Answered { consumed };
         }
+    }
+
+    /// Whether its user may still have what is waited for.
+    fn is_admitted(&mut self, place: &Place) -> bool {
+        self.session.admit_again(&self.server.context, place.waiter.request().1).is_ok()
     }
 
     /// Whether this node still serves what is waited for.
@@ -176,18 +185,25 @@ impl Connection {
                 None => std::future::pending().await,
             }
         };
+        let users_changed = std::future::poll_fn(|task| {
+            // Whoever changes users wakes all clients.
+            self.session.client.register(task.waker());
+            let is_outdated = self.session.login.is_outdated(&self.server.context.users);
+            if is_outdated { Poll::Ready(()) } else { Poll::Pending }
+        });
         tokio::select! {
             biased;
             how = self.unblocked() => End::Unblocked(how),
             () = self.socket.gone() => End::Gone,
             () = rerouted => End::Rerouted,
             () = time_over => End::TimeOver,
+            () = users_changed => End::UsersChanged,
         }
     }
 
-    /// Answers with the element, or puts it back if the client has gone meanwhile.
+    /// Answers with the element, or puts it back if the client has gone or lost the right meanwhile.
     fn take_element(&mut self, place: &Place, bytes: &[u8], index: u64, consumed: usize) -> Deferred {
-        if self.session.client.is_killed() || self.socket.is_abandoned() {
+        if !self.is_admitted(place) || self.session.client.is_killed() || self.socket.is_abandoned() {
             if let Some(request) = undo(place.waiter.request().1, bytes) {
                 place.shard.put_back(&request);
             }

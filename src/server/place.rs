@@ -36,5 +36,7 @@ pub(super) enum End {
     Unblocked(Unblocked),
     /// The shard may have another leader.
     Rerouted,
+    /// Its user may have other rights.
+    UsersChanged,
     Gone,
 }

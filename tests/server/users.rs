@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use slotcast_wire::args::OwnedArgs;
 
-use crate::node::{Client, Node};
+use crate::node::{Client, Node, until};
 
 const DENIED_KEY: &str =
     "(error) NOPERM this user has no permissions to access one of the keys used as arguments";
@@ -198,4 +198,32 @@ fn a_script_may_do_what_its_user_may() {
     }
     admin.ask("ACL SETUSER bob -set");
     assert!(user.ask("FCALL any 0 set a 2").contains(command));
+}
+
+/// Sends a request that waits, and sees that it is the only one that does.
+fn wait(user: &mut Client, admin: &mut Client, request: &str) {
+    user.send(format!("{request}\r\n").as_bytes());
+    until("it does not wait", || admin.ask("INFO clients").contains("blocked_clients:1"));
+}
+
+fn next(client: &mut Client) -> String {
+    client.next().map_or("closed".into(), |frame| frame.to_string())
+}
+
+#[test]
+fn who_waits_for_an_element_does_so_only_while_it_has_the_right() {
+    let (_node, mut admin, mut user) = limited("~* +@all");
+    wait(&mut user, &mut admin, "XREAD BLOCK 0 STREAMS s $");
+    pipelined(&mut admin, &["ACL SETUSER bob -get", "XADD s * a entry"]);
+    assert!(next(&mut user).contains("entry"), "another change of its user costs it nothing");
+    for request in ["BLPOP q 0", "XREAD BLOCK 0 STREAMS s $"] {
+        wait(&mut user, &mut admin, request);
+        admin.ask("ACL SETUSER bob resetkeys");
+        assert_eq!(next(&mut user), DENIED_KEY);
+        admin.ask("ACL SETUSER bob ~*");
+    }
+    wait(&mut user, &mut admin, "BLPOP q 0");
+    pipelined(&mut admin, &["ACL DELUSER bob", "RPUSH q secret"]);
+    assert_eq!(next(&mut user), "closed");
+    until("the element is lost", || admin.ask("LLEN q") == "(integer) 1");
 }
