@@ -293,6 +293,7 @@ impl<'a> Dispatch<'a> {
             Ok(Verdict::ChangeTopology(change)) => Step::ChangeTopology(change),
             Ok(Verdict::TakeOver(region)) => Step::TakeOver(region),
             Ok(Verdict::Monitor) => {
+                self.session.monitors = true;
                 self.server.monitors.add(self.outbox);
                 Step::Done
             }

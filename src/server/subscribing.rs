@@ -23,6 +23,7 @@ pub(super) struct Listening {
     /// How invalidations were told; none: they stay in the queue.
     form: Option<Form>,
     left: u64,
+    monitors: bool,
     mark: usize,
 }
 
@@ -41,7 +42,8 @@ impl Dispatch<'_> {
     pub(super) fn listening(&self) -> Listening {
         let (tracking, proto) = (self.session.tracking_changes(), self.session.proto);
         let form = Some(self.session.push_form());
-        Listening { tracking, proto, form, left: self.session.subscriptions.left(), mark: self.out.len() }
+        let (left, monitors) = (self.session.subscriptions.left(), self.session.monitors);
+        Listening { tracking, proto, form, left, monitors, mark: self.out.len() }
     }
 
     /// Lets the outbox and the tracking table follow what a session command has changed. Messages that were queued for
@@ -52,7 +54,11 @@ impl Dispatch<'_> {
         if tracks_otherwise || (speaks_otherwise && self.session.tracking.on) {
             self.server.follow_tracking(self.session, self.outbox);
         }
-        if speaks_otherwise || self.session.subscriptions.left() != before.left {
+        let monitors_no_more = before.monitors && !self.session.monitors;
+        if monitors_no_more {
+            self.server.monitors.remove(self.session.client.id);
+        }
+        if speaks_otherwise || monitors_no_more || self.session.subscriptions.left() != before.left {
             self.outbox.cut_in(before.form, self.session.proto, before.mark, self.out);
         }
     }

@@ -229,6 +229,7 @@ fn reset(
     session.track(Tracking::default());
     session.follow(None);
     session.stamped = false;
+    session.monitors = false;
     pubsub::leave_all(session, context);
     session.no_touch = false;
     let mut profile = session.client.profile.lock();

@@ -96,6 +96,8 @@ pub struct Session {
     pub subscriptions: Subscriptions,
     /// INVALIDATIONS SUBSCRIBE.
     pub following: Option<Box<Following>>,
+    /// MONITOR.
+    pub monitors: bool,
     /// CLIENT STAMP ON: replies say as of when they are true.
     pub stamped: bool,
     /// CLIENT NO-TOUCH: its reads don't count as uses.
@@ -150,6 +152,7 @@ impl Session {
             bytes_of_prefixes: 0,
             subscriptions: Subscriptions::default(),
             following: None,
+            monitors: false,
             stamped: false,
             no_touch: false,
             last_command: "",

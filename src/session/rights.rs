@@ -80,7 +80,10 @@ impl Session {
 
     fn may_go_on_listening(&self) -> bool {
         if !self.login.is_authenticated() {
-            return self.subscriptions.is_empty() && !self.tracking.on && self.following.is_none();
+            return self.subscriptions.is_empty()
+                && !self.tracking.on
+                && self.following.is_none()
+                && !self.monitors;
         }
         let user = self.login.user();
         let admits = |kind, name: &[u8]| {
@@ -96,7 +99,9 @@ impl Session {
         let tracked = || !broadcast || self.hears(&self.tracking.prefixes.iter().collect::<Vec<_>>());
         let followed =
             || self.following.as_ref().is_none_or(|following| self.hears(&following.feed.wishes().prefixes));
-        user.is_unlimited() || (subscribed() && tracked() && followed())
+        let monitored =
+            || !self.monitors || user.selectors().any(|selector| selector.admits_command("monitor", None));
+        user.is_unlimited() || (subscribed() && tracked() && followed() && monitored())
     }
 
     /// Whether it may learn of each key that begins in one of these ways (none: in any way) that it changes.

@@ -227,3 +227,16 @@ fn who_waits_for_an_element_does_so_only_while_it_has_the_right() {
     assert_eq!(next(&mut user), "closed");
     until("the element is lost", || admin.ask("LLEN q") == "(integer) 1");
 }
+
+#[test]
+fn monitor_ends_with_reset_and_with_the_right_to_it() {
+    let (_node, mut admin, mut user) = limited("+@all");
+    admin.ask("ACL SETUSER default >secret");
+    assert_eq!((user.ask("MONITOR"), user.ask("RESET")), ("OK".into(), "RESET".into()));
+    admin.ask("SET secret 1");
+    // A line would come before the second answer at the latest.
+    (0..2).for_each(|_| assert_eq!(user.ask("PING"), "(error) NOAUTH Authentication required."));
+    assert_eq!((user.ask("AUTH bob pw"), user.ask("MONITOR")), ("OK".into(), "OK".into()));
+    pipelined(&mut admin, &["ACL SETUSER bob -monitor", "SET secret 2"]);
+    assert_eq!(next(&mut user), "closed");
+}
