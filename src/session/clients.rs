@@ -303,7 +303,7 @@ impl Clients {
     }
 
     /// Closes those that hold most, until the others hold no more than `limit`; returns them. CLIENT NO-EVICT spares
-    /// a connection, whatever it holds.
+    /// a connection, whatever it holds. Strangers have the room that the others leave: nobody else is closed for them.
     pub fn close_largest(&self, limit: u64) -> Vec<Arc<Client>> {
         let Some(_choosing) = self.choosing.try_lock().filter(|_| self.held() > limit) else {
             return Vec::new();
@@ -311,18 +311,23 @@ impl Clients {
         // Those that are about to close hold their memory a little longer.
         let mut open = self.list();
         open.retain(|client| !client.is_killed());
-        let mut held: u64 = open.iter().map(|client| client.share.bytes()).sum();
-        open.retain(|client| !client.profile.lock().no_evict);
         open.sort_by_cached_key(|client| Reverse(client.share.bytes()));
-        let too_many = open.iter().take_while(|client| {
-            let closes = held > limit;
-            held = held.saturating_sub(client.share.bytes());
-            closes
-        });
-        let count = too_many.count();
-        open.truncate(count);
-        open.iter().for_each(|client| client.kill());
-        open
+        let (strangers, known): (Vec<_>, Vec<_>) = {
+            let strangers = self.strangers.lock();
+            open.into_iter().partition(|client| strangers.contains_key(&client.id))
+        };
+        let (mut held, mut closed) = (0, Vec::new());
+        for clients in [known, strangers] {
+            held += clients.iter().map(|client| client.share.bytes()).sum::<u64>();
+            for client in clients {
+                if held > limit && !client.profile.lock().no_evict {
+                    held = held.saturating_sub(client.share.bytes());
+                    client.kill();
+                    closed.push(client);
+                }
+            }
+        }
+        closed
     }
 }
 
@@ -345,6 +350,22 @@ mod tests {
         client.stalled_since.store(0, Ordering::Relaxed);
         assert!(client.exhausts(patience, 11_000).is_some_and(|why| why.contains("idle")));
         assert_eq!(client.exhausts(Patience { idle: 0, ..patience }, 11_000), None);
+    }
+
+    #[test]
+    fn strangers_have_the_memory_that_the_others_leave() {
+        let clients = Clients::default();
+        let nowhere = ([127, 0, 0, 1], 0).into();
+        let [known, small, large] = [1_000, 10, 100].map(|input| {
+            let client = clients.register(nowhere, nowhere, 0);
+            client.hold(Holdings { input, ..Holdings::default() });
+            client
+        });
+        clients.recognise(known.id);
+        let closed = |limit| clients.close_largest(limit).iter().map(|client| client.id).collect::<Vec<_>>();
+        assert_eq!(closed(1_050), [large.id]);
+        assert_eq!(closed(900), [known.id]);
+        assert!(!small.is_killed(), "it may be about to say the password");
     }
 
     #[test]
