@@ -32,7 +32,7 @@ use crate::server::outbox::Outbox;
 use crate::server::place::Place;
 use crate::server::{SINGLE, Server, asker};
 use crate::session::entry::Entry;
-use crate::session::migration::Migration;
+use crate::session::migration::{Migration, secret_positions};
 use crate::session::reading::Reading;
 use crate::session::rights::NO_AUTH;
 use crate::session::table::entry_of;
@@ -580,7 +580,9 @@ impl Dispatch<'_> {
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
         let mut line =
             format!("+{seconds}.{rest:06} [{} {}]", self.session.database, self.session.client.addr);
-        for arg in args.iter() {
+        let secrets = if entry.name == "migrate" { secret_positions(args) } else { Vec::new() };
+        for (at, arg) in args.iter().enumerate() {
+            let arg = if secrets.binary_search(&at).is_ok() { b"(redacted)" } else { arg };
             let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
         }
         line.push_str("\r\n");

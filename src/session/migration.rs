@@ -10,6 +10,9 @@ use crate::command::error::CommandError;
 /// How long the other server may be silent if the request doesn't say.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// Where a request's options begin.
+const OPTIONS: usize = 6;
+
 /// Which keys go where.
 pub struct Migration {
     /// The other server.
@@ -34,7 +37,7 @@ impl Migration {
     /// Reads `MIGRATE host port key|"" database timeout [COPY] [REPLACE] [AUTH password | AUTH2 user password] [KEYS key …]`.
     pub fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let (mut copies, mut replaces, mut login, mut keys) = (false, false, args.to(0), args.from(3).to(1));
-        let mut at = 6;
+        let mut at = OPTIONS;
         while let Some(word) = args.get(at) {
             let (is, rest) = (|name| is_word(word, name), args.from(at + 1));
             at += match () {
@@ -76,4 +79,15 @@ impl Migration {
             keys: owned(keys),
         })
     }
+}
+
+/// Where a MIGRATE request has names and passwords for the other server, even if it is refused.
+pub fn secret_positions(args: Args<'_>) -> Vec<usize> {
+    let (mut positions, mut at) = (Vec::new(), OPTIONS);
+    while let Some(word) = args.get(at).filter(|word| !is_word(word, "keys")) {
+        let count = usize::from(is_word(word, "auth")) + 2 * usize::from(is_word(word, "auth2"));
+        positions.extend(at + 1..=at + count);
+        at += 1 + count;
+    }
+    positions
 }

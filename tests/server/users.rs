@@ -240,3 +240,17 @@ fn monitor_ends_with_reset_and_with_the_right_to_it() {
     pipelined(&mut admin, &["ACL SETUSER bob -monitor", "SET secret 2"]);
     assert_eq!(next(&mut user), "closed");
 }
+
+#[test]
+fn a_monitor_is_not_shown_the_password_of_migrate() {
+    let (_node, mut admin, mut user) = limited("+@all");
+    assert_eq!(user.ask("MONITOR"), "OK");
+    for (options, shown) in [
+        ("COPY auth pw KEYS auth k", r#""COPY" "auth" "(redacted)" "KEYS" "auth" "k""#),
+        ("AUTH2 keys pw REPLACE", r#""AUTH2" "(redacted)" "(redacted)" "REPLACE""#),
+    ] {
+        admin.ask(&format!("MIGRATE 127.0.0.1 1  0 10 {options}"));
+        let line = next(&mut user);
+        assert!(line.ends_with(shown), "{line}");
+    }
+}
