@@ -241,10 +241,14 @@ pub fn lines(file: &str, text: &str) -> Result<Vec<Line>, ConfigError> {
             Ok(words) if words.is_empty() => {}
             Ok(words) => lines.push(Line { origin, words }),
             Err(reason) => {
-                return Err(ConfigError {
-                    origin: Some(origin),
-                    message: format!("'{}': {reason}", line.trim()),
-                });
+                // A name that is unknown may be a secret's, misspelt.
+                let row = line.split_whitespace().next().and_then(table::find);
+                let message = match row {
+                    Some(row) if SECRETS.contains(&row.name) => format!("'{}': {reason}", row.name),
+                    Some(_) => format!("'{}': {reason}", line.trim()),
+                    None => reason.to_owned(),
+                };
+                return Err(ConfigError { origin: Some(origin), message });
             }
         }
     }
@@ -474,6 +478,8 @@ mod tests {
         );
         assert!(!refused("requirepass secret words").contains("secret"));
         assert!(!refused("cluster-secret hidden 2 3").contains("hidden"));
+        assert_eq!(refused("Cluster-Secret \"hidden"), "x.conf:1: 'cluster-secret': unbalanced quotes");
+        assert_eq!(refused("requirepass\"hidden"), "x.conf:1: unbalanced quotes");
     }
 
     #[test]
