@@ -93,7 +93,7 @@ impl fmt::Display for SetError {
 }
 
 /// Directives whose values no message repeats.
-const SECRETS: [&str; 3] = ["requirepass", "cluster-secret", "user"];
+const SECRETS: [&str; 5] = ["requirepass", "cluster-secret", "masterauth", "primaryauth", "user"];
 
 /// One setting as written: the first word names the directive.
 #[derive(Clone)]
@@ -146,8 +146,8 @@ impl Config {
         self.live.load()
     }
 
-    /// What the nodes of the cluster know each other by, in the order of `cluster-secret`: that or `requirepass`, as it
-    /// was at the start.
+    /// What the nodes of the cluster know each other by, in the order of `cluster-secret`: that, or `requirepass` as it
+    /// was at the start, or `masterauth`.
     pub fn cluster_secret(&self) -> Vec<String> {
         cluster_secret(&self.startup, &self.live())
     }
@@ -381,9 +381,12 @@ fn check_ports(startup: &Startup) -> Result<(), String> {
 }
 
 fn cluster_secret(startup: &Startup, live: &Live) -> Vec<String> {
-    match startup.cluster_secret.is_empty() {
-        true => vec![live.requirepass.clone()],
-        false => startup.cluster_secret.clone(),
+    if !startup.cluster_secret.is_empty() {
+        startup.cluster_secret.clone()
+    } else if live.requirepass.is_empty() && !startup.masterauth.is_empty() {
+        startup.masterauth.clone()
+    } else {
+        vec![live.requirepass.clone()]
     }
 }
 
@@ -449,6 +452,19 @@ mod tests {
         let files = "tls-cert-file a\ntls-key-file b\ntls-ca-cert-file c\n";
         let config = Config::from_text("x.conf", &format!("{files}tls-replication yes")).expect("good");
         assert!(config.startup.tls_cluster);
+    }
+
+    #[test]
+    fn masterauth_is_the_last_choice_for_the_secret_and_is_never_shown() {
+        let config = |text: &str| Config::from_text("x.conf", text).expect("good");
+        for name in ["masterauth", "primaryauth"] {
+            let secret = |more: &str| config(&format!("{name} m\n{more}")).cluster_secret();
+            assert_eq!(secret(""), ["m"]);
+            assert_eq!(secret("requirepass r"), ["r"]);
+            assert_eq!(secret("requirepass r\ncluster-secret c"), ["c"]);
+            assert_eq!(config(&format!("{name} m")).matching(&[name]), [(name, "(hidden)".into())]);
+            assert!(!refused(&format!("{name} hidden 2 3")).contains("hidden"));
+        }
     }
 
     #[test]

@@ -54,8 +54,9 @@ pub struct Startup {
     pub cluster_port: u16,
     /// Empty: the first bound address. Ask [`Startup::announce_host`].
     pub cluster_announce_ip: String,
-    /// Empty: `requirepass`. Ask [`crate::config::Config::cluster_secret`].
+    /// Empty: `requirepass`, or else `masterauth`. Ask [`crate::config::Config::cluster_secret`].
     pub cluster_secret: Vec<String>,
+    pub masterauth: Vec<String>,
     pub cluster_heartbeat_interval: Duration,
     /// Least silence of a leader before an election; each node draws between this and twice this.
     pub cluster_election_timeout: Duration,

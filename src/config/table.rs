@@ -219,8 +219,12 @@ pub static DIRECTIVES: &[Directive] = &[
          bind."),
     startup("cluster-secret", "\"\"", Field::Secrets(|s| &mut s.cluster_secret),
         "What the nodes of a cluster know each other by, the same on all of them; who doesn't know it reaches nothing at \
-         cluster-port. Empty: requirepass. To change it without a pause, start each node again with the new secret and \
-         the old one behind it, and then with the new one alone."),
+         cluster-port. Empty: requirepass, or else masterauth. To change it without a pause, start each node again with the \
+         new secret and the old one behind it, and then with the new one alone."),
+    startup("masterauth", "\"\"", Field::Secrets(|s| &mut s.masterauth),
+        "Takes the place of cluster-secret where neither that nor requirepass is set."),
+    startup("primaryauth", "\"\"", Field::Secrets(|s| &mut s.masterauth),
+        "Valkey's name of masterauth."),
     startup("durability", "quorum", Field::Durability(|s| &mut s.durability),
         "When a write is acknowledged. quorum: when it is written to the logs of most copies, which are on disk a second \
          later at most. quorum-fsync: when it is on the disks of most copies. memory: when it is in the memory of most \
