@@ -117,6 +117,9 @@ impl Config {
         for line in lines {
             read_line(&with_those_before(line, &mut save), &mut startup, &mut live, &mut remarks)?;
         }
+        // Redis has two kinds of connections between nodes, and a file may say no for one of them.
+        startup.tls_cluster |= startup.tls_replication;
+        startup.tls_replication = startup.tls_cluster;
         check(&startup, &live).map_err(|message| ConfigError { origin: None, message })?;
         if !live.unused.is_empty() {
             let names: Vec<&str> = live.unused.keys().copied().collect();
@@ -448,10 +451,17 @@ mod tests {
     }
 
     #[test]
-    fn tls_replication_is_another_name_of_tls_cluster() {
+    fn nodes_speak_tls_if_tls_cluster_or_tls_replication_says_so() {
         let files = "tls-cert-file a\ntls-key-file b\ntls-ca-cert-file c\n";
-        let config = Config::from_text("x.conf", &format!("{files}tls-replication yes")).expect("good");
-        assert!(config.startup.tls_cluster);
+        for (lines, speaks) in [
+            ("tls-replication yes", true),
+            ("tls-cluster yes\ntls-replication no", true),
+            ("tls-replication yes\ntls-cluster no", true),
+            ("tls-cluster yes\ntls-cluster no", false),
+        ] {
+            let config = Config::from_text("x.conf", &format!("{files}{lines}")).expect("good");
+            assert_eq!(config.startup.tls_cluster, speaks, "{lines}");
+        }
     }
 
     #[test]

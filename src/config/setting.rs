@@ -26,6 +26,8 @@ pub struct Startup {
     pub metrics_port: u16,
     /// Nodes speak TLS with each other.
     pub tls_cluster: bool,
+    /// The same once the configuration is read: either directive turns both on.
+    pub tls_replication: bool,
     pub tcp_backlog: u32,
     pub protected_mode: bool,
     /// A name and rules each, as they were written.

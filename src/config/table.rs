@@ -115,8 +115,8 @@ pub static DIRECTIVES: &[Directive] = &[
          asked for none."),
     startup("tls-cluster", "no", Field::YesNo(|s| &mut s.tls_cluster),
         "yes: nodes speak TLS with each other, and each has to show a certificate of one of these CAs. The same on all nodes."),
-    startup("tls-replication", "no", Field::YesNo(|s| &mut s.tls_cluster),
-        "Another name of tls-cluster: copies are kept over the same connections."),
+    startup("tls-replication", "no", Field::YesNo(|s| &mut s.tls_replication),
+        "yes: the same as tls-cluster yes, since copies are kept over the same connections. no does not turn that off."),
 
     // Log and directory
     live("loglevel", "notice", Field::LogLevel(|s| &mut s.loglevel),
