@@ -207,7 +207,7 @@ mod tests {
     use crate::bus::simulated::Network;
     use futures::future::BoxFuture;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::time::{Instant, sleep};
 
     const ECHO: u8 = 7;
@@ -398,6 +398,23 @@ mod tests {
         let _server = node(&network, 1).await;
         let (mut read, _write) = network.host(addr(9)).connect(addr(1)).await.unwrap();
         let begun = Instant::now();
+        assert!(!matches!(read.read(&mut [0; 1]).await, Ok(1)));
+        assert_eq!(begun.elapsed().as_secs(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stranger_that_speaks_slowly_has_no_more_time() {
+        let network = network();
+        let _server = node(&network, 1).await;
+        let (mut read, mut write) = network.host(addr(9)).connect(addr(1)).await.unwrap();
+        let begun = Instant::now();
+        tokio::spawn(async move {
+            for byte in b"slotcast" {
+                let _ = write.write_all(&[*byte]).await;
+                sleep(Duration::from_millis(900)).await;
+            }
+            std::future::pending::<()>().await;
+        });
         assert!(!matches!(read.read(&mut [0; 1]).await, Ok(1)));
         assert_eq!(begun.elapsed().as_secs(), 2);
     }

@@ -190,3 +190,25 @@ fn logins_at_a_node_that_starts_are_checked_again_when_it_has_caught_up() {
     until(ports[0], "AUTH new", "ACL SETUSER boss resetpass", "+OK");
     assert_eq!(boss.ask("PING"), "+PONG");
 }
+
+#[test]
+fn a_file_that_one_node_loads_holds_on_all_and_another_saves_it() {
+    fn file(port: u16) -> String {
+        format!("{}/users-{}-{port}.acl", env!("CARGO_TARGET_TMPDIR"), std::process::id())
+    }
+    let cluster = Cluster::start_each("users-file", &["--durability", "memory"], |port| {
+        std::fs::write(file(port), "user eve on >pw +ping\n").unwrap();
+        vec!["--aclfile".into(), file(port)]
+    });
+    let ports = &cluster.ports;
+    std::fs::write(file(ports[0]), "user bob on >pw ~a* +@all\n").unwrap();
+    until(ports[0], "PING", "ACL LOAD", "+OK");
+    for port in ports {
+        until(*port, "AUTH bob pw", "SET b 1", "-NOPERM");
+        assert!(ask(*port, &["AUTH", "eve", "pw"]).unwrap().starts_with("-WRONGPASS"));
+    }
+    assert_eq!(ask(ports[1], &["ACL", "SAVE"]).unwrap(), "+OK");
+    let saved = std::fs::read_to_string(file(ports[1])).unwrap();
+    assert!(saved.contains("user bob on #") && !saved.contains("user eve"), "{saved}");
+    ports.iter().for_each(|port| std::fs::remove_file(file(*port)).unwrap());
+}

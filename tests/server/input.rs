@@ -101,12 +101,18 @@ proptest! {
 
     #[test]
     fn no_bytes_break_the_node(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let mut node = Node::start(&[]);
-        let mut client = node.connect();
-        let _ = std::io::Write::write_all(&mut client.stream, &bytes);
-        let _ = client.stream.shutdown(std::net::Shutdown::Write);
-        let _ = std::io::Read::read_to_end(&mut client.stream, &mut Vec::new());
-        prop_assert_eq!(node.connect().ask("PING"), "PONG");
+        let mut node = Node::start(&["--requirepass", "secret"]);
+        for login in ["", "AUTH secret\r\n"] {
+            // As a line, as a request's beginning, and as an argument.
+            for before in ["", "*", "*2\r\n$4\r\nAUTH\r\n$100\r\n"] {
+                let mut client = node.connect();
+                let all = [login.as_bytes(), before.as_bytes(), &bytes].concat();
+                let _ = std::io::Write::write_all(&mut client.stream, &all);
+                let _ = client.stream.shutdown(std::net::Shutdown::Write);
+                let _ = std::io::Read::read_to_end(&mut client.stream, &mut Vec::new());
+            }
+        }
+        prop_assert_eq!(node.connect().ask("AUTH secret"), "OK");
         prop_assert!(node.child.try_wait().unwrap().is_none());
     }
 }
