@@ -51,6 +51,8 @@ const fn fixed(name: &'static str, default: &'static str, doc: &'static str) -> 
 const INT_MAX: u64 = i32::MAX as u64;
 const MINUTE_MS: u64 = 60_000;
 const MIB: u64 = 1 << 20;
+/// The greatest `proto-max-bulk-len`; more is refused. Lengths in the log have 32 bits, and an entry holds more than a request.
+const MAX_BULK: u64 = 2 << 30;
 
 /// All directives, in the order of `cluster.conf`.
 #[rustfmt::skip] // a row reads as a row
@@ -158,7 +160,7 @@ pub static DIRECTIVES: &[Directive] = &[
          queues), or a part of maxmemory, as 5%. Beyond it the client that takes most is closed. 0: no limit."),
 
     // Limits of a client
-    live("proto-max-bulk-len", "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, i64::MAX as u64),
+    live("proto-max-bulk-len", "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, MAX_BULK),
         "The longest request or transaction (but for 1mb of keys and options), and so the longest value; a longer one is \
          refused. Every copy holds a value two or three times while it is written."),
     live("client-query-buffer-limit", "1gb", Field::Bytes(|s| &mut s.client_query_buffer_limit, MIB, i64::MAX as u64),

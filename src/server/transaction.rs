@@ -63,7 +63,8 @@ impl<'a> Dispatch<'a> {
             let mut units = Vec::new();
             let requests: Vec<&[u8]> = on_keys(queued).map(|(_, args)| args.encoded()).collect();
             let longest = self.server.context.config.live().proto_max_bulk_len as usize + BESIDE;
-            if requests.iter().map(|request| request.len()).sum::<usize>() > longest {
+            let keys = queued.watched.iter().map(|watched| &*watched.key);
+            if requests.iter().copied().chain(keys).map(<[u8]>::len).sum::<usize>() > longest {
                 self.error(&CommandError::TRANSACTION_TOO_LONG);
                 return Plan::Done;
             }

@@ -16,6 +16,8 @@ pub const MAX_QUEUED: usize = 1 << 16;
 pub const MAX_QUEUED_BYTES: usize = 256 << 20;
 /// Keys a session may watch; WATCH refuses more.
 pub const MAX_WATCHED: usize = 1 << 14;
+/// Bytes they may hold together, likewise.
+pub const MAX_WATCHED_BYTES: usize = 64 << 20;
 
 /// A key whose state must stay as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,10 +148,11 @@ impl Transaction {
         if self.watched.iter().any(is_same) {
             return Ok(());
         }
-        if self.watched.len() >= MAX_WATCHED {
+        let bytes = self.watched_bytes + watched.key.len() + size_of::<Watched>();
+        if self.watched.len() >= MAX_WATCHED || bytes > MAX_WATCHED_BYTES {
             return Err(TooLarge);
         }
-        self.watched_bytes += watched.key.len() + size_of::<Watched>();
+        self.watched_bytes = bytes;
         self.watched.push(watched);
         Ok(())
     }
@@ -225,5 +228,8 @@ mod tests {
         }
         assert_eq!(transaction.watch(watched(b"one more", KeyVersion::Absent(0))), Err(TooLarge));
         assert_eq!(transaction.watch(watched(&[0; 4], KeyVersion::Absent(0))), Ok(()), "watched already");
+        transaction.unwatch();
+        let half = |byte| watched(&vec![byte; MAX_WATCHED_BYTES / 2], KeyVersion::Absent(0));
+        assert_eq!([transaction.watch(half(0)), transaction.watch(half(1))], [Ok(()), Err(TooLarge)]);
     }
 }

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use slotcast_wire::args::OwnedArgs;
+
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
 
 /// As `proto-max-bulk-len` has it.
@@ -41,6 +43,11 @@ fn send(port: u16, words: &[&[u8]]) -> String {
     let mut line = String::new();
     stream.read_line(&mut line).unwrap();
     line.trim_end().to_owned()
+}
+
+/// A request that is too long to be sent inline.
+fn encoded(words: &[&str]) -> String {
+    String::from_utf8(words.iter().collect::<OwnedArgs>().encoded().to_vec()).unwrap()
 }
 
 /// How long another client of the shard had to wait for a reply at most, while `work` was done.
@@ -124,4 +131,16 @@ fn what_is_longer_is_refused_with_the_name_of_the_limit() {
     }
     names_it(client.ask("EXEC"));
     assert_eq!(client.ask("EXISTS {tag}a {tag}b"), ":0");
+}
+
+#[test]
+fn watched_keys_count_for_the_length_of_a_transaction() {
+    let cluster = Cluster::start("large-watched", &["--proto-max-bulk-len", "1mb"]);
+    let mut client = Connection::open(leader(&cluster, "{tag}"));
+    for n in 0..3 {
+        client.send(&encoded(&["WATCH", &format!("{{tag}}{n}{}", "x".repeat(900_000))]));
+        assert_eq!(client.line(), "+OK");
+    }
+    assert_eq!([client.ask("MULTI"), client.ask("SET {tag}a 1")], ["+OK", "+QUEUED"]);
+    assert_eq!(client.ask("EXEC"), "-ERR a transaction must not be longer than proto-max-bulk-len");
 }

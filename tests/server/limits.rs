@@ -269,3 +269,11 @@ fn no_string_grows_beyond_proto_max_bulk_len() {
     client.ask("LPUSH list x");
     assert!(client.ask("APPEND list x").contains("WRONGTYPE"));
 }
+
+#[test]
+fn proto_max_bulk_len_stays_below_what_a_log_can_hold() {
+    let node = Node::start(&["--proto-max-bulk-len", "1gb"]);
+    let mut client = node.connect();
+    assert_eq!(client.ask("CONFIG SET proto-max-bulk-len 2gb"), "OK");
+    assert!(client.ask("CONFIG SET proto-max-bulk-len 4gb").starts_with("(error) ERR"));
+}
