@@ -15,8 +15,12 @@ use crate::time::Millis;
 /// deadline is named several times.
 pub const ELEMENTS_AT_ONCE: usize = 128;
 
+/// Keys that are removed at once, expired or evicted, end with the one that brings their names to so many bytes: the names
+/// are copied, and go into the log. The others wait for the next time.
+pub const NAME_BYTES: usize = 4 << 20;
+
 /// Walks from `cursor` over at most `budget` records (finishing a slot it has begun), and names at most `most` keys
-/// past their deadline. The cursor wraps after the last slot. Costs nothing while no key has a deadline.
+/// past their deadline, within [`NAME_BYTES`]. The cursor wraps after the last slot. Costs nothing while no key has a deadline.
 pub fn lapsed(
     keyspace: &Keyspace,
     now: Millis,
@@ -25,7 +29,7 @@ pub fn lapsed(
     most: usize,
 ) -> Vec<Box<[u8]>> {
     let mut found = Vec::new();
-    let mut left = budget;
+    let (mut left, mut bytes) = (budget, 0);
     let usage = keyspace.usage();
     if usage.volatile == 0 && usage.dated == 0 {
         return found;
@@ -35,9 +39,12 @@ pub fn lapsed(
         for record in slot.iter().filter(|record| record.is_volatile()) {
             let is_gone = record.expires_at().is_some_and(|deadline| deadline <= now);
             let times = if is_gone { 1 } else { record.lapsed_elements(now).div_ceil(ELEMENTS_AT_ONCE) };
-            found.extend(repeat_n(record.key(), times.min(most - found.len())).map(Box::from));
-            if found.len() >= most {
-                return found;
+            for key in repeat_n(record.key(), times) {
+                found.push(Box::from(key));
+                bytes += key.len();
+                if found.len() >= most || bytes >= NAME_BYTES {
+                    return found;
+                }
             }
         }
         left = left.saturating_sub(slot.len());
@@ -56,6 +63,17 @@ mod tests {
     use crate::keyspace::effect::Nobody;
     use crate::keyspace::hash::Hash;
     use crate::keyspace::locked::{Deadline, Locked, Needs};
+
+    #[test]
+    fn long_names_are_found_few_at_a_time() {
+        let keyspace = Keyspace::new();
+        let mut locked = Locked::new(&keyspace, &Needs::Everything, 0, 0, &Nobody);
+        for byte in 0..3 {
+            locked.put_bytes(&[&b"{a}"[..], &vec![byte; NAME_BYTES / 2]].concat(), b"", Deadline::At(10));
+        }
+        drop(locked);
+        assert_eq!(lapsed(&keyspace, 10, &mut 0, 100, 10).len(), 2);
+    }
 
     #[test]
     fn names_lapsed_keys_once_their_time_has_come() {

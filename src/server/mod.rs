@@ -102,11 +102,6 @@ impl Server {
         if session.subscriptions.is_empty() { limits.normal.hard } else { limits.pubsub.hard }
     }
 
-    /// Whether all nodes know what came with this [version](crate::version), so that it may be written.
-    pub fn writes(&self, version: u16) -> bool {
-        self.context.view().is_none_or(|view| view.topology.version >= version)
-    }
-
     /// Closes the largest connections if all together hold more than `maxmemory-clients`.
     pub fn close_largest_clients(&self) {
         let limit = self.context.config.live().client_memory();

@@ -14,15 +14,15 @@ use crate::command::needs::needs;
 use crate::command::spec::{Command, Flags};
 use crate::keyspace::locked::Needs;
 use crate::metrics::calls::Calls;
+use crate::server::asker;
 use crate::server::batch::{Batch, MAX_BATCH, Prepared};
 use crate::server::dispatch::Dispatch;
 use crate::server::pending::Pending;
-use crate::server::{Server, asker};
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::shard::asker::PieceReply;
 use crate::shard::mailbox::ReturnAddress;
-use crate::shard::parts::{self, PART_BYTES};
+use crate::shard::parts::PART_BYTES;
 use crate::shard::piece::{Piece, PieceStep};
 use crate::shard::proposal::{UNIT_HEAD, put_permit, put_request};
 
@@ -71,7 +71,7 @@ impl Gather<'_, '_> {
             }
         }
         let replies = steps.len();
-        let reply = propose(self.dispatch.server, self.dispatch.session, shard, steps, units);
+        let reply = propose(self.dispatch.session, shard, steps, units);
         Pending::Piece { reply, replies, consumed: end, shard: shard.id }
     }
 
@@ -110,7 +110,6 @@ impl Gather<'_, '_> {
 
 /// Hands steps and their units to the shard's proposer.
 pub fn propose(
-    server: &Server,
     session: &Session,
     shard: &Shard,
     steps: Vec<PieceStep>,
@@ -119,9 +118,6 @@ pub fn propose(
     let (reply, receiver) = ReturnAddress::here();
     let piece = Piece { asker: asker(session), proto: session.proto, steps, reply };
     match shard.proposer() {
-        Some(proposer) if units.len() > PART_BYTES && !server.writes(parts::SINCE) => {
-            proposer.submit_whole(piece, units);
-        }
         Some(proposer) => proposer.submit(piece, units),
         // Its group is not attached yet; the connection tries again, and is surely still there.
         None => piece.reply.send(PieceReply::NotLeader),
@@ -152,7 +148,7 @@ impl Dispatch<'_> {
         let mut units = Vec::new();
         put_request(request.encoded(), &mut units);
         if let Some(proposer) = shard.proposer() {
-            proposer.submit_upkeep(units, 1);
+            proposer.submit_upkeep(units);
             self.lent.push(lent);
         }
     }

@@ -388,8 +388,7 @@ impl Connection {
         let shards = self.server.shards.load_full();
         let led =
             shards.values().filter(|shard| Some(shard.id) != but && self.server.context.leads(shard.id));
-        let asked = led
-            .map(|shard| propose(&self.server, &self.session, shard, vec![PieceStep::Logged], units.clone()));
+        let asked = led.map(|shard| propose(&self.session, shard, vec![PieceStep::Logged], units.clone()));
         join_all(asked.map(|reply| tokio::time::timeout(OUTCOME_TIMEOUT, reply))).await
     }
 
@@ -429,8 +428,7 @@ impl Connection {
                 }
                 (Plan::Propose(shard, units), _) => {
                     let size = (1, units.len());
-                    let mut reply =
-                        propose(&self.server, &self.session, &shard, vec![PieceStep::Logged], units);
+                    let mut reply = propose(&self.session, &shard, vec![PieceStep::Logged], units);
                     match self.outcome(&mut reply, size, shard.id).await {
                         Some((_, Some(Some(_)))) if !self.sweep_others(queued, shard.id).await => {
                             return Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);

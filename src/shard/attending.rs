@@ -93,12 +93,12 @@ impl Shard {
         waiter.ask(answer);
     }
 
-    /// Puts back what was taken out for somebody who has gone, ahead of all writes that wait.
+    /// Puts back what was taken out for somebody who has gone, ahead of all writes that wait unless it is long.
     pub fn put_back(&self, request: &OwnedArgs) {
         if let Some(proposer) = self.proposer() {
             let mut units = Vec::new();
             put_request(request.encoded(), &mut units);
-            return proposer.submit_upkeep(units, 1);
+            return proposer.submit_upkeep(units);
         }
         let args = request.as_args();
         if let Some(command) = table::row_of(args)

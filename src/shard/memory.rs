@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::keyspace::effect::Change;
 use crate::keyspace::eviction::{Policy, victim};
+use crate::keyspace::expiry::NAME_BYTES;
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, Occasion};
 use crate::shard::proposal;
@@ -38,7 +39,7 @@ impl Shard {
             Some(proposer) => {
                 let mut units = Vec::new();
                 proposal::put_evict(&victims, &mut units);
-                proposer.submit_upkeep(units, 1);
+                proposer.submit_removal(units);
             }
             None => {
                 let victims: Vec<&[u8]> = victims.iter().map(|key| &**key).collect();
@@ -53,16 +54,18 @@ impl Shard {
         let policy = pressure.policy.ok_or(OutOfMemory)?;
         let mut excess = pressure.used.saturating_sub(pressure.limit) as i64;
         let mut victims: BTreeSet<Box<[u8]>> = BTreeSet::new();
+        let mut bytes = 0;
         let mut random = || self.random();
         let usage = self.keyspace.usage();
         let average = usage.bytes / usage.keys.max(1);
         // The same key may be drawn twice; where that happens often, nearly nothing is left that may go.
         for _ in 0..2 * pressure.most {
-            if excess <= 0 || victims.len() >= pressure.most {
+            if excess <= 0 || victims.len() >= pressure.most || bytes >= NAME_BYTES {
                 break;
             }
             let now = self.stamp.now();
             let Some(key) = victim(&self.keyspace, policy, pressure.samples, now, &mut random) else { break };
+            bytes += key.len();
             if victims.insert(key) {
                 excess -= average.max(1);
             }

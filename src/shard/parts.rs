@@ -22,6 +22,9 @@ use crate::version::understood;
 /// Bytes of units in one part, but the last; entries of more than that are cut. Who reads them counts on it.
 pub const PART_BYTES: usize = 1 << 20;
 
+/// Bytes of units that can go in parts: their length and a header's has to fit 32 bits. More are refused.
+pub const MAX_BYTES: usize = u32::MAX as usize - header_len();
+
 /// Nodes know parts since this [version](crate::version); before, long entries go whole.
 pub const SINCE: u16 = 2;
 

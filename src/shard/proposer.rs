@@ -74,6 +74,8 @@ struct Queue {
 struct Long {
     piece: Piece,
     parts: VecDeque<Vec<u8>>,
+    /// See [`Proposer::submit_removal`].
+    is_removal: bool,
 }
 
 impl Queue {
@@ -146,38 +148,57 @@ impl Proposer {
     pub fn submit(self: &Arc<Self>, piece: Piece, units: Vec<u8>) {
         #[cfg(feature = "broken")]
         let piece = acknowledged_early(piece, &units);
-        if units.len() <= PART_BYTES {
-            return self.submit_whole(piece, units);
+        match self.is_long(&units) {
+            true => self.queue_long(piece, units, false),
+            false => self.queue.lock().waiting.push_back((piece, units)),
         }
-        let parts = parts::cut(&units);
-        drop(units);
-        self.queue.lock().long.push_back(Long { piece, parts });
         self.propose_waiting();
     }
 
-    /// The same as one entry, however long it is: for followers that know no parts.
-    pub fn submit_whole(self: &Arc<Self>, piece: Piece, units: Vec<u8>) {
-        self.queue.lock().waiting.push_back((piece, units));
-        self.propose_waiting();
+    /// Takes a unit that nobody waits for, as [`Proposer::submit_first`] does.
+    pub fn submit_upkeep(self: &Arc<Self>, unit: Vec<u8>) {
+        self.submit_first(vec![(unasked(), unit)]);
     }
 
-    /// Takes units that nobody waits for, in front of the writes that wait.
-    pub fn submit_upkeep(self: &Arc<Self>, units: Vec<u8>, count: usize) {
-        self.queue.lock().waiting.push_front((unasked(count), units));
-        self.propose_waiting();
+    /// The same for keys that have expired or are evicted. A long one is dropped while another waits: until that is applied
+    /// the same keys are found again and again, and those that are left will be afterwards.
+    pub fn submit_removal(self: &Arc<Self>, unit: Vec<u8>) {
+        if !self.is_long(&unit) {
+            return self.submit_upkeep(unit);
+        }
+        if !self.queue.lock().long.iter().any(|long| long.is_removal) {
+            self.queue_long(unasked(), unit, true);
+            self.propose_waiting();
+        }
     }
 
-    /// Takes pieces with a unit each, in front of the writes that wait.
-    pub fn submit_first(self: &Arc<Self>, pieces: Vec<(Piece, Vec<u8>)>) {
+    /// Takes pieces with a unit each, in front of the writes that wait. Long ones go in parts, behind other long ones.
+    pub fn submit_first(self: &Arc<Self>, mut pieces: Vec<(Piece, Vec<u8>)>) {
+        let long = pieces.extract_if(.., |(_, units)| self.is_long(units));
+        long.for_each(|(piece, units)| self.queue_long(piece, units, false));
         let mut queue = self.queue.lock();
         pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
         drop(queue);
         self.propose_waiting();
     }
 
+    /// Whether units go in parts. While some nodes know none they go whole, however long they are.
+    fn is_long(&self, units: &[u8]) -> bool {
+        units.len() > PART_BYTES && self.view.load().topology.version >= parts::SINCE
+    }
+
+    fn queue_long(&self, piece: Piece, units: Vec<u8>, is_removal: bool) {
+        if units.len() > parts::MAX_BYTES {
+            return refuse([piece]);
+        }
+        let parts = parts::cut(&units);
+        drop(units);
+        self.queue.lock().long.push_back(Long { piece, parts, is_removal });
+    }
+
     /// Has a history begin, unless there is one when it comes to it.
     pub fn begin_history(self: &Arc<Self>) {
-        self.submit_upkeep(self.beginning(), 1);
+        self.submit_upkeep(self.beginning());
     }
 
     fn beginning(&self) -> Vec<u8> {
@@ -207,7 +228,7 @@ impl Proposer {
             if !has_history {
                 // No write is without a place in a history; the first such entry begins it, in the others it does nothing. Long
                 // pieces wait for that.
-                queue.waiting.push_front((unasked(1), self.beginning()));
+                queue.waiting.push_front((unasked(), self.beginning()));
             }
             let time = self.stamp.departs();
             let part = if part_fits && has_history { queue.next_part() } else { None };
@@ -315,10 +336,10 @@ pub fn refuse(pieces: impl IntoIterator<Item = Piece>) {
     send_all(pieces.into_iter().map(|piece| (piece.reply, PieceReply::NotLeader)));
 }
 
-/// A piece whose units nobody has asked for.
-fn unasked(count: usize) -> Piece {
+/// A piece of one unit that nobody has asked for.
+fn unasked() -> Piece {
     let (reply, _) = ReturnAddress::here();
-    let steps = (0..count).map(|_| PieceStep::Logged).collect();
+    let steps = vec![PieceStep::Logged];
     let proto = slotcast_wire::reply::Proto::Resp2;
     Piece { asker: Asker::default(), proto, steps, reply }
 }

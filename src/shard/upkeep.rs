@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::keyspace::effect::Change;
-use crate::keyspace::expiry::lapsed;
+use crate::keyspace::expiry::{NAME_BYTES, lapsed};
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, Occasion};
 use crate::shard::proposal;
@@ -33,8 +33,13 @@ impl Upkeep {
         }
         let mut keys = shard.take_lapsed();
         keys.truncate(MAX_REMOVED);
+        let mut bytes = 0;
+        keys.retain(|key| {
+            bytes += key.len();
+            bytes - key.len() < NAME_BYTES
+        });
         let room = MAX_REMOVED - keys.len();
-        if room > 0 {
+        if room > 0 && bytes < NAME_BYTES {
             keys.extend(lapsed(&shard.keyspace, now, &mut self.cursor, WALK_BUDGET, room));
         }
         if keys.is_empty() {
@@ -44,7 +49,7 @@ impl Upkeep {
             Some(proposer) => {
                 let mut units = Vec::new();
                 proposal::put_expire(&keys, &mut units);
-                proposer.submit_upkeep(units, 1);
+                proposer.submit_removal(units);
                 keys.len()
             }
             None => {

@@ -26,6 +26,15 @@ fn leader(cluster: &Cluster, key: &str) -> u16 {
     *cluster.ports.iter().find(leads).unwrap()
 }
 
+#[track_caller]
+fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds() {
+        assert!(begun.elapsed() < LIMIT, "{what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
 fn elections(cluster: &Cluster) -> usize {
     (0..NODES).map(|n| cluster.log(n).matches("leads now").count()).sum()
 }
@@ -143,4 +152,34 @@ fn watched_keys_count_for_the_length_of_a_transaction() {
     }
     assert_eq!([client.ask("MULTI"), client.ask("SET {tag}a 1")], ["+OK", "+QUEUED"]);
     assert_eq!(client.ask("EXEC"), "-ERR a transaction must not be longer than proto-max-bulk-len");
+}
+
+#[test]
+fn keys_expire_whose_names_together_are_too_long_for_an_entry() {
+    let cluster = Cluster::start("large-names", &[]);
+    let port = leader(&cluster, "{tag}");
+    // In one script, so that they have one deadline.
+    let script = "local name = KEYS[1] .. string.rep('x', 1e6)
+                  for n = 1, 70 do redis.call('set', name .. n, 'v', 'px', 1) end return 1";
+    let reply = send(port, &[b"EVAL", script.as_bytes(), b"1", b"{tag}"]);
+    assert!(reply == ":1" || reply.starts_with("-UNCERTAIN"), "{reply}");
+    let has_all =
+        |port: &u16| ask(*port, &["INFO", "stats"]).is_ok_and(|text| text.contains("expired_keys:70\r"));
+    eventually("they are removed", || cluster.ports.iter().any(has_all));
+}
+
+#[test]
+fn elements_are_put_back_that_together_are_too_long_for_an_entry() {
+    // Only a leader that stays puts back.
+    let cluster = Cluster::start("large-put-back", &["--cluster-election-timeout", "1000"]);
+    let port = leader(&cluster, "{tag}");
+    let element = vec![b'x'; LONGEST / 2 + 1];
+    for length in [":1", ":2"] {
+        assert_eq!(send(port, &[b"RPUSH", b"{tag}list", &element]), length);
+    }
+    let version = || cluster.ask(&["VERSION", "{tag}list"]);
+    let before = version();
+    Connection::open(port).send("BLMPOP 0 1 {tag}list LEFT COUNT 2\r\n");
+    eventually("they are taken", || version() != before);
+    eventually("they are put back", || cluster.ask(&["LLEN", "{tag}list"]) == ":2");
 }

@@ -10,7 +10,9 @@ use slotcast::shard::piece::{Piece, PieceStep};
 use slotcast::shard::proposer::{ENTRY_BYTES, Proposer};
 use slotcast::shard::stamp::Stamper;
 use slotcast::time::Clock;
+use slotcast::topology::Topology;
 use slotcast::topology::view::View;
+use slotcast::version::NEWEST;
 use slotcast_wire::reply::Proto;
 use tokio::time::timeout;
 
@@ -20,7 +22,8 @@ use crate::cluster::{Node, PATIENCE};
 async fn a_new_shard_that_does_not_lead_yet_refuses_a_piece_of_any_size() {
     let node = Node::start(1, None).await;
     let (group, _) = node.join(11, 1 << 20).await;
-    let (topology, observed, unreachable) = Default::default();
+    let (observed, unreachable) = Default::default();
+    let topology = Topology { version: NEWEST, ..Topology::default() }.into();
     let view = ArcSwap::from_pointee(View { me: node.id, topology, observed, unreachable, waits: None });
     let proposer =
         Proposer::new(group, Arc::new(Stamper::new(Clock::System, 1)), Arc::default(), view.into());
