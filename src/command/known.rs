@@ -39,11 +39,15 @@ const VERSION_2: &[&str] = &[
     "zscan", "zscore", "zunion", "zunionstore",
 ];
 
+/// Those that came with version 3.
+const VERSION_3: &[&str] = &["show", "xackdel", "xdelex"];
+
 /// The first version that knows a data command of this name.
 pub const fn since(name: &str) -> u16 {
-    match (is_among(name, VERSION_1), is_among(name, VERSION_2)) {
-        (true, _) => FIRST,
-        (_, true) => 2,
+    match (is_among(name, VERSION_1), is_among(name, VERSION_2), is_among(name, VERSION_3)) {
+        (true, ..) => FIRST,
+        (_, true, _) => 2,
+        (.., true) => 3,
         _ => NEWEST,
     }
 }
@@ -75,9 +79,9 @@ mod tests {
         assert_eq!([since("set"), since("se"), since("sett"), since("zadd")], [FIRST, NEWEST, NEWEST, 2]);
         let known = || rows().flat_map(|row| std::iter::once(row).chain(row.subcommands));
         let is_gone = |name: &&&str| !known().any(|row| row.name == **name);
-        let gone: Vec<_> = VERSION_1.iter().chain(VERSION_2).filter(is_gone).collect();
+        let gone: Vec<_> = VERSION_1.iter().chain(VERSION_2).chain(VERSION_3).filter(is_gone).collect();
         assert!(gone.is_empty(), "logs may hold {gone:?}");
         let new: Vec<_> = known().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
-        assert_eq!(new, ["show", "xdelex", "xackdel"], "these are refused during an upgrade");
+        assert_eq!(new, [""; 0], "these are refused during an upgrade");
     }
 }

@@ -511,7 +511,7 @@ mod tests {
         let long: OwnedArgs = ["set", "long", &"x".repeat(PART_BYTES)].into_iter().collect();
         let mut units = Vec::new();
         proposal::put_request(long.encoded(), &mut units);
-        entries.splice(100..100, cut_units(&units));
+        entries.splice(100..100, cut_units(NEWEST, &units));
         let entries: Vec<&[u8]> = entries.iter().map(Vec::as_slice).collect();
         let state = |shard: &Shard| {
             let slots = (0..SLOTS as u16).map(|slot| digest(&shard.keyspace, slot));
@@ -539,7 +539,7 @@ mod tests {
         let request: OwnedArgs = ["set", "long", &value].iter().map(|word| word.to_string()).collect();
         let mut units = Vec::new();
         proposal::put_request(request.encoded(), &mut units);
-        let mut parts = cut_units(&units);
+        let mut parts = cut_units(NEWEST, &units);
         parts.iter_mut().for_each(|part| stamp(part, 5, 1));
         let last: Bytes = parts.pop_back().unwrap().into();
         (1..).zip(parts).for_each(|(index, part)| from.apply(index, 1, &part.into(), None).unwrap());

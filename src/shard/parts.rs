@@ -1,7 +1,8 @@
 //! Entries that are too long for the log: cut into parts by whoever proposes them, put together by whoever applies them.
 //!
 //! ```text
-//! part = 2 u8 | leader's time u64 | seed u64 | offset u32 | length u32 of all units | bytes of them
+//! part = 7 u8 | leader's time u64 | seed u64 | rules u16 | offset u32 | length u32 of all units | bytes of them
+//!      | 2 u8 | the same without rules, before version 4: those of version 2 hold
 //! ```
 //!
 //! A value of 64 MB as one entry would hold everything up on its way: the thread that carries heartbeats, the disk, the
@@ -28,17 +29,26 @@ pub const MAX_BYTES: usize = u32::MAX as usize - header_len();
 /// Nodes know parts since this [version](crate::version); before, long entries go whole.
 pub const SINCE: u16 = 2;
 
+/// Since this one parts say by which version's rules their entry executes.
+const RULES_SINCE: u16 = 4;
+
 const PART: u8 = 2;
+const PART_WITH_RULES: u8 = 7;
 /// Where time and seed are, as in an entry that is whole.
 const STAMP: std::ops::Range<usize> = 1..17;
 
-/// Units as parts, in order. Each is to be [stamped](stamp) when it is proposed.
-pub fn cut(units: &[u8]) -> VecDeque<Vec<u8>> {
+/// Units as parts, in order. Each is to be [stamped](stamp) when it is proposed. `version`: the one that all nodes know.
+pub fn cut(version: u16, units: &[u8]) -> VecDeque<Vec<u8>> {
     let offsets = (0u32..).step_by(PART_BYTES);
     let part = |(bytes, offset): (&[u8], u32)| {
-        let mut part = Vec::with_capacity(STAMP.end + 8 + bytes.len());
-        part.push(PART);
+        let mut part = Vec::with_capacity(STAMP.end + 10 + bytes.len());
         part.resize(STAMP.end, 0);
+        if version >= RULES_SINCE {
+            part[0] = PART_WITH_RULES;
+            part.extend_from_slice(&version.to_le_bytes());
+        } else {
+            part[0] = PART;
+        }
         put_u32(&mut part, offset);
         put_u32(&mut part, units.len() as u32);
         part.extend_from_slice(bytes);
@@ -78,15 +88,21 @@ impl Unfinished {
     /// given up.
     pub fn take<'a>(&mut self, term: u64, entry: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         self.enter(term);
-        match entry.strip_prefix(&[PART]) {
-            // One that cannot be read is the caller's to complain about.
-            Some(part) if understood() >= SINCE => self.add(part).unwrap_or(Some(entry.into())),
-            _ => Some(entry.into()),
-        }
+        let added = match entry {
+            [PART, part @ ..] if understood() >= SINCE => self.add(part, false),
+            [PART_WITH_RULES, part @ ..] if understood() >= RULES_SINCE => self.add(part, true),
+            _ => return Some(entry.into()),
+        };
+        // One that cannot be read is the caller's to complain about.
+        added.unwrap_or(Some(entry.into()))
     }
 
-    fn add<'a>(&mut self, mut part: &[u8]) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
+    fn add<'a>(&mut self, mut part: &[u8], has_rules: bool) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
         let (time, seed) = (take(&mut part)?, take(&mut part)?);
+        let rules = if has_rules { u16::from_le_bytes(take(&mut part)?) } else { SINCE };
+        if rules > understood() {
+            return Err(Malformed);
+        }
         let (offset, length) = (read_u32(&mut part)? as usize, read_u32(&mut part)? as usize);
         if offset % PART_BYTES != 0 || part.len() != PART_BYTES.min(length.saturating_sub(offset)) {
             return Err(Malformed);
@@ -104,7 +120,7 @@ impl Unfinished {
             return Ok(None);
         }
         let mut header = Vec::with_capacity(header_len());
-        begin(SINCE, u64::from_le_bytes(time), u64::from_le_bytes(seed), &mut header);
+        begin(rules, u64::from_le_bytes(time), u64::from_le_bytes(seed), &mut header);
         let mut whole = std::mem::take(&mut self.entry);
         whole[..header.len()].copy_from_slice(&header);
         Ok(Some(whole.into()))
@@ -160,7 +176,7 @@ mod tests {
 
     /// The parts of [`units`], stamped 1, 2, 3.
     fn parts() -> Vec<Vec<u8>> {
-        let mut parts = Vec::from(cut(&units()));
+        let mut parts = Vec::from(cut(SINCE, &units()));
         (1..).zip(&mut parts).for_each(|(time, part)| stamp(part, time, time * 10));
         parts
     }
@@ -175,6 +191,20 @@ mod tests {
         }
         assert_eq!(unfinished.take(4, &parts[2]).as_deref(), Some(&whole(&units(), 3, 30)[..]));
         assert!(unfinished.bytes().is_empty());
+    }
+
+    #[test]
+    fn an_entry_has_the_rules_of_its_version_once_all_nodes_know_parts_that_say_them() {
+        let (units, mut unfinished) = (units(), Unfinished::default());
+        for (version, form, rules) in [(2, PART, 2), (3, PART, 2), (4, PART_WITH_RULES, 3)] {
+            let parts = cut(version, &units);
+            assert!(parts.iter().all(|part| part[0] == form));
+            let whole = parts.iter().find_map(|part| unfinished.take(1, part)).unwrap();
+            assert_eq!(crate::shard::proposal::decode(&whole).unwrap().0, rules, "version {version}");
+            assert!(whole[header_len()..] == units);
+        }
+        let newer = cut(understood() + 1, &units).pop_front().unwrap();
+        assert!(unfinished.take(1, &newer).as_deref() == Some(&newer[..]), "handed on, to be refused");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entry   = form u8 | leader's time u64 | seed u64 | unit*
-//! form    = 1 | 3 | 5                         by the rules of which version of nodes it executes: 1, 2, 3
+//! form    = 1 | 3 | 5                         by the rules of which version of nodes it executes: 1, 2, 3 (4 has those of 3)
 //! unit    = 0 | length u32 | request          one request, the RESP bytes the client sent
 //!         | 1 | length u32 | transaction      what EXEC executes, with what WATCH demands
 //!         | 2 | length u32 | key*             remove these if they are past their deadline
@@ -29,7 +29,7 @@ use crate::shard::transfer::TransferStep;
 use crate::time::Millis;
 use crate::version::{FIRST, understood};
 
-/// Of entries that all nodes know; 2 is that of [parts](crate::shard::parts).
+/// Of entries that all nodes know; 2 and 7 are those of [parts](crate::shard::parts).
 const FORM_1: u8 = 1;
 const FORM_2: u8 = 3;
 const FORM_3: u8 = 5;
@@ -293,6 +293,16 @@ mod tests {
                 },
             ]
         );
+    }
+
+    /// A script may call only what its entry's rules know.
+    #[test]
+    fn the_newest_form_has_rules_that_know_every_command() {
+        let mut entry = Vec::new();
+        begin(crate::version::NEWEST, 1, 1, &mut entry);
+        let (rules, ..) = decode(&entry).unwrap();
+        let mut rows = crate::command::table::rows().flat_map(|row| row.subcommands.iter().chain([row]));
+        assert!(rows.all(|row| row.version <= rules), "a new command needs a new form");
     }
 
     proptest! {

@@ -191,7 +191,7 @@ impl Proposer {
         if units.len() > parts::MAX_BYTES {
             return refuse([piece]);
         }
-        let parts = parts::cut(&units);
+        let parts = parts::cut(self.view.load().topology.version, &units);
         drop(units);
         self.queue.lock().long.push_back(Long { piece, parts, is_removal });
     }

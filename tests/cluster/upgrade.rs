@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use slotcast::version::NEWEST;
+
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, PATIENT, ask};
 use crate::scripts::as_limited_user;
 
@@ -70,21 +72,33 @@ fn have_all(cluster: &Cluster, writes: usize) -> bool {
 
 #[test]
 fn a_rolling_upgrade_has_no_errors_and_new_commands_wait_for_its_end() {
-    let mut cluster = Cluster::of_version(Some(1), NODES, "upgrade", &PATIENT);
+    upgrade_under_load(1, &NEW, "-ERR SETBIT works once all nodes know it");
+}
+
+#[test]
+fn a_rolling_upgrade_from_the_version_before_has_no_errors_either() {
+    // In version 3 what goes in parts executes by the rules of version 2, which don't know this option.
+    let new = ["XADD", "stream", "ACKED", "MAXLEN", "10", "*", "field", &"x".repeat(2 << 20)];
+    upgrade_under_load(NEWEST - 1, &new, "-ERR Invalid stream ID");
+}
+
+/// `new` is a request that gets the `refusal` until the last node is upgraded.
+fn upgrade_under_load(from: u16, new: &[&str], refusal: &str) {
+    let mut cluster = Cluster::of_version(Some(from), NODES, &format!("upgrade-{from}"), &PATIENT);
     let over = Arc::new(AtomicBool::new(false));
     let writing = load(cluster.ports.clone(), over.clone());
     let long = "x".repeat(3 << 20);
     // The first one goes back once, as long as not all are new.
-    for (n, version) in [(0, None), (0, Some(1)), (0, None), (1, None), (2, None)] {
-        let refused = reply(&cluster.ports, &NEW);
-        assert!(refused.starts_with("-ERR SETBIT works once all nodes know it"), "{refused}");
-        assert_eq!(reply(&cluster.ports, &["SET", "long", &long]), "+OK", "old nodes know no parts");
+    for (n, version) in [(0, None), (0, Some(from)), (0, None), (1, None), (2, None)] {
+        let refused = reply(&cluster.ports, new);
+        assert!(refused.starts_with(refusal), "{refused}");
+        assert_eq!(reply(&cluster.ports, &["SET", "long", &long]), "+OK", "in a form that old nodes know");
         cluster.stop(n);
         cluster.version = version;
         cluster.run(n);
         cluster.serves();
     }
-    eventually(&cluster, "the new command works", || reply(&cluster.ports, &NEW).starts_with(':'));
+    eventually(&cluster, "what is new works", || !reply(&cluster.ports, new).starts_with('-'));
     over.store(true, Ordering::Relaxed);
     let writes = writing.join().unwrap();
     eventually(&cluster, "all copies are equal", || have_all(&cluster, writes));
