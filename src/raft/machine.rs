@@ -39,7 +39,7 @@ pub trait Machine: Send + 'static {
 
     /// Whether applying this entry may hold its thread up for longer than a heartbeat can wait. It is applied on another one
     /// then. Asked of every entry, so it must be quick.
-    fn may_take_long(&self, _bytes: &Bytes) -> bool {
+    fn may_take_long(&self, _bytes: &Bytes, _local: Option<&Local>) -> bool {
         false
     }
 

@@ -129,7 +129,11 @@ impl Adapter {
     async fn apply_aside(&mut self, entry: Entry) -> Result<(), io::Error> {
         let id = entry.log_id;
         let proposal = match entry.payload {
-            EntryPayload::Normal(proposal) if self.machine.lock().may_take_long(&proposal.bytes) => proposal,
+            EntryPayload::Normal(proposal)
+                if self.machine.lock().may_take_long(&proposal.bytes, proposal.local.as_ref()) =>
+            {
+                proposal
+            }
             payload => return self.apply_one(Entry { log_id: id, payload }).map_err(io::Error::other),
         };
         self.reach(id);
@@ -252,7 +256,7 @@ mod tests {
             self.0.recv_timeout(Duration::from_secs(20)).map_err(|error| TooNew(error.to_string()))
         }
 
-        fn may_take_long(&self, _: &Bytes) -> bool {
+        fn may_take_long(&self, _: &Bytes, _: Option<&Local>) -> bool {
             true
         }
 

@@ -89,7 +89,7 @@ impl Gather<'_, '_> {
         {
             return None;
         }
-        // Reads are executed on the thread that applies, where a script would hold up the heartbeats.
+        // Reads are executed on the thread that applies, where a script would hold up the shard's writes.
         let takes_long = entry.command.runs_scripts() && !entry.command.is_write();
         if entry.command.flags.has(Flags::BLOCKING) || takes_long {
             return None;

@@ -23,6 +23,7 @@ use crate::raft::machine::{Cut, Local, Machine, Stager, TooNew, apply_each};
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, Occasion, PieceReply};
 use crate::shard::departure::Departure;
+use crate::shard::effort::may_take_long;
 use crate::shard::lookahead::{Lookahead, Parsed};
 use crate::shard::mailbox::{ReturnAddress, send_all};
 use crate::shard::parts::Unfinished;
@@ -30,7 +31,6 @@ use crate::shard::piece::{Piece, PieceStep, Pieces};
 use crate::shard::proposal::{self, Unit};
 use crate::shard::proposer::refuse;
 use crate::shard::snapshot;
-use crate::shard::transfer::entries;
 use crate::shard::unit::{Resolved, parse_logged};
 use crate::shard::waiters::Waiter;
 use crate::time::Millis;
@@ -276,8 +276,9 @@ impl ShardMachine {
 }
 
 impl Machine for ShardMachine {
-    fn may_take_long(&self, bytes: &Bytes) -> bool {
-        may_take_long(bytes)
+    fn may_take_long(&self, bytes: &Bytes, local: Option<&Local>) -> bool {
+        let pieces = local.and_then(|local| local.downcast_ref::<Pieces>()).map(Mutex::lock);
+        may_take_long(&self.shard.keyspace, bytes, pieces.as_ref().map_or(&[], |pieces| pieces.as_slice()))
     }
 
     fn apply(&mut self, index: u64, term: u64, bytes: &Bytes, local: Option<Local>) -> Result<(), TooNew> {
@@ -367,25 +368,6 @@ impl Machine for ShardMachine {
     fn stager(&self) -> Stager {
         snapshot::stager(self.shard.clone(), self.unfinished.clone())
     }
-}
-
-fn may_take_long(entry: &[u8]) -> bool {
-    // With its last part a long entry is executed, whatever is in it.
-    let Ok((.., mut units)) = proposal::decode(entry) else { return true };
-    units.any(|unit| match unit {
-        Ok(Unit::Request(encoded)) => runs_scripts(encoded),
-        Ok(Unit::Transaction { requests, .. }) => requests.iter().any(|encoded| runs_scripts(encoded)),
-        Ok(Unit::Transfer(step)) => entries(step).any(may_take_long),
-        _ => false,
-    })
-}
-
-/// Whether a request runs a script, as far as its name tells; asked of everything in the log.
-fn runs_scripts(encoded: &[u8]) -> bool {
-    // *3, $4, EVAL
-    let Some(name) = encoded.splitn(4, |byte| *byte == b'\n').nth(2) else { return false };
-    matches!(name.first(), Some(b'e' | b'E' | b'f' | b'F'))
-        && table::find(name.trim_ascii_end()).is_some_and(|row| row.runs_scripts() || row.name == "function")
 }
 
 /// A request of the log that this version does not know.

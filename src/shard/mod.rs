@@ -13,6 +13,7 @@ mod arrival;
 pub mod asker;
 pub mod attending;
 pub mod departure;
+mod effort;
 pub mod history;
 pub mod lookahead;
 pub mod machine;

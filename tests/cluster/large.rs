@@ -183,3 +183,17 @@ fn elements_are_put_back_that_together_are_too_long_for_an_entry() {
     eventually("they are taken", || version() != before);
     eventually("they are put back", || cluster.ask(&["LLEN", "{tag}list"]) == ":2");
 }
+
+#[test]
+fn a_slow_read_behind_a_write_causes_no_election() {
+    const COUNT: usize = 20_000_000;
+    let cluster = Cluster::start("large-read", &[]);
+    let (port, before) = (leader(&cluster, "{tag}"), elections(&cluster));
+    let mut client = Connection::open(port);
+    assert_eq!(client.ask("SADD {tag}set a b"), ":2");
+    client.send(&format!("SET {{tag}}a 1\r\nSRANDMEMBER {{tag}}set -{COUNT}\r\n"));
+    // On a slow machine the answer is UNCERTAIN. The next write is applied behind the read in any case.
+    client.line();
+    assert_eq!(cluster.ask(&["SET", "{tag}a", "2"]), "+OK");
+    assert_eq!(elections(&cluster), before, "an election");
+}
