@@ -184,18 +184,23 @@ impl Connection {
 
     fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
         let turn = self.poll_requests(task);
-        self.count_memory();
+        let pending = match &turn {
+            Poll::Ready(Ok(Turn::Wait(pending))) => Some(pending),
+            _ => self.interrupted.as_ref(),
+        };
+        self.count_memory(pending.map_or(0, Pending::memory));
         turn
     }
 
     /// Lets the others know what it holds, if that has changed.
-    fn count_memory(&mut self) {
+    fn count_memory(&mut self, waiter: usize) {
         let holdings = Holdings {
             own: size_of::<Self>() + self.socket.bytes(),
             input: self.input.len(),
             input_free: self.input.free(),
             output: self.output.capacity(),
             transaction: self.session.transaction.bytes(),
+            waiter,
             names: self.session.bytes_of_names(),
         };
         if holdings != self.holdings {

@@ -30,6 +30,14 @@ impl Pending {
         matches!(self, Pending::Step(Step::Queue(_) | Step::Wait(_) | Step::Read(_), _))
     }
 
+    /// Memory that it holds beside the connection's input.
+    pub fn memory(&self) -> usize {
+        match self {
+            Pending::Step(Step::Queue(place), _) => place.waiter.memory(),
+            _ => 0,
+        }
+    }
+
     /// Whether pushes may overtake what is waited for: not where something may have been read already, since the reply
     /// has to come before the push that says that it isn't true any more.
     pub fn may_be_overtaken(&self) -> bool {

@@ -23,6 +23,8 @@ pub struct Holdings {
     pub output: usize,
     /// Requests between MULTI and EXEC, and watched keys.
     pub transaction: usize,
+    /// A request that waits for an element, and its places in the queues.
+    pub waiter: usize,
     /// Names of channels, and prefixes of keys, that it wants to hear of.
     pub names: usize,
 }
@@ -30,8 +32,8 @@ pub struct Holdings {
 impl Holdings {
     /// All of them.
     pub fn total(&self) -> u64 {
-        let Self { own, input, input_free, output, transaction, names } = *self;
-        (own + input + input_free + output + transaction + names) as u64
+        let Self { own, input, input_free, output, transaction, waiter, names } = *self;
+        (own + input + input_free + output + transaction + waiter + names) as u64
     }
 }
 

@@ -30,6 +30,9 @@ use crate::tracking::filter::Filter;
 /// Of the filter, in bytes.
 const PLACES: usize = 4 << 10;
 
+/// About the bytes that a key takes of somebody who waits for it, without its name: its entry in the map, and its queues.
+const KEY_COST: usize = 200;
+
 /// Brings a waiter the answer to its request, each time it is asked.
 pub type Asks = mpsc::Receiver<oneshot::Receiver<PieceReply>>;
 
@@ -75,6 +78,11 @@ impl Waiter {
     /// Its request, encoded.
     pub fn encoded(&self) -> &[u8] {
         self.request.encoded()
+    }
+
+    /// About the memory that it takes, in the queues too. The names of its keys are there twice more.
+    pub fn memory(&self) -> usize {
+        self.request.heap_bytes() + 2 * self.encoded().len() + self.awaited.keys.len() * KEY_COST
     }
 
     /// Tells it where the answer to its request will come. There is room: it is asked once at a time.

@@ -223,6 +223,29 @@ fn beyond_maxmemory_clients_the_largest_are_closed_first() {
 }
 
 #[test]
+fn replies_that_are_not_read_count_for_maxmemory_clients() {
+    let node = Node::start(&["--maxmemory-clients", "8mb"]);
+    let (mut other, mut deaf) = (node.connect(), node.connect());
+    assert_eq!(other.ask("SETRANGE long 31999999 x"), "(integer) 32000000");
+    deaf.send(b"GET long\r\n");
+    until("it is not closed", || figure(&mut other, "stats", "evicted_clients") == 1);
+    until("its reply is kept", || figure(&mut other, "memory", "mem_clients_normal") < 1 << 20);
+}
+
+#[test]
+fn the_places_of_a_blocked_request_count_for_maxmemory_clients() {
+    let node = Node::start(&["--maxmemory-clients", "8mb"]);
+    let (mut other, mut small, mut large) = (node.connect(), node.connect(), node.connect());
+    small.send(b"BLPOP list 0\r\n");
+    // Less than a megabyte as a request.
+    let keys: Vec<String> = (0..50_000).map(|n| format!("{{a}}{n}")).collect();
+    assert_eq!(large.ask(&format!("BLPOP {} 0", keys.join(" "))), "closed");
+    assert_eq!(other.ask("RPUSH list element"), "(integer) 1");
+    assert!(small.next().is_some_and(|reply| reply.to_string().contains("element")));
+    assert_eq!(figure(&mut other, "stats", "evicted_clients"), 1);
+}
+
+#[test]
 fn a_tracking_client_that_never_reads_costs_a_few_megabytes() {
     let node = Node::start(&["--io-threads", "2"]);
     let mut writer = node.connect();
