@@ -225,13 +225,19 @@ impl Connection {
                 }
                 // What cannot be sent yet stays in the outbox, which is bounded.
                 ready!(self.poll_flush(task))?;
-                if !self.gathers(task) && self.outbox.drain(self.session.push_form(), &mut self.output) {
+                let may_push = !self.interrupted.as_ref().is_some_and(Pending::is_backup);
+                if may_push
+                    && !self.gathers(task)
+                    && self.outbox.drain(self.session.push_form(), &mut self.output)
+                {
                     ready!(self.poll_flush(task))?;
                 }
                 if self.closing {
                     return Poll::Ready(Ok(Turn::Close));
                 }
-                self.poll_feed(task);
+                if may_push {
+                    self.poll_feed(task);
+                }
                 ready!(self.poll_flush(task))?;
                 if let Some(pending) = self.interrupted.take() {
                     return Poll::Ready(Ok(Turn::Wait(pending)));
@@ -240,8 +246,9 @@ impl Connection {
                     true => self.serve_kept(scratch),
                     false => ready!(self.poll_receive(task, scratch))?,
                 };
-                // A piece may be executed already, and have read what a push is about: its replies go first.
-                if !matches!(halt, Halt::Wait(Pending::Piece { .. })) {
+                // A piece may be executed already, and have read what a push is about: its replies go first. And a
+                // backup has written its beginning.
+                if !matches!(halt, Halt::Wait(Pending::Piece { .. } | Pending::Step(Step::Backup(_), _))) {
                     self.outbox.drain(self.session.push_form(), &mut scratch.output);
                 }
                 self.send(task, scratch)?;

@@ -30,6 +30,11 @@ impl Pending {
         matches!(self, Pending::Step(Step::Queue(_) | Step::Wait(_) | Step::Read(_), _))
     }
 
+    /// Whether a file is being sent. Nothing is pushed from then on: it would stand in the file.
+    pub fn is_backup(&self) -> bool {
+        matches!(self, Pending::Step(Step::Backup(_), _))
+    }
+
     /// Memory that it holds beside the connection's input.
     pub fn memory(&self) -> usize {
         match self {

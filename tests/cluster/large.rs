@@ -197,3 +197,29 @@ fn a_slow_read_behind_a_write_causes_no_election() {
     assert_eq!(cluster.ask(&["SET", "{tag}a", "2"]), "+OK");
     assert_eq!(elections(&cluster), before, "an election");
 }
+
+#[test]
+fn nothing_is_pushed_into_a_backup() {
+    let cluster = Cluster::start("large-backup", &[]);
+    // More than sockets hold, so that the message comes while the file is being sent.
+    for n in 0..48 {
+        cluster.ask(&["SETRANGE", &format!("key:{n}"), "1000000", "x"]);
+    }
+    let port = leader(&cluster, "{tag}");
+    let mut stream = BufReader::new(TcpStream::connect(("127.0.0.1", port)).unwrap());
+    stream.get_ref().set_read_timeout(Some(LIMIT)).unwrap();
+    stream.get_mut().write_all(b"HELLO 3\r\nSUBSCRIBE news\r\nSYNC\r\n").unwrap();
+    let mut line = String::new();
+    while !line.starts_with("$EOF:") {
+        if line.contains("try again") {
+            stream.get_mut().write_all(b"SYNC\r\n").unwrap();
+        }
+        line.clear();
+        assert!(stream.read_line(&mut line).unwrap() > 0);
+    }
+    ask(port, &["PUBLISH", "news", "!"]).unwrap();
+    let mut file = Vec::new();
+    stream.read_to_end(&mut file).unwrap();
+    assert!(file.ends_with(line["$EOF:".len()..].trim_end().as_bytes()));
+    assert!(!String::from_utf8_lossy(&file).contains("$4\r\nnews\r\n"));
+}
