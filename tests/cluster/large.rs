@@ -102,6 +102,26 @@ fn several_of_the_longest_values_at_once_cause_no_election_and_others_go_on() {
 }
 
 #[test]
+fn a_long_mset_and_a_long_transaction_cause_no_election() {
+    let cluster = Cluster::start("large-many", &[]);
+    let (port, before) = (leader(&cluster, "{tag}"), elections(&cluster));
+    let keys: Vec<String> = (0..30_000).map(|n| format!("{{tag}}{n}")).collect();
+    let (one, other) = ("1".repeat(1000), "2".repeat(1000));
+    let pairs = keys.iter().flat_map(|key| [key.as_str(), &one]);
+    let mut client = Connection::open(port);
+    client.send(&encoded(&["MSET"].into_iter().chain(pairs).collect::<Vec<_>>()));
+    assert_eq!(client.line(), "+OK");
+    assert_eq!(client.ask("MULTI"), "+OK");
+    for some in keys.chunks(1000) {
+        client.send(&some.iter().map(|key| encoded(&["APPEND", key, &other])).collect::<String>());
+        some.iter().for_each(|_| assert_eq!(client.line(), "+QUEUED"));
+    }
+    assert_eq!(client.ask("EXEC"), format!("*{}", keys.len()));
+    keys.iter().for_each(|_| assert_eq!(client.line(), ":2000"));
+    assert_eq!(elections(&cluster), before, "an election");
+}
+
+#[test]
 fn long_messages_reach_other_nodes_without_an_election() {
     let cluster = Cluster::start("large-message", &[]);
     let (port, before) = (leader(&cluster, "{tag}"), elections(&cluster));
