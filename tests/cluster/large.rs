@@ -26,15 +26,6 @@ fn leader(cluster: &Cluster, key: &str) -> u16 {
     *cluster.ports.iter().find(leads).unwrap()
 }
 
-#[track_caller]
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < LIMIT, "{what}");
-        thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn elections(cluster: &Cluster) -> usize {
     (0..NODES).map(|n| cluster.log(n).matches("leads now").count()).sum()
 }
@@ -185,7 +176,7 @@ fn keys_expire_whose_names_together_are_too_long_for_an_entry() {
     assert!(reply == ":1" || reply.starts_with("-UNCERTAIN"), "{reply}");
     let has_all =
         |port: &u16| ask(*port, &["INFO", "stats"]).is_ok_and(|text| text.contains("expired_keys:70\r"));
-    eventually("they are removed", || cluster.ports.iter().any(has_all));
+    cluster.eventually("they are removed", || cluster.ports.iter().any(has_all));
 }
 
 #[test]
@@ -200,8 +191,8 @@ fn elements_are_put_back_that_together_are_too_long_for_an_entry() {
     let version = || cluster.ask(&["VERSION", "{tag}list"]);
     let before = version();
     Connection::open(port).send("BLMPOP 0 1 {tag}list LEFT COUNT 2\r\n");
-    eventually("they are taken", || version() != before);
-    eventually("they are put back", || cluster.ask(&["LLEN", "{tag}list"]) == ":2");
+    cluster.eventually("they are taken", || version() != before);
+    cluster.eventually("they are put back", || cluster.ask(&["LLEN", "{tag}list"]) == ":2");
 }
 
 #[test]
