@@ -85,6 +85,8 @@ impl Inside {
         if !message.is_heartbeat() {
             self.stir();
         }
+        // First, since it may wait.
+        let is_admitted = self.admits(&message, from).await;
         let answer = match self.is_stopped() {
             true => Answer::Refused("the member has stopped".into()),
             // Its core is about to stop, and openraft does not bear calls to a core that stops.
@@ -92,7 +94,7 @@ impl Inside {
             false if matches!(message, Message::Transfer(_)) && !self.log.takes_entries() => {
                 Answer::Refused("this node cannot lead: its disk takes nothing".into())
             }
-            false if !self.admits(&message, from).await => {
+            false if !is_admitted => {
                 Answer::Refused("this member's log may lack its end: it does not vote for that".into())
             }
             false if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {

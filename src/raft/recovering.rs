@@ -93,7 +93,8 @@ impl Inside {
         self.doubt.lock().is_none_or(|doubt| doubt.admits(message))
     }
 
-    /// Asks another member. One that has joined while this one was away has no address in its log.
+    /// Asks another member. One that has joined while this one was away has no address in its log: it is asked once the
+    /// metadata group has told this node where it is.
     async fn ask(
         &self,
         member: MemberId,
