@@ -212,3 +212,14 @@ fn a_file_that_one_node_loads_holds_on_all_and_another_saves_it() {
     assert!(saved.contains("user bob on #") && !saved.contains("user eve"), "{saved}");
     ports.iter().for_each(|port| std::fs::remove_file(file(*port)).unwrap());
 }
+
+#[test]
+fn who_came_in_before_a_node_was_given_a_password_stays_when_it_has_caught_up() {
+    let mut cluster = Cluster::start("users-configured", &[]);
+    (0..NODES).for_each(|n| cluster.kill(n));
+    cluster.run(0);
+    let mut client = early(cluster.ports[0], "CONFIG SET requirepass new", "+OK");
+    (1..NODES).for_each(|n| cluster.run(n));
+    until(cluster.ports[0], "AUTH new", "ACL SETUSER bob", "+OK");
+    assert_eq!(client.ask("PING"), "+PONG");
+}

@@ -69,7 +69,8 @@ impl Login {
             // The next lines may let it in.
             early = Some(Early::WithoutPassword);
         }
-        match early.take_if(|_| !table.is_behind) {
+        // What only this node's configuration has changed leaves in who is in, as ever.
+        match early.take_if(|_| !table.is_behind).filter(|_| users.is_changed(&name)) {
             Some(Early::WithPassword(hash)) => known = known.filter(|known| known.user.accepts_hash(&hash)),
             // It is not closed, as it may be about to say a password.
             Some(Early::WithoutPassword) => authenticated = false,
