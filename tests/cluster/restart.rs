@@ -15,6 +15,7 @@ use slotcast::wal::scan::Found;
 use slotcast::wal::trust::{Boot, Sync};
 use slotcast::wal::writer::Sizes;
 use slotcast::wal::{Key, NODE};
+use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
 
@@ -126,9 +127,15 @@ fn log(cluster: &Cluster, n: usize) -> (Wal, Flusher, BTreeMap<Key, Found>) {
     (wal, flusher, members.collect())
 }
 
+/// A key for this index that lies in the slots of one of three shards.
+fn name_in(shard: GroupId, index: u64) -> String {
+    let is_there = |name: &String| slot_of(name.as_bytes()) as usize * NODES / SLOTS + 1 == shard.0 as usize;
+    (0..).map(|n| format!("key:{n}:{index:09}")).find(is_there).unwrap()
+}
+
 /// As if a node had written an entry of one SET, the same one as the others, and had heard that it is committed.
 fn append_set(wal: &Wal, key: Key, (term, index): (u64, u64)) {
-    let name = format!("key:{}:{index:09}", key.0.0);
+    let name = name_in(key.0, index);
     let request = format!("*3\r\n$3\r\nSET\r\n${}\r\n{name}\r\n$5\r\nvalue\r\n", name.len());
     let mut written = Vec::new();
     begin(NEWEST, 1, index, &mut written);
@@ -167,7 +174,7 @@ fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any(
         }
     }
     let writes = |cluster: &Cluster| {
-        (0..30).for_each(|n| assert_eq!(cluster.ask(&["SET", &format!("probe:{n}"), "1"]), "+OK"));
+        ends.keys().for_each(|shard| assert_eq!(cluster.ask(&["SET", &name_in(*shard, 0), "1"]), "+OK"));
     };
     let begun = Instant::now();
     (0..NODES).for_each(|n| cluster.run(n));
@@ -181,5 +188,10 @@ fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any(
     println!(
         "{entries} entries: all serve after {back:.2?}; a node killed then: all is served after {fault:.2?}"
     );
+    for (shard, (_, end)) in ends {
+        for nth in [1, entries / 6, entries / 3] {
+            assert_eq!(cluster.ask(&["GET", &name_in(shard, end + nth)]), "value");
+        }
+    }
     assert!(back < all_back && fault < one_gone, "{back:?}, {fault:?}");
 }
