@@ -140,6 +140,12 @@ fn a_subscriber_that_was_away_is_told_exactly_what_has_changed_wherever_it_comes
     assert!(shards.values().all(|(status, _)| status == "resumed" || status == "behind"), "{shards:?}");
     cluster.ask(&["SET", "last", "1"]);
     let mut named = stream.keys_until("last", &mut at);
+    // Shards have no order among each other: the last keys of another may still come.
+    for key in (0..30).map(|n| format!("key:{n}")) {
+        if !named.contains(&key) {
+            named.extend(stream.keys_until(&key, &mut at));
+        }
+    }
     named.sort();
     named.dedup();
     assert_eq!(named.len(), 31, "each key once: {named:?}");
