@@ -45,6 +45,16 @@ impl Cluster {
         Cluster::with(NODES, name, flags, own_flags, None)
     }
 
+    /// A node for each list of further flags, which hold until it is run again.
+    pub fn start_differing(name: &str, flags: &[&str], own: &[Vec<String>]) -> Cluster {
+        let mut cluster = Cluster::stopped(own.len(), name, flags, |_| Vec::new(), None);
+        for (n, own) in own.iter().enumerate() {
+            cluster.run_with(n, &own.iter().map(String::as_str).collect::<Vec<_>>());
+        }
+        cluster.serves();
+        cluster
+    }
+
     pub fn of_version(version: Option<u16>, nodes: usize, name: &str, flags: &[&str]) -> Cluster {
         Cluster::with(nodes, name, flags, |_| Vec::new(), version)
     }

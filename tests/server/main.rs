@@ -8,6 +8,11 @@ mod authority;
 mod blocking;
 mod databases;
 mod figures;
+mod full_cache;
+#[path = "../cluster/full_cache_cases.rs"]
+mod full_cache_cases;
+#[path = "../cluster/full_cache_client.rs"]
+mod full_cache_client;
 mod input;
 mod limits;
 mod metrics;

@@ -41,6 +41,11 @@ pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     }
 }
 
+/// The server under test: this build's, unless SLOTCAST_BINARY names another.
+pub fn binary() -> String {
+    std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into())
+}
+
 /// A running node, killed when dropped.
 pub struct Node {
     pub child: Child,
@@ -52,8 +57,9 @@ impl Node {
     pub fn start(flags: &[&str]) -> Node {
         let since = Instant::now();
         loop {
+            assert!(since.elapsed() < LIMIT, "the node does not start with {flags:?}");
             let port = next_port();
-            let child = Command::new(env!("CARGO_BIN_EXE_slotcast"))
+            let child = Command::new(binary())
                 .args(["--port", &port.to_string(), "--dir", env!("CARGO_TARGET_TMPDIR"), "--save", ""])
                 .args(flags)
                 .stdout(Stdio::null())

@@ -1,0 +1,181 @@
+//! One budget of memory a node: its shards share it, its limit binds their leaders, and the process stays near it.
+
+use crate::full_cache::{ONE_SHARD, leader, tag_led_by};
+use crate::full_cache_cases::limit;
+use crate::full_cache_client::{Cache, MB, VALUE, at_last, named};
+use crate::nodes::{Cluster, NODES, ask};
+
+/// The length of values where many bytes are wanted.
+const LARGE: usize = 16_000;
+
+/// Fills nodes to 80 %, lets the cluster grow until it has so many nodes and shards, and misses no key.
+fn grows_without_evicting(name: &str, nodes: usize, grow: fn(&mut Cluster), grown: (usize, usize)) {
+    const LIMIT: usize = 16 * MB;
+    let flags = ["--maxmemory", &LIMIT.to_string(), "--maxmemory-policy", "allkeys-lru"];
+    let mut cluster = Cluster::of(nodes, name, &flags);
+    let keys = Cache::at(&cluster.ports).fill("key", LARGE, &[], LIMIT * 8 / 10);
+    grow(&mut cluster);
+    let says = |port, words: &[&str], expected: &str| ask(port, words).is_ok_and(|answer| answer == expected);
+    let (nodes, shards) = grown;
+    cluster.eventually("the cluster has grown", || {
+        let listed = ask(cluster.ports[0], &["CLUSTER", "NODES"]).unwrap_or_default();
+        let leaders = listed.lines().filter(|line| line.split(' ').count() > 8).count();
+        let is_arranged = |port: &u16| {
+            says(*port, &["CLUSTER", "ARRANGE"], "*0") && says(*port, &["CLUSTER", "HEALTH"], "*1")
+        };
+        // Two elements for each shard that a node has a copy of.
+        let has_shards = nodes > NODES
+            || says(cluster.ports[0], &["INVALIDATIONS", "STATUS"], &format!("*{}", 2 * shards));
+        leaders == nodes && has_shards && cluster.ports.iter().all(is_arranged)
+    });
+    let mut cache = Cache::at(&cluster.ports);
+    assert_eq!(cache.count(&keys), keys.len());
+    assert!(!cache.has_evicted());
+}
+
+#[test]
+fn growing_from_one_node_to_three_evicts_nothing() {
+    grows_without_evicting("full-to-three", 1, |cluster| (0..2).for_each(|_| _ = cluster.add()), (3, 3));
+}
+
+#[test]
+fn growing_from_three_shards_to_twelve_evicts_nothing() {
+    let split = |cluster: &mut Cluster| _ = cluster.ask(&["CLUSTER", "ARRANGE", "SHARDS", "12"]);
+    grows_without_evicting("full-to-twelve", NODES, split, (3, 12));
+}
+
+#[test]
+fn a_fourth_node_evicts_nothing() {
+    grows_without_evicting("full-fourth", NODES, |cluster| _ = cluster.add(), (4, 4));
+}
+
+#[test]
+fn one_hash_tag_may_fill_a_node_without_eviction() {
+    const LIMIT: usize = 12 * MB;
+    let cluster = Cluster::start("full-tag", &[]);
+    let mut cache = Cache::at(&cluster.ports);
+    limit(&mut cache, LIMIT, "allkeys-lru");
+    let keys = cache.fill("{tag}", VALUE, &[], LIMIT * 85 / 100);
+    assert_eq!(cache.count(&keys), keys.len());
+    assert!(!cache.has_evicted());
+}
+
+#[test]
+fn without_eviction_one_hash_tag_may_fill_a_node_and_then_all_shards_refuse() {
+    const LIMIT: usize = 12 * MB;
+    let cluster = Cluster::start("full-tag-noeviction", &[]);
+    let mut cache = Cache::at(&cluster.ports);
+    limit(&mut cache, LIMIT, "noeviction");
+    let [large, other] = [0, 1].map(|n| tag_led_by(&mut cache, cluster.ports[n]));
+    let keys = cache.fill(&large, VALUE, &[], LIMIT * 85 / 100);
+    cache.fill_until_refused(&format!("{large}:more"), LIMIT / 4);
+    cluster.has_equal_copies();
+    cache.fill_until_refused(&other, LIMIT / 10);
+    let used = cache.used();
+    assert!((LIMIT * 95 / 100..=LIMIT * 11 / 10).contains(&used), "{used} bytes are used");
+    assert_eq!(cache.count(&keys), keys.len());
+}
+
+/// Three nodes with these limits, in megabytes.
+fn differing(name: &str, policy: &str, limits: [usize; NODES]) -> Cluster {
+    let own = limits.map(|megabytes| vec!["--maxmemory".to_owned(), (megabytes * MB).to_string()]);
+    Cluster::start_differing(name, &["--maxmemory-policy", policy], &own)
+}
+
+/// No node is, or has been, more than a tenth beyond its limit.
+#[track_caller]
+fn assert_within(cache: &mut Cache, limits: [usize; NODES]) {
+    let peaks = cache.figures("used_memory_peak");
+    let is_within = |(peak, limit): (&usize, usize)| limit == 0 || *peak <= limit * MB * 11 / 10;
+    assert!(peaks.iter().zip(limits).all(is_within), "{peaks:?} bytes at limits of {limits:?} MB");
+}
+
+/// The smallest limit is the second node's.
+fn evicts_for_the_smallest(name: &str, limits: [usize; NODES]) {
+    let cluster = differing(name, "allkeys-lru", limits);
+    let (mut cache, smallest) = (Cache::at(&cluster.ports), limits[1] * MB);
+    // All shards, and then only one that another node leads.
+    for prefix in ["key".to_owned(), tag_led_by(&mut cache, cluster.ports[0])] {
+        for keys in named(&prefix, 0..smallest / VALUE * 3 / 2).chunks(500) {
+            cache.write(keys, VALUE, &[]);
+            assert_within(&mut cache, limits);
+        }
+    }
+    cluster.has_equal_copies();
+    assert_within(&mut cache, limits);
+    assert!(cache.used() > smallest * 8 / 10, "only {} bytes are left", cache.used());
+}
+
+#[test]
+fn nodes_with_different_limits_each_stay_within_their_own() {
+    evicts_for_the_smallest("full-differing", [32, 12, 24]);
+}
+
+#[test]
+fn nodes_without_a_limit_evict_for_one_that_has_one() {
+    evicts_for_the_smallest("full-one-limit", [0, 12, 0]);
+}
+
+#[test]
+fn without_eviction_a_leader_refuses_what_a_follower_has_no_room_for() {
+    for (name, limits) in [("full-refusing", [48, 12, 24]), ("full-refusing-unlimited", [0, 12, 0])] {
+        let cluster = differing(name, "noeviction", limits);
+        let mut cache = Cache::at(&cluster.ports);
+        let tag = tag_led_by(&mut cache, cluster.ports[0]);
+        cache.fill_until_refused(&tag, 14 * MB);
+        cluster.has_equal_copies();
+        assert_within(&mut cache, limits);
+        assert!(cache.used() > 10 * MB && !cache.has_evicted(), "{} bytes are used", cache.used());
+    }
+}
+
+/// Bytes of a process that are in memory and no file's.
+fn anonymous(pid: usize) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    line.split_whitespace().next().unwrap().parse::<usize>().unwrap() << 10
+}
+
+#[test]
+fn keys_that_are_written_over_and_over_leave_a_node_near_maxmemory() {
+    const LIMIT: usize = 64 * MB;
+    let cluster = Cluster::start("full-resident", &[]);
+    let mut cache = Cache::at(&cluster.ports);
+    limit(&mut cache, LIMIT, "allkeys-lru");
+    let keys = named("key", 0..20 * MB / LARGE);
+    (0..8).for_each(|_| cache.write(&keys, LARGE, &[]));
+    let pids = cache.figures("process_id");
+    at_last(|| {
+        let resident: Vec<usize> = pids.iter().map(|pid| anonymous(*pid)).collect();
+        let is_near = resident.iter().all(|bytes| *bytes <= 2 * LIMIT);
+        is_near.then_some(()).ok_or(format!("the nodes hold {resident:?} bytes"))
+    });
+}
+
+/// Three times `maxmemory` is written while a follower is away: more than any log in memory may hold.
+fn catches_up_from_the_log(name: &str, leave: fn(&mut Cluster, usize), come_back: fn(&mut Cluster, usize)) {
+    let flags = [ONE_SHARD, ["--maxmemory", "32mb"], ["--maxmemory-policy", "allkeys-lru"]];
+    let mut cluster = Cluster::start(name, flags.as_flattened());
+    cluster.has_equal_copies();
+    let leader = leader(&mut Cache::at(&cluster.ports));
+    let follower = (leader + 1) % NODES;
+    let logged = cluster.log(follower).len();
+    leave(&mut cluster, follower);
+    let mut cache = Cache::at(&[cluster.ports[leader]]);
+    cache.write(&named("key", 0..100_000_000 / LARGE), LARGE, &[]);
+    come_back(&mut cluster, follower);
+    cluster.serves();
+    cluster.has_equal_copies();
+    assert!(!cluster.log(follower)[logged..].contains("installing a snapshot"), "it needs a snapshot");
+}
+
+#[test]
+fn a_stopped_follower_catches_up_without_a_snapshot() {
+    let stop = |cluster: &mut Cluster, n| cluster.signal(n, "STOP");
+    catches_up_from_the_log("full-stopped", stop, |cluster, n| cluster.signal(n, "CONT"));
+}
+
+#[test]
+fn a_killed_follower_catches_up_without_a_snapshot() {
+    catches_up_from_the_log("full-killed", Cluster::kill, Cluster::run);
+}
