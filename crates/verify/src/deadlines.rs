@@ -40,6 +40,11 @@ impl Tolerance {
         let jump = if kinds.contains(&Kind::Clock) { JUMP } else { Duration::ZERO };
         Tolerance { early: EARLY + jump, late: LATE + jump }
     }
+
+    /// Where keys with a deadline may be evicted, at any time before it.
+    pub fn with_eviction(self) -> Tolerance {
+        Tolerance { early: Duration::MAX, ..self }
+    }
 }
 
 /// A key that was written: between which moments (nanoseconds), and for how long.

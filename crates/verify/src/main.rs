@@ -15,6 +15,7 @@ mod deadlines;
 mod disk;
 mod faults;
 mod freshness;
+mod full;
 mod members;
 mod network;
 mod node;
@@ -47,6 +48,7 @@ use crate::cluster::Cluster;
 use crate::deadlines::Tolerance;
 use crate::faults::{KINDS, Kind};
 use crate::freshness::Freshness;
+use crate::full::Gauge;
 use crate::node::Launch;
 use crate::probe::Probes;
 use crate::records::Records;
@@ -81,6 +83,9 @@ struct Flags {
     /// The nodes' `durability`; their default if not given.
     #[arg(long)]
     durability: Option<String>,
+    /// A full cache: nodes have little memory and evict by this volatile- policy, and further clients keep them full.
+    #[arg(long, value_name = "POLICY", num_args = 0..=1, default_missing_value = "volatile-ttl", value_parser = full::policy)]
+    full: Option<String>,
     /// The caller made network and mount namespaces for this: give each node a network of its own.
     #[arg(long)]
     namespaces: bool,
@@ -99,6 +104,13 @@ struct Flags {
     /// Port of the first node, or of all with --namespaces.
     #[arg(long, default_value_t = 7301)]
     port: u16,
+}
+
+impl Flags {
+    /// How long faults go on.
+    fn lasts(&self) -> Duration {
+        Duration::from_secs_f64(self.minutes * 60.0)
+    }
 }
 
 fn kind(name: &str) -> Result<Kind, String> {
@@ -153,8 +165,12 @@ async fn verify(flags: Flags) -> Result<bool, String> {
         0 => None,
         count => Some(Caches::start(count, &cluster, calm.clone())?),
     };
-    let tasks = start_clients(&flags, &nodes, seed, &kinds, caches.as_ref(), &records, &stop);
-    let lasts = Duration::from_secs_f64(flags.minutes * 60.0);
+    let mut tasks = start_clients(&flags, &nodes, seed, &kinds, caches.as_ref(), &records, &stop);
+    let gauge = flags.full.as_ref().map(|_| Gauge::default());
+    if let Some(gauge) = &gauge {
+        tasks.extend(nodes.iter().map(|node| spawn_local(gauge.clone().watch(*node, stop.clone()))));
+    }
+    let lasts = flags.lasts();
     let campaign = Campaign { cluster: &cluster, probes: &probes, kinds: &kinds, calm: &calm, lasts };
     let (past, broke_off) = campaign.run(seed).await;
     if let Some(network) = &cluster.network {
@@ -169,6 +185,7 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     }
     let mut findings = look(&records, Client::new(u16::MAX, nodes, seed)).await;
     findings.other.extend(broke_off);
+    findings.other.extend(gauge.as_ref().and_then(Gauge::violation));
     let freshness = match caches {
         Some(caches) => Some(Freshness::of(caches).await),
         None => None,
@@ -176,6 +193,7 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     findings.stale.extend(freshness.iter().flat_map(Freshness::violations));
     report::print_faults(&past);
     print_summary(&records, &findings);
+    gauge.iter().for_each(Gauge::print);
     freshness.iter().for_each(Freshness::print);
     if !findings.is_empty() {
         records.look(|seen| findings.explain(seen, &flags.dir));
@@ -207,12 +225,22 @@ fn start_clients(
         tasks.push(spawn_local(workload::read_loyally(client(), node, records.clone(), stop.clone())));
     }
     let tolerance = Tolerance::under(kinds);
+    let tolerance = if flags.full.is_some() { tolerance.with_eviction() } else { tolerance };
     for _ in 0..TIMED {
         tasks.push(spawn_local(deadlines::watch(client(), tolerance, records.clone(), stop.clone())));
     }
     for (author, caches) in (0..AUTHORS).zip(std::iter::repeat(caches).flatten()) {
         let write = authors::write(client(), author, caches.watch.clone(), records.clone(), stop.clone());
         tasks.push(spawn_local(write));
+    }
+    if flags.full.is_some() {
+        records.ration(flags.lasts() / full::KEPT);
+        for _ in 0..full::FILLERS {
+            tasks.push(spawn_local(full::fill(client(), records.clone(), stop.clone())));
+        }
+        for _ in 0..full::REWRITERS {
+            tasks.push(spawn_local(full::rewrite(client(), flags.lasts(), records.clone(), stop.clone())));
+        }
     }
     tasks
 }
@@ -285,6 +313,10 @@ async fn cluster(flags: &Flags) -> Result<Cluster, String> {
     let mut common: Vec<String> = words.map(str::to_owned).to_vec();
     if let Some(durability) = &flags.durability {
         common.extend(["--durability".to_owned(), durability.clone()]);
+    }
+    if let Some(policy) = &flags.full {
+        let limit = full::MAXMEMORY.to_string();
+        common.extend(["--maxmemory", &limit, "--maxmemory-policy", policy].map(str::to_owned));
     }
     let faketime = faketime().filter(|_| flags.faults.contains(&Kind::Clock));
     let launch = Launch { server: flags.server.clone(), flags: common, faketime };

@@ -3,11 +3,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use slotcast_verify::history::Event;
 use slotcast_verify::register::{Op, SPREAD};
 
 use crate::client::{Called, Outcome};
+use crate::clock;
 
 /// Kinds of errors listed; beyond that they are only counted.
 const LISTED: usize = 20;
@@ -34,6 +36,9 @@ pub struct Seen {
     /// The refusals by what the error said.
     pub errors: BTreeMap<String, usize>,
     next: i64,
+    /// Nanoseconds from one key that is written once to the next, at least, and when the next may be.
+    ration: u64,
+    keeps_at: u64,
 }
 
 impl Records {
@@ -61,6 +66,21 @@ impl Records {
         let Some(op) = op.filter(|op| returned.is_some() || op.is_write()) else { return };
         let event = Event { client, op, invoked: called.invoked, returned };
         self.0.borrow_mut().histories.entry(key.to_owned()).or_default().push(event);
+    }
+
+    /// Allows keys that are written once only so far apart: they stay, and memory is short.
+    pub fn ration(&self, apart: Duration) {
+        self.0.borrow_mut().ration = apart.as_nanos() as u64;
+    }
+
+    /// Whether the caller may write such a key now.
+    pub fn may_keep(&self) -> bool {
+        let (mut seen, now) = (self.0.borrow_mut(), clock::now());
+        let is_due = now >= seen.keeps_at;
+        if is_due {
+            seen.keeps_at = now + seen.ration;
+        }
+        is_due
     }
 
     /// Notes the write of a key that is written once.

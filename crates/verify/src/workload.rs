@@ -49,7 +49,8 @@ pub async fn work(mut client: Client, records: Records, stop: Stop) {
         let mut worker = Worker { client: &mut client, records: &records, key: &name };
         match worker.client.rng.random_range(0..100) {
             0..35 => worker.get().await,
-            35..50 => worker.keep().await,
+            35..50 if records.may_keep() => worker.keep().await,
+            35..50 => worker.get().await,
             _ if is_counter(number) => worker.increment().await,
             50..70 => worker.set().await,
             70..80 => worker.increment().await,
