@@ -11,6 +11,7 @@ pub const KEY_BYTES: usize = 16;
 const DIGITS: usize = 12;
 /// What stands for a digit in the words of a request.
 const PLACE: u8 = b'#';
+const ANY_KEY: &str = "key:############";
 
 /// `pipeline` requests of one kind, ready to write.
 pub struct Batch {
@@ -26,15 +27,13 @@ pub struct Batch {
 impl Batch {
     /// A batch of `pipeline` requests of these words; none: GET, or SET with a value of `value_bytes`.
     pub fn new(op: Op, words: &[String], value_bytes: usize, pipeline: usize) -> Self {
-        let key = format!("key:{}", "#".repeat(DIGITS));
         let mut one = Vec::new();
         if !words.is_empty() {
             encode(words.iter(), &mut one);
-        } else if op == Op::Get {
-            encode(["GET", &key].iter(), &mut one);
+        } else if matches!(op, Op::Get | Op::Zipf) {
+            encode(["GET", ANY_KEY].iter(), &mut one);
         } else {
-            let value: String = ('a'..='z').cycle().take(value_bytes).collect();
-            encode(["SET", &key, &value].iter(), &mut one);
+            encode(["SET", ANY_KEY, &value(value_bytes)].iter(), &mut one);
         }
         let mut places: Vec<Range<usize>> = Vec::new();
         for at in (0..one.len()).filter(|at| one[*at] == PLACE) {
@@ -44,6 +43,12 @@ impl Batch {
             }
         }
         Self { op, places, stride: one.len(), bytes: one.repeat(pipeline), pipeline }
+    }
+
+    /// A batch of `pipeline` SETs of values that live for `seconds`.
+    pub fn expiring(value_bytes: usize, seconds: u32, pipeline: usize) -> Self {
+        let words = ["SET", ANY_KEY, &value(value_bytes), "EX", &seconds.to_string()].map(String::from);
+        Self::new(Op::Set, &words, value_bytes, pipeline)
     }
 
     /// Puts numbers into the batch, for at most `limit` requests: what `number` gives for a request of the batch and so many
@@ -64,6 +69,10 @@ pub fn key(number: u32) -> [u8; KEY_BYTES] {
     let mut key = *b"key:000000000000";
     write_digits(&mut key[KEY_BYTES - DIGITS..], number);
     key
+}
+
+fn value(bytes: usize) -> String {
+    ('a'..='z').cycle().take(bytes).collect()
 }
 
 fn write_digits(place: &mut [u8], mut number: u32) {

@@ -1,16 +1,22 @@
 //! Sends GET, SET or any other request as fast as one core can and prints what came of it as one line of JSON.
 //!
 //! A closed loop: each connection writes a batch of `--pipeline` requests, waits for all their replies and goes on. Keys are
-//! 16 bytes (`key:` and twelve digits), drawn uniformly from `--keys`. Other requests stand at the end of the command line, and a run
+//! 16 bytes (`key:` and twelve digits), drawn from `--keys`: uniformly, but for `--op zipf`. Other requests stand at the end of the command line, and a run
 //! of `#` in them is replaced by a random number of so many digits: `--op call -- SADD set:### member:#####`. Unlike redis-benchmark it reports p99.9, counts error
 //! replies and misses apart from successes, can fill a server with every key once, and spends little of its own core.
 
+mod aside;
 mod batch;
 mod histogram;
+mod limit;
+mod pace;
+mod random;
 mod replies;
 mod track;
 mod worker;
+mod zipf;
 
+use std::io::{BufReader, stdin};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -19,9 +25,14 @@ use std::time::{Duration, Instant};
 use clap::{Parser, ValueEnum};
 use tokio::task::LocalSet;
 
+use crate::aside::Aside;
 use crate::batch::Batch;
+use crate::limit::Limit;
+use crate::pace::Pace;
+use crate::random::Random;
 use crate::track::{Mode, Trackers};
 use crate::worker::{KeySource, Outcome, Worker};
+use crate::zipf::Zipf;
 
 /// What to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -32,6 +43,9 @@ pub enum Op {
     Set,
     /// SET of every key once, in order; ends when all are written. A request given gets their numbers instead.
     Fill,
+    /// Cache-aside: GET of keys drawn by Zipf's law, then SET with a TTL of those that missed. An operation is a GET with its
+    /// SET, if any.
+    Zipf,
     /// The request given.
     Call,
     /// Nothing: clients that track, until they are killed.
@@ -65,6 +79,21 @@ struct Flags {
     /// Measure until so many requests are answered instead.
     #[arg(long)]
     operations: Option<usize>,
+    /// Measure from a line on standard input until that is closed instead. Connections are made before.
+    #[arg(long, conflicts_with = "operations")]
+    gated: bool,
+    /// Operations a second, of all connections together. Those that are sent late count the delay as latency.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// Runs with the same seed draw the same keys, which a cache that evicts would still hold from the run before.
+    #[arg(long, default_value_t = 0)]
+    seed: u32,
+    /// Of Zipf's law (--op zipf): 0 is uniform, and the greater it is the fewer keys are hot.
+    #[arg(long, default_value_t = 1.0)]
+    exponent: f64,
+    /// Seconds to live for what was missing (--op zipf).
+    #[arg(long, default_value_t = 3600)]
+    ttl: u32,
     /// Speak TLS with a server whose certificate this CA has signed: a file in PEM.
     #[arg(long)]
     tls: Option<PathBuf>,
@@ -96,6 +125,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     if flags.op == Op::Call && flags.request.is_empty() {
         return Err("--op call wants a request: -- INCR counter:###".into());
     }
+    if flags.op == Op::Zipf && !(flags.request.is_empty() && (0.0..=4.0).contains(&flags.exponent)) {
+        return Err("--op zipf wants an --exponent from 0 to 4, and no request".into());
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if flags.op == Op::Track {
         let Flags { server, mode, connections, keys, tracked, first, again, .. } = flags;
@@ -115,28 +147,46 @@ async fn run(flags: Flags) -> Result<String, Box<dyn std::error::Error>> {
     };
     let connections = flags.connections.max(sources.len());
     let secure = flags.tls.as_deref().map(worker::connector).transpose()?;
+    let zipf_of =
+        |keys: &KeySource| Rc::new(Zipf::new((0..keys.len()).map(|at| keys.at(at)), flags.exponent));
+    let zipfs: Vec<_> =
+        sources.iter().map(|(_, keys)| (flags.op == Op::Zipf).then(|| zipf_of(keys))).collect();
+    // A master gets the part of --rate that its keys have, so that a key is asked for as often whoever leads it.
+    let weight =
+        |source: usize| zipfs[source].as_ref().map_or(sources[source].1.len() as f64, |zipf| zipf.weight());
+    let all_weight: f64 = (0..sources.len()).map(weight).sum();
     let mut workers = Vec::new();
     for number in 0..connections {
         let source = number % sources.len();
         let (address, keys) = &sources[source];
         let sharers = (connections - source).div_ceil(sources.len());
         let batch = Batch::new(flags.op, &flags.request, flags.value, flags.pipeline);
+        let aside = zipfs[source]
+            .clone()
+            .map(|zipf| Aside::new(zipf, Batch::expiring(flags.value, flags.ttl, flags.pipeline)));
         let stream = worker::connect(*address, secure.as_ref()).await?;
         let most =
             flags.operations.map_or(usize::MAX, |all| all.saturating_sub(number).div_ceil(connections));
-        workers.push(Worker::new(
-            stream,
-            *address,
-            keys.clone(),
-            (number / sources.len(), sharers),
-            batch,
-            most,
-        ));
+        let (random, share) = (Random::new(flags.seed, number as u32), (number / sources.len(), sharers));
+        let apart = flags.rate.map(|rate| {
+            let of_master = f64::from(rate) * weight(source) / all_weight;
+            Duration::from_secs_f64((flags.pipeline * sharers) as f64 / of_master)
+        });
+        workers.push((Worker::new(stream, random, keys.clone(), share, batch, aside, most), apart));
     }
+    let limit = if flags.gated {
+        Limit::gated(BufReader::new(stdin()))?
+    } else if flags.op == Op::Fill || flags.operations.is_some() {
+        Limit::default()
+    } else {
+        Limit::at(Instant::now() + Duration::from_secs_f64(flags.seconds))
+    };
     let start = Instant::now();
-    let by_count = flags.op == Op::Fill || flags.operations.is_some();
-    let end = (!by_count).then(|| start + Duration::from_secs_f64(flags.seconds));
-    let tasks: Vec<_> = workers.into_iter().map(|worker| tokio::task::spawn_local(worker.run(end))).collect();
+    let mut tasks = Vec::new();
+    for (number, (worker, apart)) in workers.into_iter().enumerate() {
+        let pace = apart.map(|apart| Pace::new(start, apart, number as f64 / connections as f64));
+        tasks.push(tokio::task::spawn_local(worker.run(limit.clone(), pace)));
+    }
     let mut whole = Outcome::default();
     for task in tasks {
         whole.add(task.await??);

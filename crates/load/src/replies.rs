@@ -13,9 +13,14 @@ pub struct Seen {
     pub used: usize,
 }
 
-/// Walks over whole replies at the front of `bytes`; puts the first error's text into `first_error`.
+/// Walks over whole replies at the front of `bytes`; puts the first error's text into `first_error`, and tells `missed`
+/// the place of each null among them.
 /// An error when the server sends something that isn't a reply in RESP2.
-pub fn scan(bytes: &[u8], first_error: &mut Option<String>) -> Result<Seen, String> {
+pub fn scan(
+    bytes: &[u8],
+    first_error: &mut Option<String>,
+    mut missed: impl FnMut(usize),
+) -> Result<Seen, String> {
     let mut seen = Seen::default();
     while let Some(length) = length_of(&bytes[seen.used..])? {
         let reply = &bytes[seen.used..seen.used + length];
@@ -23,7 +28,10 @@ pub fn scan(bytes: &[u8], first_error: &mut Option<String>) -> Result<Seen, Stri
             seen.errors += 1;
             first_error.get_or_insert_with(|| String::from_utf8_lossy(&reply[1..length - 2]).into_owned());
         }
-        seen.misses += usize::from(reply[0] == b'_' || reply.starts_with(b"$-1\r\n"));
+        if reply[0] == b'_' || reply.starts_with(b"$-1\r\n") {
+            seen.misses += 1;
+            missed(seen.replies);
+        }
         seen.used += length;
         seen.replies += 1;
     }
@@ -68,14 +76,15 @@ mod tests {
     #[test]
     fn counts_whole_replies_only() {
         let stream = b"+OK\r\n$3\r\nabc\r\n$-1\r\n-ERR no\r\n-MOVED 1\r\n$2\r\nx";
-        let mut first = None;
-        let seen = scan(stream, &mut first);
+        let (mut first, mut missed) = (None, Vec::new());
+        let seen = scan(stream, &mut first, |at| missed.push(at));
+        assert_eq!(missed, [2]);
         assert_eq!(seen, Ok(Seen { replies: 5, errors: 2, misses: 1, used: stream.len() - 5 }));
         assert_eq!(first.as_deref(), Some("ERR no"));
-        assert!(scan(b"?1\r\n", &mut first).is_err());
+        assert!(scan(b"?1\r\n", &mut first, drop).is_err());
         let nested = b"*2\r\n*2\r\n$1\r\nx\r\n:1\r\n$3\r\nabc\r\n";
         for whole in [&b"$3\r\nabc\r\n"[..], nested] {
-            let used = |bytes: &[u8]| scan(bytes, &mut None).map(|seen| seen.used);
+            let used = |bytes: &[u8]| scan(bytes, &mut None, drop).map(|seen| seen.used);
             assert!((0..whole.len()).all(|cut| used(&whole[..cut]) == Ok(0)));
             assert_eq!(used(whole), Ok(whole.len()));
         }

@@ -20,8 +20,12 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::Op;
+use crate::aside::Aside;
 use crate::batch::{self, Batch};
 use crate::histogram::Histogram;
+use crate::limit::Limit;
+use crate::pace::Pace;
+use crate::random::Random;
 use crate::replies;
 
 /// Room for the replies of one read.
@@ -36,14 +40,16 @@ pub enum KeySource {
 }
 
 impl KeySource {
-    fn len(&self) -> usize {
+    /// How many they are.
+    pub fn len(&self) -> usize {
         match self {
             KeySource::All(count) => *count as usize,
             KeySource::Listed(numbers) => numbers.len(),
         }
     }
 
-    fn at(&self, index: usize) -> u32 {
+    /// The number of one of them.
+    pub fn at(&self, index: usize) -> u32 {
         match self {
             KeySource::All(_) => index as u32,
             KeySource::Listed(numbers) => numbers[index],
@@ -121,46 +127,64 @@ pub struct Worker {
     stream: Box<dyn Stream>,
     keys: Rc<KeySource>,
     batch: Batch,
-    random: u64,
+    aside: Option<Aside>,
+    random: Random,
     /// Filling: the next index to write, and how far apart a connection's indices are.
     next: usize,
     step: usize,
     /// How many requests are still to be sent.
     left: usize,
+    received: Vec<u8>,
+    /// The places in the last batch whose replies were null.
+    missed: Vec<usize>,
 }
 
 impl Worker {
     /// `share` is this connection's number among those with the same keys, and how many these are; it sends at most `left`
-    /// requests.
+    /// requests. With `aside` it stores what a batch has missed.
     pub fn new(
         stream: Box<dyn Stream>,
-        address: SocketAddr,
+        random: Random,
         keys: Rc<KeySource>,
         share: (usize, usize),
         batch: Batch,
+        aside: Option<Aside>,
         left: usize,
     ) -> Self {
-        let random =
-            0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(share.0 as u64 * 2 + u64::from(address.port()) + 1) | 1;
-        Self { stream, keys, batch, random, next: share.0, step: share.1, left }
+        let (received, missed) = (Vec::with_capacity(2 * READ_BYTES), Vec::new());
+        Self { stream, keys, batch, aside, random, next: share.0, step: share.1, left, received, missed }
     }
 
-    /// Sends batch after batch until `end`, or until all requests that it has to send are answered.
-    pub async fn run(mut self, end: Option<Instant>) -> io::Result<Outcome> {
+    /// Sends batch after batch until the `limit`, or until all requests that it has to send are answered.
+    pub async fn run(mut self, limit: Limit, mut pace: Option<Pace>) -> io::Result<Outcome> {
         let mut outcome = Outcome::default();
-        let mut received = Vec::with_capacity(2 * READ_BYTES);
         loop {
+            let due = match &mut pace {
+                Some(pace) => Some(pace.turn(limit.end).await),
+                None => None,
+            };
             let sent = Instant::now();
-            if end.is_some_and(|end| sent >= end) {
+            if limit.is_reached(sent) {
                 return Ok(outcome);
             }
             let count = self.send().await?;
             if count == 0 {
                 return Ok(outcome);
             }
-            self.receive(count, &mut received, &mut outcome).await?;
-            outcome.latencies.add(sent.elapsed().as_nanos() as u64, count as u64);
+            self.receive(count, &mut outcome).await?;
+            self.store_missed(&mut outcome).await?;
+            outcome.replies += count as u64;
+            outcome.latencies.add(due.unwrap_or(sent).elapsed().as_nanos() as u64, count as u64);
         }
+    }
+
+    /// These SETs are part of their lookups, not operations of their own: else missing more would look like doing more.
+    async fn store_missed(&mut self, outcome: &mut Outcome) -> io::Result<()> {
+        let Some(aside) = self.aside.as_mut().filter(|_| !self.missed.is_empty()) else { return Ok(()) };
+        let (bytes, count) = aside.store(&self.missed);
+        self.stream.write_all(bytes).await?;
+        self.stream.flush().await?;
+        self.receive(count, outcome).await
     }
 
     /// Writes one batch; gives the number of requests in it.
@@ -172,9 +196,11 @@ impl Worker {
             let filled = self.batch.fill(unwritten, |at, _| keys.at(*next + at * *step));
             *next += filled.1 * *step;
             filled
+        } else if let Some(aside) = &mut self.aside {
+            aside.ask(&mut self.batch, *left, random)
         } else {
             self.batch.fill(*left, |_, digits| {
-                keys.at(draw(random, total.min(10_usize.saturating_pow(digits as u32))))
+                keys.at(random.below(total.min(10_usize.saturating_pow(digits as u32))))
             })
         };
         *left -= count;
@@ -183,22 +209,21 @@ impl Worker {
         Ok(count)
     }
 
-    async fn receive(
-        &mut self,
-        mut missing: usize,
-        received: &mut Vec<u8>,
-        outcome: &mut Outcome,
-    ) -> io::Result<()> {
+    async fn receive(&mut self, count: usize, outcome: &mut Outcome) -> io::Result<()> {
+        let Worker { received, missed, .. } = self;
+        missed.clear();
+        let mut missing = count;
         while missing > 0 {
             received.reserve(READ_BYTES);
             if self.stream.read_buf(received).await? == 0 {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed a connection"));
             }
-            let seen = replies::scan(received, &mut outcome.first_error).map_err(io::Error::other)?;
+            let seen =
+                replies::scan(received, &mut outcome.first_error, |at| missed.push(count - missing + at))
+                    .map_err(io::Error::other)?;
             missing = missing
                 .checked_sub(seen.replies)
                 .ok_or_else(|| io::Error::other("more replies than requests"))?;
-            outcome.replies += seen.replies as u64;
             outcome.errors += seen.errors as u64;
             outcome.misses += seen.misses as u64;
             if seen.used == received.len() {
@@ -209,15 +234,6 @@ impl Worker {
         }
         Ok(())
     }
-}
-
-/// xorshift64*, spread over `0..total` by multiplication.
-fn draw(state: &mut u64, total: usize) -> usize {
-    *state ^= *state >> 12;
-    *state ^= *state << 25;
-    *state ^= *state >> 27;
-    let random = state.wrapping_mul(0x2545_F491_4F6C_DD1D);
-    ((u128::from(random) * total as u128) >> 64) as usize
 }
 
 /// Asks one node for CLUSTER SLOTS and lists, for each master, the numbers of the keys that are its.
@@ -258,4 +274,37 @@ async fn slot_owners(node: SocketAddr) -> io::Result<Vec<Option<SocketAddr>>> {
         owners[usize::from(*slots.start())..=usize::from(*slots.end())].fill(Some(owner));
     }
     Ok(owners)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::zipf::Zipf;
+
+    #[test]
+    fn a_lookup_that_misses_is_stored_and_counts_once() {
+        let zipf = Rc::new(Zipf::new(0..1000, 0.5));
+        let aside = || Aside::new(zipf.clone(), Batch::expiring(1, 60, 3));
+        let lookups = || Batch::new(Op::Zipf, &[], 1, 3);
+        let mut twin = aside();
+        let gets = twin.ask(&mut lookups(), 3, &mut Random::new(0, 0)).0.to_vec();
+        let sets = twin.store(&[0, 2]).0.to_vec();
+        // So narrow that the replies come in several reads.
+        let (stream, mut server) = tokio::io::duplex(4);
+        let keys = Rc::new(KeySource::All(1000));
+        let worker =
+            Worker::new(Box::new(stream), Random::new(0, 0), keys, (0, 1), lookups(), Some(aside()), 3);
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        runtime.spawn(async move {
+            for (expected, replies) in [(gets, "$-1\r\n$1\r\na\r\n$-1\r\n"), (sets, "+OK\r\n-OOM\r\n")] {
+                let mut requests = vec![0; expected.len()];
+                server.read_exact(&mut requests).await.unwrap();
+                assert_eq!(requests, expected);
+                server.write_all(replies.as_bytes()).await.unwrap();
+            }
+            std::future::pending::<()>().await;
+        });
+        let outcome = runtime.block_on(worker.run(Limit::default(), None)).unwrap();
+        assert_eq!((outcome.replies, outcome.misses, outcome.errors), (3, 2, 1));
+    }
 }
