@@ -108,9 +108,8 @@ fn new_keys(criterion: &mut Criterion) {
 fn expiry(criterion: &mut Criterion) {
     let mut server = Server::new();
     server.ask(&request(&["SET", "dated", VALUE, "EX", "600"]));
-    let mut cursor = 0;
-    criterion.bench_function("expiry walk over 1000 records, none due", |bencher| {
-        bencher.iter(|| black_box(lapsed(&server.keyspace, NOW, &mut cursor, 1000, 100)));
+    criterion.bench_function("a look for expired keys, none due", |bencher| {
+        bencher.iter(|| black_box(lapsed(&server.keyspace, NOW, 100)));
     });
 }
 

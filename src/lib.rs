@@ -20,6 +20,7 @@ pub mod script;
 pub mod server;
 pub mod session;
 pub mod shard;
+pub mod share;
 pub mod time;
 pub mod tls;
 pub mod topology;

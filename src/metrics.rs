@@ -70,6 +70,8 @@ pub struct Metrics {
     pub rates: Rates,
     /// The most that the keys have taken (bytes).
     pub memory_peak: AtomicU64,
+    /// Bytes that the process took before it held any key, without its code.
+    pub startup_memory: AtomicU64,
     /// What took long, by kind.
     pub latencies: Latencies,
     /// Clients closed since they did not read their replies.

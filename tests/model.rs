@@ -304,7 +304,7 @@ impl Server {
         match step {
             Step::Wait(millis) => self.now += millis,
             Step::Sweep => {
-                for key in lapsed(&self.keyspace, self.now, &mut 0, usize::MAX, usize::MAX) {
+                for key in lapsed(&self.keyspace, self.now, usize::MAX).keys {
                     let needs = Needs::Slot(slot_of(&key));
                     Locked::new(&self.keyspace, &needs, self.now, 0, &Everybody).expire(&key);
                 }

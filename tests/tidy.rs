@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// The rooms by floor, lowest first. A room imports from floors below its own only.
 const FLOORS: &[&[&str]] = &[
-    &["broken", "codec", "glob", "id", "metrics", "script", "time", "tls", "version"],
+    &["broken", "codec", "glob", "id", "metrics", "script", "share", "time", "tls", "version"],
     &["bus", "config", "keyspace", "topology", "wal"],
     &["command", "import", "pubsub", "raft", "tracking"],
     &["meta", "session", "shard"],

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -55,6 +56,8 @@ struct Inner {
     outgoing: Arc<Outgoing>,
     links: Mutex<Links>,
     accepting: AbortHandle,
+    /// Carries the connections, whichever thread calls first.
+    runtime: Handle,
 }
 
 impl Bus {
@@ -73,7 +76,8 @@ impl Bus {
         let accepting = tokio::spawn(accept::accept(listener, entrance)).abort_handle();
         let complaints = Complaints::default();
         let outgoing = Arc::new(Outgoing { transport, credentials, room, reach, complaints });
-        Ok(Bus(Arc::new(Inner { local_addr, services, outgoing, links: Mutex::default(), accepting })))
+        let (links, runtime) = (Mutex::default(), Handle::current());
+        Ok(Bus(Arc::new(Inner { local_addr, services, outgoing, links, accepting, runtime })))
     }
 
     /// This node.
@@ -190,7 +194,10 @@ impl Bus {
     }
 
     fn link(&self, addr: SocketAddr, lane: Lane) -> Option<Arc<Link>> {
-        let open = || Link::open(addr, lane, self.0.outgoing.clone());
+        let open = || {
+            let _there = self.0.runtime.enter();
+            Link::open(addr, lane, self.0.outgoing.clone())
+        };
         self.0.links.lock().get((addr, lane), open)
     }
 }

@@ -95,7 +95,7 @@ fn freq(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.null();
         return Ok(());
     };
-    let frequency = keys.keyspace().uses.counting().frequency(record, (keys.now() / 1000) as u32);
+    let frequency = keys.keyspace().uses.counting().frequency(record.last_use(), keys.now());
     reply.integer(frequency.ok_or(NO_FREQUENCY)?.into());
     Ok(())
 }
@@ -111,8 +111,10 @@ const NO_IDLE_TIME: CommandError = CommandError::text(
 
 fn idletime(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     match keys.peek(args.at(2)) {
-        Some(_) if keys.keyspace().uses.counting() != Counting::Recency => return Err(NO_IDLE_TIME),
-        Some(record) => reply.integer(record.idle((keys.now() / 1000) as u32).into()),
+        Some(_) if matches!(keys.keyspace().uses.counting(), Counting::Frequency { .. }) => {
+            return Err(NO_IDLE_TIME);
+        }
+        Some(record) => reply.integer((record.last_use().idle(keys.now()).unwrap_or(0) / 1000) as i64),
         None => reply.null(),
     }
     Ok(())

@@ -3,6 +3,7 @@
 //!
 //! The reasons given for a bad value are Redis 7's words, because clients' tests compare them.
 
+use crate::config::machine;
 use crate::config::notify::NotifyEvents;
 use crate::config::setting::{
     Address, Bind, Choice, DebugAccess, Durability, EvictionPolicy, LogLevel, NotifyScope, OutputLimit,
@@ -27,6 +28,10 @@ pub enum Field<S> {
     Bytes(Lens<S, u64>, u64, u64),
     /// A memory size in bytes, or a percentage of `maxmemory`.
     Portion(Lens<S, Portion>),
+    /// A memory size in bytes, or a percentage of the container's or the machine's memory, which is kept as bytes.
+    Memory(Lens<S, u64>),
+    /// A memory size up to this, or `auto`.
+    BytesOrAuto(Lens<S, Option<u64>>, u64),
     Seconds(Lens<S, Duration>, u64, u64),
     Millis(Lens<S, Duration>, u64, u64),
     /// Microseconds; -1 is for ever.
@@ -86,6 +91,8 @@ impl<S> Field<S> {
             }
             Field::Bytes(lens, from, to) => *lens(settings) = in_range(bytes(word)?.into(), from, to)?,
             Field::Portion(lens) => *lens(settings) = portion(word)?,
+            Field::Memory(lens) => *lens(settings) = memory(word, machine::memory)?,
+            Field::BytesOrAuto(lens, to) => *lens(settings) = bytes_or_auto(word, to)?,
             Field::Seconds(lens, from, to) => {
                 *lens(settings) = Duration::from_secs(in_range(integer(word)?, from, to)?);
             }
@@ -130,6 +137,10 @@ impl<S> Field<S> {
             Field::Number(lens, ..) => lens(settings).to_string(),
             Field::Bytes(lens, ..) => lens(settings).to_string(),
             Field::Portion(lens) => lens(settings).to_string(),
+            Field::Memory(lens) => lens(settings).to_string(),
+            Field::BytesOrAuto(lens, _) => {
+                lens(settings).map_or("auto".to_owned(), |bytes| bytes.to_string())
+            }
             Field::Seconds(lens, ..) => lens(settings).as_secs().to_string(),
             Field::Millis(lens, ..) => lens(settings).as_millis().to_string(),
             Field::Micros(lens) => match *lens(settings) {
@@ -167,6 +178,10 @@ impl<S> Field<S> {
             Field::Number(_, from, to) => range("a number", from.into(), to.into()),
             Field::Bytes(_, from, to) => range("a size such as 1gb, 64mb or 100k", from, to),
             Field::Portion(_) => "a size such as 1gb, or a part of maxmemory such as 5%".to_owned(),
+            Field::Memory(_) => {
+                "a size such as 1gb, 64mb or 100k, or a part of all memory such as 75%".to_owned()
+            }
+            Field::BytesOrAuto(..) => "a size such as 1gb, 64mb or 100k, or auto".to_owned(),
             Field::Seconds(_, from, to) => range("a number of seconds", from, to),
             Field::Millis(_, from, to) => range("a number of milliseconds", from, to),
             Field::Micros(_) => "a number of microseconds, or -1".to_owned(),
@@ -242,6 +257,23 @@ fn bytes(word: &str) -> Result<u64, String> {
     };
     let size = digits.parse::<u64>().ok().filter(|_| unit > 0).and_then(|count| count.checked_mul(unit));
     size.ok_or_else(|| "argument must be a memory value".to_owned())
+}
+
+fn bytes_or_auto(word: &str, most: u64) -> Result<Option<u64>, String> {
+    (!word.eq_ignore_ascii_case("auto")).then(|| in_range(bytes(word)?.into(), 0, most)).transpose()
+}
+
+/// A size, or a percentage of what `whole` gives.
+fn memory(word: &str, whole: fn() -> Option<u64>) -> Result<u64, String> {
+    if !word.ends_with('%') {
+        return bytes(word);
+    }
+    match portion(word)? {
+        Portion::Bytes(bytes) => Ok(bytes),
+        Portion::Percent(percent) => whole()
+            .map(|whole| whole / 100 * u64::from(percent))
+            .ok_or_else(|| "this system does not say how much memory it has: give a size".to_owned()),
+    }
 }
 
 fn portion(word: &str) -> Result<Portion, String> {

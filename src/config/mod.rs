@@ -13,6 +13,7 @@
 
 pub mod field;
 pub mod flags;
+mod machine;
 pub mod notify;
 pub mod setting;
 pub mod syntax;
@@ -491,7 +492,8 @@ mod tests {
     fn errors_say_where_and_what_was_expected() {
         assert_eq!(
             refused("\nmaxmemory 12x"),
-            "x.conf:2: 'maxmemory 12x': argument must be a memory value; expected a size such as 1gb, 64mb or 100k"
+            "x.conf:2: 'maxmemory 12x': argument must be a memory value; expected a size such as 1gb, 64mb or 100k, or a part of \
+             all memory such as 75%"
         );
         assert_eq!(
             refused("maxmemroy 1gb"),

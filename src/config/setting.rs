@@ -98,8 +98,8 @@ pub struct Live {
     pub client_output_buffer_limit: OutputLimits,
     /// Keys.
     pub tracking_table_max_keys: usize,
-    /// Bytes a shard.
-    pub invalidation_window_bytes: u64,
+    /// Bytes a shard; `None`: ask [`Live::window_memory`].
+    pub invalidation_window_bytes: Option<u64>,
     pub invalidation_window_seconds: Duration,
     pub notify_keyspace_events: NotifyEvents,
     pub notify_keyspace_scope: NotifyScope,
@@ -169,6 +169,24 @@ impl Live {
             Portion::Bytes(bytes) => bytes,
             Portion::Percent(percent) => self.maxmemory / 100 * u64::from(percent),
         }
+    }
+
+    /// Bytes that the invalidation logs of all replicas share, unless `invalidation-window-bytes` says how much each has.
+    pub fn window_memory(&self) -> usize {
+        self.part_of_maxmemory(32, 4 << 20, 96 << 20)
+    }
+
+    /// Bytes that the Raft logs of all replicas share in memory. More where they are nowhere else.
+    pub fn log_memory(&self, durability: Durability) -> usize {
+        match durability {
+            Durability::Memory => self.part_of_maxmemory(8, 16 << 20, 192 << 20),
+            Durability::Quorum | Durability::QuorumFsync => self.part_of_maxmemory(32, 4 << 20, 32 << 20),
+        }
+    }
+
+    /// The most where there is no limit.
+    fn part_of_maxmemory(&self, part: u64, least: u64, most: u64) -> usize {
+        (if self.maxmemory == 0 { most } else { (self.maxmemory / part).clamp(least, most) }) as usize
     }
 
     /// Whether every request is timed, also those that are always quick: somebody wants to know of each.
@@ -313,6 +331,8 @@ pub enum EvictionPolicy {
     /// Nothing: writes that need memory are refused.
     #[default]
     NoEviction,
+    /// The key idle longest for the number of its uses, of a sample.
+    AllKeysAdaptive,
     /// The key used longest ago, of a sample.
     AllKeysLru,
     /// The key used least frequently, of a sample.
@@ -321,6 +341,8 @@ pub enum EvictionPolicy {
     AllKeysRandom,
     /// Of the keys that expire, the one used longest ago, of a sample.
     VolatileLru,
+    /// Of these the one idle longest for the number of its uses, of a sample.
+    VolatileAdaptive,
     /// Of these the one used least frequently, of a sample.
     VolatileLfu,
     /// Any of these.
@@ -339,6 +361,8 @@ impl Choice for EvictionPolicy {
         ("allkeys-lfu", Self::AllKeysLfu),
         ("allkeys-random", Self::AllKeysRandom),
         ("noeviction", Self::NoEviction),
+        ("volatile-adaptive", Self::VolatileAdaptive),
+        ("allkeys-adaptive", Self::AllKeysAdaptive),
     ];
 }
 

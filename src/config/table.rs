@@ -140,16 +140,16 @@ pub static DIRECTIVES: &[Directive] = &[
         "Databases that SELECT can choose from on a single node, numbered from 0. A cluster has number 0 only."),
 
     // Memory
-    live("maxmemory", "0", Field::Bytes(|s| &mut s.maxmemory, 0, u64::MAX),
-        "Bytes that the keys and values of this node may take, over all shards it holds; each of them has an equal \
-         share. 0: no limit."),
+    live("maxmemory", "0", Field::Memory(|s| &mut s.maxmemory),
+        "Bytes that the keys and values of this node may take, over all shards it holds; or a part of the container's limit or \
+         the machine's memory, as 75%. 0: no limit."),
     live("maxmemory-policy", "noeviction", Field::Policy(|s| &mut s.maxmemory_policy),
-        "What goes when maxmemory is reached. noeviction: nothing, writes get an error. allkeys-lru: the key used \
-         longest ago. allkeys-lfu: the key used least frequently. allkeys-random: any key. volatile-lru, volatile-lfu and \
-         volatile-random: the same of the keys that expire; volatile-ttl: of these the one that expires soonest. All but \
-         the random ones look at a sample of maxmemory-samples keys."),
+        "What goes when maxmemory is reached. noeviction: nothing, writes get an error. allkeys-adaptive, the best for a cache: \
+         the key idle longest for the number of its uses. allkeys-lru: the key used longest ago. allkeys-lfu: the key used least \
+         frequently. allkeys-random: any key. volatile-adaptive, -lru, -lfu and -random: the same of the keys that expire; \
+         volatile-ttl: of these the one that expires soonest. All but the random ones look at a sample of keys."),
     live("maxmemory-samples", "5", Field::Count(|s| &mut s.maxmemory_samples, 1, 64),
-        "Keys looked at to choose one to evict: more is more exact and slower."),
+        "Keys looked at to choose one to evict (the adaptive policies: three times as many): more is more exact and slower."),
     live("lfu-log-factor", "10", Field::Number(|s| &mut s.lfu_log_factor, 0, INT_MAX as u32),
         "For the lfu policies: how slowly a key's counter of uses (up to 255) rises. With 10 it is full after a million."),
     live("lfu-decay-time", "1", Field::Number(|s| &mut s.lfu_decay_time, 0, INT_MAX as u32),
@@ -171,9 +171,10 @@ pub static DIRECTIVES: &[Directive] = &[
          the hard limit, or when above the soft limit for so many seconds on end. 0: no limit. May be given once a class."),
     live("tracking-table-max-keys", "1000000", Field::Count(|s| &mut s.tracking_table_max_keys, 0, usize::MAX),
         "Keys remembered for client-side caching; beyond it the clients of some key are told to drop it. 0: no limit."),
-    live("invalidation-window-bytes", "32mb", Field::Bytes(|s| &mut s.invalidation_window_bytes, 0, 1 << 40),
+    live("invalidation-window-bytes", "auto", Field::BytesOrAuto(|s| &mut s.invalidation_window_bytes, 1 << 40),
         "Bytes of the newest changes that each copy of a shard remembers, so that a cache which was away can be told what \
-         it has missed (INVALIDATIONS SUBSCRIBE). One that was away for longer is told to drop the shard's slots."),
+         it has missed (INVALIDATIONS SUBSCRIBE). One that was away for longer is told to drop the shard's slots. auto: all \
+         copies on the node share 1/32 of maxmemory, at least 4mb and at most 96mb."),
     live("invalidation-window-seconds", "600", Field::Seconds(|s| &mut s.invalidation_window_seconds, 1, INT_MAX),
         "Seconds for which they are remembered at most."),
     live("notify-keyspace-events", "\"\"", Field::Events(|s| &mut s.notify_keyspace_events),

@@ -90,6 +90,11 @@ impl Ahead {
         Self { limits, form, ..Self::default() }
     }
 
+    /// Bytes written ahead that wait to be pulled.
+    pub fn held(&self) -> usize {
+        self.held
+    }
+
     /// Why the cut cannot be finished.
     pub fn lost(&self) -> Option<Lost> {
         self.lost

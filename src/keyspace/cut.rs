@@ -211,6 +211,11 @@ impl Keyspace {
         }
     }
 
+    /// Bytes that a running cut has written ahead.
+    pub fn held_for_cut(&self) -> usize {
+        self.cut.lock().as_ref().map_or(0, |ahead| ahead.held())
+    }
+
     /// Ends a running cut, since the state it was made of is replaced.
     pub(crate) fn lose_cut(&self) {
         if let Some(ahead) = self.cut.lock().as_mut() {

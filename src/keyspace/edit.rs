@@ -12,7 +12,7 @@ use crate::keyspace::locked::{Deadline, Held, Locked, WrongType};
 use crate::keyspace::record::Record;
 use crate::keyspace::slot::Slot;
 use crate::keyspace::totals::Usage;
-use crate::keyspace::uses::Past;
+use crate::keyspace::uses::{Counting, Past};
 use crate::keyspace::value::{Typed, Value, ValueRef};
 use crate::time::Millis;
 use crate::version::FIRST;
@@ -155,12 +155,28 @@ impl Locked<'_> {
             }
             return None;
         };
+        // Keys that come and go by themselves would leave a table in every slot: a megabyte that no eviction frees.
+        if slot.is_empty() && change != Change::Removed {
+            slot.clear();
+        }
+        if change == Change::Evicted && keyspace.uses.counting() == Counting::Adaptive {
+            keyspace.uses.ghosts.bury(hash, record.last_use().count());
+        }
         let table = slot.table_memory() as i64 - before as i64;
         keyspace.follow(slot_number, slot, table);
         keyspace.totals.add(Usage::of_bytes(table) - record.usage());
         let change = if record.is_lapsed(now) { Change::Expired } else { change };
         self.note(slot_number, key, change);
         Some((record, change))
+    }
+
+    /// Evicts a key, unless it has another `version` by now; how it went, if it did.
+    pub fn evict(&mut self, key: &[u8], version: Option<u32>) -> Option<Change> {
+        let record = self.slot(key)?.find(self.keyspace().hash(key), key)?;
+        if version.is_some_and(|version| version != record.version()) {
+            return None;
+        }
+        Some(self.take(key, Change::Evicted).map_or(Change::Expired, |_| Change::Evicted))
     }
 
     /// Removes a key if it is past its deadline, or those elements that are, some at a time; whether the key went.
@@ -190,15 +206,16 @@ impl Locked<'_> {
         if deadline.is_some_and(|deadline| deadline <= self.now()) {
             return self.remove(key);
         }
-        let (keyspace, hash) = (self.keyspace(), self.keyspace().hash(key));
+        let (keyspace, hash, now) = (self.keyspace(), self.keyspace().hash(key), self.now());
         let Some((slot_number, slot)) = self.slot_mut(key) else { return false };
         let version = slot.next_version();
         let Some(record) = slot.find_mut(hash, key) else { return false };
-        let before = record.usage();
+        let (before, lasted) = (record.usage(), record.lasts_until());
         let old = std::mem::replace(record, Record::inline(b"", b"", None));
         *record = old.with_deadline(deadline);
         record.set_version(version);
         keyspace.totals.add(record.usage() - before);
+        keyspace.deadlines.note((slot_number, hash), lasted, record.lasts_until(), now);
         self.note(slot_number, key, Change::Set);
         self.events.dated(key, deadline.is_some());
         true
@@ -256,6 +273,7 @@ impl Locked<'_> {
         let mut clear = |number: u16, slot: &mut Slot| {
             gone = gone - Usage::of_bytes(slot.table_memory() as i64);
             let (versions, table) = (slot.versions(), slot.clear());
+            keyspace.follow(number, slot, table.allocation_size() as i64);
             if counts_all || !table.is_empty() {
                 slot.count_removal();
             }
@@ -277,7 +295,7 @@ impl Locked<'_> {
         let (slot_number, slot) = self.slot_mut(key)?;
         let version = slot.next_version();
         let record = slot.find_mut(hash, key)?;
-        let before = record.usage();
+        let (before, lasted) = (record.usage(), record.lasts_until());
         let ((changed, result), spent) = record.edit(|value| (f(value), value.is_spent()))?;
         if changed {
             record.set_version(version);
@@ -286,6 +304,7 @@ impl Locked<'_> {
         // Also what has changed nothing may have given the value another form.
         record.follow_elements();
         keyspace.totals.add(record.usage() - before);
+        keyspace.deadlines.note((slot_number, hash), lasted, record.lasts_until(), used.now);
         if changed {
             self.events.value_changed(key);
             if spent {
@@ -305,16 +324,17 @@ impl Locked<'_> {
         record.set_version(version);
         let hash = keyspace.hash(record.key());
         let noted = self.audience.cares_for(record.key()).then(|| Key::from_slice(record.key()));
-        let added = record.usage();
+        let (added, lasts) = (record.usage(), record.lasts_until());
         let at = self.number(record.key());
         let slot = self.held_slot_mut(at)?;
-        used.begin(&record, || slot.find(hash, record.key()));
+        used.begin(&record, hash, || slot.find(hash, record.key()));
         let before = slot.table_memory() as i64;
         let replaced = slot.insert(hash, record, |key| keyspace.hash(key));
         let table = slot.table_memory() as i64 - before;
         keyspace.follow(at, slot, table);
         let old = replaced.as_ref().map_or(Usage::default(), Record::usage);
         keyspace.totals.add(added - old + Usage::of_bytes(table));
+        keyspace.deadlines.note((at, hash), replaced.as_ref().and_then(Record::lasts_until), lasts, now);
         if let Some(key) = noted {
             self.effects.push(Effect::Key { slot: at, key, change: Change::Set });
         }

@@ -1,16 +1,35 @@
-//! Choosing what to let go when memory is short.
+//! Choosing the keys to evict.
 //!
-//! As in Redis, by sampling: the best of a few records drawn at random, which comes close to a true order without a list
-//! through all records. The chooser only names a key; removing it is a write like any other (the leader's proposal). It
-//! doesn't know how much memory there is.
+//! By sampling, which comes close to a true order without a list through all records: of a fair sample, the coldest part goes.
+//! Choosing only names keys; removing them is a write like any other. How much has to go is the node's concern.
 
-use slotcast_wire::slot::SLOTS;
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
 
 use crate::keyspace::Keyspace;
+use crate::keyspace::expiry::NAME_BYTES;
+use crate::keyspace::last_use::LONGEST_IDLE;
 use crate::keyspace::record::Record;
+use crate::keyspace::sample::{Place, Sampler};
+use crate::keyspace::totals::Usage;
+use crate::keyspace::uses::{Counting, mixed};
 use crate::time::Millis;
 
-/// What may be let go (`maxmemory-policy`).
+/// Under the adaptive policies a key may stay idle so many times longer for each use it has had.
+const WEIGHT_OF_A_USE: u64 = 3;
+/// They look at so many times `maxmemory-samples`: their order is less like the order of sampling than LRU's is.
+const ADAPTIVE_SAMPLES: usize = 3;
+/// Records in a sample, at least: the best of very few is often a hot one.
+const MIN_SAMPLE: usize = 128;
+/// Records that are looked at for one sample, at most; reached where few keys may be evicted.
+const MAX_LOOKS: usize = 1 << 16;
+/// Records in the sample for a [`Coldness`].
+const SURVEYED: usize = 512;
+/// Low bits of a score, which are drawn at random: equally cold keys go in no particular order.
+const TIE_BITS: u32 = 16;
+
+/// What may be evicted (`maxmemory-policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Only keys with a deadline.
@@ -26,70 +45,157 @@ pub enum First {
     LeastRecent,
     /// The least frequently used.
     LeastFrequent,
+    /// The one that has been idle longest for the number of its uses.
+    LeastUseful,
     /// The one that expires soonest.
     Soonest,
     /// Any.
     Random,
 }
 
-/// Names the best of `samples` records drawn with `random`; `None` if the policy allows none that was drawn.
-pub fn victim(
-    keyspace: &Keyspace,
-    policy: Policy,
-    samples: usize,
-    now: Millis,
-    random: &mut dyn FnMut() -> u64,
-) -> Option<Box<[u8]>> {
-    if policy.volatile && keyspace.usage().volatile == 0 {
-        return None;
+impl Policy {
+    /// How many of these keys may be evicted.
+    pub fn allows(self, usage: Usage) -> u64 {
+        (if self.volatile { usage.volatile } else { usage.keys }).max(0) as u64
     }
-    let mut best: Option<(u64, Box<[u8]>)> = None;
-    let samples = if policy.first == First::Random { 1 } else { samples };
-    for _ in 0..samples {
-        let Some((score, key)) = sample(keyspace, random, |record| score(keyspace, policy, record, now))
-        else {
-            continue;
+}
+
+/// A key that is to be evicted, unless it has changed since it was chosen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Victim {
+    /// The key.
+    pub key: Box<[u8]>,
+    /// The version it had.
+    pub version: u32,
+}
+
+/// How cold a keyspace's evictable keys are: scores, the coldest first, each with the bytes that are about as cold. Those of
+/// several keyspaces can be compared if the policy is the same.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coldness(pub Vec<(u64, u64)>);
+
+/// What one choice goes by.
+#[derive(Clone, Copy)]
+pub struct Choice<'a> {
+    /// Where to choose.
+    pub keyspace: &'a Keyspace,
+    /// Whether keys of a slot can be removed: not while it moves.
+    pub serves: &'a dyn Fn(u16) -> bool,
+    /// What may go.
+    pub policy: Policy,
+    /// The log's time.
+    pub now: Millis,
+    /// Breaks ties.
+    pub seed: u64,
+}
+
+struct Candidate {
+    score: u64,
+    place: Place,
+    version: u32,
+}
+
+/// Candidates, in no order; and whether they are all there are.
+struct Sample {
+    candidates: Vec<Candidate>,
+    is_whole: bool,
+}
+
+impl Choice<'_> {
+    /// Cold keys that take about `bytes` together, or fewer; each is the best of `samples`.
+    pub fn victims(self, sampler: &mut Sampler, bytes: u64, samples: usize) -> Vec<Victim> {
+        let samples = match self.policy.first {
+            First::Random => 1,
+            First::LeastUseful => samples * ADAPTIVE_SAMPLES,
+            _ => samples.max(1),
         };
-        if best.as_ref().is_none_or(|(other, _)| score > *other) {
-            best = Some((score, key));
+        let keys = bytes.div_ceil(self.keyspace.usage().bytes_per_key()) as usize;
+        let Sample { mut candidates, is_whole } =
+            self.sample(sampler, keys.saturating_mul(samples).max(MIN_SAMPLE));
+        let most = if is_whole { candidates.len() } else { candidates.len().div_ceil(samples) };
+        if most < candidates.len() {
+            candidates.select_nth_unstable_by_key(most, |candidate| Reverse(candidate.score));
+            candidates.truncate(most);
         }
+        candidates.sort_unstable_by_key(|candidate| Reverse(candidate.score));
+        let (mut victims, mut freed, mut names) = (Vec::new(), 0, 0);
+        for Candidate { place, version, .. } in candidates {
+            if freed >= bytes || names >= NAME_BYTES {
+                break;
+            }
+            let slot = self.keyspace.lock(place.slot);
+            let found = slot.in_buckets(place.bucket..place.bucket + 1).next();
+            if let Some((_, record)) = found.filter(|(_, record)| record.version() == version) {
+                (freed, names) = (freed + record.memory() as u64, names + record.key().len());
+                victims.push(Victim { key: record.key().into(), version });
+            }
+        }
+        victims
     }
-    best.map(|(_, key)| key)
-}
 
-/// Higher goes first; `None`: may not go.
-fn score(keyspace: &Keyspace, policy: Policy, record: &Record, now: Millis) -> Option<u64> {
-    let (deadline, seconds) = (record.expires_at(), (now / 1000) as u32);
-    if policy.volatile && deadline.is_none() {
-        return None;
-    }
-    Some(match policy.first {
-        First::LeastRecent => record.idle(seconds).into(),
-        First::LeastFrequent => {
-            let frequency = keyspace.uses.counting().frequency(record, seconds);
-            u64::MAX - u64::from(frequency.unwrap_or(0))
+    /// How cold the keys are. The groups double in size, so the cold end, which decides, is told most exactly.
+    pub fn coldness(self, sampler: &mut Sampler) -> Coldness {
+        let usage = self.keyspace.usage();
+        let bytes = self.policy.allows(usage) * usage.bytes_per_key();
+        let Sample { mut candidates, is_whole } = self.sample(sampler, SURVEYED);
+        if candidates.is_empty() {
+            // They are too rare to be met so soon, but must not pass for none.
+            return Coldness(Vec::from_iter((bytes > 0 && !is_whole).then_some((0, bytes))));
         }
-        First::Soonest => u64::MAX - deadline.unwrap_or(u64::MAX),
-        First::Random => 0,
-    })
-}
+        candidates.sort_unstable_by_key(|candidate| Reverse(candidate.score));
+        let (mut groups, mut rest) = (Vec::new(), &candidates[..]);
+        while !rest.is_empty() {
+            let (group, warmer) = rest.split_at(rest.len().min(2 << (groups.len() / 2)));
+            groups.push((group[group.len() / 2].score, bytes * group.len() as u64 / candidates.len() as u64));
+            rest = warmer;
+        }
+        Coldness(groups)
+    }
 
-/// A random record of the first slot, from a random one on, that holds a record `f` admits.
-fn sample<S>(
-    keyspace: &Keyspace,
-    random: &mut dyn FnMut() -> u64,
-    f: impl Fn(&Record) -> Option<S>,
-) -> Option<(S, Box<[u8]>)> {
-    let first = random() as usize % SLOTS;
-    for step in 0..SLOTS {
-        let slot = keyspace.lock(((first + step) % SLOTS) as u16);
-        if let Some(found) =
-            slot.from_random(random()).find_map(|record| Some((f(record)?, record.key().into())))
-        {
-            return Some(found);
-        }
+    fn sample(self, sampler: &mut Sampler, size: usize) -> Sample {
+        let allowed = self.policy.allows(self.keyspace.usage()) as usize;
+        let (mut candidates, mut looks) = (Vec::with_capacity(size.min(allowed).min(MAX_LOOKS)), 0);
+        let counting = self.keyspace.uses.counting();
+        let is_whole = allowed == 0
+            || sampler.draw(self.keyspace, |place, record| {
+                if let Some(score) = self.score(counting, record).filter(|_| (self.serves)(place.slot)) {
+                    let version = record.version();
+                    let lot = mixed(self.seed ^ u64::from(place.slot) << 32 ^ u64::from(version));
+                    candidates.push(Candidate {
+                        score: score << TIE_BITS | lot >> (32 - TIE_BITS),
+                        place,
+                        version,
+                    });
+                }
+                looks += 1;
+                candidates.len() >= size || looks >= MAX_LOOKS
+            });
+        Sample { candidates, is_whole }
     }
-    None
+
+    /// Higher goes first; `None`: may not go.
+    fn score(self, counting: Counting, record: &Record) -> Option<u64> {
+        const HIGHEST: u64 = u64::MAX >> TIE_BITS;
+        let (deadline, used) = (record.expires_at(), record.last_use());
+        match deadline {
+            Some(deadline) if deadline <= self.now => return Some(HIGHEST),
+            None if self.policy.volatile => return None,
+            _ => {}
+        }
+        // What nobody has used since it came out of a snapshot is older than all else.
+        let idle = used.idle(self.now).unwrap_or(LONGEST_IDLE);
+        Some(match self.policy.first {
+            First::LeastRecent => idle,
+            First::LeastFrequent => {
+                let rarity = u8::MAX - counting.frequency(used, self.now).unwrap_or(0);
+                u64::from(rarity) * (LONGEST_IDLE + 1) + idle
+            }
+            // Scaled, so that a few milliseconds are not lost in the division.
+            First::LeastUseful => (idle << 8) / (1 + WEIGHT_OF_A_USE * u64::from(used.count())),
+            First::Soonest => (HIGHEST - 1).saturating_sub(deadline.unwrap_or(Millis::MAX)),
+            First::Random => 0,
+        })
+    }
 }
 
 #[cfg(test)]
@@ -97,55 +203,81 @@ mod tests {
     use super::*;
     use crate::keyspace::effect::Nobody;
     use crate::keyspace::locked::{Deadline, Locked, Needs};
-    use crate::keyspace::uses::Counting;
 
-    fn filled() -> Keyspace {
+    fn at(keyspace: &Keyspace, now: Millis) -> Locked<'_> {
+        Locked::new(keyspace, &Needs::Everything, now, 0, &Nobody)
+    }
+
+    fn filled(counting: Counting) -> Keyspace {
         let keyspace = Keyspace::new();
+        keyspace.uses.count(counting);
         for (key, now, deadline) in [
-            ("old", 1_000, Deadline::Never),
-            ("new", 9_000, Deadline::Never),
-            ("soon", 8_000, Deadline::At(20_000)),
-            ("later", 8_000, Deadline::At(30_000)),
+            ("old", 9_001, Deadline::Never),
+            ("new", 9_004, Deadline::Never),
+            ("later", 9_002, Deadline::At(30_000)),
+            ("soon", 9_003, Deadline::At(20_000)),
         ] {
-            Locked::new(&keyspace, &Needs::Everything, now, 0, &Nobody).put_bytes(
-                key.as_bytes(),
-                b"",
-                deadline,
-            );
+            at(&keyspace, now).put_bytes(key.as_bytes(), b"", deadline);
         }
         keyspace
     }
 
-    fn counting() -> impl FnMut() -> u64 {
-        let mut n = 0;
-        move || {
-            n += 977;
-            n
+    fn choice(keyspace: &Keyspace, volatile: bool, first: First, now: Millis) -> Choice<'_> {
+        Choice { keyspace, serves: &|_| true, policy: Policy { volatile, first }, now, seed: 1 }
+    }
+
+    fn order(choice: Choice<'_>) -> Vec<String> {
+        let victims = choice.victims(&mut Sampler::default(), 1 << 20, 5);
+        victims.iter().map(|victim| String::from_utf8_lossy(&victim.key).into_owned()).collect()
+    }
+
+    #[test]
+    fn each_policy_has_its_order_and_expired_keys_come_first() {
+        let keyspace = filled(Counting::Recency);
+        let by = |volatile, first, now| order(choice(&keyspace, volatile, first, now));
+        assert_eq!(by(false, First::LeastRecent, 10_000), ["old", "later", "soon", "new"]);
+        assert_eq!(by(false, First::LeastRecent, 20_000), ["soon", "old", "later", "new"]);
+        assert_eq!(by(true, First::LeastRecent, 10_000), ["later", "soon"]);
+        assert_eq!(by(true, First::Soonest, 10_000), ["soon", "later"]);
+        assert_eq!((by(false, First::Random, 10_000).len(), by(true, First::Random, 10_000).len()), (4, 2));
+        assert_eq!(order(choice(&Keyspace::new(), false, First::LeastRecent, 0)), [""; 0]);
+        let frozen = Choice { serves: &|_| false, ..choice(&keyspace, false, First::LeastRecent, 10_000) };
+        assert_eq!((order(frozen).len(), frozen.coldness(&mut Sampler::default())), (0, Coldness::default()));
+    }
+
+    #[test]
+    fn uses_outweigh_a_little_more_idle_time() {
+        let frequency = Counting::Frequency { log_factor: 0, decay: 0 };
+        for (counting, first) in [(frequency, First::LeastFrequent), (Counting::Adaptive, First::LeastUseful)]
+        {
+            let keyspace = filled(counting);
+            for (key, times) in [("old", 6), ("soon", 3), ("later", 1)] {
+                (0..times).for_each(|n| _ = at(&keyspace, 9_010 + n).find(key.as_bytes()));
+            }
+            at(&keyspace, 9_500).put_bytes(b"newest", b"", Deadline::Never);
+            let expected = ["new", "newest", "later", "soon", "old"];
+            assert_eq!(order(choice(&keyspace, false, first, 10_000)), expected, "{first:?}");
         }
     }
 
     #[test]
-    fn each_policy_names_its_victim() {
-        let keyspace = filled();
-        let choose = |volatile, first| {
-            let policy = Policy { volatile, first };
-            let victim = victim(&keyspace, policy, 400, 10_000, &mut counting());
-            victim.map(|key| String::from_utf8_lossy(&key).into_owned()).unwrap_or_default()
-        };
-        assert_eq!(choose(false, First::LeastRecent), "old");
-        assert_eq!(choose(true, First::Soonest), "soon");
-        assert_ne!(choose(false, First::Random), "");
-        assert!(["soon", "later"].contains(&choose(true, First::Random).as_str()));
-        keyspace.uses.count(Counting::Frequency { log_factor: 0, decay: 0 });
-        let locked = Locked::new(&keyspace, &Needs::Everything, 10_000, 0, &Nobody);
-        for (key, times) in [("old", 20), ("new", 1), ("soon", 9), ("later", 7)] {
-            (0..times).for_each(|_| _ = locked.find(key.as_bytes()));
+    fn victims_take_the_bytes_asked_for_and_are_among_the_coldest() {
+        let keyspace = Keyspace::new();
+        for n in 0..20_000u32 {
+            let key = n.to_string();
+            let needs = Needs::Slot(slotcast_wire::slot::slot_of(key.as_bytes()));
+            let mut locked = Locked::new(&keyspace, &needs, 1 + u64::from(n), 0, &Nobody);
+            locked.put_bytes(key.as_bytes(), &[0; 1000], Deadline::Never);
         }
-        drop(locked);
-        assert_eq!(choose(false, First::LeastFrequent), "new");
-        assert_eq!(choose(true, First::LeastFrequent), "later");
-        let nothing = Keyspace::new();
-        let policy = Policy { volatile: true, first: First::Soonest };
-        assert_eq!(victim(&nothing, policy, 5, 0, &mut counting()), None);
+        let choice = choice(&keyspace, false, First::LeastRecent, 30_000);
+        let victims = choice.victims(&mut Sampler::default(), 200 * 1024, 5);
+        let number = |victim: &Victim| String::from_utf8_lossy(&victim.key).parse::<u32>().unwrap();
+        assert!((190..=200).contains(&victims.len()), "{}", victims.len());
+        assert!(victims.iter().all(|victim| number(victim) < 5_000));
+        let Coldness(groups) = choice.coldness(&mut Sampler::default());
+        let bytes: u64 = groups.iter().map(|(_, bytes)| bytes).sum();
+        assert!(
+            bytes.abs_diff(keyspace.usage().bytes as u64) < 30_000 && groups.is_sorted_by(|a, b| a.0 >= b.0)
+        );
     }
 }

@@ -5,7 +5,7 @@
 //! stand two plain numbers: the address of its table's control bytes and the number of its buckets. They are only
 //! ever given to the processor as something to fetch: a stale or wrong one costs a little time and nothing else,
 //! so they follow hashbrown's layout (control byte `i` at `control + i`, bucket `i` ending at
-//! `control - i * size`) without depending on it.
+//! `control - i * size`) without depending on it. Sampling reads the number of buckets too.
 //!
 //! The third number is the last cut the slot was written for (see `keyspace::cut`); it changes under the lock only, and
 //! stands here because here it has room in a line that is being looked at anyway.
@@ -14,6 +14,14 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 use crate::keyspace::record::{Record, prefetch};
 use crate::keyspace::slot::Slot;
+
+/// Buckets of a table that are sampled together (`keyspace::sample`).
+pub const RUN: usize = 16;
+
+/// Runs of a table of so many buckets.
+pub fn runs(buckets: usize) -> usize {
+    buckets.div_ceil(RUN)
+}
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -28,7 +36,12 @@ impl Hint {
     pub fn follow(&self, slot: &Slot) {
         let (first, address) = slot.first_bucket().unwrap_or((0, 0));
         self.control.store(address + (first + 1) * size_of::<Record>(), Relaxed);
-        self.buckets.store(slot.buckets() as u32, Relaxed);
+        self.buckets.store(if slot.table_memory() == 0 { 0 } else { slot.buckets() as u32 }, Relaxed);
+    }
+
+    /// Buckets of the slot's table; 0: it has none.
+    pub fn buckets(&self) -> usize {
+        self.buckets.load(Relaxed) as usize
     }
 
     /// Takes over where another slot's table lies, and gives where this one's did.

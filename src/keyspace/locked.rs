@@ -7,7 +7,7 @@
 //! Locks are taken in ascending order of slots, all at once, so requests cannot deadlock. The methods don't check
 //! that a key lies in a held slot where one slot is held (the router did); with several, a foreign key is absent.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
@@ -120,7 +120,6 @@ pub struct Locked<'k> {
     pub(super) effects: Effects,
     /// What it is called (keyspace notifications).
     pub events: Events,
-    lapsed: RefCell<Vec<Box<[u8]>>>,
     lookups: Cell<Lookups>,
     shelf: Shelf,
     /// Whether looking a key up counts as a use of it (CLIENT NO-TOUCH).
@@ -137,8 +136,6 @@ pub struct Locked<'k> {
     pub lineage: Option<u64>,
 }
 
-/// Keys found past their deadline that one request reports for removal; further ones wait for the next request.
-const MAX_LAPSED: usize = 16;
 /// Keys whose records are fetched at the same time.
 pub const FETCHED: usize = 16;
 
@@ -178,7 +175,6 @@ impl<'k> Locked<'k> {
             audience,
             effects: Effects::new(),
             events: Events::default(),
-            lapsed: RefCell::default(),
             lookups: Cell::default(),
             shelf: Shelf::default(),
             counts_uses: true,
@@ -250,11 +246,6 @@ impl<'k> Locked<'k> {
         &self.effects
     }
 
-    /// Keys that were found past their deadline and should be removed by a write.
-    pub fn take_lapsed(&mut self) -> Vec<Box<[u8]>> {
-        std::mem::take(self.lapsed.get_mut())
-    }
-
     /// How many keys were looked up so far.
     pub fn lookups(&self) -> Lookups {
         self.lookups.get()
@@ -307,19 +298,7 @@ impl<'k> Locked<'k> {
     /// Finds a live record; nothing is counted.
     pub fn live(&self, key: &[u8]) -> Option<&Record> {
         let record = self.slot(key)?.find(self.keyspace.hash(key), key)?;
-        if record.is_volatile() && self.has_lapsed(record) { None } else { Some(record) }
-    }
-
-    /// Whether a record's time has come. If so, or if that of some elements has, it is noted for removal.
-    fn has_lapsed(&self, record: &Record) -> bool {
-        let is_gone = record.is_lapsed(self.now);
-        if is_gone || record.lapsed_elements(self.now) > 0 {
-            let mut lapsed = self.lapsed.borrow_mut();
-            if lapsed.len() < MAX_LAPSED {
-                lapsed.push(record.key().into());
-            }
-        }
-        is_gone
+        (!record.is_lapsed(self.now)).then_some(record)
     }
 
     /// The string at a key.
@@ -358,9 +337,9 @@ impl<'k> Locked<'k> {
 
     /// A use of records now.
     #[inline]
-    pub(super) fn now_used(&self) -> Use {
-        let (counting, seconds) = (self.keyspace.uses.counting(), (self.now / 1000) as u32);
-        Use { counting, seconds, lot: self.seed.get() }
+    pub(super) fn now_used(&self) -> Use<'k> {
+        let is_read = self.execution == Execution::Read;
+        Use { uses: &self.keyspace.uses, now: self.now, lot: self.seed.get(), is_read }
     }
 
     pub(super) fn slot(&self, key: &[u8]) -> Option<&Slot> {

@@ -15,6 +15,7 @@ pub mod collection;
 pub mod consumer_group;
 pub mod cut;
 pub mod databases;
+pub mod deadlines;
 pub mod discard;
 pub mod edit;
 pub mod effect;
@@ -22,21 +23,26 @@ pub mod event;
 pub mod eviction;
 pub mod expiry;
 pub mod fields;
+pub mod ghosts;
 pub mod hash;
 pub mod hint;
 pub mod index;
 mod item;
+pub mod last_use;
 pub mod list;
 pub mod locked;
 pub mod packed;
 pub mod ranking;
 pub mod rdb;
 pub mod record;
+pub mod sample;
 pub mod set;
+pub mod shared_uses;
 pub mod slot;
 pub mod snapshot;
 pub mod sorted_set;
 pub mod stream;
+pub mod sweep;
 pub mod table;
 pub mod territory;
 pub mod text;
@@ -48,7 +54,7 @@ pub mod walk;
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use slotcast_wire::slot::SLOTS;
@@ -56,8 +62,9 @@ use smallvec::SmallVec;
 
 use crate::keyspace::ahead::Ahead;
 use crate::keyspace::databases::Databases;
+use crate::keyspace::deadlines::Deadlines;
 use crate::keyspace::discard::discard;
-use crate::keyspace::hint::Hint;
+use crate::keyspace::hint::{Hint, runs};
 use crate::keyspace::record::Record;
 use crate::keyspace::slot::Slot;
 use crate::keyspace::totals::{Totals, Usage};
@@ -84,6 +91,10 @@ pub struct Keyspace {
     hasher: foldhash::fast::RandomState,
     /// What records remember of their uses.
     pub uses: Uses,
+    /// Which records expire soon.
+    pub deadlines: Deadlines,
+    /// By how many runs the tables have grown and shrunk so far; see `sample`.
+    resized: AtomicU64,
     /// How many cuts were made; see `cut`.
     cuts: AtomicU32,
     cut: Mutex<Option<Box<Ahead>>>,
@@ -139,6 +150,8 @@ impl Keyspace {
             slots: (0..SLOTS).map(|_| Guarded::default()).collect(),
             hasher,
             uses: Uses::default(),
+            deadlines: Deadlines::default(),
+            resized: AtomicU64::new(0),
             cuts: AtomicU32::new(0),
             cut: Mutex::default(),
             totals: Totals::default(),
@@ -181,6 +194,10 @@ impl Keyspace {
         });
         self.totals.add(after - before);
         other.totals.add(before - after);
+        for keyspace in [self, other] {
+            keyspace.deadlines.outdate();
+            keyspace.resized.fetch_add(u32::MAX.into(), Relaxed);
+        }
     }
 
     /// What the keys take, all slots together.
@@ -208,7 +225,9 @@ impl Keyspace {
         let added = record.usage();
         let mut slot = self.lock(number);
         let before = slot.table_memory() as i64;
-        let replaced = slot.insert(self.hash(record.key()), record, |key| self.hash(key));
+        let hash = self.hash(record.key());
+        self.deadlines.note((number, hash), None, record.lasts_until(), 0);
+        let replaced = slot.insert(hash, record, |key| self.hash(key));
         let table = slot.table_memory() as i64 - before;
         self.follow(number, &slot, table);
         let old = replaced.map_or(Usage::default(), |old| old.usage());
@@ -219,8 +238,27 @@ impl Keyspace {
     #[inline]
     pub(crate) fn follow(&self, number: u16, slot: &Slot, table: i64) {
         if table != 0 {
-            self.slots[number as usize % SLOTS].hint.follow(slot);
+            let hint = &self.slots[number as usize % SLOTS].hint;
+            let before = runs(hint.buckets());
+            hint.follow(slot);
+            self.resized.fetch_add(runs(hint.buckets()).abs_diff(before) as u64, Relaxed);
         }
+    }
+
+    /// Buckets of a slot's table, as far as can be told without its lock.
+    fn buckets(&self, slot: u16) -> usize {
+        self.slots[slot as usize % SLOTS].hint.buckets()
+    }
+
+    /// Starts fetching some buckets of a slot's table, from this one on.
+    fn prefetch_position(&self, slot: u16, bucket: usize) {
+        let hint = &self.slots[slot as usize % SLOTS].hint;
+        [0, 7, 15].into_iter().for_each(|beyond| hint.prefetch((bucket + beyond) as u64));
+    }
+
+    /// Bytes that it takes when it is empty.
+    pub const fn fixed_memory() -> usize {
+        SLOTS * size_of::<Guarded>()
     }
 
     pub(crate) fn lock(&self, slot: u16) -> MutexGuard<'_, Slot> {

@@ -5,12 +5,13 @@
 //! file of the keyspace. Small collections lie in it too: 1 M hashes of ten fields then take a fifth less.
 //!
 //! ```text
-//! | key_len u32 | value_len u32 | version u32 | last use 24 + flags 8 | [expires_at u64] | key | string              |
-//! | key_len u32 | value_len u32 | version u32 | last use 24 + flags 8 | [expires_at u64] | key | count u16, elements |
-//! | key_len u32 |             0 | version u32 | last use 24 + flags 8 | [expires_at u64] | *Value | key              |
+//! header = | value_len u32 | version u32 | last use 44 + key_len 12 + flags 8 |
+//! | header | [expires_at u64] |          [key_len u64] | key | string              |
+//! | header | [expires_at u64] |          [key_len u64] | key | count u16, elements |
+//! | header | [expires_at u64] | *Value | [key_len u64] | key |
 //! ```
 //!
-//! It knows nothing of hashing, slots or accounting.
+//! A key of 4095 bytes or more has its length in front of it. A record knows nothing of hashing, slots or accounting.
 //!
 //! # Safety argument
 //! A `Record` owns its allocation alone: it is made by [`Record::allocate`], never copied, freed in `Drop` with the
@@ -20,23 +21,26 @@
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::keyspace::collection::Collection;
+use crate::keyspace::last_use::{self, LastUse};
 use crate::keyspace::packed::Packed;
 use crate::keyspace::totals::Usage;
 use crate::keyspace::value::{Lent, Value, ValueRef};
 use crate::time::Millis;
 
-const HAS_DEADLINE: u32 = 1;
-const BOXED: u32 = 2;
+const HAS_DEADLINE: u64 = 1;
+const BOXED: u64 = 2;
 /// Some of the value's elements have deadlines.
-const DATED: u32 = 4;
+const DATED: u64 = 4;
 /// The other flags: the number of the type whose packed elements lie in the record; 0 if that is a string.
-const PACKED: u32 = 8;
+const PACKED: u64 = 8;
 const FLAG_BITS: u32 = 8;
-/// Last use counts seconds modulo this (194 days).
-pub(super) const LAST_USE_RANGE: u32 = 1 << (32 - FLAG_BITS);
+const FLAGS: u64 = (1 << FLAG_BITS) - 1;
+const USE_SHIFT: u32 = u64::BITS - last_use::BITS;
+/// In place of the length of a key that is at least so long.
+const LONG_KEY: usize = (1 << (USE_SHIFT - FLAG_BITS)) - 1;
 /// Keys and inline values are limited by their length fields; the protocol's limit (512 MiB) lies below.
 const MAX_LEN: usize = u32::MAX as usize;
 /// Bytes of a packed collection that lies in its record: each change copies them twice.
@@ -46,10 +50,9 @@ const COUNT: usize = size_of::<u16>();
 
 #[repr(C, align(8))]
 struct Header {
-    key_len: u32,
     value_len: u32,
     version: u32,
-    meta: AtomicU32,
+    meta: AtomicU64,
 }
 
 const HEADER: usize = size_of::<Header>();
@@ -74,7 +77,7 @@ impl Record {
         let Some((number, packed)) = small(&value) else {
             return Self::boxed(key, Box::new(value), expires_at);
         };
-        let kind = u32::from(number) * PACKED;
+        let kind = u64::from(number) * PACKED;
         let mut record = Self::allocate(key, COUNT + packed.size(), kind, expires_at);
         record.write_packed(packed);
         record
@@ -82,9 +85,9 @@ impl Record {
 
     /// A record whose value lies inside it, packed if it has the number of a type.
     fn within(key: &[u8], number: u8, value: &[u8], expires_at: Option<Millis>) -> Self {
-        let record = Self::allocate(key, value.len(), u32::from(number) * PACKED, expires_at);
+        let record = Self::allocate(key, value.len(), u64::from(number) * PACKED, expires_at);
         // SAFETY: `allocate` left `value_len` bytes behind the key for this.
-        unsafe { record.key_ptr().add(key.len()).copy_from_nonoverlapping(value.as_ptr(), value.len()) };
+        unsafe { record.value_ptr().copy_from_nonoverlapping(value.as_ptr(), value.len()) };
         record
     }
 
@@ -146,9 +149,11 @@ impl Record {
     }
 
     /// The key.
+    #[inline]
     pub fn key(&self) -> &[u8] {
-        // SAFETY: `key_len` bytes at `key_ptr` were written on creation and live as long as `self`.
-        unsafe { std::slice::from_raw_parts(self.key_ptr(), self.header().key_len as usize) }
+        let (start, length) = self.key_place();
+        // SAFETY: these bytes were written on creation and live as long as `self`.
+        unsafe { std::slice::from_raw_parts(start, length) }
     }
 
     /// What it holds.
@@ -215,7 +220,7 @@ impl Record {
             let header = self.0.as_mut();
             header.value_len = (COUNT + packed.size()) as u32;
             let meta = header.meta.get_mut();
-            *meta = *meta & (!0 << FLAG_BITS | (PACKED - 1)) | (u32::from(number) * PACKED);
+            *meta = *meta & (!0 << FLAG_BITS | (PACKED - 1)) | (u64::from(number) * PACKED);
             let new = self.layout();
             if new.size() != old.size() {
                 let moved = realloc(self.0.as_ptr().cast(), old, new.size()).cast::<Header>();
@@ -231,7 +236,7 @@ impl Record {
         let count = (packed.len() as u16).to_le_bytes();
         // SAFETY: `value_len` bytes behind the key are for this, and callers have set it to what is written.
         unsafe {
-            let target = self.key_ptr().add(self.header().key_len as usize);
+            let target = self.value_ptr();
             target.copy_from_nonoverlapping(count.as_ptr(), COUNT);
             target.add(COUNT).copy_from_nonoverlapping(packed.bytes().as_ptr(), packed.size());
         }
@@ -245,7 +250,7 @@ impl Record {
         // SAFETY: the room behind the key is exactly `value_len` long and `&mut self` makes the access exclusive;
         // a `value` that overlapped it would need a live shared borrow of `self`.
         unsafe {
-            let target = self.key_ptr().add(self.header().key_len as usize);
+            let target = self.value_ptr();
             target.copy_from_nonoverlapping(value.as_ptr(), value.len());
         }
         true
@@ -295,7 +300,11 @@ impl Record {
     }
 
     /// Until when it stays as it is if nobody changes it.
+    #[inline]
     pub fn lasts_until(&self) -> Option<Millis> {
+        if !self.is_dated() {
+            return self.expires_at(); // Nearly always.
+        }
         self.expires_at().into_iter().chain(self.dated().and_then(|value| value.next_lapse())).min()
     }
 
@@ -329,23 +338,20 @@ impl Record {
         unsafe { self.0.as_mut().version = version };
     }
 
-    /// What it remembers of its uses (`uses`): as a rule the second of the last one, modulo 2^24.
-    pub fn last_use(&self) -> u32 {
-        self.header().meta.load(Relaxed) >> FLAG_BITS
+    /// What it remembers of its uses.
+    #[inline]
+    pub fn last_use(&self) -> LastUse {
+        LastUse(self.header().meta.load(Relaxed) >> USE_SHIFT)
     }
 
     /// Remembers that of its uses. Stores only what is new, so that hot reads leave the line clean.
-    pub fn touch(&self, uses: u32) {
+    #[inline]
+    pub fn touch(&self, used: LastUse) {
         let meta = self.header().meta.load(Relaxed);
-        let touched = (uses % LAST_USE_RANGE) << FLAG_BITS | meta & ((1 << FLAG_BITS) - 1);
+        let touched = used.0 << USE_SHIFT | meta & ((1 << USE_SHIFT) - 1);
         if touched != meta {
             self.header().meta.store(touched, Relaxed);
         }
-    }
-
-    /// Seconds since the last use.
-    pub fn idle(&self, now_seconds: u32) -> u32 {
-        (now_seconds % LAST_USE_RANGE).wrapping_sub(self.last_use()) % LAST_USE_RANGE
     }
 
     /// Bytes that it takes, the value's own included.
@@ -354,16 +360,15 @@ impl Record {
         granted(self.layout().size()) + self.boxed_ptr().map_or(0, |value| unsafe { (*value).memory() })
     }
 
-    fn allocate(key: &[u8], value_len: usize, kind: u32, expires_at: Option<Millis>) -> Self {
+    fn allocate(key: &[u8], value_len: usize, kind: u64, expires_at: Option<Millis>) -> Self {
         assert!(key.len() < MAX_LEN && value_len < MAX_LEN, "the protocol's bulk limit lies below 4 GiB");
         let deadline = if expires_at.is_some() { HAS_DEADLINE } else { 0 };
         let header = Header {
-            key_len: key.len() as u32,
             value_len: value_len as u32,
             version: 0,
-            meta: AtomicU32::new(kind | deadline),
+            meta: AtomicU64::new((key.len().min(LONG_KEY) as u64) << FLAG_BITS | kind | deadline),
         };
-        let layout = layout(&header);
+        let layout = layout(&header, key.len());
         // SAFETY: the layout is never empty (it holds the header); the header is written before the record exists,
         // deadline and key go to the offsets that `layout` counted.
         unsafe {
@@ -373,7 +378,10 @@ impl Record {
             pointer.as_ptr().write(header);
             let mut record = Self(pointer);
             record.write_deadline(expires_at);
-            record.key_ptr().copy_from_nonoverlapping(key.as_ptr(), key.len());
+            if key.len() >= LONG_KEY {
+                record.behind_pointer().cast::<usize>().write(key.len());
+            }
+            record.key_place().0.copy_from_nonoverlapping(key.as_ptr(), key.len());
             record
         }
     }
@@ -397,13 +405,13 @@ impl Record {
 
     /// The number of the type whose packed elements lie in the record; 0: none do.
     fn packed_type(&self) -> u8 {
-        ((self.header().meta.load(Relaxed) & ((1 << FLAG_BITS) - 1)) / PACKED) as u8
+        ((self.header().meta.load(Relaxed) & FLAGS) / PACKED) as u8
     }
 
     /// Whether it is a string that lies in the record.
     #[inline]
     fn is_short(&self) -> bool {
-        self.header().meta.load(Relaxed) & ((1 << FLAG_BITS) - 1) & !HAS_DEADLINE == 0
+        self.header().meta.load(Relaxed) & FLAGS & !HAS_DEADLINE == 0
     }
 
     /// Behind the header and the deadline.
@@ -413,18 +421,34 @@ impl Record {
         unsafe { self.0.as_ptr().cast::<u8>().add(HEADER + deadline) }
     }
 
-    fn key_ptr(&self) -> *mut u8 {
+    fn behind_pointer(&self) -> *mut u8 {
         let pointer = if self.is_boxed() { size_of::<*mut Value>() } else { 0 };
         // SAFETY: as in `body`.
         unsafe { self.body().add(pointer) }
     }
 
-    fn inline_bytes(&self) -> &[u8] {
-        let header = self.header();
-        // SAFETY: `value_len` bytes follow the key (none in a boxed record).
-        unsafe {
-            std::slice::from_raw_parts(self.key_ptr().add(header.key_len as usize), header.value_len as usize)
+    /// Where the key begins, and its length.
+    #[inline]
+    fn key_place(&self) -> (*mut u8, usize) {
+        let at = self.behind_pointer();
+        match (self.header().meta.load(Relaxed) >> FLAG_BITS) as usize & LONG_KEY {
+            // SAFETY: `allocate` wrote the length of a long key there, aligned, and left room for the key behind it.
+            LONG_KEY => unsafe { (at.add(size_of::<usize>()), at.cast::<usize>().read()) },
+            length => (at, length),
         }
+    }
+
+    /// Behind the key.
+    #[inline]
+    fn value_ptr(&self) -> *mut u8 {
+        let (start, length) = self.key_place();
+        // SAFETY: as in `body`.
+        unsafe { start.add(length) }
+    }
+
+    fn inline_bytes(&self) -> &[u8] {
+        // SAFETY: `value_len` bytes follow the key (none in a boxed record).
+        unsafe { std::slice::from_raw_parts(self.value_ptr(), self.header().value_len as usize) }
     }
 
     /// The value's pointer; null after `take_value`, whose callers drop the record right away.
@@ -444,7 +468,7 @@ impl Record {
     }
 
     fn layout(&self) -> Layout {
-        layout(self.header())
+        layout(self.header(), self.key_place().1)
     }
 }
 
@@ -473,11 +497,12 @@ fn granted(size: usize) -> usize {
     (size + step - 1) & !(step - 1)
 }
 
-fn layout(header: &Header) -> Layout {
+fn layout(header: &Header, key_len: usize) -> Layout {
     let meta = header.meta.load(Relaxed);
     let deadline = if meta & HAS_DEADLINE != 0 { size_of::<u64>() } else { 0 };
     let pointer = if meta & BOXED != 0 { size_of::<*mut Value>() } else { 0 };
-    let size = HEADER + deadline + pointer + header.key_len as usize + header.value_len as usize;
+    let length = if key_len >= LONG_KEY { size_of::<usize>() } else { 0 };
+    let size = HEADER + deadline + pointer + length + key_len + header.value_len as usize;
     Layout::from_size_align(size, align_of::<Header>()).expect("lengths are 32 bits, so the size fits")
 }
 
@@ -537,13 +562,16 @@ mod tests {
     }
 
     #[test]
-    fn last_use_wraps_and_leaves_the_flags() {
-        let record = Record::inline(b"k", b"v", Some(1));
-        record.touch(LAST_USE_RANGE + 5);
-        assert_eq!((record.last_use(), record.expires_at()), (5, Some(1)));
-        assert_eq!(record.idle(9), 4);
-        record.touch(LAST_USE_RANGE - 1);
-        assert_eq!(record.idle(LAST_USE_RANGE + 1), 2);
+    fn a_use_leaves_the_rest_of_the_header_and_keys_of_any_length_fit() {
+        for length in [0, LONG_KEY - 1, LONG_KEY, LONG_KEY + 1, 1 << 20] {
+            let (key, used) = (vec![b'k'; length], LastUse::new(u64::MAX, u8::MAX, true));
+            let record = Record::inline(&key, b"v", Some(1));
+            record.touch(used);
+            for record in [record.with_room(), record.with_deadline(None).with_deadline(Some(1))] {
+                assert_eq!((record.last_use(), record.expires_at()), (used, Some(1)));
+                assert!(record.key() == key && record.string() == Some(b"v"));
+            }
+        }
     }
 
     #[test]
@@ -585,12 +613,12 @@ mod tests {
                 Record::inline(&key, &value, None)
             };
             record.set_version(9);
-            record.touch(77);
+            record.touch(LastUse(77));
             for deadline in steps {
                 record = record.with_deadline(deadline);
                 prop_assert_eq!(record.expires_at(), deadline);
                 prop_assert_eq!(record.key(), &key[..]);
-                prop_assert_eq!((record.version(), record.last_use()), (9, 77));
+                prop_assert_eq!((record.version(), record.last_use()), (9, LastUse(77)));
                 match record.value() {
                     ValueRef::Bytes(bytes) => prop_assert_eq!(bytes, &value[..]),
                     boxed => prop_assert_eq!(boxed.of::<Hash>().and_then(|hash| hash.get(b"f", 0)), Some(&value[..])),

@@ -4,6 +4,8 @@
 //! the version of its last removal. So two equal stamps of a key mean that nothing happened to it in between, at a
 //! cost of four bytes a key. Versions are part of the replicated state. A slot doesn't know its number.
 
+use std::ops::Range;
+
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
@@ -20,6 +22,15 @@ pub struct Slot {
     table: HashTable<Record>,
     version: u32,
     removed: u32,
+}
+
+/// How far a sweep over all slots has come.
+#[derive(Debug, Default)]
+pub struct Position {
+    pub(super) slot: usize,
+    pub(super) bucket: usize,
+    /// Buckets that the slot's table had when `bucket` was reached.
+    pub(super) buckets: usize,
 }
 
 /// What a key's state was: equal stamps, unchanged key.
@@ -45,6 +56,11 @@ impl Slot {
     /// Finds a record.
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<&Record> {
         self.table.find(hash, |record| record.key() == key)
+    }
+
+    /// Finds a record whose key is not known.
+    pub fn find_by(&self, hash: u64, is_meant: impl Fn(&Record) -> bool) -> Option<&Record> {
+        self.table.find(hash, is_meant)
     }
 
     /// Finds a record to change it.
@@ -101,11 +117,10 @@ impl Slot {
         self.table.iter().inspect(move |_| ahead.next().into_iter().for_each(prefetch_record))
     }
 
-    /// The records from a random place of the table to its end, then from its start.
-    pub fn from_random(&self, random: u64) -> impl Iterator<Item = &Record> {
-        let buckets = self.table.num_buckets();
-        let first = random as usize % buckets.max(1);
-        (first..buckets).chain(0..first).filter_map(|bucket| self.table.get_bucket(bucket))
+    /// The records in some buckets of the table, each with its bucket.
+    pub fn in_buckets(&self, buckets: Range<usize>) -> impl Iterator<Item = (usize, &Record)> {
+        let buckets = buckets.start..buckets.end.min(self.table.num_buckets());
+        buckets.filter_map(|bucket| Some((bucket, self.table.get_bucket(bucket)?)))
     }
 
     /// The version for a change that happens now.

@@ -8,7 +8,7 @@ use std::ops::{Add, Sub};
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 
 /// Stripes; threads beyond that share.
-const STRIPES: usize = 8;
+pub(super) const STRIPES: usize = 8;
 
 #[derive(Default)]
 #[repr(align(128))]
@@ -40,6 +40,11 @@ impl Usage {
     /// Of so many bytes that belong to no key.
     pub fn of_bytes(bytes: i64) -> Self {
         Self { bytes, ..Self::default() }
+    }
+
+    /// Bytes of an average key; at least 1.
+    pub fn bytes_per_key(self) -> u64 {
+        (self.bytes / self.keys.max(1)).max(1) as u64
     }
 }
 
@@ -97,7 +102,8 @@ impl Totals {
     }
 }
 
-fn stripe_of_this_thread() -> usize {
+/// The stripe that this thread writes to.
+pub(super) fn stripe_of_this_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local!(static STRIPE: usize = NEXT.fetch_add(1, Relaxed) % STRIPES);
     STRIPE.with(|stripe| *stripe)

@@ -31,6 +31,7 @@ impl Keyspace {
             gone = gone - Usage::of_bytes(slot.table_memory() as i64);
             gone = slot.iter_fetching().fold(gone, |gone, record| gone - record.usage());
             let (versions, table) = (slot.versions(), slot.clear());
+            self.follow(number, &slot, table.allocation_size() as i64);
             match self.is_uncut(number) {
                 true => self.let_go(number, versions, table),
                 false => rubbish.push(table),

@@ -1,8 +1,6 @@
-//! What a node does `hz` times a second without being asked: removes expired keys of the shards it leads, and others if they
-//! take more than `maxmemory`; closes clients that have exhausted its patience; tells caches when it can no longer vouch for
-//! what they hold.
+//! What a node does `hz` times a second without being asked: divides its memory for logs among its replicas; closes clients
+//! that have exhausted its patience; tells caches when it can no longer vouch for what they hold.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,17 +8,14 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::config::setting::OutputLimit;
-use crate::id::GroupId;
-use crate::metrics::latency::Event;
 use crate::node::vouching::Vouching;
 use crate::server::Server;
 use crate::server::connection::STALL_LIMIT;
+use crate::server::observed::window;
 use crate::session::clients::Patience;
 use crate::session::context::Context;
-use crate::shard::upkeep::Upkeep;
+use crate::share;
 
-/// Between two looks while keys take more than they may: time for the log to remove those that were to go.
-const RELIEF_PACE: Duration = Duration::from_millis(10);
 /// Between two looks at all clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -29,37 +24,22 @@ const LARGE: usize = 4 << 20;
 
 /// Keeps house for ever.
 pub async fn keep(server: Arc<Server>) {
-    let mut walks: BTreeMap<(GroupId, u32), Upkeep> = BTreeMap::new();
     let mut vouching = Vouching::default();
     let started = Instant::now();
-    let (mut clients_seen, mut looked, mut is_short) = (started, started, false);
+    let (mut clients_seen, mut looked) = (started, started);
     server.follow_memory_settings();
     loop {
         let interval = server.context.config.live().upkeep_interval();
         tokio::select! {
-            () = tokio::time::sleep(if is_short { RELIEF_PACE.min(interval) } else { interval }) => {}
-            () = server.memory_changed.notified() => {}
+            () = tokio::time::sleep(interval) => {}
             () = server.invalidation.slots_move() => {}
         }
-        is_short = server.relieve();
         server.context.clock.follow();
         server.count_uses();
-        let shards = server.shards.load_full();
         let begun = Instant::now();
-        walks.retain(|(group, _), _| shards.contains_key(group));
-        for (group, shard) in shards.iter().filter(|(group, _)| server.context.leads(**group)) {
-            for database in shard.databases() {
-                let walk = walks.entry((*group, database.keyspace.number)).or_default();
-                walk.step(database, database.proposer().as_ref());
-            }
-        }
+        begin_histories(&server);
         server.context.metrics.sample(server.context.clock.now(), server.context.used_memory());
-        let live = server.context.config.live();
-        let (threshold, now) = (live.latency_monitor_threshold, server.context.clock.now() / 1000);
-        server.context.metrics.latencies.note(Event::Expiry, begun.elapsed(), threshold, now);
-        let age = live.invalidation_window_seconds.as_millis() as u64;
-        let limit = live.invalidation_window_bytes as usize;
-        server.context.rings.retire(started.elapsed().as_millis() as u64, age, limit);
+        limit_logs(&server.context, started.elapsed());
         vouching.look(&server);
         note_leaderless(&server.context, begun - std::mem::replace(&mut looked, begun));
         server.close_largest_clients();
@@ -69,6 +49,25 @@ pub async fn keep(server: Arc<Server>) {
             return_memory();
         }
     }
+}
+
+/// Has a history begin in the shards that this node leads and nobody has written to, so that caches can follow them.
+pub fn begin_histories(server: &Server) {
+    for shard in server.shards.load().values().filter(|shard| server.context.leads(shard.id)) {
+        if let Some(proposer) = shard.proposer().filter(|_| shard.history.should_begin(shard.stamp.now())) {
+            proposer.begin_history();
+        }
+    }
+}
+
+/// Keeps the Raft logs and the invalidation logs within the node's budgets, however many they are.
+pub fn limit_logs(context: &Context, uptime: Duration) {
+    let (live, groups) = (context.config.live(), context.groups.load());
+    let age = live.invalidation_window_seconds.as_millis() as u64;
+    context.rings.retire(uptime.as_millis() as u64, age, window(&live, &context.rings));
+    let budget = live.log_memory(context.config.startup.durability);
+    let each = share::cap(budget, groups.values().map(|group| group.log_memory()));
+    groups.values().for_each(|group| group.limit_log_memory(each));
 }
 
 /// Adds up how long shards have no leader; `time` has passed since the last look.

@@ -364,7 +364,7 @@ impl Taker {
         // Unit, length, transfer.
         let (id, _) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
         let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no copy")?;
-        if !self.has_room(&shard, units.len()) {
+        if !self.has_room(units.len()) {
             return Err(format!("{} has no room for them (maxmemory)", shard.id));
         }
         let limit = ANSWER + time_for(units.len());
@@ -372,14 +372,15 @@ impl Taker {
         Ok(shard.ownership.standing(id))
     }
 
-    /// Whether a shard may grow by so many bytes. Where keys may go when memory is short, they do.
-    fn has_room(&self, shard: &Shard, bytes: usize) -> bool {
-        let (live, copies) = (self.config.live(), self.hosted.shards.load().len().max(1) as u64);
-        let used = shard.keyspace.usage().bytes.max(0) as u64 + bytes as u64;
+    /// Whether this node may grow by so many bytes. Where keys may go when memory is short, they do.
+    fn has_room(&self, bytes: usize) -> bool {
+        let (live, shards) = (self.config.live(), self.hosted.shards.load());
+        let held: i64 = shards.values().map(|shard| shard.keyspace.usage().bytes).sum();
+        let used = held.max(0) as u64 + bytes as u64;
         bytes < STEP_BYTES / 2
             || live.maxmemory == 0
             || live.maxmemory_policy != EvictionPolicy::NoEviction
-            || used <= live.maxmemory / copies
+            || used <= live.maxmemory
     }
 
     #[allow(clippy::type_complexity)]

@@ -8,6 +8,7 @@ pub mod cluster;
 pub mod dump;
 pub mod hosted;
 pub mod housekeeping;
+pub mod memory;
 pub mod migration;
 pub mod relay;
 pub mod saving;
@@ -19,6 +20,7 @@ pub mod vouching;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
@@ -30,6 +32,7 @@ use crate::config::setting::Startup;
 use crate::id::NodeId;
 use crate::metrics::Metrics;
 use crate::node::hosted::{Hosted, Observers};
+use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::relay::Carrier;
 use crate::node::signals::Signals;
 use crate::node::threads::{ClusterThread, IoThreads};
@@ -42,6 +45,7 @@ use crate::server::publisher::{Publisher, Traffic};
 use crate::server::{SINGLE, Server, listener, scraping};
 use crate::session::clients::Clients;
 use crate::session::context::Context;
+use crate::session::info::vitals::Vitals;
 use crate::session::saves::Saves;
 use crate::session::table::vocabulary;
 use crate::session::users::Users;
@@ -80,6 +84,8 @@ impl Node {
             port => listen(&config, port).map_err(unheard)?,
         };
         let metrics = Arc::new(Metrics::default());
+        let vitals = Vitals::read();
+        metrics.startup_memory.store(vitals.resident.saturating_sub(vitals.resident_files), Relaxed);
         let clustered = config.startup.cluster_enabled;
         let (publisher, traffic) = Publisher::new(config.clone(), metrics.clone(), clustered);
         let publisher = Arc::new(publisher);
@@ -116,8 +122,9 @@ impl Node {
                 cluster.caught_up.clone(),
             ));
         }
-        let threads = IoThreads::start(config.startup.threads(), &server)
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        let threads =
+            IoThreads::start(config.startup.threads(), &server, keep_memory(&server, cluster.as_ref()))
+                .map_err(|error| format!("cannot start a thread: {error}"))?;
         for (listener, port) in listeners {
             tokio::spawn(listener::accept(listener, port, server.clone(), threads.senders()));
         }
@@ -152,6 +159,15 @@ impl Node {
             }
         }
     }
+}
+
+/// Starts expiry and eviction. A single node's other threads are to help with expiry when they are woken by what this gives.
+fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterThread>) -> Option<Arc<Notify>> {
+    let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
+    tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), behind.clone()));
+    let Some(bus) = bus else { return Some(behind) };
+    tokio::spawn(hot_keys::share(server.clone(), bus));
+    None
 }
 
 /// This node's certificate, if anybody speaks TLS with it; looked at again when its files or CONFIG SET change it.
@@ -303,7 +319,7 @@ fn server(
         routes: cluster.map(|cluster| cluster.changed.clone()),
         handshakes: certificates.map(Handshakes::new),
         examiner,
-        memory_changed: Arc::default(),
+        budget: Default::default(),
         shutdown: Notify::new(),
     }
 }

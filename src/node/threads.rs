@@ -10,7 +10,7 @@ use futures::future::{join, join3, join4};
 use rand::RngCore;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{self, Receiver, Sender, channel};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -24,6 +24,7 @@ use crate::node::cluster::Cluster;
 use crate::node::cluster::directory::{lock, node_id};
 use crate::node::cluster::options::ClusterOptions;
 use crate::node::hosted::Hosted;
+use crate::node::memory::reclaimer::help_to_expire;
 use crate::node::migration::migrate;
 use crate::node::relay::Carrier;
 use crate::script::STACK;
@@ -50,13 +51,16 @@ pub struct IoThreads {
 }
 
 impl IoThreads {
-    /// Starts `count` threads.
-    pub fn start(count: usize, server: &Arc<Server>) -> io::Result<Self> {
+    /// Starts `count` threads. They help with expiry when it is `behind`.
+    pub fn start(count: usize, server: &Arc<Server>, behind: Option<Arc<Notify>>) -> io::Result<Self> {
         let mut senders = Vec::new();
         for n in 0..count {
             let (sender, accepted) = channel(HANDOVER);
             let server = server.clone();
             let runtime = Builder::new_current_thread().enable_all().build()?;
+            if let Some(behind) = &behind {
+                runtime.spawn(help_to_expire(server.clone(), behind.clone()));
+            }
             let thread = std::thread::Builder::new().name(format!("io-{n}")).stack_size(STACK);
             thread.spawn(move || {
                 runtime.block_on(own(accepted, server));

@@ -19,6 +19,7 @@ use crate::bus::call::Peer;
 use crate::raft::doubt::NOBODY;
 use crate::raft::inside::Inside;
 use crate::raft::lease::lease_length;
+use crate::raft::retention::{AWAY, Trim};
 use crate::raft::runtime::draw;
 use crate::raft::saving::Saving;
 use crate::raft::state::{Follower, GroupState};
@@ -32,10 +33,8 @@ const PROGRESS: Duration = Duration::from_millis(25);
 const RESTING: u32 = 2;
 /// Between two looks at a follower to which nothing comes. Each puts its election off, before the timer for that wakes the thread.
 const REST: Duration = Duration::from_millis(300);
-/// What stays of a full log is this part of its limit. Little goes at a time, so that the next entries take its memory before
-/// the allocator gives that back to the system.
-const KEEP: (usize, usize) = (31, 32);
-/// While a snapshot is being sent the log after its cut is kept up to this many times the limit.
+/// While a snapshot is being sent the log after its cut stays in memory up to this many times `GroupOptions::log_bytes`, if it is
+/// not in the files.
 const SENDING_FACTOR: usize = 4;
 
 type Metrics = RaftMetrics<TypeConfig>;
@@ -49,6 +48,7 @@ pub async fn drive(inside: Arc<Inside>) {
         succession: Succession::new(Instant::now(), draw(Duration::ZERO, inside.options.timing.election_min)),
         is_settled: false,
         beaten: None,
+        term_began: Instant::now(),
         inside,
     };
     let mut look = Instant::now();
@@ -74,7 +74,7 @@ pub async fn drive(inside: Arc<Inside>) {
             Ok(()) = metrics.changed(), if !driver.is_settled => false,
         };
         let now = Instant::now();
-        let purge = {
+        let (purge, needed) = {
             let metrics = metrics.borrow_watched();
             if let Err(error) = &metrics.running_state {
                 driver.fail(error.to_string());
@@ -85,7 +85,11 @@ pub async fn drive(inside: Arc<Inside>) {
                 driver.fail("the others have gone on without the last of what this node's copy had".into());
                 break;
             }
-            if looks { driver.purge_wanted(&metrics, now) } else { None }
+            if looks {
+                (driver.trim(&metrics, now), driver.needed(&metrics, now))
+            } else {
+                Default::default()
+            }
         };
         if !looks {
             look = look.min(driver.inside.outside.bus.tick(driver.progress()));
@@ -96,7 +100,7 @@ pub async fn drive(inside: Arc<Inside>) {
         if let Some(purge) = purge {
             driver.purge(purge).await;
         }
-        saving.look(&driver.inside, now).await;
+        saving.look(&driver.inside, &needed, now).await;
         driver.beat(now).await;
         look = driver.next_look();
     }
@@ -112,6 +116,8 @@ struct Driver {
     is_settled: bool,
     /// When the last heartbeats were sent.
     beaten: Option<Instant>,
+    /// When the term or the leader changed last.
+    term_began: Instant,
 }
 
 /// How long a member bears silence this time.
@@ -186,6 +192,7 @@ impl Driver {
         if published != self.published || looks {
             if published.leader != self.published.leader || published.term != self.published.term {
                 self.tell(&published);
+                self.term_began = now;
             }
             if published.term != self.published.term && published.leader.is_none() {
                 let for_nobody = metrics.vote.leader_id.voted_for == NOBODY;
@@ -286,22 +293,37 @@ impl Driver {
         }
     }
 
-    fn purge_wanted(&self, metrics: &Metrics, now: Instant) -> Option<Purge> {
-        let limit = self.inside.options.log_bytes;
-        let held = self.inside.log.bytes();
-        if held <= limit {
-            return None;
-        }
-        let applied = metrics.last_applied?.index;
-        let mut upto = self.inside.log.purge_target(limit / KEEP.1 * KEEP.0, applied)?;
-        let oldest_cut = self.oldest_cut(now);
-        if let Some(cut) = oldest_cut.filter(|_| held <= limit.saturating_mul(SENDING_FACTOR)) {
+    /// Keeps the log within its memory; what has to be purged for that.
+    fn trim(&self, metrics: &Metrics, now: Instant) -> Option<Purge> {
+        let Inside { log, log_limit, options, .. } = &*self.inside;
+        let limit = options.log_bytes.min(log_limit.load(Ordering::Relaxed));
+        let extent = log.fit(limit, metrics.last_applied?.index);
+        let Trim { spill, purge } = extent.trim();
+        spill.into_iter().for_each(|upto| log.spill(upto));
+        let mut upto = purge?;
+        let may_grow = log.bytes() <= options.log_bytes.saturating_mul(SENDING_FACTOR);
+        if let Some(cut) =
+            self.oldest_cut(now).filter(|cut| may_grow && spill.is_none() && cut + 1 >= extent.in_memory)
+        {
             upto = upto.min(cut);
         }
         if metrics.purged.is_some_and(|purged| purged.index >= upto) {
             return None;
         }
         Some(Purge { upto, covered: metrics.snapshot.is_some_and(|snapshot| snapshot.index >= upto) })
+    }
+
+    /// The first entry that each follower lacks, if this member leads; but for those that have been silent for long.
+    fn needed(&self, metrics: &Metrics, now: Instant) -> Vec<u64> {
+        let silence = |id| {
+            let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(id).copied().flatten());
+            heard.map_or(now - self.term_began, |heard| heard.elapsed())
+        };
+        let followers = metrics.replication.iter().flatten().filter(|(id, _)| silence(*id) < AWAY);
+        // Of one that has not answered this leader yet nothing is known.
+        let needed =
+            followers.map(|(_, matched)| matched.map_or(self.inside.log.in_files().start, |id| id.index + 1));
+        needed.chain(self.oldest_cut(now).map(|cut| cut + 1)).collect()
     }
 
     /// The index of the oldest snapshot whose follower still needs the log after it.

@@ -253,6 +253,16 @@ impl Group {
         saving.await.unwrap_or_else(|error| Err(GroupError::Stopped(error.to_string())))
     }
 
+    /// Bytes of memory that this member's log takes.
+    pub fn log_memory(&self) -> usize {
+        self.0.log.memory()
+    }
+
+    /// Keeps them below this, as far as entries are applied.
+    pub fn limit_log_memory(&self, bytes: usize) {
+        self.0.log_limit.store(bytes, Ordering::Relaxed);
+    }
+
     /// The last log index in the newest snapshot file.
     pub fn saved_snapshot(&self) -> Option<u64> {
         self.0.kept.newest()

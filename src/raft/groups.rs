@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use bytes::Bytes;
 use openraft::{Config, Raft, SnapshotPolicy};
@@ -124,6 +124,7 @@ impl Groups {
         let inside = Arc::new(Inside {
             raft,
             log,
+            log_limit: AtomicUsize::new(usize::MAX),
             lease: outside.lease.clone(),
             outside,
             state: watch::Sender::new(GroupState::default()),
@@ -157,7 +158,7 @@ impl Groups {
         open: impl FnOnce() -> Result<(Adapter, Vec<Entry>), RestoreError> + Send + 'static,
     ) -> Result<(Adapter, LogStore, bool), RestoreError> {
         let Some(durable) = &self.durable else { return Ok((open()?.0, LogStore::default(), false)) };
-        let (wal, key, keep) = (durable.wal.clone(), (options.group, options.member), options.log_bytes);
+        let (wal, key) = (durable.wal.clone(), (options.group, options.member));
         wal.succeed(key);
         let found = durable.past.lock().remove(&key);
         let was_here = found.is_some();
@@ -165,7 +166,7 @@ impl Groups {
         let blocks = wal.blocks();
         let work = move || {
             let (mut adapter, rest) = open()?;
-            let log = restore((&mut adapter, rest), (wal, key), &found.unwrap_or_default(), keep)?;
+            let log = restore((&mut adapter, rest), (wal, key), &found.unwrap_or_default())?;
             Ok((adapter, log))
         };
         let restored: Result<_, RestoreError> = match blocks {

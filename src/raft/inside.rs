@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -44,6 +44,8 @@ pub struct Inside {
     pub options: GroupOptions,
     pub raft: Raft<TypeConfig, Adapter>,
     pub log: LogStore,
+    /// Its part of the node's memory for logs.
+    pub log_limit: AtomicUsize,
     pub outside: Arc<Outside>,
     pub state: watch::Sender<GroupState>,
     pub lease: Lease,

@@ -1,14 +1,14 @@
-//! The log of one group member: in memory, bounded by bytes, with the write-ahead log behind it.
+//! The log of one group member: its newest entries in memory, with the write-ahead log behind them.
 //!
-//! openraft reads from memory only; the write-ahead log is read once, when a member comes back. The two are purged
-//! independently: memory by bytes, the files when a snapshot on disk covers them. Without a write-ahead log a member
+//! Entries that are applied may leave memory and stay in the log: they are read back from the files for a follower that lags
+//! (`raft/retention`). Without a write-ahead log a member
 //! that stops has lost its vote and its log, so it must never come back under its id (the caller starts a new member
 //! instead).
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,15 +19,18 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
+use tokio::task::spawn_blocking;
 
 use crate::id::GroupId;
 use crate::raft::proposal::VITAL;
-use crate::raft::stored::encode_payload;
+use crate::raft::retention::Extent;
+use crate::raft::stored::{decode_payload, encode_payload};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 use crate::raft::wire::{MEMBERSHIP, NORMAL};
 use crate::wal::Key;
 use crate::wal::flush::Condition;
 use crate::wal::log::Wal;
+use crate::wal::places::PLACE_BYTES;
 use crate::wal::record::{Kind, Record};
 
 /// Bytes of entries read for one append request, about; one entry may be longer.
@@ -57,6 +60,8 @@ pub struct Log {
     behind: Vec<IOFlushed<TypeConfig>>,
     /// The last entry purged.
     purged: Option<LogId>,
+    /// The last entry that is not in memory: purged, or only in the files.
+    dropped: Option<LogId>,
     /// All after it, without a gap.
     entries: VecDeque<Entry>,
     bytes: usize,
@@ -71,21 +76,26 @@ pub fn entry_bytes(entry: &Entry) -> usize {
 }
 
 impl Log {
-    /// The index of the first entry kept.
+    /// The index of the first entry in memory.
     fn first(&self) -> u64 {
         self.entries
             .front()
-            .map_or_else(|| self.purged.map_or(0, |id| id.index + 1), |entry| entry.log_id.index)
+            .map_or_else(|| self.dropped.map_or(0, |id| id.index + 1), |entry| entry.log_id.index)
     }
 
     /// An empty one whose entries up to `purged` are elsewhere.
     pub fn after(vote: Option<Vote>, purged: Option<LogId>) -> Log {
-        Log { vote, purged, ..Log::default() }
+        Log { vote, purged, dropped: purged, ..Log::default() }
+    }
+
+    /// Goes on behind this entry; it and all before it are in the files only.
+    pub fn skip_to(&mut self, last: Option<LogId>) {
+        (self.dropped, self.entries, self.bytes) = (last, VecDeque::new(), 0);
     }
 
     /// The last entry's id, purged or not.
     pub fn last(&self) -> Option<LogId> {
-        self.entries.back().map(|entry| entry.log_id).or(self.purged)
+        self.entries.back().map(|entry| entry.log_id).or(self.dropped)
     }
 
     /// Appends an entry, which must be the next one.
@@ -100,16 +110,20 @@ impl Log {
         Ok(())
     }
 
-    /// Purges from the front until at most `keep` bytes stay, or what is not in the state (up to `applied`).
+    /// The index up to which entries have to go so that at most `keep` bytes stay, never beyond `applied`. `None`: none has to.
+    fn excess(&self, keep: usize, applied: u64) -> Option<u64> {
+        let mut left = self.bytes;
+        let too_many = self.entries.iter().take_while(|entry| {
+            let is_over = left > keep && entry.log_id.index <= applied;
+            left -= entry_bytes(entry);
+            is_over
+        });
+        too_many.last().map(|entry| entry.log_id.index)
+    }
+
+    /// Leaves the oldest entries to the files until at most `keep` bytes stay, or what is not in the state (up to `applied`).
     pub fn shrink(&mut self, keep: usize, applied: u64) {
-        while let Some(first) = self.entries.front().filter(|_| self.bytes > keep) {
-            if first.log_id.index > applied {
-                return;
-            }
-            self.purged = Some(first.log_id);
-            self.bytes -= entry_bytes(first);
-            self.entries.pop_front();
-        }
+        self.excess(keep, applied).into_iter().for_each(|upto| self.drop_front(upto));
     }
 
     fn drop_back(&mut self, unwanted: impl Fn(&Entry) -> bool) {
@@ -121,31 +135,40 @@ impl Log {
         }
     }
 
-    fn drop_front(&mut self, unwanted: impl Fn(&Entry) -> bool) {
-        while let Some(entry) = self.entries.pop_front() {
-            if !unwanted(&entry) {
-                return self.entries.push_front(entry);
-            }
+    fn drop_front(&mut self, upto: u64) {
+        let count = self.positions(..=upto).end;
+        for entry in self.entries.drain(..count) {
             self.bytes -= entry_bytes(&entry);
+            self.dropped = Some(entry.log_id);
         }
     }
 
-    /// The positions in `entries` of a range of indexes, as far as they are kept.
-    fn positions(&self, range: impl RangeBounds<u64>) -> std::ops::Range<usize> {
-        let first = self.first();
-        let start = match range.start_bound() {
-            Bound::Included(index) => *index,
-            Bound::Excluded(index) => index.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(index) => index.saturating_add(1),
-            Bound::Excluded(index) => *index,
-            Bound::Unbounded => u64::MAX,
-        };
+    /// Of a range of indexes, those that are in the files only.
+    fn spilled(&self, range: impl RangeBounds<u64>) -> Range<u64> {
+        let Range { start, end } = bounded(range);
+        start.max(self.purged.map_or(0, |id| id.index + 1))..end.min(self.first())
+    }
+
+    /// The positions in `entries` of a range of indexes, as far as they are in memory.
+    fn positions(&self, range: impl RangeBounds<u64>) -> Range<usize> {
+        let (first, Range { start, end }) = (self.first(), bounded(range));
         let position = |index: u64| (index.saturating_sub(first)).min(self.entries.len() as u64) as usize;
         position(start)..position(end).max(position(start))
     }
+}
+
+fn bounded(range: impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => index.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(index) => index.saturating_add(1),
+        Bound::Excluded(index) => *index,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
 }
 
 impl LogStore {
@@ -197,6 +220,11 @@ impl LogStore {
     /// purged after that entry was committed in the same era, and then so was the entry; or the member gets a snapshot,
     /// which has another state take the place of all there was.
     pub fn continues(&self, id: LogId) -> bool {
+        let spilled = self.log.lock().spilled(id.index..=id.index);
+        if !spilled.is_empty() {
+            // Asked once in an era, by a member that comes back. One that cannot be read is about to be purged.
+            return self.read_back(spilled).first().is_none_or(|entry| entry.log_id == id);
+        }
         let log = self.log.lock();
         let entry = log.entries.get(log.positions(id.index..=id.index).start).map(|entry| entry.log_id);
         log.purged.is_some_and(|purged| purged.index > id.index)
@@ -211,28 +239,76 @@ impl LogStore {
         }
     }
 
-    /// Bytes kept.
+    /// Bytes of the entries in memory.
     pub fn bytes(&self) -> usize {
         self.log.lock().bytes
     }
 
-    /// The index up to which to purge so that at most `keep` bytes stay, never beyond `applied`. `None`: nothing
-    /// to purge.
-    pub fn purge_target(&self, keep: usize, applied: u64) -> Option<u64> {
-        let log = self.log.lock();
-        let mut excess = log.bytes.checked_sub(keep).filter(|excess| *excess > 0)?;
-        let mut target = None;
-        for entry in log.entries.iter().take_while(|entry| entry.log_id.index <= applied) {
-            target = Some(entry.log_id.index);
-            match excess.checked_sub(entry_bytes(entry)) {
-                Some(rest) if rest > 0 => excess = rest,
-                _ => break,
-            }
-        }
-        target
+    /// The same with what it takes to find the others.
+    pub fn memory(&self) -> usize {
+        self.bytes() + self.in_files().count() * PLACE_BYTES
     }
 
-    /// The entries after this one.
+    /// The entries that can be read from the files.
+    pub fn in_files(&self) -> Range<u64> {
+        self.durable.as_ref().map_or(0..0, |(wal, key)| wal.readable(*key))
+    }
+
+    /// How it stands if it may take `limit` bytes of memory, half of them at most to find entries in the files. Entries up to
+    /// `applied` are in the state.
+    pub fn fit(&self, limit: usize, applied: u64) -> Extent {
+        let unfindable = self.in_files().end.checked_sub(1 + (limit / 2 / PLACE_BYTES) as u64);
+        if let Some(((wal, key), upto)) = self.durable.as_ref().zip(unfindable) {
+            wal.overlook(*key, upto.min(applied));
+        }
+        let in_files = self.in_files();
+        let keep = limit.saturating_sub(in_files.clone().count() * PLACE_BYTES);
+        let log = self.log.lock();
+        Extent {
+            first: log.spilled(..).start,
+            in_memory: log.first(),
+            in_files,
+            excess: log.excess(keep, applied),
+        }
+    }
+
+    /// Leaves the entries up to this one to the files.
+    pub fn spill(&self, upto: u64) {
+        self.log.lock().drop_front(upto);
+    }
+
+    /// The first of these entries out of the files, about [`READ_BYTES`]. None if they have gone or cannot be read: then they are
+    /// purged soon, and whoever needs them gets a snapshot. Blocking.
+    fn read_back(&self, indexes: Range<u64>) -> Vec<Entry> {
+        let Some((wal, key)) = &self.durable else { return Vec::new() };
+        let decode = |((term, body), index)| {
+            decode_payload(term, index, body).map_err(|error| io::Error::other(error.to_string()))
+        };
+        let read = wal.read(*key, indexes.clone(), READ_BYTES);
+        read.and_then(|read| read.into_iter().zip(indexes.clone()).map(decode).collect()).unwrap_or_else(
+            |error| {
+                if wal.readable(*key).contains(&indexes.start) {
+                    tracing::warn!(
+                        "{}: entries cannot be read back, so a follower gets a snapshot: {error}",
+                        key.0
+                    );
+                    wal.overlook(*key, indexes.end - 1);
+                }
+                Vec::new()
+            },
+        )
+    }
+
+    /// The same on a thread that may wait for the disk.
+    async fn read_aside(&self, indexes: Range<u64>) -> Result<Vec<Entry>, io::Error> {
+        let this = self.clone();
+        match self.durable.as_ref().is_some_and(|(wal, _)| wal.blocks()) {
+            true => Ok(spawn_blocking(move || this.read_back(indexes)).await?),
+            false => Ok(this.read_back(indexes)),
+        }
+    }
+
+    /// The entries after this one, which must not be before the last that is applied.
     pub fn after(&self, id: Option<LogId>) -> Vec<Entry> {
         self.entries(id.map_or(0, |id| id.index + 1)..)
     }
@@ -249,7 +325,18 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
-        Ok(self.entries(range))
+        let (mut entries, mut rest) = (Vec::new(), bounded(range));
+        loop {
+            let spilled = self.log.lock().spilled(rest.clone());
+            if spilled.is_empty() {
+                entries.extend(self.entries(rest));
+                return Ok(entries);
+            }
+            let read = self.read_aside(spilled).await?;
+            rest.start =
+                read.last().ok_or_else(|| io::Error::other("entries cannot be read back"))?.log_id.index + 1;
+            entries.extend(read);
+        }
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -257,6 +344,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+        let spilled = self.log.lock().spilled(start..end);
+        if !spilled.is_empty() {
+            return if spilled.start == start { self.read_aside(spilled).await } else { Ok(Vec::new()) };
+        }
         let log = self.log.lock();
         let mut bytes = 0;
         let within = |entry: &&Entry| {
@@ -384,7 +475,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> Result<(), io::Error> {
-        self.log.lock().drop_back(|entry| last.is_none_or(|last| entry.log_id.index > last.index));
+        let mut log = self.log.lock();
+        log.drop_back(|entry| last.is_none_or(|last| entry.log_id.index > last.index));
+        if log.dropped.map(|id| id.index) > last.map(|id| id.index) {
+            log.dropped = last.max(log.purged);
+        }
+        drop(log);
         if let Some((wal, key)) = &self.durable {
             let first_gone = last.map_or(0, |last| last.index + 1);
             wal.append([Record::new(Kind::Truncate, *key, 0, first_gone)], Box::new(drop));
@@ -396,8 +492,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut log = self.log.lock();
         // Beyond the log's end: a snapshot was installed. (Otherwise the files keep what goes from memory.)
         let jump = log.last().is_none_or(|last| last.index < upto.index);
-        log.drop_front(|entry| entry.log_id.index <= upto.index);
+        log.drop_front(upto.index);
         log.purged = log.purged.max(Some(upto));
+        if log.dropped.is_none_or(|dropped| dropped.index <= upto.index) {
+            log.dropped = log.purged;
+        }
         drop(log);
         if let Some((wal, key)) = self.durable.as_ref().filter(|_| jump) {
             wal.append([record(Kind::Purge, *key, upto)], Box::new(drop));
@@ -434,6 +533,12 @@ fn record(kind: Kind, key: Key, id: LogId) -> Record<'static> {
 mod tests {
     use super::*;
     use crate::raft::proposal::Proposal;
+    use crate::wal::disk::Disk;
+    use crate::wal::recovery::{WalOptions, open};
+    use crate::wal::segment::name;
+    use crate::wal::simulated::SimulatedDisk;
+    use crate::wal::trust::Sync;
+    use crate::wal::writer::Sizes;
     use bytes::Bytes;
     use futures::StreamExt;
     use openraft::alias::CommittedLeaderIdOf;
@@ -507,13 +612,41 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_purge_target_keeps_what_it_shall_and_all_that_is_not_applied() {
+    async fn the_excess_leaves_what_it_shall_and_all_that_is_not_applied() {
         let log = seven().await;
         let one = entry_bytes(&entry(0, 1000));
-        assert_eq!(log.purge_target(7 * one, 9), None);
-        assert_eq!(log.purge_target(3 * one, 9), Some(6));
-        assert_eq!(log.purge_target(3 * one, 4), Some(4));
-        assert_eq!(log.purge_target(3 * one, 2), None);
+        assert_eq!(log.fit(7 * one, 9).excess, None);
+        assert_eq!(log.fit(3 * one, 9).excess, Some(6));
+        assert_eq!(log.fit(3 * one, 4).excess, Some(4));
+        assert_eq!(log.fit(3 * one, 2).excess, None);
+    }
+
+    #[tokio::test]
+    async fn entries_that_have_left_memory_are_read_back_unless_they_are_damaged() {
+        let (disk, key) = (SimulatedDisk::default(), (GroupId(1), 11));
+        let sizes = Sizes { first: 3000, longest: 3000, room: 100 };
+        let options =
+            WalOptions { disk: Arc::new(disk.clone()), sync: Sync::Background, boot: None, draw: 1, sizes };
+        let (wal, ..) = open(options).unwrap();
+        let log = &mut LogStore::durable(Log::default(), wal.clone(), key);
+        for index in 0..10 {
+            log.append([entry(index, 1000 + index as usize)], IOFlushed::noop()).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+        log.spill(6);
+        assert_eq!(log.bytes(), (7..10).map(|index| entry_bytes(&entry(0, 1000 + index))).sum::<usize>());
+        assert_eq!(indexes(log, ..).await, Vec::from_iter(0..10));
+        let read = log.limited_get_log_entries(2, 9).await.unwrap();
+        assert_eq!(
+            Vec::from_iter(read.iter().map(|entry| entry_bytes(entry) - ENTRY_OVERHEAD)),
+            [1002, 1003, 1004, 1005, 1006]
+        );
+        assert!(
+            log.continues(id(4)) && !log.continues(LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 4))
+        );
+        disk.open(&name(1)).unwrap().write_at(500, b"damage").unwrap();
+        assert!(log.limited_get_log_entries(0, 2).await.unwrap().is_empty());
+        assert_eq!(log.fit(1 << 20, 9).trim().purge, Some(1));
     }
 
     #[tokio::test]

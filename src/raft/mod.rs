@@ -30,6 +30,7 @@ mod propose;
 mod queue;
 mod recovering;
 mod restore;
+mod retention;
 mod runtime;
 mod saving;
 mod snapshot_file;

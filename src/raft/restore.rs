@@ -26,9 +26,11 @@ use crate::wal::log::Wal;
 use crate::wal::record::{Kind, Record};
 use crate::wal::scan::Found;
 
-/// Applied entries that stay in memory, about: some seconds of writes. A follower that lacks more gets a snapshot. To keep
-/// all that the log's bytes allow would take as long as to apply them, if they are short.
-const KEPT_ENTRIES: u64 = 1 << 15;
+/// Applied entries that stay in memory, about; a follower that lacks more gets them from the files. To keep many would take as
+/// long as to apply them, if they are short.
+const KEPT_ENTRIES: u64 = 1 << 10;
+/// And their bytes, at most: the node's budget for logs is not divided yet.
+const KEPT_BYTES: usize = 256 << 10;
 
 /// Why a member cannot go on where it stopped.
 #[derive(Debug)]
@@ -93,13 +95,12 @@ impl From<SnapshotError> for RestoreError {
     }
 }
 
-/// Brings `adapter`, which holds the snapshot, up to the last entry known to be committed; the log from there on, of
-/// which at most `keep` bytes are already in the state. `rest`: entries that belong to the snapshot. Blocking.
+/// Brings `adapter`, which holds the snapshot, up to the last entry known to be committed; the log from the snapshot on.
+/// `rest`: entries that belong to the snapshot. Blocking.
 pub fn restore(
     (adapter, rest): (&mut Adapter, Vec<Entry>),
     (wal, key): (Wal, Key),
     found: &Found,
-    keep: usize,
 ) -> Result<LogStore, RestoreError> {
     rest.into_iter().try_for_each(|entry| adapter.apply_one(entry)).map_err(RestoreError::Outdated)?;
     let snapshot = adapter.applied();
@@ -129,13 +130,13 @@ pub fn restore(
         let committed = bodies.len().min(uncommitted.saturating_sub(first) as usize);
         apply(adapter, (run.term, first), &bodies[..committed])?;
         if run.end() + KEPT_ENTRIES <= uncommitted {
-            log = Log::after(vote, adapter.applied());
+            log.skip_to(adapter.applied());
             continue;
         }
         for (index, body) in (first..).zip(bodies) {
             log.push(decode(run.term, index, body)?).map_err(RestoreError::Gap)?;
         }
-        log.shrink(keep, adapter.applied().map_or(0, |id| id.index));
+        log.shrink(KEPT_BYTES, adapter.applied().map_or(0, |id| id.index));
     }
     log.committed = adapter.applied();
     if let Some(last) = log.last() {
@@ -218,7 +219,7 @@ mod tests {
         let (mut adapter, _) = Adapter::open(Box::new(Stateless), kept, Arc::default(), Arc::default())?;
         let state = vec![Entry { log_id: log_id_of(2, 5), payload: EntryPayload::Blank }];
         let found = past.members.remove(&KEY).unwrap_or_default();
-        let log = restore((&mut adapter, state), (wal.clone(), KEY), &found, 1 << 30)?;
+        let log = restore((&mut adapter, state), (wal.clone(), KEY), &found)?;
         Ok((wal, log))
     }
 
@@ -245,7 +246,7 @@ mod tests {
     #[test]
     fn of_a_long_log_the_end_stays_and_all_that_is_not_committed() {
         let disk = SimulatedDisk::default();
-        let (committed, last) = (2 * KEPT_ENTRIES, 2 * KEPT_ENTRIES + 10);
+        let (committed, last) = (60 * KEPT_ENTRIES, 60 * KEPT_ENTRIES + 10);
         let entry = |index| {
             let form: &[u8] = if index % 1000 == 0 { &[BLANK] } else { &[NORMAL] };
             Record { body: [form, &[]], ..Record::new(Kind::Append, KEY, 2, index) }
@@ -256,6 +257,7 @@ mod tests {
         assert_eq!((log.committed(), log.last()), (Some(log_id_of(2, committed)), Some(log_id_of(2, last))));
         let kept = (log.bytes() / entry_bytes(&decode(2, 6, &[BLANK]).unwrap())) as u64;
         assert!((KEPT_ENTRIES..KEPT_ENTRIES + 2000).contains(&kept), "{kept}");
+        assert_eq!(log.fit(usize::MAX, committed).trim().purge, None, "the others can be read back");
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::raft::inside::Inside;
+use crate::raft::retention::HELD_FACTOR;
 use crate::wal::Key;
 use crate::wal::log::Wal;
 
@@ -29,6 +30,8 @@ pub struct Saving {
     since: Option<u64>,
     /// The index it covers.
     covered: Option<u64>,
+    /// The index up to which the files may go.
+    released: Option<u64>,
     next_look: Option<Instant>,
     /// No snapshot is written before this.
     begins: Instant,
@@ -40,11 +43,12 @@ pub struct Saving {
 impl Saving {
     /// Of a member that starts `now`.
     pub fn new(now: Instant) -> Saving {
-        Saving { since: None, covered: None, next_look: None, begins: now + START, task: None, cut_at: 0 }
+        let (since, covered, released, next_look, task) = Default::default();
+        Saving { since, covered, released, next_look, begins: now + START, task, cut_at: 0 }
     }
 
-    /// Looks whether a snapshot has come to the disk, and whether one should.
-    pub async fn look(&mut self, inside: &Arc<Inside>, now: Instant) {
+    /// Looks whether a snapshot has come to the disk, and whether one should. `needed`: the first entry that each follower lacks.
+    pub async fn look(&mut self, inside: &Arc<Inside>, needed: &[u64], now: Instant) {
         let Some((wal, key)) = inside.log.behind_it() else { return };
         if self.next_look.is_some_and(|at| now < at) {
             return;
@@ -57,7 +61,8 @@ impl Saving {
                 _ => self.next_look = Some(now + PAUSE),
             }
         }
-        self.release(inside, wal, key, cut_at);
+        self.cover(inside, wal, cut_at);
+        self.release(inside, (wal, key), needed);
         let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
         let grown = wal.written().saturating_sub(since);
         let is_long = grown > inside.options.log_bytes as u64 && grown > GROWTH * snapshot_bytes(inside);
@@ -67,14 +72,27 @@ impl Saving {
         }
     }
 
-    /// Lets the log go up to the newest snapshot, whether written here or received.
-    fn release(&mut self, inside: &Inside, wal: &Wal, key: Key, cut_at: Option<u64>) {
+    /// Takes note of the newest snapshot, whether written here or received.
+    fn cover(&mut self, inside: &Inside, wal: &Wal, cut_at: Option<u64>) {
         let newest = inside.kept.newest();
         if newest > self.covered {
             self.covered = newest;
             // The log behind one that was found at the start counts, or it would grow with every restart.
             self.since = self.since.map(|_| cut_at.unwrap_or_else(|| wal.written()));
-            newest.into_iter().for_each(|index| wal.release(key, index));
+        }
+    }
+
+    /// Lets the files go that the newest snapshot covers, but for those from which a follower can still catch up.
+    fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), needed: &[u64]) {
+        let Some(covered) = self.covered.filter(|_| self.covered > self.released) else { return };
+        let (readable, most) =
+            (wal.readable(key), HELD_FACTOR.saturating_mul(inside.options.log_bytes as u64));
+        let has_room = inside.log.takes_entries();
+        let is_held = |index: &u64| has_room && readable.contains(index) && wal.since(key, *index) <= most;
+        let kept = needed.iter().copied().filter(is_held).fold(covered + 1, u64::min);
+        if let Some(upto) = kept.checked_sub(1).filter(|upto| Some(*upto) > self.released) {
+            self.released = Some(upto);
+            wal.release(key, upto);
         }
     }
 }

@@ -58,7 +58,7 @@ pub struct GroupOptions {
     pub me: Member,
     /// How fast it fails over.
     pub timing: Timing,
-    /// Bytes of log kept in memory for followers that lag; one that lags more gets a snapshot.
+    /// Bytes of log in memory, at most, and in the files before a snapshot is written; see `raft/retention`.
     pub log_bytes: usize,
     /// Where the node keeps its snapshots; `None`: nothing is kept on disk.
     pub snapshots: Option<Arc<dyn Disk>>,

@@ -47,6 +47,12 @@ impl Dispatch<'_> {
         let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
         let place = match Awaited::by(command, args) {
             Ok(None) => return None,
+            Ok(Some(_))
+                if command.flags.has(Flags::DENYOOM)
+                    && let Err(shortage) = self.room(shard) =>
+            {
+                return Some(self.short_of(shortage));
+            }
             Ok(Some(awaited)) => self.place(shard, (command, args), awaited, needs),
             Err(error) => Err(error),
         };
@@ -65,9 +71,6 @@ impl Dispatch<'_> {
     ) -> Result<Place, CommandError> {
         check((command, args), needs)?;
         let timeout = longest_wait(args)?;
-        if command.flags.has(Flags::DENYOOM) {
-            self.make_room(shard)?;
-        }
         let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
         let shard = shard.clone();
         let place = Place { shard, waiter, asks, answer: None, timeout, has_begun: false, end: None };

@@ -435,6 +435,7 @@ fn defer(
         }
         step @ (Step::Park(_)
         | Step::AwaitMove
+        | Step::AwaitRoom
         | Step::Confirm(_)
         | Step::ProposeAll
         | Step::Queue(_)

@@ -20,6 +20,7 @@ use crate::command::execute::refusal;
 use crate::command::needs::needs;
 use crate::command::permit;
 use crate::command::spec::{Command, Flags, Run};
+use crate::config::setting::EvictionPolicy;
 use crate::id::GroupId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::locked::{Lookups, Needs};
@@ -86,6 +87,8 @@ pub enum Step {
     Queue(Box<Place>),
     /// Requests like this one are held back (CLIENT PAUSE): try again when they no longer are.
     Pause,
+    /// A write finds memory short while keys are evicted: try again when there is room.
+    AwaitRoom,
     /// DEBUG SLEEP.
     Sleep(Duration),
     /// MIGRATE.
@@ -140,8 +143,10 @@ pub struct Dispatch<'a> {
     slower_than: Duration,
     /// LATENCY notes those that take as long as this; zero: none.
     notes_from: Duration,
-    /// `maxmemory` is set.
+    /// `maxmemory` is set, here or on a node with which this one shares a shard.
     pub(super) limits_memory: bool,
+    pub(super) maxmemory: u64,
+    pub(super) maxmemory_policy: EvictionPolicy,
     /// Every request is timed.
     times_all: bool,
     /// Errors that were counted where they arose.
@@ -186,7 +191,9 @@ impl<'a> Dispatch<'a> {
             calls: server.context.metrics.calls.here(),
             slower_than,
             notes_from,
-            limits_memory: live.maxmemory > 0,
+            limits_memory: server.limits_memory(&live),
+            maxmemory: live.maxmemory,
+            maxmemory_policy: live.maxmemory_policy,
             times_all: live.times_every_request(),
             errors_noted: 0,
             is_attended: server.monitors.look_on() || server.context.clients.pause.is_on(now),
@@ -250,7 +257,7 @@ impl<'a> Dispatch<'a> {
             Some(_) => self.session_command(entry, args),
             None => self.on_keys(entry.command, args, None),
         };
-        let is_over = !matches!(step, Step::Park(_) | Step::AwaitMove | Step::Confirm(_));
+        let is_over = !matches!(step, Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::Confirm(_));
         self.session.asking &= entry.name == "asking" || !is_over;
         // What CLIENT CACHING says holds for the request behind it and all CLIENT commands between them, as in Redis; or
         // for a whole transaction, which is over when it has been executed.
@@ -270,7 +277,7 @@ impl<'a> Dispatch<'a> {
         self.follow(&before);
         self.session.renew_rights(&self.server.context);
         self.follow_selection();
-        self.limits_memory = self.server.context.memory_share().is_some();
+        self.follow_memory_settings();
         match verdict {
             Ok(Verdict::Replied) | Ok(Verdict::Tracking) => Step::Done,
             Ok(Verdict::Close) => Step::Close,
@@ -332,8 +339,7 @@ impl<'a> Dispatch<'a> {
             };
             if entry.command.flags.has(Flags::DENYOOM)
                 && let Some(shard) = shard
-                && let Err(error) =
-                    self.keeps_short(shard, entry.command, args).and_then(|()| self.make_room(shard))
+                && let Err(error) = self.may_queue(shard, entry.command, args)
             {
                 self.spoil();
                 return self.error(&error);
@@ -363,10 +369,13 @@ impl<'a> Dispatch<'a> {
         if !(command.may_change(args) || self.view.is_none() && command.runs_scripts()) {
             return self.read(shard, command, args, &needs);
         }
-        if self.may_grow(shard, command, args)
-            && let Err(error) = self.keeps_short(shard, command, args).and_then(|()| self.make_room(shard))
-        {
-            return self.error(&error);
+        if self.may_grow(shard, command, args) {
+            if let Err(error) = self.keeps_short(shard, command, args) {
+                return self.error(&error);
+            }
+            if let Err(shortage) = self.room(shard) {
+                return self.short_of(shortage);
+            }
         }
         if self.view.is_some() {
             self.lend_script(shard, command, args);

@@ -73,7 +73,8 @@ impl Examiner {
         let keyspaces = context.keyspaces.load_full();
         let taken = keyspaces.values().map(|keyspace| keyspace.usage().bytes.max(0) as u64);
         let largest = taken.max().unwrap_or(0);
-        let evicts = context.config.live().maxmemory_policy != EvictionPolicy::NoEviction;
+        let limit = context.config.live().maxmemory;
+        let refuses = limit > 0 && context.config.live().maxmemory_policy == EvictionPolicy::NoEviction;
         let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
         let free = match condition {
             Some(_) => timeout(DISK_PATIENCE, self.free()).await,
@@ -91,7 +92,7 @@ impl Examiner {
             software: VERSION.to_owned(),
             disk_trouble,
             disk: free.ok().flatten().map(|free| (free, largest + LOG_BYTES)),
-            memory: context.memory_share().filter(|_| !evicts).map(|share| (largest, share)),
+            memory: refuses.then(|| (context.used_memory(), limit)),
             led: context.led(),
         }
     }

@@ -9,6 +9,7 @@ pub mod backlog;
 mod backup;
 pub mod batch;
 mod blocking;
+pub mod budget;
 pub mod connection;
 mod copies;
 mod databases;
@@ -46,6 +47,7 @@ use tokio::sync::{Notify, watch};
 use tracing::info;
 
 use crate::id::GroupId;
+use crate::server::budget::Budget;
 use crate::server::examining::Examiner;
 use crate::server::handshakes::Handshakes;
 use crate::server::invalidation::Invalidation;
@@ -76,8 +78,8 @@ pub struct Server {
     pub handshakes: Option<Handshakes>,
     /// Asks all nodes how they are; `None` in single-node mode.
     pub examiner: Option<Arc<Examiner>>,
-    /// Notified when CONFIG SET may allow keys less memory.
-    pub memory_changed: Arc<Notify>,
+    /// How writes stand to `maxmemory`.
+    pub budget: Budget,
     /// Notified when a client asks the server to stop (SHUTDOWN).
     pub shutdown: Notify,
 }

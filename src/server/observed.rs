@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use crate::config::Config;
+use crate::config::setting::Live;
 use crate::id::GroupId;
 use crate::keyspace::effect::{Audience, Change, Effect};
 use crate::keyspace::event::Occurrence;
@@ -15,6 +16,7 @@ use crate::metrics::Metrics;
 use crate::server::invalidation::Invalidation;
 use crate::server::notifications::Notifications;
 use crate::shard::observer::Observer;
+use crate::share;
 use crate::tracking::ring::Ring;
 use crate::tracking::rings::Rings;
 use crate::tracking::segment::Touched;
@@ -42,7 +44,7 @@ impl Observed {
         rings: Arc<Rings>,
         shard: GroupId,
     ) -> Self {
-        let ring = rings.open(shard, config.live().invalidation_window_bytes as usize);
+        let ring = rings.open(shard, window(&config.live(), &rings));
         let always_keeps_log = config.startup.cluster_enabled;
         Self { shard, notifications, invalidation, rings, ring, always_keeps_log, metrics }
     }
@@ -120,6 +122,12 @@ impl Observer for Observed {
     fn remember(&self, reader: u64, key: &[u8]) {
         self.invalidation.remember(self.shard, reader, key);
     }
+}
+
+/// Bytes to which each invalidation log may grow now.
+pub fn window(live: &Live, rings: &Rings) -> usize {
+    let shared = || share::cap(live.window_memory(), rings.all().values().map(|ring| ring.extent().bytes));
+    live.invalidation_window_bytes.map_or_else(shared, |each| each as usize)
 }
 
 fn touched(effect: &Effect) -> Touched<'_> {

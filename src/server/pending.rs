@@ -51,6 +51,7 @@ impl Pending {
             Pending::Step(
                 Step::Park(_)
                     | Step::AwaitMove
+                    | Step::AwaitRoom
                     | Step::Pause
                     | Step::Queue(_)
                     | Step::Wait(_)

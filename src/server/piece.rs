@@ -46,11 +46,12 @@ impl Gather<'_, '_> {
         let (mut next, mut end, count) = (first, 0, batch.requests().len() - first);
         let mut steps = Vec::with_capacity(count);
         let mut units = Vec::with_capacity(buf.len().min(MAX_BYTES) + count * UNIT_HEAD);
+        let room = self.dispatch.room(shard).unwrap_or(0);
         while let Some(prepared) = batch.requests().get(next) {
             let rest = &buf[end..];
             let step = match steps.is_empty() {
                 true => Some(PieceStep::Logged),
-                false => self.step(shard, prepared, rest, units.len() + prepared.consumed()),
+                false => self.step(shard, prepared, rest, (units.len() + prepared.consumed()) as u64 <= room),
             };
             let Some(step) = step else { break };
             if matches!(step, PieceStep::Logged) {
@@ -75,8 +76,8 @@ impl Gather<'_, '_> {
         Pending::Piece { reply, replies, consumed: end, shard: shard.id }
     }
 
-    /// What a request is in this piece; `None`: it ends it. With it the piece's writes come to `planned` bytes.
-    fn step(&mut self, shard: &Shard, prepared: &Prepared, buf: &[u8], planned: usize) -> Option<PieceStep> {
+    /// What a request is in this piece; `None`: it ends it. `has_room`: memory allows the piece's writes with it.
+    fn step(&mut self, shard: &Shard, prepared: &Prepared, buf: &[u8], has_room: bool) -> Option<PieceStep> {
         let (entry, args) = (prepared.entry.filter(|entry| entry.session.is_none())?, prepared.args(buf));
         // What is denied is answered by itself, and noted.
         self.dispatch.session.admits(entry, args).ok()?;
@@ -100,10 +101,9 @@ impl Gather<'_, '_> {
             counted();
             return Some(PieceStep::Read(OwnedArgs::from(args)));
         }
-        // One that needs room made for it begins a piece of its own.
+        // One that has to wait for room, or is refused, begins a piece of its own.
         let fits = !self.dispatch.may_grow(shard, entry.command, args)
-            || self.dispatch.room_for(shard, planned).is_ok()
-                && self.dispatch.keeps_short(shard, entry.command, args).is_ok();
+            || has_room && self.dispatch.keeps_short(shard, entry.command, args).is_ok();
         fits.then(counted).map(|_| PieceStep::Logged)
     }
 }

@@ -1,7 +1,8 @@
-//! Making room: what a write meets when memory is short (`maxmemory`), and what happens when less of it is allowed.
+//! What a write meets when memory is short: it goes on, waits for evictions, or is refused. It never evicts itself.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use slotcast_wire::args::Args;
 
@@ -17,65 +18,31 @@ use crate::keyspace::record::Record;
 use crate::keyspace::uses::Counting;
 use crate::keyspace::value::ValueRef;
 use crate::server::Server;
-use crate::server::dispatch::Dispatch;
+use crate::server::budget::{Replicas, Report};
+use crate::server::dispatch::{Dispatch, Step};
 use crate::shard::Shard;
-use crate::shard::memory::Pressure;
 
-/// A little more room is made than is needed, at most so many bytes and this part of the limit: the next writes of a
-/// pipeline then fit into one log entry instead of waiting for an eviction each.
-const HEADROOM: u64 = 64 << 10;
-/// See [`HEADROOM`].
-const HEADROOM_PART: u64 = 128;
+/// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// Keys that go before one write; the next write lets more go if that was not enough.
-const BEFORE_A_WRITE: usize = 64;
-/// Keys of a shard that go at once without a write: some milliseconds' work.
-const AT_ONCE: usize = 1000;
-
-/// A shard takes more than its share.
-pub(super) struct Short {
-    used: u64,
-    limit: u64,
+/// Why a write cannot go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shortage {
+    /// Keys are being evicted: it waits.
+    Passing,
+    /// None can be: it is refused.
+    Lasting,
 }
 
 impl Server {
-    /// Whether a shard that is about to grow by `planned` bytes stays within its share. A single node's databases share
-    /// all there is.
-    fn room_for(&self, shard: &Shard, planned: usize) -> Result<(), Short> {
-        let Some(limit) = self.context.memory_share() else { return Ok(()) };
-        let used = match self.context.cluster {
-            Some(_) => shard.keyspace.usage().bytes.max(0) as u64,
-            None => self.context.used_memory(),
-        };
-        if used + planned as u64 <= limit { Ok(()) } else { Err(Short { used, limit }) }
+    /// Whether any limit of memory holds here: this node's own, or another's.
+    pub fn limits_memory(&self, live: &Live) -> bool {
+        live.maxmemory > 0 || self.context.cluster.is_some() && !self.budget.peers.load().is_empty()
     }
 
-    fn make_room(&self, shard: &Shard, most: usize) -> Result<(), CommandError> {
-        let Err(Short { used, limit }) = self.room_for(shard, 0) else { return Ok(()) };
-        let live = self.context.config.live();
-        let used = used + (limit / HEADROOM_PART).min(HEADROOM);
-        let (policy, samples) = (policy(live.maxmemory_policy), live.maxmemory_samples);
-        let pressure = Pressure { limit, used, policy, samples, most };
-        if self.context.cluster.is_some() {
-            return shard.relieve(&pressure).map_err(|_| CommandError::OUT_OF_MEMORY);
-        }
-        // The database that takes most gives first.
-        let shards = self.shards.load();
-        let mut databases: Vec<_> = shards.values().flat_map(Shard::databases).collect();
-        databases.sort_by_key(|database| Reverse(database.keyspace.usage().bytes));
-        let is_relieved = databases.iter().any(|database| database.relieve(&pressure).is_ok());
-        if is_relieved { Ok(()) } else { Err(CommandError::OUT_OF_MEMORY) }
-    }
-
-    /// Lets keys of the shards that this node leads go if they take more than they may, without waiting for a write;
-    /// whether some still do.
-    pub fn relieve(&self) -> bool {
-        let shards = self.shards.load_full();
-        let led = shards.iter().filter(|(group, _)| self.context.leads(**group)).map(|(_, shard)| shard);
-        led.fold(false, |short, shard| {
-            let is_short = self.room_for(shard, 0).is_err();
-            short | (is_short && self.make_room(shard, AT_ONCE).is_ok())
-        })
+    /// Waits until there may be room again.
+    pub(super) async fn room_changed(&self) {
+        let _ = tokio::time::timeout(LOOK_AGAIN, self.budget.freed.notified()).await;
     }
 
     /// Has keys remember of their uses what `maxmemory-policy` looks at, from now on and whenever it changes. To be called
@@ -90,12 +57,12 @@ impl Server {
     /// Follows CONFIG SET.
     pub fn follow_memory_settings(self: &Arc<Self>) {
         self.count_uses();
-        let (keyspaces, memory_changed) = (self.context.keyspaces.clone(), self.memory_changed.clone());
+        let (keyspaces, changed) = (self.context.keyspaces.clone(), self.budget.changed.clone());
         self.context.config.on_change(move |live| {
             let keyspaces = keyspaces.load();
             let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
             databases.for_each(|keyspace| keyspace.uses.count(counting(live)));
-            memory_changed.notify_one();
+            changed.notify_one();
         });
     }
 }
@@ -105,12 +72,62 @@ impl Dispatch<'_> {
     pub(super) fn may_grow(&self, shard: &Shard, command: &Command, args: Args<'_>) -> bool {
         command.flags.has(Flags::DENYOOM)
             || command.runs_scripts()
-                && !(self.room_for(shard, 0).is_err() && allows_oom(&shard.keyspace, command, args))
+                && !(self.room(shard).is_err() && allows_oom(&shard.keyspace, command, args))
     }
 
-    /// Whether a shard that is about to grow by `planned` bytes stays within its share.
-    pub(super) fn room_for(&self, shard: &Shard, planned: usize) -> Result<(), Short> {
-        if self.limits_memory { self.server.room_for(shard, planned) } else { Ok(()) }
+    /// Bytes by which a shard may grow before writes have to wait, or are refused.
+    #[inline]
+    pub(super) fn room(&self, shard: &Shard) -> Result<u64, Shortage> {
+        match (self.limits_memory, &self.view) {
+            (false, _) => Ok(u64::MAX),
+            (true, None) => self.room_beside(shard, &[]),
+            (true, Some(_)) => self.room_beside(shard, &self.server.budget.peers.load()),
+        }
+    }
+
+    fn room_beside(&self, shard: &Shard, peers: &[Report]) -> Result<u64, Shortage> {
+        let (budget, policy) = (&self.server.budget, policy(self.maxmemory_policy));
+        let replicas = Replicas { shards: self.shards, view: self.view.as_deref() };
+        let mut room = u64::MAX;
+        for fill in replicas.fills(self.maxmemory, peers).filter(|fill| fill.holds(shard.id)) {
+            let is_full = fill.to_evict() > 0;
+            let evicts = is_full && policy.is_some_and(|policy| replicas.can_evict(fill, policy));
+            if evicts {
+                budget.wake();
+            }
+            let (limit, shortage) = match evicts && !budget.is_stuck.load(Relaxed) {
+                true => (fill.hard_limit().saturating_add(budget.leeway.load(Relaxed)), Shortage::Passing),
+                false => (fill.limit, Shortage::Lasting),
+            };
+            room = room.min(limit.checked_sub(fill.used).ok_or(shortage)?);
+        }
+        Ok(room)
+    }
+
+    /// Whether a write may be queued in a transaction. Waiting for room is left to EXEC.
+    pub(super) fn may_queue(
+        &self,
+        shard: &Shard,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Result<(), CommandError> {
+        self.keeps_short(shard, command, args)?;
+        if self.room(shard) == Err(Shortage::Lasting) { Err(CommandError::OUT_OF_MEMORY) } else { Ok(()) }
+    }
+
+    /// CONFIG SET holds for the requests right behind it.
+    pub(super) fn follow_memory_settings(&mut self) {
+        let live = self.server.context.config.live();
+        self.limits_memory = self.server.limits_memory(&live);
+        (self.maxmemory, self.maxmemory_policy) = (live.maxmemory, live.maxmemory_policy);
+    }
+
+    /// What becomes of a write for which there is no room.
+    pub(super) fn short_of(&mut self, shortage: Shortage) -> Step {
+        match shortage {
+            Shortage::Passing => Step::AwaitRoom,
+            Shortage::Lasting => self.error(&CommandError::OUT_OF_MEMORY),
+        }
     }
 
     /// Whether a string that a request makes longer in place stays within `proto-max-bulk-len`. Asked here and not where the
@@ -133,19 +150,17 @@ impl Dispatch<'_> {
         };
         within(args, length, limit.unwrap_or(usize::MAX))
     }
-
-    /// Lets keys go if memory is short, before a write.
-    pub(super) fn make_room(&self, shard: &Shard) -> Result<(), CommandError> {
-        if self.limits_memory { self.server.make_room(shard, BEFORE_A_WRITE) } else { Ok(()) }
-    }
 }
 
-fn policy(configured: EvictionPolicy) -> Option<Policy> {
+/// What a setting of `maxmemory-policy` lets go; `None`: nothing.
+pub fn policy(configured: EvictionPolicy) -> Option<Policy> {
     let (volatile, first) = match configured {
         EvictionPolicy::NoEviction => return None,
+        EvictionPolicy::AllKeysAdaptive => (false, First::LeastUseful),
         EvictionPolicy::AllKeysLru => (false, First::LeastRecent),
         EvictionPolicy::AllKeysLfu => (false, First::LeastFrequent),
         EvictionPolicy::AllKeysRandom => (false, First::Random),
+        EvictionPolicy::VolatileAdaptive => (true, First::LeastUseful),
         EvictionPolicy::VolatileLru => (true, First::LeastRecent),
         EvictionPolicy::VolatileLfu => (true, First::LeastFrequent),
         EvictionPolicy::VolatileRandom => (true, First::Random),
@@ -155,10 +170,11 @@ fn policy(configured: EvictionPolicy) -> Option<Policy> {
 }
 
 fn counting(live: &Live) -> Counting {
-    match policy(live.maxmemory_policy) {
-        Some(Policy { first: First::LeastFrequent, .. }) => {
+    match policy(live.maxmemory_policy).map(|policy| policy.first) {
+        Some(First::LeastFrequent) => {
             Counting::Frequency { log_factor: live.lfu_log_factor, decay: live.lfu_decay_time }
         }
+        Some(First::LeastUseful) => Counting::Adaptive,
         _ => Counting::Recency,
     }
 }

@@ -15,6 +15,7 @@ use crate::command::error::CommandError;
 use crate::command::needs::needs;
 use crate::keyspace::locked::Needs;
 use crate::server::dispatch::{Dispatch, Step};
+use crate::server::room::Shortage;
 use crate::session::entry::Entry;
 use crate::session::table::entry_of;
 use crate::session::transaction::Queued;
@@ -52,9 +53,12 @@ impl<'a> Dispatch<'a> {
             Err(step) => return Plan::Wait(step),
         };
         if data.iter().any(|(command, args)| self.may_grow(shard, command, *args))
-            && let Err(error) = self.make_room(shard)
+            && let Err(shortage) = self.room(shard)
         {
-            self.error(&aborted(&error));
+            if shortage == Shortage::Passing {
+                return Plan::Wait(Step::AwaitRoom);
+            }
+            self.error(&aborted(&CommandError::OUT_OF_MEMORY));
             return Plan::Done;
         }
         let permit = data.iter().find_map(|(command, _)| self.session.permit(command));

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{FutureExt, join_all};
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
@@ -207,6 +207,7 @@ impl Connection {
                 self.server.context.clients.pause.over(&self.server.context.clock).await;
                 Deferred::Again
             }
+            Pending::Step(Step::AwaitRoom, _) => self.server.room_changed().map(|()| Deferred::Again).await,
             Pending::Step(Step::Queue(place), consumed) => self.wait_in_queue(place, *consumed).await,
             Pending::Step(Step::Migrate(migration), _) => {
                 self.migrate(migration).await;
@@ -446,6 +447,7 @@ impl Connection {
                     }
                 }
                 (Plan::Wait(Step::Confirm(shard)), _) => self.confirm(&shard).await,
+                (Plan::Wait(Step::AwaitRoom), _) => self.server.room_changed().map(|()| true).await,
                 (Plan::Wait(_), _) => self.park().await,
             };
             if !goes_on {

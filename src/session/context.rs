@@ -84,14 +84,6 @@ impl Context {
         databases.map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum()
     }
 
-    /// Bytes that each copy here may take under `maxmemory`; none: no limit. The copies share the node's limit evenly,
-    /// because only its own leader lets a shard's keys go: a shard whose share others had taken could neither write nor
-    /// make room.
-    pub fn memory_share(&self) -> Option<u64> {
-        let limit = self.config.live().maxmemory;
-        (limit > 0).then(|| limit / self.keyspaces.load().len().max(1) as u64)
-    }
-
     /// Why this node keeps no keys on disk; `None`: it does.
     pub fn keeps_nothing(&self) -> Option<&'static str> {
         let is_memory = self.cluster.is_some() && self.config.startup.durability == Durability::Memory;

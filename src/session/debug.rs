@@ -90,8 +90,9 @@ fn object(
     let keyspace = database.ok_or(CommandError::NO_SUCH_KEY)?;
     let locked = Locked::new(keyspace, &Needs::Slot(slot), now, 0, &Nobody);
     let record = locked.live(key).ok_or(CommandError::NO_SUCH_KEY)?;
-    let (encoding, length, idle) = (encoding_of(record), record.memory(), record.idle((now / 1000) as u32));
-    let used = (now / 1000).saturating_sub(idle.into()) & 0xff_ffff;
+    let (encoding, length, idle) =
+        (encoding_of(record), record.memory(), record.last_use().idle(now).unwrap_or(0) / 1000);
+    let used = (now / 1000).saturating_sub(idle) & 0xff_ffff;
     reply.simple(&format!("Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{length} lru:{used} lru_seconds_idle:{idle}"));
     Ok(())
 }

@@ -12,6 +12,8 @@ use crate::command::spec::{Find, Flags, KeySpec};
 use crate::config::setting::Durability;
 use crate::session::context::Context;
 use crate::session::copies::Followed;
+use crate::session::info::memory::parts;
+use crate::session::info::vitals::Vitals;
 use crate::session::migration::Migration;
 use crate::session::row::{Refused, Row};
 use crate::session::saves::AtEnd;
@@ -242,16 +244,18 @@ fn memory_statistics(
 ) -> Result<Verdict, CommandError> {
     let (keys, bytes) = held(context);
     let peak = context.metrics.memory_peak.load(Relaxed).max(bytes);
+    let vitals = Vitals::read();
+    let parts = parts(context, &vitals);
     let figures = [
         ("peak.allocated", peak),
         ("total.allocated", bytes),
-        ("clients.normal", context.clients.held()),
         ("keys.count", keys),
         ("keys.bytes-per-key", bytes / keys.max(1)),
-        ("dataset.bytes", bytes),
+        ("accounted.bytes", parts.iter().map(|part| part.bytes).sum()),
+        ("resident.bytes", vitals.resident),
     ];
-    reply.map(figures.len());
-    for (name, figure) in figures {
+    reply.map(figures.len() + parts.len());
+    for (name, figure) in figures.into_iter().chain(parts.iter().map(|part| (part.statistic, part.bytes))) {
         reply.bulk(name.as_bytes());
         reply.integer(figure as i64);
     }

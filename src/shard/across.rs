@@ -52,7 +52,7 @@ impl Shard {
             departure: Default::default(),
             stamp: self.stamp.clone(),
             proposer: Default::default(),
-            lapsed: Default::default(),
+            arrived: Default::default(),
             waiters: Waiters::default(),
             databases: Databases::default(),
         }

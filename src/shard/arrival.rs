@@ -1,5 +1,7 @@
 //! What the machine does when its log says that slots come or go.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::codec::Malformed;
@@ -29,11 +31,17 @@ impl Shard {
                 return Some(0);
             }
             if let Some(id) = self.ownership.taking() {
-                self.keyspace.vacate(self.ownership.refuse(id).iter());
+                self.refuse_transfer(id);
             }
         }
         let each = requests.iter().filter_map(|(command, args)| needs_of(command, *args).ok());
         each.map(Needs::closed).find_map(|needs| self.ownership.missing(&needs))
+    }
+
+    /// Drops what a transfer has brought so far.
+    fn refuse_transfer(&self, id: TransferId) {
+        self.keyspace.vacate(self.ownership.refuse(id).iter());
+        self.arrived.store(0, Relaxed);
     }
 }
 
@@ -61,20 +69,21 @@ impl ShardMachine {
                     observer.moved(entry.index, &ownership.adopt(id));
                 }
             }
-            TransferStep::Refuse => keyspace.vacate(ownership.refuse(id).iter()),
+            TransferStep::Refuse => self.shard.refuse_transfer(id),
         }
     }
 
     /// Takes pieces, if they are the next of their transfer. What cannot be done as the giver did it ends the transfer.
     fn take(&self, entry: &mut Entry<'_>, (id, number): (TransferId, u32), mut pieces: &[u8]) -> bool {
-        let Shard { ownership, keyspace, .. } = &*self.shard;
+        let Shard { ownership, keyspace, arrived, .. } = &*self.shard;
         let Some(staged) = ownership.join(id, number) else { return false };
         keyspace.vacate(staged.iter());
+        let before = keyspace.usage().bytes - if number == 0 { 0 } else { arrived.load(Relaxed) };
         while !pieces.is_empty() {
             match self.take_one(entry.index, &mut pieces) {
-                Ok(Ok(())) => {}
+                Ok(Ok(())) => arrived.store(keyspace.usage().bytes - before, Relaxed),
                 Ok(Err(Malformed)) => {
-                    keyspace.vacate(ownership.refuse(id).iter());
+                    self.shard.refuse_transfer(id);
                     return false;
                 }
                 Err(TooNew(what)) => {

@@ -15,10 +15,10 @@ use crate::command::needs::needs;
 use crate::command::spec::Command;
 use crate::id::TransferId;
 use crate::keyspace::Keyspace;
-use crate::keyspace::effect::Change;
 use crate::keyspace::locked::Needs;
 use crate::shard::asker::{Asker, Occasion};
 use crate::shard::proposal::{self, Unit};
+use crate::shard::removal::Cause;
 use crate::shard::transfer::Piece;
 use crate::topology::migrations::SINCE;
 use crate::tracking::slots::Slots;
@@ -134,23 +134,15 @@ impl Departure {
         }
     }
 
-    /// Notes keys that have just been removed since their time had come, or memory was short.
-    pub fn note_removed<'k>(
-        &mut self,
-        keyspace: &Keyspace,
-        keys: impl Iterator<Item = &'k [u8]>,
-        change: Change,
-        executed: Occasion,
-    ) {
-        for key in keys {
-            let slot = slot_of(key);
-            if self.slots.contains(slot) {
-                let unit = match change {
-                    Change::Expired => Unit::Expire(vec![key]),
-                    _ => Unit::Evict(vec![key]),
-                };
-                self.put(keyspace, (slot, 0), &unit, executed);
-            }
+    /// Notes a key that has just been removed since its time had come, or memory was short.
+    pub fn note_removed(&mut self, keyspace: &Keyspace, key: &[u8], cause: Cause, executed: Occasion) {
+        let slot = slot_of(key);
+        if self.slots.contains(slot) {
+            let unit = match cause {
+                Cause::Expiry => Unit::Expire(vec![key]),
+                Cause::Eviction(_) => Unit::Evict(vec![key]),
+            };
+            self.put(keyspace, (slot, 0), &unit, executed);
         }
     }
 

@@ -10,13 +10,11 @@ use parking_lot::Mutex;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
-use slotcast_wire::slot::slot_of;
 
 use crate::codec::Malformed;
 use crate::command::needs::needs;
 use crate::command::reply_limit::share_limit;
 use crate::command::table;
-use crate::keyspace::effect::Change;
 use crate::keyspace::locked::Needs;
 use crate::keyspace::slot::KeyVersion;
 use crate::raft::machine::{Cut, Local, Machine, Stager, TooNew, apply_each};
@@ -30,6 +28,7 @@ use crate::shard::parts::Unfinished;
 use crate::shard::piece::{Piece, PieceStep, Pieces};
 use crate::shard::proposal::{self, Unit};
 use crate::shard::proposer::refuse;
+use crate::shard::removal::Cause;
 use crate::shard::snapshot;
 use crate::shard::unit::{Resolved, parse_logged};
 use crate::shard::waiters::Waiter;
@@ -139,11 +138,20 @@ impl ShardMachine {
                 self.transaction(entry, (watched, requests), occasion, reply)
             }
             Ok(Unit::Expire(keys)) => {
-                self.remove(entry, keys, Change::Expired, occasion);
+                self.remove(&mut entry.departure, keys.iter().map(|key| (*key, Cause::Expiry)), occasion);
                 None
             }
             Ok(Unit::Evict(keys)) => {
-                self.remove(entry, keys, Change::Evicted, occasion);
+                self.remove(
+                    &mut entry.departure,
+                    keys.iter().map(|key| (*key, Cause::Eviction(None))),
+                    occasion,
+                );
+                None
+            }
+            Ok(Unit::EvictUnchanged(keys)) => {
+                let keys = keys.iter().map(|(key, version)| (*key, Cause::Eviction(Some(*version))));
+                self.remove(&mut entry.departure, keys, occasion);
                 None
             }
             Ok(Unit::BeginHistory { after, lineage }) => {
@@ -198,13 +206,17 @@ impl ShardMachine {
         Some(ends)
     }
 
-    fn remove(&self, entry: &mut Entry<'_>, keys: &[&[u8]], change: Change, occasion: Occasion) {
-        let Shard { keyspace, ownership, .. } = &*self.shard;
-        self.shard.remove(keys, change, occasion);
-        if let Some(departure) = &mut entry.departure {
-            let removed = keys.iter().copied().filter(|key| ownership.serves(slot_of(key)));
-            departure.note_removed(keyspace, removed, change, occasion);
-        }
+    fn remove<'k>(
+        &self,
+        departure: &mut Option<&mut Departure>,
+        keys: impl Iterator<Item = (&'k [u8], Cause)>,
+        occasion: Occasion,
+    ) {
+        self.shard.remove(keys, occasion, |key, cause| {
+            if let Some(departure) = departure {
+                departure.note_removed(&self.shard.keyspace, key, cause, occasion);
+            }
+        });
     }
 
     /// Executes a piece; whom to answer, and what.
@@ -389,7 +401,7 @@ mod tests {
     use super::*;
     use crate::command::reply_limit::MAX_REPLY;
     use crate::id::GroupId;
-    use crate::keyspace::effect::{Audience, Effect};
+    use crate::keyspace::effect::{Audience, Change, Effect};
     use crate::keyspace::locked::{Lookups, Needs};
     use crate::keyspace::snapshot::digest;
     use crate::shard::observer::Observer;
@@ -583,6 +595,21 @@ mod tests {
             machine.apply(1, 1, &bytes.into(), None).unwrap();
             assert_eq!([missing[0], missing[1], before != version(9)], changes, "version {rules}");
         }
+    }
+
+    #[test]
+    fn an_eviction_spares_a_key_that_was_written_since_it_was_chosen() {
+        let (mut machine, shard, _) = machine();
+        let chosen = [&b"cold"[..], b"rewritten"].map(|key| {
+            apply(&mut machine, 1, &["set", &String::from_utf8_lossy(key), "old"]);
+            (key, shard.lock(&Needs::Everything, 1).live(key).unwrap().version())
+        });
+        apply(&mut machine, 2, &["set", "rewritten", "new"]);
+        let mut entry = Vec::new();
+        proposal::begin(NEWEST, 3, 1, &mut entry);
+        proposal::put_evict_unchanged(chosen.into_iter(), &mut entry);
+        machine.apply(2, 1, &entry.into(), None).unwrap();
+        assert_eq!((text(&shard, "cold"), text(&shard, "rewritten").as_deref()), (None, Some("new")));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Reads run at once, on the thread that asks, under their slot's lock. Writes either run at once too (single-node
 //! mode) or become a [`proposal`] that the group's log orders and [`machine`] applies, here and on every other
 //! copy, replying where the request came from. [`proposer`] gathers the writes of all connections into few entries;
-//! [`upkeep`] removes what has expired; [`memory`] decides what must go when memory is short.
+//! [`removal`] takes out what has expired or is evicted.
 //!
 //! A shard doesn't know connections, sessions, routing or tracking. Whoever wants to hear of effects gives it an
 //! [`observer::Observer`].
@@ -18,7 +18,6 @@ pub mod history;
 pub mod lookahead;
 pub mod machine;
 pub mod mailbox;
-pub mod memory;
 pub mod observer;
 pub mod ownership;
 pub mod pace;
@@ -26,14 +25,15 @@ pub mod parts;
 pub mod piece;
 pub mod proposal;
 pub mod proposer;
+pub mod removal;
 mod snapshot;
 pub mod stamp;
 pub mod transfer;
 pub mod unit;
-pub mod upkeep;
 pub mod waiters;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::Mutex;
@@ -53,9 +53,6 @@ use crate::shard::stamp::Stamper;
 use crate::shard::waiters::Waiters;
 use crate::time::{Clock, Millis};
 
-/// Keys found past their deadline by reads that wait for their removal; further ones are left to upkeep's walk.
-const MAX_LAPSED: usize = 4096;
-
 /// A shard's copy on this node.
 pub struct Shard {
     /// Its group.
@@ -74,7 +71,8 @@ pub struct Shard {
     pub stamp: Arc<Stamper>,
     /// How writes go through the group's log; none in single-node mode, and none yet while the group is starting.
     proposer: ArcSwapOption<Proposer>,
-    lapsed: Mutex<Vec<Box<[u8]>>>,
+    /// Bytes that the last transfer of slots has brought.
+    pub arrived: AtomicI64,
     /// Who waits for elements of its keys.
     pub waiters: Waiters,
     /// A single node's further databases.
@@ -100,7 +98,7 @@ impl Shard {
             departure: Mutex::default(),
             stamp: Arc::new(Stamper::new(clock, seed)),
             proposer: ArcSwapOption::empty(),
-            lapsed: Mutex::default(),
+            arrived: AtomicI64::new(0),
             waiters: Waiters::default(),
             databases: Databases::default(),
         }
@@ -134,19 +132,5 @@ impl Shard {
     /// Locks slots for a read at `now`.
     pub fn lock(&self, needs: &Needs, now: Millis) -> Locked<'_> {
         Locked::new(&self.keyspace, needs, now, self.stamp.seed(), &Nobody)
-    }
-
-    /// Takes note of keys that a read found past their deadline, for upkeep to remove.
-    pub fn note_lapsed(&self, locked: &mut Locked<'_>) {
-        let found = locked.take_lapsed();
-        if !found.is_empty() {
-            let mut lapsed = self.lapsed.lock();
-            let room = MAX_LAPSED.saturating_sub(lapsed.len());
-            lapsed.extend(found.into_iter().take(room));
-        }
-    }
-
-    fn take_lapsed(&self) -> Vec<Box<[u8]>> {
-        std::mem::take(&mut self.lapsed.lock())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entry   = form u8 | leader's time u64 | seed u64 | unit*
-//! form    = 1 | 3 | 5                         by the rules of which version of nodes it executes: 1, 2, 3 (4 has those of 3)
+//! form    = 1 | 3 | 5                         by the rules of which version of nodes it executes: 1, 2, 3 (later ones have those of 3)
 //! unit    = 0 | length u32 | request          one request, the RESP bytes the client sent
 //!         | 1 | length u32 | transaction      what EXEC executes, with what WATCH demands
 //!         | 2 | length u32 | key*             remove these if they are past their deadline
@@ -11,6 +11,7 @@
 //!         | 5 | length u32 | transfer         slots come here (see `transfer`)
 //!         | 6 | length u32 | transfer         the same, where it must be on the disks before it counts
 //!         | 7 | length u32 | permit           what the scripts of the next unit may call (see `command/permit`)
+//!         | 8 | length u32 | (version u32 | key)*   as 3, but only those that still have this version
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
@@ -43,6 +44,9 @@ const BEGIN_HISTORY: u8 = 4;
 const TRANSFER: u8 = 5;
 const VITAL_TRANSFER: u8 = 6;
 const PERMIT: u8 = 7;
+const EVICT_UNCHANGED: u8 = 8;
+/// Nodes know [`Unit::EvictUnchanged`] since this [version](crate::version).
+pub const EVICT_UNCHANGED_SINCE: u16 = 5;
 const HEADER: usize = 1 + 8 + 8;
 /// Bytes in front of a unit: its kind and its length.
 pub const UNIT_HEAD: usize = 1 + 4;
@@ -63,6 +67,8 @@ pub enum Unit<'a> {
     Expire(Vec<&'a [u8]>),
     /// Keys to remove.
     Evict(Vec<&'a [u8]>),
+    /// Keys to remove if they still have these versions: a write may have overtaken the choice.
+    EvictUnchanged(Vec<(&'a [u8], u32)>),
     /// Another history begins (see [`History`](crate::shard::history::History)).
     BeginHistory {
         /// The lineage so far; another one: nothing happens, the proposal came twice.
@@ -134,6 +140,16 @@ pub fn put_evict<K: AsRef<[u8]>>(keys: &[K], out: &mut Vec<u8>) {
     put_unit(EVICT, out, |out| keys.iter().for_each(|key| put_bytes(out, key.as_ref())));
 }
 
+/// Appends keys to remove if they still have these versions.
+pub fn put_evict_unchanged<'a>(keys: impl Iterator<Item = (&'a [u8], u32)>, out: &mut Vec<u8>) {
+    put_unit(EVICT_UNCHANGED, out, |out| {
+        for (key, version) in keys {
+            put_u32(out, version);
+            put_bytes(out, key);
+        }
+    });
+}
+
 /// Appends a step of a transfer.
 pub fn put_transfer(id: TransferId, step: &TransferStep<'_>, out: &mut Vec<u8>) {
     put_unit(if step.is_vital() { VITAL_TRANSFER } else { TRANSFER }, out, |out| step.put(id, out));
@@ -149,6 +165,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Permit(permit) => put_permit(permit, out),
         Unit::Expire(keys) => put_expire(keys, out),
         Unit::Evict(keys) => put_evict(keys, out),
+        Unit::EvictUnchanged(keys) => put_evict_unchanged(keys.iter().copied(), out),
         Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
         Unit::Transfer(step) => put_unit(VITAL_TRANSFER, out, |out| out.extend_from_slice(step)),
     }
@@ -234,6 +251,14 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
         PERMIT => Ok(Unit::Permit(body)),
         EXPIRE => read_keys(body).map(Unit::Expire),
         EVICT => read_keys(body).map(Unit::Evict),
+        EVICT_UNCHANGED if understood() >= EVICT_UNCHANGED_SINCE => {
+            let mut keys = Vec::new();
+            while !body.is_empty() {
+                let version = read_u32(&mut body)?;
+                keys.push((read_bytes(&mut body)?, version));
+            }
+            Ok(Unit::EvictUnchanged(keys))
+        }
         BEGIN_HISTORY => {
             let mut next = || take(&mut body).map(u64::from_le_bytes);
             Ok(Unit::BeginHistory { after: next()?, lineage: next()? })
@@ -272,6 +297,7 @@ mod tests {
         begin(2, 12, 34, &mut entry);
         assert_eq!(entry.len(), header_len());
         put_evict(&[Box::from(*b"old")], &mut entry);
+        put_evict_unchanged([(&b"cold"[..], 9)].into_iter(), &mut entry);
         put_expire::<&[u8]>(&[], &mut entry);
         put_begin_history(0, u64::MAX / 2, &mut entry);
         put_request(b"*1\r\n$4\r\nPING\r\n", &mut entry);
@@ -284,6 +310,7 @@ mod tests {
             units,
             [
                 Unit::Evict(vec![b"old"]),
+                Unit::EvictUnchanged(vec![(b"cold", 9)]),
                 Unit::Expire(vec![]),
                 Unit::BeginHistory { after: 0, lineage: u64::MAX / 2 },
                 Unit::Request(b"*1\r\n$4\r\nPING\r\n"),

@@ -16,7 +16,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
 use crate::raft::group::Group;
@@ -74,8 +74,6 @@ struct Queue {
 struct Long {
     piece: Piece,
     parts: VecDeque<Vec<u8>>,
-    /// See [`Proposer::submit_removal`].
-    is_removal: bool,
 }
 
 impl Queue {
@@ -144,12 +142,17 @@ impl Proposer {
         &self.group
     }
 
+    /// The [version](crate::version) that all nodes know.
+    pub fn version(&self) -> u16 {
+        self.view.load().topology.version
+    }
+
     /// Takes a piece and the bytes of its logged units (see `proposal`); in parts, if it is long.
     pub fn submit(self: &Arc<Self>, piece: Piece, units: Vec<u8>) {
         #[cfg(feature = "broken")]
         let piece = acknowledged_early(piece, &units);
         match self.is_long(&units) {
-            true => self.queue_long(piece, units, false),
+            true => self.queue_long(piece, units),
             false => self.queue.lock().waiting.push_back((piece, units)),
         }
         self.propose_waiting();
@@ -160,22 +163,18 @@ impl Proposer {
         self.submit_first(vec![(unasked(), unit)]);
     }
 
-    /// The same for keys that have expired or are evicted. A long one is dropped while another waits: until that is applied
-    /// the same keys are found again and again, and those that are left will be afterwards.
-    pub fn submit_removal(self: &Arc<Self>, unit: Vec<u8>) {
-        if !self.is_long(&unit) {
-            return self.submit_upkeep(unit);
-        }
-        if !self.queue.lock().long.iter().any(|long| long.is_removal) {
-            self.queue_long(unasked(), unit, true);
-            self.propose_waiting();
-        }
+    /// The same for so many units; the answer says when they are applied, or will not be.
+    pub fn submit_awaited(self: &Arc<Self>, count: usize, units: Vec<u8>) -> oneshot::Receiver<PieceReply> {
+        let (reply, answer) = ReturnAddress::here();
+        let steps = (0..count).map(|_| PieceStep::Logged).collect();
+        self.submit_first(vec![(Piece { steps, reply, ..unasked() }, units)]);
+        answer
     }
 
     /// Takes pieces with a unit each, in front of the writes that wait. Long ones go in parts, behind other long ones.
     pub fn submit_first(self: &Arc<Self>, mut pieces: Vec<(Piece, Vec<u8>)>) {
         let long = pieces.extract_if(.., |(_, units)| self.is_long(units));
-        long.for_each(|(piece, units)| self.queue_long(piece, units, false));
+        long.for_each(|(piece, units)| self.queue_long(piece, units));
         let mut queue = self.queue.lock();
         pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
         drop(queue);
@@ -184,16 +183,16 @@ impl Proposer {
 
     /// Whether units go in parts. While some nodes know none they go whole, however long they are.
     fn is_long(&self, units: &[u8]) -> bool {
-        units.len() > PART_BYTES && self.view.load().topology.version >= parts::SINCE
+        units.len() > PART_BYTES && self.version() >= parts::SINCE
     }
 
-    fn queue_long(&self, piece: Piece, units: Vec<u8>, is_removal: bool) {
+    fn queue_long(&self, piece: Piece, units: Vec<u8>) {
         if units.len() > parts::MAX_BYTES {
             return refuse([piece]);
         }
-        let parts = parts::cut(self.view.load().topology.version, &units);
+        let parts = parts::cut(self.version(), &units);
         drop(units);
-        self.queue.lock().long.push_back(Long { piece, parts, is_removal });
+        self.queue.lock().long.push_back(Long { piece, parts });
     }
 
     /// Has a history begin, unless there is one when it comes to it.
@@ -264,7 +263,7 @@ impl Proposer {
         // Of exactly the size it needs: what is left over would be kept, and cleared by the kernel, for each entry.
         let len = waiting.iter().take(fitting).map(|(_, units)| units.len()).sum::<usize>();
         let mut bytes = Vec::with_capacity(proposal::header_len() + len);
-        proposal::begin(self.view.load().topology.version, time, self.stamp.seed(), &mut bytes);
+        proposal::begin(self.version(), time, self.stamp.seed(), &mut bytes);
         let pieces = waiting.drain(..fitting).map(|(piece, units)| {
             bytes.extend_from_slice(&units);
             proposal::mark(&mut bytes, &units);

@@ -12,7 +12,7 @@ use crate::command::needs::{needs, union};
 use crate::command::reply_limit::share_limit;
 use crate::command::spec::Command;
 use crate::command::table;
-use crate::keyspace::effect::{Audience, Change, Nobody};
+use crate::keyspace::effect::{Audience, Nobody};
 use crate::keyspace::locked::{Execution, Locked, Lookups, Needs};
 use crate::keyspace::slot::KeyVersion;
 use crate::keyspace::territory::Territory;
@@ -62,7 +62,6 @@ impl Shard {
             reply.raw(&self.stamp_of(self.history.applied(), remaining));
         }
         execute(command, &mut locked, args, reply);
-        self.note_lapsed(&mut locked);
         let lookups = locked.lookups();
         if lookups.misses > 0 && self.observer.wants_events(true) {
             locked.events.note(true);
@@ -126,28 +125,6 @@ impl Shard {
         drop(locked);
         self.attend_unless_logged(occasion);
         Some(ends)
-    }
-
-    /// Removes keys: those past their deadline as expired, or all of them as evicted. Returns how many went.
-    pub fn remove(&self, keys: &[&[u8]], change: Change, occasion: Occasion) -> usize {
-        let mut removed = 0;
-        for key in keys {
-            let slot = slotcast_wire::slot::slot_of(key);
-            if occasion.repeated.is_none() && !self.ownership.serves(slot) {
-                continue; // Its next owner will see to it.
-            }
-            let mut locked = self.lock_for(&Needs::Slot(slot), occasion);
-            let gone = match change {
-                Change::Expired => locked.expire(key),
-                _ => locked.take(key, change).is_some(),
-            };
-            removed += gone as usize;
-            self.conclude(&mut locked, occasion);
-        }
-        if occasion.repeated.is_none() {
-            self.observer.removed(change, removed);
-        }
-        removed
     }
 
     /// Asks those who have waited for what was brought just now. In a cluster that waits for the entry's end.

@@ -289,7 +289,7 @@ impl Case<'_> {
             && used.saturating_mul(100) >= limit.saturating_mul(NEARLY_FULL_PERCENT)
         {
             found.push(format!(
-                "A shard's copy on {name} takes {} of the {} that it may, and no key is evicted: writes will be refused. Raise \
+                "The keys on {name} take {} of the {} that they may, and no key is evicted: writes will be refused. Raise \
                  maxmemory, or choose a maxmemory-policy.",
                 megabytes(used),
                 megabytes(limit)

@@ -322,7 +322,7 @@ impl State {
     fn close(&mut self) {
         if !self.open.is_empty() {
             let next = Segment::new(self.open.last());
-            let segment = Arc::new(std::mem::replace(&mut self.open, next));
+            let segment = Arc::new(std::mem::replace(&mut self.open, next).closed());
             self.closed.push_back(Closed { segment, at: self.now });
         }
     }

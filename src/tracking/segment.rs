@@ -91,6 +91,11 @@ impl Segment {
         self.last = self.last.max(index);
     }
 
+    /// Gives back the room for further records, which is up to as much again.
+    pub fn closed(self) -> Self {
+        Self { bytes: self.bytes.as_slice().to_vec(), ..self }
+    }
+
     /// What comes after `mark`, alone.
     pub fn tail(&self, mark: Mark) -> Segment {
         let bytes = self.bytes.get(mark.offset..).unwrap_or_default().to_vec();

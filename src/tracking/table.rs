@@ -202,6 +202,11 @@ impl Table {
         self.len() == 0
     }
 
+    /// Bytes that it takes, about.
+    pub fn memory(&self) -> usize {
+        self.stripes.iter().map(|stripe| stripe.lock().bytes).sum()
+    }
+
     /// Number of keys, each counted once for every reader.
     pub fn items(&self) -> usize {
         self.stripes.iter().map(|stripe| stripe.lock().items).sum()

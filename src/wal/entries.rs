@@ -31,6 +31,11 @@ impl Run {
     pub fn end(&self) -> u64 {
         self.first + self.bodies.len() as u64
     }
+
+    /// Each one's index, and where its body is.
+    pub fn bodies(&self) -> impl Iterator<Item = (u64, Position)> {
+        (self.first..).zip(self.bodies.iter().map(|body| (self.at.0, self.at.1 + u64::from(body.start))))
+    }
 }
 
 /// A member's entries, without a gap. They may begin anywhere: what a snapshot covers may be gone.

@@ -86,11 +86,13 @@ impl Ledger {
     /// Bytes of log, of all members, since the first entry of this one that is not covered: what a snapshot of it
     /// would set free at best.
     pub fn behind(&self, key: Key) -> u64 {
-        let released = self.released.get(&key);
-        let needs = |segment: &&Segment| {
-            segment.last.get(&key).is_none_or(|last| released.is_some_and(|upto| upto >= last))
-        };
-        self.segments.iter().skip_while(needs).map(|segment| segment.bytes).sum()
+        self.since(key, self.released.get(&key).map_or(0, |upto| upto + 1))
+    }
+
+    /// Bytes of log, of all members, that stay as long as this one's entries from `index` on do.
+    pub fn since(&self, key: Key, index: u64) -> u64 {
+        let is_older = |segment: &&Segment| segment.last.get(&key).is_none_or(|last| *last < index);
+        self.segments.iter().skip_while(is_older).map(|segment| segment.bytes).sum()
     }
 
     /// Bytes of all segments there ever were.

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::wal::disk::Disk;
 use crate::wal::entries::Reader;
 use crate::wal::flush::{Condition, Done, Told, tell_all};
+use crate::wal::places;
 use crate::wal::record::{Kind, Record};
 use crate::wal::segment::name;
 use crate::wal::writer::Writer;
@@ -149,8 +152,30 @@ impl Wal {
 
     /// A snapshot on the disk covers this member's entries up to `index`: they may go.
     pub fn release(&self, key: Key, index: u64) {
+        self.overlook(key, index);
         self.shared.writer.lock().ledger.release(key, index);
         self.shared.wake.notify_one();
+    }
+
+    /// The entries of a member that [`Wal::read`] can read.
+    pub fn readable(&self, key: Key) -> Range<u64> {
+        self.shared.writer.lock().places.get(&key).map_or(0..0, |places| places.indexes())
+    }
+
+    /// Forgets where its entries up to `index` are. They stay in the files, for a restart.
+    pub fn overlook(&self, key: Key, index: u64) {
+        self.shared.writer.lock().places.get_mut(&key).into_iter().for_each(|places| places.purge(index));
+    }
+
+    /// Term and body of these entries, or of the first of them that take `most` bytes; none if it cannot find the first. Blocking.
+    pub fn read(&self, key: Key, indexes: Range<u64>, most: usize) -> io::Result<Vec<(u64, Bytes)>> {
+        let found = self.shared.writer.lock().places.get(&key).map(|places| places.of(indexes));
+        places::read(&*self.shared.disk, key, &found.unwrap_or_default(), most)
+    }
+
+    /// Bytes of log, of all members, that stay as long as this member's entries from `index` on do.
+    pub fn since(&self, key: Key, index: u64) -> u64 {
+        self.shared.writer.lock().ledger.since(key, index)
     }
 
     /// Bytes of log, of all members, that a snapshot of this member would set free at best.

@@ -22,6 +22,7 @@ pub mod flush;
 pub mod ledger;
 pub mod log;
 mod pages;
+pub mod places;
 pub mod record;
 pub mod recovery;
 pub mod scan;

@@ -116,24 +116,19 @@ impl<'a> Record<'a> {
 
     /// The record at the start of `bytes`; `None`: there is none, or not a whole one.
     pub fn parse(mark: u32, bytes: &'a [u8]) -> Option<Record<'a>> {
+        let (_, record, size) = Record::peek(bytes).filter(|(found, ..)| *found == mark)?;
+        let is_intact = crc32c::crc32c(bytes.get(CHECKED_FROM..size)?) == u32_at(bytes.first_chunk()?, 4);
+        is_intact.then(|| Record { body: [&[], &bytes[HEAD..size]], ..record })
+    }
+
+    /// What the head at the start of `bytes` says, unchecked: the mark, the record without its body, and its size.
+    pub fn peek(bytes: &[u8]) -> Option<(u32, Record<'static>, usize)> {
         let head: &[u8; HEAD] = bytes.first_chunk()?;
-        let length = u32_at(head, 8) as usize;
-        if u32_at(head, 0) != mark || length > MAX_BODY {
-            return None;
-        }
-        let body = bytes.get(HEAD..HEAD + length)?;
-        let checked = bytes.get(CHECKED_FROM..HEAD + length)?;
-        if crc32c::crc32c(checked) != u32_at(head, 4) {
-            return None;
-        }
+        let length = Some(u32_at(head, 8) as usize).filter(|length| *length <= MAX_BODY)?;
         let member: MemberId = u64_at(head, 17);
-        Some(Record {
-            kind: Kind::of(head[12])?,
-            key: (GroupId(u32_at(head, 13)), member),
-            term: u64_at(head, 25),
-            index: u64_at(head, 33),
-            body: [&[], body],
-        })
+        let key = (GroupId(u32_at(head, 13)), member);
+        let record = Record::new(Kind::of(head[12])?, key, u64_at(head, 25), u64_at(head, 33));
+        Some((u32_at(head, 0), record, HEAD + length))
     }
 }
 

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use crate::wal::disk::{Disk, DiskFile};
 use crate::wal::flush::{Condition, Done, Flush, Told, tell_all};
 use crate::wal::ledger::Ledger;
-use crate::wal::record::{Kind, Record};
+use crate::wal::places::Places;
+use crate::wal::record::{HEAD, Kind, Record};
 use crate::wal::scan::Found;
 use crate::wal::segment::{HEADER, Header, Position, name};
 use crate::wal::tail::Tail;
@@ -73,6 +74,8 @@ pub struct Writer {
     sizes: Sizes,
     /// Which segments are needed.
     pub ledger: Ledger,
+    /// Where the entries are that have been written.
+    pub places: BTreeMap<Key, Places>,
     heads: BTreeMap<Key, Head>,
     note: Option<Vec<u8>>,
     /// Records that are encoded and not written yet ...
@@ -117,6 +120,7 @@ impl Writer {
             size: sizes.first,
             sizes,
             ledger,
+            places: members.iter().map(|(key, found)| (*key, places_of(found))).collect(),
             heads,
             note,
             buffer: Vec::new(),
@@ -332,6 +336,7 @@ impl Writer {
         let told = match written {
             Ok(()) => {
                 self.ledger.wrote(length as u64);
+                locate(&mut self.places, &self.buffer, (self.header.number, self.tail.at));
                 self.written(done, durable)
             }
             Err(error) if is_full(&error) && self.held_bytes + length <= MOST_HELD => {
@@ -370,6 +375,7 @@ impl Writer {
                 Ok(()) => {
                     self.held_bytes -= held.bytes.len();
                     self.ledger.wrote(held.bytes.len() as u64);
+                    locate(&mut self.places, &held.bytes, (self.header.number, self.tail.at));
                     told.extend(self.written(held.done, held.durable));
                 }
                 Err(error) => {
@@ -389,7 +395,7 @@ impl Writer {
         if let Some(why) = &self.failed {
             return Some((done, Err(io::Error::other(why.clone()))));
         }
-        (self.note, self.heads, self.held_bytes) = Default::default();
+        (self.note, self.heads, self.places, self.held_bytes) = Default::default();
         self.waiting.extend(self.held.drain(..).map(|held| held.done));
         self.ledger.clear();
         if let Err(error) = self.rotate(true) {
@@ -439,6 +445,30 @@ impl Writer {
             None if !self.held.is_empty() => Condition::Full,
             None => Condition::Good,
         }
+    }
+}
+
+fn places_of(found: &Found) -> Places {
+    let mut places = Places::default();
+    for (index, (segment, body)) in found.entries.runs().flat_map(|run| run.bodies()) {
+        places.append(index, (segment, body - HEAD as u64));
+    }
+    places
+}
+
+/// Notes where entries are, of records that have just been written up to `end`. Not known before: votes may overtake them.
+fn locate(places: &mut BTreeMap<Key, Places>, mut written: &[u8], (segment, end): Position) {
+    while let Some((_, Record { kind, key, index, .. }, size)) = Record::peek(written) {
+        match kind {
+            Kind::Append => {
+                places.entry(key).or_default().append(index, (segment, end - written.len() as u64))
+            }
+            Kind::Truncate => places.get_mut(&key).into_iter().for_each(|places| places.truncate(index)),
+            Kind::Purge => places.get_mut(&key).into_iter().for_each(|places| places.purge(index)),
+            Kind::Forget => drop(places.remove(&key)),
+            _ => {}
+        }
+        written = written.get(size..).unwrap_or_default();
     }
 }
 

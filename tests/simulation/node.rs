@@ -1,7 +1,6 @@
 //! One simulated node: a runtime and a clock of its own, on it the node's part of the cluster, the shards it holds,
 //! and the connections of its clients. Dropping it drops every task where it stands: a crash.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::SocketAddr;
@@ -21,6 +20,9 @@ use slotcast::node::cluster::Cluster;
 use slotcast::node::cluster::options::{ClusterOptions, SeedAddress};
 use slotcast::node::cluster::shards::Factory;
 use slotcast::node::hosted::{Hosted, Observers};
+use slotcast::node::housekeeping::{begin_histories, limit_logs};
+use slotcast::node::memory::hot_keys::share;
+use slotcast::node::memory::reclaimer::reclaim;
 use slotcast::node::migration::migrate;
 use slotcast::node::vouching::Vouching;
 use slotcast::raft::machine::{Cut, InstallError, Local, Machine, Staged, Stager, TooNew};
@@ -35,7 +37,6 @@ use slotcast::session::saves::Saves;
 use slotcast::session::table::vocabulary;
 use slotcast::session::users::{Rules, Users};
 use slotcast::shard::Shard;
-use slotcast::shard::upkeep::Upkeep;
 use slotcast::topology::change::Change;
 use slotcast::topology::migrations::Wanted;
 use slotcast::tracking::rings::Rings;
@@ -125,6 +126,8 @@ impl Node {
             let (mover, moved) = (cluster.clone(), server.hosted.clone());
             tokio::spawn(async move { migrate(&mover, &moved, config).await });
             tokio::spawn(upkeep(server.clone()));
+            tokio::spawn(reclaim(server.whole.clone(), Some(cluster.bus().clone()), Arc::default()));
+            tokio::spawn(share(server.whole.clone(), cluster.bus().clone()));
             Ok((cluster, server, start))
         });
         started.map(|(cluster, server, start)| Node {
@@ -250,7 +253,7 @@ impl Rooms {
             routes: Some(cluster.changed()),
             handshakes: None,
             examiner: None,
-            memory_changed: Default::default(),
+            budget: Default::default(),
             shutdown: Notify::new(),
         }
     }
@@ -311,19 +314,12 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
 }
 
 async fn upkeep(server: Arc<Server>) {
-    let mut walks: BTreeMap<GroupId, Upkeep> = BTreeMap::new();
     let (begun, mut vouching) = (Instant::now(), Vouching::default());
     loop {
         sleep(UPKEEP).await;
         vouching.look(&server.whole);
-        let shards = server.hosted.shards.load_full();
-        for (group, shard) in shards.iter().filter(|(group, _)| server.view.load().serves(**group)) {
-            walks.entry(*group).or_default().step(shard, shard.proposer().as_ref());
-        }
-        let live = server.whole.context.config.live();
-        let age = live.invalidation_window_seconds.as_millis() as u64;
-        let limit = live.invalidation_window_bytes as usize;
-        server.whole.context.rings.retire(begun.elapsed().as_millis() as u64, age, limit);
+        begin_histories(&server.whole);
+        limit_logs(&server.whole.context, begun.elapsed());
     }
 }
 

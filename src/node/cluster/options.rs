@@ -18,7 +18,7 @@ use crate::wal::recovery::{WalOptions, remove};
 use crate::wal::trust::{Boot, Sync};
 use crate::wal::writer::Sizes;
 
-/// Bytes of log a shard keeps for copies that lag: a few seconds of writes; one that lags more gets a snapshot.
+/// Bytes of log before a snapshot is written, at least; and that one shard has in memory, whatever the node's budget leaves.
 const LOG_BYTES: usize = 64 << 20;
 
 /// What [`crate::node::cluster::Cluster`] is started with.
@@ -50,7 +50,7 @@ pub struct ClusterOptions {
     pub timing: Timing,
     /// How long a node must have been silent before an empty one at another address gets its place.
     pub replace_after: Duration,
-    /// Bytes of log each shard keeps for copies that lag.
+    /// See [`GroupOptions::log_bytes`](crate::raft::state::GroupOptions::log_bytes).
     pub log_bytes: usize,
     /// The network.
     pub transport: Arc<dyn Transport>,

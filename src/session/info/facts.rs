@@ -11,6 +11,7 @@ use crate::session::clients::Client;
 use crate::session::context::Context;
 use crate::session::copies::{Followed, Replicas};
 use crate::session::entry::names;
+use crate::session::info::memory::{Part, parts};
 use crate::session::info::vitals::Vitals;
 use crate::session::saves::Status;
 use crate::session::tracking::Tracking;
@@ -42,6 +43,7 @@ pub struct Facts {
     pub max_clients: usize,
     pub memory: u64,
     pub memory_peak: u64,
+    pub memory_parts: Vec<Part>,
     /// Requests, bytes read and bytes written a second.
     pub rates: [f64; 3],
     pub client_memory: u64,
@@ -135,6 +137,7 @@ impl Facts {
     /// a replica it shows the others.
     fn with_keys(mut self, context: &Context, kind: PortKind) -> Self {
         self.memory = context.used_memory();
+        self.memory_parts = parts(context, &self.vitals);
         self.client_memory = context.clients.held();
         let keyspaces = context.keyspaces.load();
         let shown = keyspaces.iter().filter(|(shard, _)| context.leads(**shard) != kind.replica);

@@ -4,8 +4,9 @@
 
 pub mod exposition;
 mod facts;
+pub mod memory;
 mod sections;
-mod vitals;
+pub mod vitals;
 
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;

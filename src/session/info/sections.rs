@@ -69,13 +69,13 @@ fn clients(facts: &Facts) -> Vec<(String, String)> {
 
 fn memory(facts: &Facts) -> Vec<(String, String)> {
     let (used, resident) = (facts.memory, facts.vitals.resident);
-    lines! {
+    let mut lines = lines! {
         "used_memory": used,
         "used_memory_human": human(used),
         "used_memory_peak": facts.memory_peak,
         "used_memory_peak_human": human(facts.memory_peak),
         "used_memory_peak_perc": format!("{:.2}%", used as f64 * 100.0 / facts.memory_peak.max(1) as f64),
-        "used_memory_dataset": used,
+        "used_memory_accounted": facts.memory_parts.iter().map(|part| part.bytes).sum::<u64>(),
         "used_memory_rss": resident,
         "used_memory_rss_human": human(resident),
         "used_memory_rss_peak": facts.vitals.resident_peak,
@@ -84,11 +84,12 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "maxmemory": facts.max_memory,
         "maxmemory_human": human(facts.max_memory),
         "maxmemory_policy": facts.policy,
-        "mem_clients_normal": facts.client_memory,
         "mem_fragmentation_ratio": format!("{:.2}", resident as f64 / used.max(1) as f64),
         "mem_fragmentation_bytes": resident.saturating_sub(used),
         "mem_allocator": "mimalloc",
-    }
+    };
+    lines.extend(facts.memory_parts.iter().map(|part| (part.field.to_owned(), part.bytes.to_string())));
+    lines
 }
 
 /// A cluster's log is no AOF and has no lines here.

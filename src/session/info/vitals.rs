@@ -7,6 +7,8 @@ use std::fs;
 pub struct Vitals {
     /// Resident memory in bytes.
     pub resident: u64,
+    /// The part of it that is files: the program and its libraries.
+    pub resident_files: u64,
     /// The most it has been.
     pub resident_peak: u64,
     /// Seconds of CPU time in user mode.
@@ -32,6 +34,7 @@ impl Vitals {
         let (cpu_user, cpu_system) = cpu_seconds(&stat);
         Self {
             resident: kilobytes(&status, "VmRSS:"),
+            resident_files: kilobytes(&status, "RssFile:"),
             resident_peak: kilobytes(&status, "VmHWM:"),
             cpu_user,
             cpu_system,

@@ -1,0 +1,117 @@
+//! Tells the other replicas of a shard which keys were read here, so that whichever leads next evicts the right ones.
+//!
+//! A sweep of bounded pace collects what was read since the last. When the leader changes one sweep sends every use that is
+//! known: the new leader may have begun with a snapshot, which holds none. Nothing is sent again: a lost message costs some
+//! keys their place in the order.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use tokio::sync::mpsc;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::bus::Bus;
+use crate::bus::call::Lane;
+use crate::codec::{Malformed, put_u32, read_u32};
+use crate::id::{GroupId, NodeId};
+use crate::keyspace::eviction::First;
+use crate::keyspace::shared_uses::{merge, put};
+use crate::keyspace::slot::Position;
+use crate::node::memory::reports::tell;
+use crate::server::Server;
+use crate::server::room::policy;
+use crate::shard::Shard;
+
+/// The bus's service number.
+const USES_SERVICE: u8 = 7;
+/// Between two steps of the sweeps.
+const PACE: Duration = Duration::from_millis(100);
+/// Records that a node looks at in a step: a third of a millisecond's work, and at worst as much again for each receiver.
+const SWEPT_AT_ONCE: usize = 1 << 14;
+/// Messages that wait to be taken in; further ones are dropped.
+const MAX_WAITING: usize = 64;
+
+/// Of one replica.
+#[derive(Default)]
+struct Sweeps {
+    /// The last that was seen.
+    leader: Option<NodeId>,
+    /// The sweep under way, and whether it sends all uses.
+    current: Option<(Position, bool)>,
+}
+
+/// Sends and receives, for ever.
+pub async fn share(server: Arc<Server>, bus: Bus) {
+    let (inlet, mut incoming) = mpsc::channel::<Bytes>(MAX_WAITING);
+    let take = move |_, body| {
+        let _ = inlet.try_send(body);
+        std::future::ready(Bytes::new()).boxed()
+    };
+    bus.serve(USES_SERVICE, Arc::new(take));
+    let (mut sweeps, mut steps) = (BTreeMap::new(), interval(PACE));
+    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            _ = steps.tick() => send(&server, &bus, &mut sweeps),
+            Some(message) = incoming.recv() => {
+                if receive(&server, &message).is_err() {
+                    tracing::error!("another node's uses of keys don't decode: nodes of different versions?");
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+}
+
+fn receive(server: &Server, mut message: &[u8]) -> Result<(), Malformed> {
+    let shard = server.shards.load().get(&GroupId(read_u32(&mut message)?)).cloned();
+    shard.map_or(Ok(()), |shard| merge(&shard.keyspace, message, shard.stamp.now()))
+}
+
+fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<GroupId, Sweeps>) {
+    let live = server.context.config.live();
+    let goes_by_uses = policy(live.maxmemory_policy)
+        .is_some_and(|policy| !matches!(policy.first, First::Random | First::Soonest));
+    let Some(view) = server.context.view().filter(|_| goes_by_uses && server.limits_memory(&live)) else {
+        return;
+    };
+    let shards = server.shards.load_full();
+    sweeps.retain(|id, _| shards.contains_key(id));
+    for (id, shard) in shards.iter() {
+        let (sweeps, leader) = (sweeps.entry(*id).or_default(), view.leader(*id));
+        if leader.is_some()
+            && std::mem::replace(&mut sweeps.leader, leader).is_some_and(|last| Some(last) != leader)
+        {
+            sweeps.current = Some((Position::default(), true));
+        } else if sweeps.current.is_none() && shard.keyspace.uses.take_unshared() {
+            sweeps.current = Some((Position::default(), false));
+        }
+    }
+    let budget = SWEPT_AT_ONCE / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
+    for ((id, shard), sweeps) in shards.iter().zip(sweeps.values_mut()) {
+        let Some(message) = sweeps.step(shard, budget) else { continue };
+        let replicas = view.topology.shards.get(id).into_iter().flat_map(|shard| shard.copies.keys());
+        replicas.for_each(|node| tell(bus, &view, *node, (Lane::Messages, USES_SERVICE), message.clone()));
+    }
+}
+
+impl Sweeps {
+    /// The uses of the next records, if there are any to tell of.
+    fn step(&mut self, shard: &Shard, mut budget: usize) -> Option<Bytes> {
+        let (position, sends_all) = self.current.as_mut()?;
+        let (mut message, now) = (Vec::new(), shard.stamp.now());
+        put_u32(&mut message, shard.id.0);
+        let empty = message.len();
+        let is_over = shard.keyspace.sweep(position, &mut budget, |slot, record| {
+            if *sends_all || record.last_use().is_unshared() {
+                put(slot, record, now, &mut message);
+            }
+        });
+        self.current.take_if(|_| is_over);
+        (message.len() > empty).then(|| message.into())
+    }
+}

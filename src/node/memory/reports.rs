@@ -1,0 +1,95 @@
+//! The exchange of [`Report`]s between nodes that share a shard.
+//!
+//! A report replaces the one before, so one that is lost costs a moment. Nodes of earlier versions take none and send none:
+//! each of them keeps the shards it leads to an equal part of its own limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::bus::Bus;
+use crate::bus::call::{Lane, Peer};
+use crate::id::NodeId;
+use crate::server::budget::Report;
+use crate::topology::view::View;
+
+/// The bus's service number.
+const MEMORY_SERVICE: u8 = 6;
+/// A node that has not reported for so long is silent. Those that live report at least every second.
+const SILENCE: Duration = Duration::from_secs(3);
+/// Reports that wait to be taken, one a node; those of further nodes are dropped.
+const MAX_WAITING: usize = 4096;
+
+/// One node's end.
+pub struct Reports {
+    bus: Bus,
+    waiting: Arc<Mutex<BTreeMap<NodeId, Bytes>>>,
+    /// The last of each node, and when it came.
+    heard: BTreeMap<NodeId, (Report, Instant)>,
+}
+
+impl Reports {
+    /// Takes reports from now on; each wakes `news`.
+    pub fn begin(bus: Bus, news: Arc<Notify>) -> Self {
+        let waiting = Arc::<Mutex<BTreeMap<NodeId, Bytes>>>::default();
+        let inbox = waiting.clone();
+        let take = move |from, body| {
+            let mut inbox = inbox.lock();
+            if inbox.len() < MAX_WAITING {
+                inbox.insert(from, body);
+            }
+            news.notify_one();
+            std::future::ready(Bytes::new()).boxed()
+        };
+        bus.serve(MEMORY_SERVICE, Arc::new(take));
+        Self { bus, waiting, heard: BTreeMap::new() }
+    }
+
+    /// Reads those that have come; whether there were any.
+    pub fn receive(&mut self, view: &View, now: Instant) -> bool {
+        let waiting = std::mem::take(&mut *self.waiting.lock());
+        let has_news = !waiting.is_empty();
+        let read = |(from, body): (NodeId, Bytes)| Some((from, (serde_json::from_slice(&body).ok()?, now)));
+        self.heard.extend(waiting.into_iter().filter_map(read));
+        self.heard.retain(|node, _| view.topology.nodes.contains_key(node));
+        has_news
+    }
+
+    /// A silent node's limit still holds, or it would come back to more than it can take. But an operator who changes
+    /// `maxmemory` while it is away means the nodes that are there.
+    pub fn forget_silent(&mut self, now: Instant) {
+        self.heard.retain(|_, (_, at)| now - *at < SILENCE);
+    }
+
+    /// The last report of each node, and whether that node is silent.
+    pub fn heard(&self, now: Instant) -> impl Iterator<Item = (NodeId, &Report, bool)> {
+        self.heard.iter().map(move |(node, (report, at))| (*node, report, now - *at >= SILENCE))
+    }
+
+    /// Sends this node's to all that have a replica of one of its shards.
+    pub fn send(&self, view: &View, report: &Report) {
+        // Names and numbers only: it cannot fail.
+        let body = Bytes::from(serde_json::to_vec(report).unwrap_or_default());
+        let shards = report.shards.keys().filter_map(|shard| view.topology.shards.get(shard));
+        let nodes: BTreeSet<NodeId> = shards.flat_map(|shard| shard.copies.keys().copied()).collect();
+        nodes
+            .into_iter()
+            .for_each(|node| tell(&self.bus, view, node, (Lane::Control, MEMORY_SERVICE), body.clone()));
+    }
+}
+
+/// Sends another node something to which no answer is needed, if it can be reached.
+pub fn tell(bus: &Bus, view: &View, node: NodeId, (lane, service): (Lane, u8), body: Bytes) {
+    if let Some(known) = view.topology.nodes.get(&node).filter(|_| node != view.me && bus.is_reachable(node))
+    {
+        let answer = bus.submit(Peer { node: Some(node), addr: known.bus }, lane, service, body);
+        // A call whose answer nobody waits for would not be sent.
+        tokio::spawn(tokio::time::timeout(SILENCE, answer));
+    }
+}

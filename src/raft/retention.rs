@@ -1,0 +1,66 @@
+//! How far back a member's log reaches, in memory and in the files. Pure: it is told how things stand.
+//!
+//! Memory holds the newest entries, within a limit. Older ones are read back from the write-ahead log for a follower that needs
+//! them, so the limit may be small. Files go once a snapshot covers them, unless a follower that was heard of lately still lacks
+//! them. What is in neither place is purged, and a follower that needs it gets a snapshot.
+
+use std::ops::Range;
+use std::time::Duration;
+
+/// A follower that is silent for longer holds no files back.
+pub const AWAY: Duration = Duration::from_secs(60);
+/// The files that followers hold back take at most so many times `GroupOptions::log_bytes`.
+pub const HELD_FACTOR: u64 = 32;
+
+/// How a log stands. All are indexes of entries.
+#[derive(Clone, Debug)]
+pub struct Extent {
+    /// The first that is not purged.
+    pub first: u64,
+    /// The first in memory.
+    pub in_memory: u64,
+    /// Those that can be read from the files.
+    pub in_files: Range<u64>,
+    /// The last that has to leave memory, if any has.
+    pub excess: Option<u64>,
+}
+
+/// What to do about it.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Trim {
+    /// Entries up to this leave memory, and stay in the log.
+    pub spill: Option<u64>,
+    /// Entries up to this leave the log.
+    pub purge: Option<u64>,
+}
+
+impl Extent {
+    /// What brings it within its limits, and leaves no entry in it that cannot be read.
+    pub fn trim(&self) -> Trim {
+        let spill = self.excess.filter(|last| self.in_files.contains(last));
+        let in_memory = spill.map_or(self.in_memory, |last| last + 1);
+        let readable = if self.in_files.is_empty() { in_memory } else { self.in_files.start.min(in_memory) };
+        let unreadable = (readable > self.first).then(|| readable - 1);
+        Trim { spill, purge: unreadable.max(self.excess.filter(|_| spill.is_none())) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_neither_in_memory_nor_in_the_files_is_purged() {
+        let trim = |in_memory, in_files, excess| {
+            let Trim { spill, purge } = Extent { first: 10, in_memory, in_files, excess }.trim();
+            (spill, purge)
+        };
+        assert_eq!(trim(10, 0..0, None), (None, None));
+        assert_eq!(trim(10, 0..0, Some(30)), (None, Some(30)), "there are no files");
+        assert_eq!(trim(20, 5..50, Some(30)), (Some(30), None));
+        assert_eq!(trim(20, 15..50, None), (None, Some(14)), "a snapshot has let files go");
+        assert_eq!(trim(20, 25..50, None), (None, Some(19)), "what is in memory stays");
+        assert_eq!(trim(20, 25..50, Some(30)), (Some(30), Some(24)));
+        assert_eq!(trim(20, 50..50, None), (None, Some(19)));
+    }
+}

@@ -1,0 +1,48 @@
+//! What the process's memory is taken by, part by part: for INFO, MEMORY STATS and `/metrics`.
+//!
+//! Each part is counted by whoever holds it. What is left of the resident memory is the allocator's: blocks that are free, and
+//! small things that nobody counts.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::keyspace::Keyspace;
+use crate::session::context::Context;
+use crate::session::info::vitals::Vitals;
+
+/// One part.
+#[derive(Clone, Copy, Debug)]
+pub struct Part {
+    /// Its field in INFO; Redis's where that has one.
+    pub field: &'static str,
+    /// Its name in MEMORY STATS, likewise.
+    pub statistic: &'static str,
+    /// Its label in `/metrics`.
+    pub label: &'static str,
+    /// What it takes.
+    pub bytes: u64,
+}
+
+/// All parts, as they are now.
+#[rustfmt::skip] // a row reads as a row
+pub fn parts(context: &Context, vitals: &Vitals) -> Vec<Part> {
+    let keyspaces = context.keyspaces.load();
+    let each = |bytes: &dyn Fn(&Keyspace) -> usize| {
+        keyspaces.values().flat_map(|keyspace| keyspace.databases()).map(|keyspace| bytes(keyspace) as u64).sum()
+    };
+    let log = context.groups.load().values().map(|group| group.log_memory() as u64).sum();
+    let invalidations = context.rings.all().values().map(|ring| ring.extent().bytes as u64).sum();
+    let part = |field, statistic, label, bytes| Part { field, statistic, label, bytes };
+    vec![
+        part("used_memory_dataset", "dataset.bytes", "keys", context.used_memory()),
+        part("mem_slot_tables", "overhead.slot-tables", "slot_tables", each(&|_| Keyspace::fixed_memory())),
+        part("mem_expiry_index", "overhead.expiry-index", "expiry_index", each(&|keyspace| keyspace.deadlines.memory())),
+        part("mem_eviction_history", "overhead.eviction-history", "eviction_history", each(&|keyspace| keyspace.uses.ghosts.memory())),
+        part("mem_snapshot_buffers", "snapshot.buffers", "snapshot_buffers", each(&Keyspace::held_for_cut)),
+        part("mem_total_replication_buffers", "replication.backlog", "raft_log", log),
+        part("mem_invalidation_log", "invalidation.log", "invalidation_log", invalidations),
+        part("mem_tracking_table", "tracking.table", "tracking_table", context.tracked.memory() as u64),
+        part("mem_clients_normal", "clients.normal", "clients", context.clients.held()),
+        part("used_memory_startup", "startup.allocated", "startup", context.metrics.startup_memory.load(Relaxed)),
+        part("mem_code", "code.bytes", "code", vitals.resident_files),
+    ]
+}
