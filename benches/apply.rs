@@ -25,7 +25,7 @@ use slotcast::tracking::segment::Touched;
 use crate::entries::entry;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const KEYS: usize = 1_000_000;
 /// Entries that a bench cycles through.

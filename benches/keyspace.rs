@@ -21,7 +21,7 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::{Proto, Reply};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const KEYS: usize = 1_000_000;
 /// Requests that a bench cycles through: enough that their keys don't stay in the processor's caches.

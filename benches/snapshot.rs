@@ -21,7 +21,7 @@ use slotcast::version::NEWEST;
 use slotcast_wire::args::OwnedArgs;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const KEYS: usize = 2_000_000;
 const VALUE: &str = "a value of sixty-four bytes, as the comparison with others has it";

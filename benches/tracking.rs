@@ -33,7 +33,7 @@ use slotcast_wire::reply::Proto;
 use crate::entries::entry;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const KEYS: usize = 1 << 20;
 

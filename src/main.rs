@@ -3,6 +3,8 @@
 //! Exit codes: 0 after SIGTERM or SIGINT, or when only asked for help; 1 when the configuration is refused or the
 //! node cannot start. Errors of the start go to standard error, the log to standard output.
 
+mod allocator;
+
 use slotcast::config::Config;
 use slotcast::config::flags::{self, Invocation};
 use slotcast::config::setting::LogLevel;
@@ -13,9 +15,6 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     match flags::parse(std::env::args_os(), &mut std::io::stdin()) {

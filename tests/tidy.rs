@@ -14,14 +14,14 @@ const FLOORS: &[&[&str]] = &[
     &["meta", "session", "shard"],
     &["server"],
     &["node"],
-    &["main"],
+    &["allocator", "main"],
 ];
 
 /// Rooms that may name `tokio::net`. All others are told what arrived and say what to send.
 const SOCKET_ROOMS: &[&str] = &["bus", "server", "node", "main"];
 
 /// Files that may hold `unsafe`: each argues its safety and has its tests at the foot.
-const UNSAFE_FILES: &[&str] = &["src/keyspace/record.rs", "src/script/direct.rs"];
+const UNSAFE_FILES: &[&str] = &["src/allocator.rs", "src/keyspace/record.rs", "src/script/direct.rs"];
 
 const LONGEST_FILE: usize = 700;
 const LONGEST_FUNCTION: usize = 70;

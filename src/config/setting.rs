@@ -180,7 +180,7 @@ impl Live {
     pub fn log_memory(&self, durability: Durability) -> usize {
         match durability {
             Durability::Memory => self.part_of_maxmemory(8, 16 << 20, 192 << 20),
-            Durability::Quorum | Durability::QuorumFsync => self.part_of_maxmemory(32, 4 << 20, 32 << 20),
+            Durability::Quorum | Durability::QuorumFsync => self.part_of_maxmemory(64, 4 << 20, 32 << 20),
         }
     }
 

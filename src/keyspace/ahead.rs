@@ -95,6 +95,11 @@ impl Ahead {
         self.held
     }
 
+    /// Blocks of them that are full.
+    pub fn full_blocks(&self) -> usize {
+        self.blocks.len().saturating_sub(1)
+    }
+
     /// Why the cut cannot be finished.
     pub fn lost(&self) -> Option<Lost> {
         self.lost
@@ -196,8 +201,9 @@ impl Ahead {
 
     /// Appends to the last block what `f` writes.
     fn write(&mut self, f: impl FnOnce(&mut Self, &mut Vec<u8>)) {
+        // A block ends a little short of a slice: the next record fits without moving it, and the block into one chunk.
         let mut block = match self.blocks.pop_back() {
-            Some(block) if block.len() < self.limits.slice => block,
+            Some(block) if block.len() < self.limits.slice / 8 * 7 => block,
             full => {
                 self.blocks.extend(full);
                 Vec::with_capacity(self.limits.slice)

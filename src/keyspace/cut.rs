@@ -107,6 +107,12 @@ impl Iterator for Cut {
         }
         Some(Ok(self.rest.split_to(self.rest.len().min(MAX_CHUNK))))
     }
+
+    /// At least the chunks that were written ahead. They take memory until they are pulled.
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let running = self.keyspace.cut.lock();
+        (running.as_ref().filter(|_| !self.ended).map_or(0, |ahead| ahead.full_blocks()), None)
+    }
 }
 
 impl Cut {
@@ -119,7 +125,8 @@ impl Cut {
                 Some(large) => self.large = large.write(self.slice, &mut out),
                 // Other threads write ahead until the walk is over: it is all only if nothing is there after that.
                 None if self.next == SLOTS => break,
-                None => self.walk(&mut out),
+                None if out.len() < self.slice / 8 * 7 => self.walk(&mut out),
+                None => {}
             }
         }
         Ok(out)

@@ -19,9 +19,6 @@ use crate::share;
 /// Between two looks at all clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Bytes that the allocator doesn't take out of what it has at hand.
-const LARGE: usize = 4 << 20;
-
 /// Keeps house for ever.
 pub async fn keep(server: Arc<Server>) {
     let mut vouching = Vouching::default();
@@ -46,7 +43,6 @@ pub async fn keep(server: Arc<Server>) {
         if clients_seen.elapsed() >= CLIENT_INTERVAL {
             clients_seen = Instant::now();
             close_exhausted(&server);
-            return_memory();
         }
     }
 }
@@ -75,12 +71,6 @@ fn note_leaderless(context: &Context, time: Duration) {
     let Some(view) = context.view() else { return };
     let leaderless = view.topology.shards.keys().filter(|shard| view.leader(**shard).is_none()).count();
     context.metrics.leaderless_millis.add(leaderless as u64 * time.as_millis() as u64);
-}
-
-/// The allocator returns freed memory to the system a second later, but looks only when something large is freed: a node
-/// that has nothing to do any more would keep all that it ever needed.
-fn return_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE)));
 }
 
 fn close_exhausted(server: &Server) {

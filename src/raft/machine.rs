@@ -15,6 +15,7 @@ pub type Local = Arc<dyn Any + Send + Sync>;
 
 /// A machine's state at one moment, as chunks of at most [`MAX_SNAPSHOT_CHUNK`] bytes; after an error nothing more
 /// comes. An empty one: not now, an entry is being applied on another thread. Dropping it before its end costs nothing.
+/// Its `size_hint` counts the chunks that are made already and wait in memory.
 pub type Cut = Box<dyn Iterator<Item = Result<Bytes, CutLost>> + Send>;
 
 /// Makes empty states to stage snapshots in.
@@ -92,8 +93,26 @@ impl fmt::Display for TooNew {
 
 impl std::error::Error for TooNew {}
 
+/// Chunks that wait in a cut and are taken along with the next.
+const MAX_WAITING: usize = 16;
 /// Between two looks whether the machine is still busy.
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
+
+/// As [`pull`], with the chunks that wait behind it: a cut that is pulled more slowly than the state changes holds ever more of
+/// them. Empty: that was all.
+pub async fn pull_all(cut: &mut Cut, pause: Duration) -> Result<Vec<Bytes>, CutLost> {
+    let Some(first) = pull(cut, pause).await else { return Ok(Vec::new()) };
+    // And one more, so that the cut gets on.
+    let more = match cut.size_hint().0 {
+        0 => 0,
+        waiting => (waiting + 1).min(MAX_WAITING),
+    };
+    let mut chunks = vec![first?];
+    for chunk in cut.take(more) {
+        chunks.extend(Some(chunk?).filter(|chunk| !chunk.is_empty()));
+    }
+    Ok(chunks)
+}
 
 /// The next chunk of a cut, after a pause (without one: after the thread's other tasks have run). A cut is pulled on the
 /// raft thread, which carries heartbeats and applies entries: so it is pulled in short slices, and the thread is to be

@@ -185,7 +185,10 @@ impl Client {
             understood(bytes.map_err(|error| AnyError::new(&error))?)
         };
         let pause = |number: u32| if number.is_multiple_of(2) { CHUNK_PAUSE } else { Duration::ZERO };
-        while let Some(chunk) = pull(&mut cut, pause(number)).await {
+        // Chunks that wait take memory, and cost nothing to pull.
+        while let pause = if cut.size_hint().0 > 0 { Duration::ZERO } else { pause(number) }
+            && let Some(chunk) = pull(&mut cut, pause).await
+        {
             let chunk = chunk.map_err(|error| AnyError::new(&error))?;
             if under_way.len() >= SNAPSHOT_WINDOW
                 && let Some(answer) = under_way.pop_front()

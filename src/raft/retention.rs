@@ -9,8 +9,15 @@ use std::time::Duration;
 
 /// A follower that is silent for longer holds no files back.
 pub const AWAY: Duration = Duration::from_secs(60);
-/// The files that followers hold back take at most so many times `GroupOptions::log_bytes`.
-pub const HELD_FACTOR: u64 = 32;
+/// Files that could go may stay while they take at most so many times `GroupOptions::log_bytes` ...
+const SPARE_FACTOR: u64 = 16;
+/// ... and this part of what is free on the disk.
+const SPARE_PART: u64 = 4;
+
+/// Bytes of files that may stay though they need not: for a follower, or to put a snapshot off.
+pub fn spare(log_bytes: usize, free: u64) -> u64 {
+    SPARE_FACTOR.saturating_mul(log_bytes as u64).min(free / SPARE_PART)
+}
 
 /// How a log stands. All are indexes of entries.
 #[derive(Clone, Debug)]

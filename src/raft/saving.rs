@@ -3,7 +3,8 @@
 //!
 //! Counted is the log of all members together, because that is what the files hold: a member with a single entry in the
 //! oldest file keeps all files. So all members are saved in turn, and the log is compared with all their snapshots together:
-//! however many there are, snapshots write half as much as the log does.
+//! however many there are, snapshots write half as much as the log does, or less: a small cache that turns over in seconds would
+//! be writing snapshots all the time, so where the disk has room to spare the log may grow longer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::raft::inside::Inside;
-use crate::raft::retention::HELD_FACTOR;
+use crate::raft::retention::spare;
 use crate::wal::Key;
 use crate::wal::log::Wal;
 
@@ -19,6 +20,8 @@ use crate::wal::log::Wal;
 const START: Duration = Duration::from_secs(5);
 /// The log grows to so many times the snapshots of all members.
 const GROWTH: u64 = 2;
+/// Or to so many times, where there is room to spare.
+const SPARE_GROWTH: u64 = 8;
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);
 /// After a snapshot that could not be written.
@@ -65,7 +68,9 @@ impl Saving {
         self.release(inside, (wal, key), needed);
         let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
         let grown = wal.written().saturating_sub(since);
-        let is_long = grown > inside.options.log_bytes as u64 && grown > GROWTH * snapshot_bytes(inside);
+        let (least, snapshots) = (inside.options.log_bytes, snapshot_bytes(inside));
+        let roomy = (SPARE_GROWTH * snapshots).min(spare(least, wal.free()));
+        let is_long = grown > (least as u64).max(GROWTH * snapshots).max(roomy);
         if self.task.is_none() && now >= self.begins && is_long && wal.behind(key) > 0 {
             self.cut_at = wal.written();
             self.task = Some(tokio::spawn(save(inside.clone(), grown)));
@@ -85,8 +90,7 @@ impl Saving {
     /// Lets the files go that the newest snapshot covers, but for those from which a follower can still catch up.
     fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), needed: &[u64]) {
         let Some(covered) = self.covered.filter(|_| self.covered > self.released) else { return };
-        let (readable, most) =
-            (wal.readable(key), HELD_FACTOR.saturating_mul(inside.options.log_bytes as u64));
+        let (readable, most) = (wal.readable(key), spare(inside.options.log_bytes, wal.free()));
         let has_room = inside.log.takes_entries();
         let is_held = |index: &u64| has_room && readable.contains(index) && wal.since(key, *index) <= most;
         let kept = needed.iter().copied().filter(is_held).fold(covered + 1, u64::min);

@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 
 use crate::id::{GroupId, MemberId};
 use crate::raft::encoding::{Malformed, put_snapshot_meta, snapshot_meta};
-use crate::raft::machine::{Cut, CutLost, InstallError, Staged, pull};
+use crate::raft::machine::{Cut, CutLost, InstallError, Staged, pull_all};
 use crate::raft::proposal::MAX_PROPOSAL;
 use crate::raft::stored::{decode_payload, encode_payload};
 use crate::raft::types::{Entry, SnapshotMeta};
@@ -96,28 +96,28 @@ impl SnapshotDir {
 
     /// Writes a cut, paced, and puts it in the place of earlier ones; `meta` says what it covers. To be called on the
     /// raft thread.
-    pub async fn save(&self, meta: &SnapshotMeta, mut cut: Cut) -> Result<(), SnapshotError> {
+    pub async fn save(&self, meta: &SnapshotMeta, cut: Cut) -> Result<(), SnapshotError> {
+        self.written(cut).await?.finish(meta.clone()).await?.publish().await
+    }
+
+    /// A file with all chunks of a cut.
+    async fn written(&self, mut cut: Cut) -> Result<Unfinished, SnapshotError> {
         let mut file = self.begin()?;
-        while let Some(chunk) = pull(&mut cut, PAUSE).await {
-            file = file.write(chunk.map_err(SnapshotError::Lost)?).await?;
+        loop {
+            let chunks = pull_all(&mut cut, PAUSE).await.map_err(SnapshotError::Lost)?;
+            if chunks.is_empty() {
+                return Ok(file);
+            }
+            file = file.add(CHUNK, chunks).await?;
         }
-        file.finish(meta.clone()).await?.publish().await
     }
 
     /// Writes the first one of a member that may never be, with entries behind it: it counts when that member is started, and is
     /// nothing to others.
-    pub async fn found(
-        &self,
-        meta: &SnapshotMeta,
-        mut cut: Cut,
-        rest: Vec<Entry>,
-    ) -> Result<(), SnapshotError> {
-        let mut file = self.begin()?;
-        while let Some(chunk) = pull(&mut cut, PAUSE).await {
-            file = file.write(chunk.map_err(SnapshotError::Lost)?).await?;
-        }
+    pub async fn found(&self, meta: &SnapshotMeta, cut: Cut, rest: Vec<Entry>) -> Result<(), SnapshotError> {
+        let mut file = self.written(cut).await?;
         for entry in rest {
-            file = file.add(ENTRY, placed(&entry)).await?;
+            file = file.add(ENTRY, vec![placed(&entry)]).await?;
         }
         let file = file.finish(meta.clone()).await?;
         self.blocking(move || file.take_name(HEIR)).await
@@ -317,14 +317,14 @@ pub struct Unfinished {
 impl Unfinished {
     /// Writes the next chunk. It is written once this returns, and synced some time later.
     pub async fn write(self, chunk: Bytes) -> Result<Unfinished, SnapshotError> {
-        self.add(CHUNK, chunk).await
+        self.add(CHUNK, vec![chunk]).await
     }
 
-    async fn add(self, kind: u8, body: Bytes) -> Result<Unfinished, SnapshotError> {
+    async fn add(self, kind: u8, bodies: Vec<Bytes>) -> Result<Unfinished, SnapshotError> {
         let dir = self.dir.clone();
         dir.blocking(move || {
             let mut file = self;
-            file.append(kind, &body)?;
+            bodies.into_iter().try_for_each(|body| file.append(kind, &body))?;
             Ok(file)
         })
         .await

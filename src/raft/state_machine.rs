@@ -18,7 +18,7 @@ use crate::id::MemberId;
 use crate::raft::encoding::log_id_of;
 use crate::raft::era::{era_of, term_of};
 use crate::raft::kept::Kept;
-use crate::raft::machine::{Cut, Machine, Staged, TooNew};
+use crate::raft::machine::{Cut, CutLost, Machine, Staged, TooNew};
 use crate::raft::proposal::Proposal;
 use crate::raft::snapshot_file::{Finished, SnapshotError};
 use crate::raft::state::Member;
@@ -78,12 +78,8 @@ impl Adapter {
     }
 
     /// Pulled beside an entry that is applied on another thread, a cut would make its own thread wait for that.
-    fn patient(&self, mut cut: Cut) -> Cut {
-        let machine = self.machine.clone();
-        Box::new(std::iter::from_fn(move || match machine.try_lock() {
-            Some(_idle) => cut.next(),
-            None => Some(Ok(Bytes::new())),
-        }))
+    fn patient(&self, cut: Cut) -> Cut {
+        Box::new(Patient { cut, machine: self.machine.clone() })
     }
 
     /// Whether a member is the only one, as far as the state says.
@@ -220,6 +216,27 @@ impl RaftStateMachine<TypeConfig> for Adapter {
             Some(SnapshotBody::Cut(self.patient(cut?), leave))
         });
         Ok(Some(Snapshot { meta: self.meta(), snapshot: body.unwrap_or(SnapshotBody::Possible) }))
+    }
+}
+
+/// See [`Adapter::patient`].
+struct Patient {
+    cut: Cut,
+    machine: Arc<Mutex<Box<dyn Machine>>>,
+}
+
+impl Iterator for Patient {
+    type Item = Result<Bytes, CutLost>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self.machine.try_lock() {
+            Some(_idle) => self.cut.next(),
+            None => Some(Ok(Bytes::new())),
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.cut.size_hint().0, None)
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 #[cfg(target_os = "linux")]
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::statvfs::statvfs;
 
 /// A directory of files. Each call blocks until it is done.
 pub trait Disk: Send + Sync + fmt::Debug {
@@ -31,6 +32,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes all of the above outlast a power loss.
     fn sync_names(&self) -> io::Result<()>;
+    /// Bytes that are free, if that is known.
+    fn free(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// An open file.
@@ -108,6 +113,11 @@ impl Disk for Directory {
 
     fn sync_names(&self) -> io::Result<()> {
         File::open(&self.0)?.sync_all()
+    }
+
+    fn free(&self) -> Option<u64> {
+        let room = statvfs(&self.0).ok()?;
+        Some(room.blocks_available().saturating_mul(room.fragment_size()))
     }
 }
 

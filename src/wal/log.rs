@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,6 +43,8 @@ struct Shared {
     wake: Notify,
     condition: watch::Sender<Condition>,
     closed: AtomicBool,
+    /// Bytes that were free on the disk at the last flush; as many as there are numbers if that is not known.
+    free: AtomicU64,
 }
 
 struct Alive(Arc<Shared>);
@@ -63,6 +65,7 @@ impl Wal {
             wake: Notify::new(),
             condition: watch::Sender::new(Condition::Good),
             closed: AtomicBool::new(false),
+            free: AtomicU64::new(u64::MAX),
         });
         (Wal { shared: shared.clone(), _alive: Arc::new(Alive(shared.clone())) }, Flusher(shared))
     }
@@ -183,6 +186,11 @@ impl Wal {
         self.shared.writer.lock().ledger.behind(key)
     }
 
+    /// Bytes that are free on its disk, as of a moment ago.
+    pub fn free(&self) -> u64 {
+        self.shared.free.load(Ordering::Relaxed)
+    }
+
     /// Bytes ever written to it, as far as that is known: only differences mean something.
     pub fn written(&self) -> u64 {
         self.shared.writer.lock().ledger.written()
@@ -291,6 +299,7 @@ impl Shared {
                 return self.fail(format!("{} cannot be removed: {error}", name(number)));
             }
         }
+        self.free.store(self.disk.free().unwrap_or(u64::MAX), Ordering::Relaxed);
         let wanted = self.writer.lock().unprepared();
         if let Some((disk, called, size)) = wanted {
             // Without room for it the log goes on in a file that grows.

@@ -5,8 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use slotcast::version::NEWEST;
-
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, PATIENT, ask};
 use crate::scripts::as_limited_user;
 
@@ -76,10 +74,10 @@ fn a_rolling_upgrade_has_no_errors_and_new_commands_wait_for_its_end() {
 }
 
 #[test]
-fn a_rolling_upgrade_from_the_version_before_has_no_errors_either() {
+fn a_rolling_upgrade_from_version_3_has_no_errors_either() {
     // In version 3 what goes in parts executes by the rules of version 2, which don't know this option.
     let new = ["XADD", "stream", "ACKED", "MAXLEN", "10", "*", "field", &"x".repeat(2 << 20)];
-    upgrade_under_load(NEWEST - 1, &new, "-ERR Invalid stream ID");
+    upgrade_under_load(3, &new, "-ERR Invalid stream ID");
 }
 
 /// `new` is a request that gets the `refusal` until the last node is upgraded.

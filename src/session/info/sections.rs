@@ -86,7 +86,7 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "maxmemory_policy": facts.policy,
         "mem_fragmentation_ratio": format!("{:.2}", resident as f64 / used.max(1) as f64),
         "mem_fragmentation_bytes": resident.saturating_sub(used),
-        "mem_allocator": "mimalloc",
+        "mem_allocator": "jemalloc",
     };
     lines.extend(facts.memory_parts.iter().map(|part| (part.field.to_owned(), part.bytes.to_string())));
     lines
