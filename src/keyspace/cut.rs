@@ -111,7 +111,13 @@ impl Iterator for Cut {
     /// At least the chunks that were written ahead. They take memory until they are pulled.
     fn size_hint(&self) -> (usize, Option<usize>) {
         let running = self.keyspace.cut.lock();
-        (running.as_ref().filter(|_| !self.ended).map_or(0, |ahead| ahead.full_blocks()), None)
+        (
+            running
+                .as_ref()
+                .filter(|_| !self.ended && self.large.is_none())
+                .map_or(0, |ahead| ahead.full_blocks()),
+            None,
+        )
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::keyspace::slot::Position;
-use crate::keyspace::totals::{STRIPES, stripe_of_this_thread};
+use crate::keyspace::totals::{STRIPES, Usage, stripe_of_this_thread};
 use crate::time::Millis;
 
 /// Deadlines are rounded up to so many milliseconds.
@@ -18,9 +18,11 @@ pub const TICK: Millis = 16;
 /// Deadlines that one thread reports between two calls; with more the index is dropped.
 const MAX_REPORTED: usize = 1 << 19;
 /// The index is dropped too when it has so many entries more than ...
-const MAX_STALE: usize = 1 << 16;
+const MAX_STALE: i64 = 1 << 16;
 /// ... so many for each key that expires: keys that were removed early leave theirs behind.
-const ENTRIES_PER_KEY: usize = 3;
+const ENTRIES_PER_KEY: i64 = 3;
+/// ... and one for so many of all keys, which the sweep that builds it anew has to look at.
+const KEYS_PER_ENTRY: i64 = 4;
 
 /// A key's slot, and the bits of its hash by which the slot's table finds it: the highest seven and the lowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,14 +97,17 @@ impl Deadlines {
         }
     }
 
-    /// The index with all that was reported, of a keyspace in which so many records expire.
-    pub(super) fn index(&self, expiring: usize) -> MutexGuard<'_, Index> {
+    /// The index with all that was reported, of a keyspace with these keys.
+    pub(super) fn index(&self, keys: Usage) -> MutexGuard<'_, Index> {
         let mut index = self.index.lock();
         for reported in &self.reported {
             let reported = std::mem::take(&mut *reported.0.lock());
             reported.into_iter().for_each(|(deadline, entry)| index.add(deadline, entry));
         }
-        if self.is_outdated.swap(false, Relaxed) || index.len > MAX_STALE + ENTRIES_PER_KEY * expiring {
+        let most = MAX_STALE + ENTRIES_PER_KEY * (keys.volatile + keys.dated) + keys.keys / KEYS_PER_ENTRY;
+        // The first sweep has to come to its end, or the keys of the last slots would never be found.
+        let is_bloated = index.complete > 0 && index.len as i64 > most;
+        if self.is_outdated.swap(false, Relaxed) || is_bloated {
             self.clear(&mut index);
         }
         index

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::keyspace::effect::{Change, Effect, Key};
 use crate::keyspace::event::FIELDS_EXPIRED;
 use crate::keyspace::expiry::ELEMENTS_AT_ONCE;
-use crate::keyspace::locked::{Deadline, Held, Locked, WrongType};
+use crate::keyspace::locked::{Deadline, Execution, Held, Locked, WrongType};
 use crate::keyspace::record::Record;
 use crate::keyspace::slot::Slot;
 use crate::keyspace::totals::Usage;
@@ -176,7 +176,12 @@ impl Locked<'_> {
         if version.is_some_and(|version| version != record.version()) {
             return None;
         }
-        Some(self.take(key, Change::Evicted).map_or(Change::Expired, |_| Change::Evicted))
+        let Some(record) = self.take(key, Change::Evicted) else { return Some(Change::Expired) };
+        // On a single node the thread that evicts makes no records.
+        if self.execution == Execution::Replicated {
+            record.recycle();
+        }
+        Some(Change::Evicted)
     }
 
     /// Removes a key if it is past its deadline, or those elements that are, some at a time; whether the key went.

@@ -24,8 +24,6 @@ const ADAPTIVE_SAMPLES: usize = 3;
 const MIN_SAMPLE: usize = 128;
 /// Records that are looked at for one sample, at most; reached where few keys may be evicted.
 const MAX_LOOKS: usize = 1 << 16;
-/// Records in the sample for a [`Coldness`].
-const SURVEYED: usize = 512;
 /// Low bits of a score, which are drawn at random: equally cold keys go in no particular order.
 const TIE_BITS: u32 = 16;
 
@@ -39,7 +37,7 @@ pub struct Policy {
 }
 
 /// Which key goes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum First {
     /// The longest unused.
     LeastRecent,
@@ -69,10 +67,14 @@ pub struct Victim {
     pub version: u32,
 }
 
-/// How cold a keyspace's evictable keys are: scores, the coldest first, each with the bytes that are about as cold. Those of
-/// several keyspaces can be compared if the policy is the same.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Coldness(pub Vec<(u64, u64)>);
+/// How cold a keyspace's evictable keys are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coldness {
+    /// By which order; the scores of different ones cannot be compared.
+    pub first: First,
+    /// Scores, the coldest first, each with the bytes that are about as cold.
+    pub groups: Vec<(u64, u64)>,
+}
 
 /// What one choice goes by.
 #[derive(Clone, Copy)]
@@ -102,7 +104,8 @@ struct Sample {
 }
 
 impl Choice<'_> {
-    /// Cold keys that take about `bytes` together, or fewer; each is the best of `samples`.
+    /// Cold keys that take about `bytes` together, or fewer; each is the best of `samples`. What nobody has used since it came
+    /// out of a snapshot goes first.
     pub fn victims(self, sampler: &mut Sampler, bytes: u64, samples: usize) -> Vec<Victim> {
         let samples = match self.policy.first {
             First::Random => 1,
@@ -111,7 +114,7 @@ impl Choice<'_> {
         };
         let keys = bytes.div_ceil(self.keyspace.usage().bytes_per_key()) as usize;
         let Sample { mut candidates, is_whole } =
-            self.sample(sampler, keys.saturating_mul(samples).max(MIN_SAMPLE));
+            self.sample(sampler, keys.saturating_mul(samples).max(MIN_SAMPLE), LONGEST_IDLE);
         let most = if is_whole { candidates.len() } else { candidates.len().div_ceil(samples) };
         if most < candidates.len() {
             candidates.select_nth_unstable_by_key(most, |candidate| Reverse(candidate.score));
@@ -133,14 +136,19 @@ impl Choice<'_> {
         victims
     }
 
-    /// How cold the keys are. The groups double in size, so the cold end, which decides, is told most exactly.
-    pub fn coldness(self, sampler: &mut Sampler) -> Coldness {
+    /// How cold the keys are, by a sample of `size`. The groups double in size, so the cold end, which decides, is told most
+    /// exactly. Keys out of a snapshot count as `unknown` milliseconds idle: their uses may still be on their way here.
+    pub fn coldness(self, sampler: &mut Sampler, size: usize, unknown: Millis) -> Coldness {
+        let first = self.policy.first;
         let usage = self.keyspace.usage();
         let bytes = self.policy.allows(usage) * usage.bytes_per_key();
-        let Sample { mut candidates, is_whole } = self.sample(sampler, SURVEYED);
+        let Sample { mut candidates, is_whole } = self.sample(sampler, size, unknown.min(LONGEST_IDLE));
         if candidates.is_empty() {
             // They are too rare to be met so soon, but must not pass for none.
-            return Coldness(Vec::from_iter((bytes > 0 && !is_whole).then_some((0, bytes))));
+            return Coldness {
+                first,
+                groups: Vec::from_iter((bytes > 0 && !is_whole).then_some((0, bytes))),
+            };
         }
         candidates.sort_unstable_by_key(|candidate| Reverse(candidate.score));
         let (mut groups, mut rest) = (Vec::new(), &candidates[..]);
@@ -149,16 +157,18 @@ impl Choice<'_> {
             groups.push((group[group.len() / 2].score, bytes * group.len() as u64 / candidates.len() as u64));
             rest = warmer;
         }
-        Coldness(groups)
+        Coldness { first, groups }
     }
 
-    fn sample(self, sampler: &mut Sampler, size: usize) -> Sample {
+    fn sample(self, sampler: &mut Sampler, size: usize, unknown: Millis) -> Sample {
         let allowed = self.policy.allows(self.keyspace.usage()) as usize;
         let (mut candidates, mut looks) = (Vec::with_capacity(size.min(allowed).min(MAX_LOOKS)), 0);
         let counting = self.keyspace.uses.counting();
         let is_whole = allowed == 0
             || sampler.draw(self.keyspace, |place, record| {
-                if let Some(score) = self.score(counting, record).filter(|_| (self.serves)(place.slot)) {
+                if let Some(score) =
+                    self.score(counting, record, unknown).filter(|_| (self.serves)(place.slot))
+                {
                     let version = record.version();
                     let lot = mixed(self.seed ^ u64::from(place.slot) << 32 ^ u64::from(version));
                     candidates.push(Candidate {
@@ -174,7 +184,7 @@ impl Choice<'_> {
     }
 
     /// Higher goes first; `None`: may not go.
-    fn score(self, counting: Counting, record: &Record) -> Option<u64> {
+    fn score(self, counting: Counting, record: &Record, unknown: Millis) -> Option<u64> {
         const HIGHEST: u64 = u64::MAX >> TIE_BITS;
         let (deadline, used) = (record.expires_at(), record.last_use());
         match deadline {
@@ -182,8 +192,7 @@ impl Choice<'_> {
             None if self.policy.volatile => return None,
             _ => {}
         }
-        // What nobody has used since it came out of a snapshot is older than all else.
-        let idle = used.idle(self.now).unwrap_or(LONGEST_IDLE);
+        let idle = used.idle(self.now).unwrap_or(unknown);
         Some(match self.policy.first {
             First::LeastRecent => idle,
             First::LeastFrequent => {
@@ -242,7 +251,10 @@ mod tests {
         assert_eq!((by(false, First::Random, 10_000).len(), by(true, First::Random, 10_000).len()), (4, 2));
         assert_eq!(order(choice(&Keyspace::new(), false, First::LeastRecent, 0)), [""; 0]);
         let frozen = Choice { serves: &|_| false, ..choice(&keyspace, false, First::LeastRecent, 10_000) };
-        assert_eq!((order(frozen).len(), frozen.coldness(&mut Sampler::default())), (0, Coldness::default()));
+        assert_eq!(
+            (order(frozen).len(), frozen.coldness(&mut Sampler::default(), 9, 0).groups.len()),
+            (0, 0)
+        );
     }
 
     #[test]
@@ -274,7 +286,7 @@ mod tests {
         let number = |victim: &Victim| String::from_utf8_lossy(&victim.key).parse::<u32>().unwrap();
         assert!((190..=200).contains(&victims.len()), "{}", victims.len());
         assert!(victims.iter().all(|victim| number(victim) < 5_000));
-        let Coldness(groups) = choice.coldness(&mut Sampler::default());
+        let Coldness { groups, .. } = choice.coldness(&mut Sampler::default(), 512, 0);
         let bytes: u64 = groups.iter().map(|(_, bytes)| bytes).sum();
         assert!(
             bytes.abs_diff(keyspace.usage().bytes as u64) < 30_000 && groups.is_sorted_by(|a, b| a.0 >= b.0)

@@ -39,8 +39,10 @@ const SWEPT_AT_ONCE: usize = 1 << 15;
 pub struct Lapsed {
     /// Their names.
     pub keys: Vec<Box<[u8]>>,
-    /// Whether there may be more right now.
+    /// Whether more are due.
     pub has_more: bool,
+    /// Whether some may be that the sweep has not come to yet.
+    pub is_searching: bool,
 }
 
 /// Does what is due of moving the horizon on; whether deadlines may be missed until it is called again.
@@ -77,15 +79,15 @@ fn expiring(keyspace: &Keyspace) -> usize {
 /// Names at most `most` keys past their deadline, within [`NAME_BYTES`]. Each is named once: if it is not removed then,
 /// only the next sweep finds it again. The first call begins the index.
 pub fn lapsed(keyspace: &Keyspace, now: Millis, most: usize) -> Lapsed {
-    let mut index = keyspace.deadlines.index(expiring(keyspace));
-    let is_behind = sweep(&mut index, keyspace, now);
+    let mut index = keyspace.deadlines.index(keyspace.usage());
+    let is_searching = sweep(&mut index, keyspace, now);
     let due = index.take(now, most);
     drop(index);
     let (keys, looked_at) = name(keyspace, &due, now, most);
     if looked_at < due.len() {
-        keyspace.deadlines.index(expiring(keyspace)).due.extend(&due[looked_at..]);
+        keyspace.deadlines.index(keyspace.usage()).due.extend(&due[looked_at..]);
     }
-    Lapsed { keys, has_more: is_behind || due.len() == most || looked_at < due.len() }
+    Lapsed { keys, has_more: due.len() == most || looked_at < due.len(), is_searching }
 }
 
 /// The keys that entries stand for, as far as their time has come; and how many entries that took.
@@ -137,9 +139,9 @@ mod tests {
 
     /// Removes all that is named at this moment; how many keys went.
     fn expire(keyspace: &Keyspace, now: Millis) -> usize {
-        let Lapsed { keys, has_more } = lapsed(keyspace, now, 100);
+        let Lapsed { keys, has_more, is_searching } = lapsed(keyspace, now, 100);
         let gone = keys.iter().filter(|key| at(keyspace, key, now).expire(key)).count();
-        gone + if has_more || !keys.is_empty() { expire(keyspace, now) } else { 0 }
+        gone + if has_more || is_searching || !keys.is_empty() { expire(keyspace, now) } else { 0 }
     }
 
     #[test]

@@ -41,6 +41,7 @@ pub mod shared_uses;
 pub mod slot;
 pub mod snapshot;
 pub mod sorted_set;
+mod spares;
 pub mod stream;
 pub mod sweep;
 pub mod table;

@@ -17,15 +17,19 @@
 //! A `Record` owns its allocation alone: it is made by [`Record::allocate`], never copied, freed in `Drop` with the
 //! layout computed from the same header fields, which only [`Record::hold`] changes, together with the allocation (`version` and
 //! the last use take no part in the layout). All offsets come from [`Record::body`] and the two lengths. Every body byte is
-//! written before the record is handed out.
+//! written before the record is handed out. A layout's size is what the allocator grants, so the allocation of one record serves
+//! for any other of that size.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
+use std::cell::RefCell;
+use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::keyspace::collection::Collection;
 use crate::keyspace::last_use::{self, LastUse};
 use crate::keyspace::packed::Packed;
+use crate::keyspace::spares::{self, Spares};
 use crate::keyspace::totals::Usage;
 use crate::keyspace::value::{Lent, Value, ValueRef};
 use crate::time::Millis;
@@ -56,6 +60,14 @@ struct Header {
 }
 
 const HEADER: usize = size_of::<Header>();
+
+/// Bytes of the next spare allocation that are fetched ahead; the processor goes on by itself from there.
+const FETCHED_OF_A_SPARE: usize = 2048;
+
+thread_local! {
+    /// Evicted records that are not boxed, so that they own nothing but their allocation.
+    static SPARES: RefCell<Spares<Record>> = const { RefCell::new(Spares::new()) };
+}
 
 /// One key and what it holds.
 pub struct Record(NonNull<Header>);
@@ -357,7 +369,15 @@ impl Record {
     /// Bytes that it takes, the value's own included.
     pub fn memory(&self) -> usize {
         // SAFETY: as in `value`.
-        granted(self.layout().size()) + self.boxed_ptr().map_or(0, |value| unsafe { (*value).memory() })
+        self.layout().size() + self.boxed_ptr().map_or(0, |value| unsafe { (*value).memory() })
+    }
+
+    /// Drops it, and keeps its allocation for a record that this thread is about to make.
+    pub fn recycle(self) {
+        let size = self.layout().size();
+        if spares::SIZES.contains(&size) && !self.is_boxed() {
+            SPARES.with_borrow_mut(|spares| spares.put(size, self));
+        }
     }
 
     fn allocate(key: &[u8], value_len: usize, kind: u64, expires_at: Option<Millis>) -> Self {
@@ -372,7 +392,8 @@ impl Record {
         // SAFETY: the layout is never empty (it holds the header); the header is written before the record exists,
         // deadline and key go to the offsets that `layout` counted.
         unsafe {
-            let Some(pointer) = NonNull::new(alloc(layout).cast::<Header>()) else {
+            let Some(pointer) = spare(layout.size()).or_else(|| NonNull::new(alloc(layout).cast::<Header>()))
+            else {
                 handle_alloc_error(layout)
             };
             pointer.as_ptr().write(header);
@@ -485,6 +506,19 @@ impl Drop for Record {
     }
 }
 
+/// An allocation of this size that an evicted record has left.
+#[inline]
+fn spare(size: usize) -> Option<NonNull<Header>> {
+    let take = |spares: &mut Spares<Record>| {
+        let (record, next) = spares.take(size)?;
+        let lines = (0..size.min(FETCHED_OF_A_SPARE)).step_by(64);
+        next.into_iter()
+            .for_each(|next| lines.clone().for_each(|at| prefetch(next.address().wrapping_add(at))));
+        Some(ManuallyDrop::new(record).0)
+    };
+    spares::SIZES.contains(&size).then(|| SPARES.with_borrow_mut(take)).flatten()
+}
+
 /// The number of its type and the elements of a value that may lie in its record.
 fn small(value: &Value) -> Option<(u8, &Packed)> {
     value.packed().filter(|(_, packed)| packed.size() <= MAX_PACKED)
@@ -503,7 +537,8 @@ fn layout(header: &Header, key_len: usize) -> Layout {
     let pointer = if meta & BOXED != 0 { size_of::<*mut Value>() } else { 0 };
     let length = if key_len >= LONG_KEY { size_of::<usize>() } else { 0 };
     let size = HEADER + deadline + pointer + length + key_len + header.value_len as usize;
-    Layout::from_size_align(size, align_of::<Header>()).expect("lengths are 32 bits, so the size fits")
+    Layout::from_size_align(granted(size), align_of::<Header>())
+        .expect("lengths are 32 bits, so the size fits")
 }
 
 /// Asks the processor to fetch a cache line. Never faults, whatever the address.
@@ -551,6 +586,22 @@ mod tests {
     fn memory_is_what_the_allocator_gives() {
         let sizes = [1, 17, 64, 65, 113, 199, 1000, 5121, 10_000];
         assert_eq!(sizes.map(granted), [16, 32, 64, 80, 128, 224, 1024, 6144, 10_240]);
+    }
+
+    #[test]
+    fn a_recycled_allocation_serves_another_record_of_its_size() {
+        let evicted = Record::inline(b"evicted", &[1; 1100], Some(9));
+        let address = evicted.address();
+        evicted.touch(LastUse(77));
+        evicted.recycle();
+        let (small, next) =
+            (Record::inline(b"small", &[2; 300], None), Record::inline(b"next", &[3; 1200], None));
+        assert!(small.address() != address && next.address() == address);
+        assert_eq!(
+            (next.key(), next.string(), next.expires_at()),
+            (&b"next"[..], Some(&[3; 1200][..]), None)
+        );
+        assert_eq!(next.last_use(), LastUse::default());
     }
 
     #[test]

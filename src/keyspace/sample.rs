@@ -17,6 +17,8 @@ use crate::keyspace::record::{Record, prefetch};
 const RUNS_AT_ONCE: usize = 16;
 /// The runs are counted anew when this part of them has come or gone.
 const OUTDATED_PART: u64 = 16;
+/// Or when any has, after so many were drawn or all: then counting costs little beside drawing.
+const DRAWN_BETWEEN: u64 = SLOTS as u64;
 /// The stride over all runs, in thousandths: the golden section keeps consecutive draws far apart.
 const STRIDE: u64 = 618;
 
@@ -36,6 +38,8 @@ pub struct Sampler {
     slots: Vec<(u32, u16)>,
     /// [`Keyspace::resized`] when they were counted.
     resized: u64,
+    /// Runs drawn since.
+    drawn: u64,
     stride: u64,
     next: u64,
 }
@@ -70,6 +74,7 @@ impl Sampler {
     }
 
     fn next_run(&mut self) -> Option<Place> {
+        self.drawn += 1;
         self.next = (self.next + self.stride).checked_rem(self.runs())?;
         let at = self.slots.partition_point(|(end, _)| u64::from(*end) <= self.next);
         let first = at.checked_sub(1).map_or(0, |before| self.slots[before].0);
@@ -79,10 +84,12 @@ impl Sampler {
     /// Counts the runs, if the tables have changed enough since the last time.
     fn follow(&mut self, keyspace: &Keyspace) {
         let resized = keyspace.resized.load(Relaxed);
-        if resized.wrapping_sub(self.resized) <= self.runs() / OUTDATED_PART {
+        let tolerated =
+            if self.drawn >= self.runs().min(DRAWN_BETWEEN) { 0 } else { self.runs() / OUTDATED_PART };
+        if resized.wrapping_sub(self.resized) <= tolerated {
             return;
         }
-        self.resized = resized;
+        (self.resized, self.drawn) = (resized, 0);
         self.slots.clear();
         let mut end = 0u32;
         for slot in 0..SLOTS as u16 {
@@ -125,6 +132,20 @@ mod tests {
             drawn >= 3000
         });
         assert!(!has_shown_all && (87..=93).contains(&(100 * tagged / drawn)), "{tagged} of {drawn}");
+    }
+
+    #[test]
+    fn a_few_new_keys_among_many_are_drawn_after_one_round() {
+        let (keyspace, mut sampler) = (Keyspace::new(), Sampler::default());
+        put(&keyspace, "{old}", 20_000);
+        assert!(sampler.draw(&keyspace, |_, _| false));
+        put(&keyspace, "{new}", 10);
+        let mut new = 0;
+        sampler.draw(&keyspace, |_, record| {
+            new += usize::from(record.key().starts_with(b"{new}"));
+            false
+        });
+        assert_eq!(new, 10);
     }
 
     #[test]

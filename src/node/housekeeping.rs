@@ -8,6 +8,8 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::config::setting::OutputLimit;
+use crate::keyspace::totals::Usage;
+use crate::keyspace::uses::Counting;
 use crate::node::vouching::Vouching;
 use crate::server::Server;
 use crate::server::connection::STALL_LIMIT;
@@ -35,6 +37,7 @@ pub async fn keep(server: Arc<Server>) {
         server.count_uses();
         let begun = Instant::now();
         begin_histories(&server);
+        fit_ghosts(&server.context);
         server.context.metrics.sample(server.context.clock.now(), server.context.used_memory());
         limit_logs(&server.context, started.elapsed());
         vouching.look(&server);
@@ -53,6 +56,17 @@ pub fn begin_histories(server: &Server) {
         if let Some(proposer) = shard.proposer().filter(|_| shard.history.should_begin(shard.stamp.now())) {
             proposer.begin_history();
         }
+    }
+}
+
+/// Gives each keyspace as many ghosts as suit it, from the first eviction on and while the policy looks at them.
+fn fit_ghosts(context: &Context) {
+    let has_evicted = context.metrics.evicted_keys.count() > 0;
+    for keyspace in context.keyspaces.load().values().flat_map(|keyspace| keyspace.databases()) {
+        let ghosts = &keyspace.uses.ghosts;
+        let is_wanted =
+            keyspace.uses.counting() == Counting::Adaptive && (has_evicted || ghosts.memory() > 0);
+        ghosts.fit(if is_wanted { keyspace.usage() } else { Usage::default() });
     }
 }
 

@@ -2,7 +2,7 @@
 //! for them.
 
 pub mod hot_keys;
-mod pressure;
+mod led;
 pub mod reclaimer;
 mod reports;
 mod survey;

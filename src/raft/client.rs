@@ -16,6 +16,7 @@ use crate::bus::Bus;
 use crate::bus::call::{Lane, Peer, PendingAnswer};
 use crate::id::{GroupId, MemberId};
 use crate::raft::freshness::{ClockEcho, FreshnessGrant};
+use crate::raft::kept::Kept;
 use crate::raft::lease::{Answered, Lease};
 use crate::raft::types::TypeConfig;
 use crate::raft::wire::{self, Address, Answer, Message, RAFT_SERVICE};
@@ -43,6 +44,8 @@ pub struct Outside {
     pub floor: AtomicU64,
     /// Snapshots being sent or just sent, by number: the log after them must stay.
     pub cuts: Mutex<BTreeMap<u64, KeptFrom>>,
+    /// Is told when a follower waits for a cut.
+    pub kept: Arc<Kept>,
     /// Numbers the snapshots sent.
     pub transfers: AtomicU64,
 }

@@ -19,7 +19,7 @@ use crate::bus::call::Peer;
 use crate::raft::doubt::NOBODY;
 use crate::raft::inside::Inside;
 use crate::raft::lease::lease_length;
-use crate::raft::retention::{AWAY, Trim};
+use crate::raft::retention::{AWAY, Lacking, MAX_UNSENT, PROMPT, Trim, UNSURE};
 use crate::raft::runtime::draw;
 use crate::raft::saving::Saving;
 use crate::raft::state::{Follower, GroupState};
@@ -33,8 +33,8 @@ const PROGRESS: Duration = Duration::from_millis(25);
 const RESTING: u32 = 2;
 /// Between two looks at a follower to which nothing comes. Each puts its election off, before the timer for that wakes the thread.
 const REST: Duration = Duration::from_millis(300);
-/// While a snapshot is being sent the log after its cut stays in memory up to this many times `GroupOptions::log_bytes`, if it is
-/// not in the files.
+/// While a snapshot is being sent the log after its cut stays in memory up to this many times `GroupOptions::log_bytes`, if there
+/// are no files.
 const SENDING_FACTOR: usize = 4;
 
 type Metrics = RaftMetrics<TypeConfig>;
@@ -48,7 +48,7 @@ pub async fn drive(inside: Arc<Inside>) {
         succession: Succession::new(Instant::now(), draw(Duration::ZERO, inside.options.timing.election_min)),
         is_settled: false,
         beaten: None,
-        term_began: Instant::now(),
+        term_began: (Instant::now(), 0),
         inside,
     };
     let mut look = Instant::now();
@@ -74,7 +74,7 @@ pub async fn drive(inside: Arc<Inside>) {
             Ok(()) = metrics.changed(), if !driver.is_settled => false,
         };
         let now = Instant::now();
-        let (purge, needed) = {
+        let (purge, lacking) = {
             let metrics = metrics.borrow_watched();
             if let Err(error) = &metrics.running_state {
                 driver.fail(error.to_string());
@@ -85,11 +85,8 @@ pub async fn drive(inside: Arc<Inside>) {
                 driver.fail("the others have gone on without the last of what this node's copy had".into());
                 break;
             }
-            if looks {
-                (driver.trim(&metrics, now), driver.needed(&metrics, now))
-            } else {
-                Default::default()
-            }
+            let lacking = if looks { driver.lacking(&metrics, now) } else { Lacking::default() };
+            (if looks { driver.trim(&metrics, &lacking) } else { None }, lacking)
         };
         if !looks {
             look = look.min(driver.inside.outside.bus.tick(driver.progress()));
@@ -100,7 +97,7 @@ pub async fn drive(inside: Arc<Inside>) {
         if let Some(purge) = purge {
             driver.purge(purge).await;
         }
-        saving.look(&driver.inside, &needed, now).await;
+        saving.look(&driver.inside, &lacking, now).await;
         driver.beat(now).await;
         look = driver.next_look();
     }
@@ -116,8 +113,8 @@ struct Driver {
     is_settled: bool,
     /// When the last heartbeats were sent.
     beaten: Option<Instant>,
-    /// When the term or the leader changed last.
-    term_began: Instant,
+    /// When the term or the leader changed last, and the last entry applied then.
+    term_began: (Instant, u64),
 }
 
 /// How long a member bears silence this time.
@@ -192,7 +189,7 @@ impl Driver {
         if published != self.published || looks {
             if published.leader != self.published.leader || published.term != self.published.term {
                 self.tell(&published);
-                self.term_began = now;
+                self.term_began = (now, metrics.last_applied.map_or(0, |id| id.index));
             }
             if published.term != self.published.term && published.leader.is_none() {
                 let for_nobody = metrics.vote.leader_id.voted_for == NOBODY;
@@ -294,43 +291,47 @@ impl Driver {
     }
 
     /// Keeps the log within its memory; what has to be purged for that.
-    fn trim(&self, metrics: &Metrics, now: Instant) -> Option<Purge> {
+    fn trim(&self, metrics: &Metrics, lacking: &Lacking) -> Option<Purge> {
         let Inside { log, log_limit, options, .. } = &*self.inside;
         let limit = options.log_bytes.min(log_limit.load(Ordering::Relaxed));
-        let extent = log.fit(limit, metrics.last_applied?.index);
+        let mut extent = log.fit(limit, metrics.last_applied?.index, lacking.all());
+        let (bytes, has_files) = (log.bytes(), log.behind_it().is_some());
+        let unsent = lacking
+            .prompt
+            .iter()
+            .filter(|_| bytes <= limit.saturating_add(MAX_UNSENT.min(options.log_bytes)));
+        let behind_cuts = lacking
+            .cuts
+            .iter()
+            .filter(|_| !has_files && bytes <= options.log_bytes.saturating_mul(SENDING_FACTOR));
+        if let Some(stays) = unsent.chain(behind_cuts).filter(|index| **index >= extent.in_memory).min() {
+            extent.excess =
+                extent.excess.filter(|_| *stays > extent.in_memory).map(|last| last.min(stays - 1));
+        }
         let Trim { spill, purge } = extent.trim();
         spill.into_iter().for_each(|upto| log.spill(upto));
-        let mut upto = purge?;
-        let may_grow = log.bytes() <= options.log_bytes.saturating_mul(SENDING_FACTOR);
-        if let Some(cut) =
-            self.oldest_cut(now).filter(|cut| may_grow && spill.is_none() && cut + 1 >= extent.in_memory)
-        {
-            upto = upto.min(cut);
-        }
+        let upto = purge?;
         if metrics.purged.is_some_and(|purged| purged.index >= upto) {
             return None;
         }
         Some(Purge { upto, covered: metrics.snapshot.is_some_and(|snapshot| snapshot.index >= upto) })
     }
 
-    /// The first entry that each follower lacks, if this member leads; but for those that have been silent for long.
-    fn needed(&self, metrics: &Metrics, now: Instant) -> Vec<u64> {
-        let silence = |id| {
+    /// What the others lack, if this member leads.
+    fn lacking(&self, metrics: &Metrics, now: Instant) -> Lacking {
+        let (mut lacking, (began, applied)) = (Lacking::default(), self.term_began);
+        for (id, matched) in metrics.replication.iter().flatten() {
             let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(id).copied().flatten());
-            heard.map_or(now - self.term_began, |heard| heard.elapsed())
-        };
-        let followers = metrics.replication.iter().flatten().filter(|(id, _)| silence(*id) < AWAY);
-        // Of one that has not answered this leader yet nothing is known.
-        let needed =
-            followers.map(|(_, matched)| matched.map_or(self.inside.log.in_files().start, |id| id.index + 1));
-        needed.chain(self.oldest_cut(now).map(|cut| cut + 1)).collect()
-    }
-
-    /// The index of the oldest snapshot whose follower still needs the log after it.
-    fn oldest_cut(&self, now: Instant) -> Option<u64> {
+            let silence = heard.map_or(now - began, |heard| heard.elapsed());
+            let assumed = || applied.saturating_sub(UNSURE).max(self.inside.log.in_files().start);
+            let next = matched.map_or_else(assumed, |id| id.index + 1);
+            lacking.followers.extend((silence < AWAY).then_some(next));
+            lacking.prompt.extend((silence < PROMPT && matched.is_some()).then_some(next));
+        }
         let mut cuts = self.inside.outside.cuts.lock();
         cuts.retain(|_, cut| cut.until.is_none_or(|until| now < until));
-        cuts.values().map(|cut| cut.index).min()
+        lacking.cuts.extend(cuts.values().map(|cut| cut.index + 1));
+        lacking
     }
 
     /// Ends streams that need what is wanted away, since openraft purges nothing that is being sent. When nothing is

@@ -92,12 +92,15 @@ impl Groups {
             .validate()
             .map_err(|error| refused(format!("these timings do not go together: {error}")))?;
         let reached = Arc::new(AtomicU64::new(0));
+        let dir = options.snapshots.clone().map(|disk| SnapshotDir::new(disk, options.group, options.member));
+        let kept = Arc::new(Kept::new(dir, self.wal(), self.sending.clone()));
         let outside = Arc::new(Outside {
             bus: self.bus.clone(),
             group: options.group,
             member: options.member,
             floor: AtomicU64::new(0),
             cuts: Mutex::default(),
+            kept: kept.clone(),
             transfers: AtomicU64::new(0),
             lease: Lease::new(Instant::now()),
             answered: Mutex::default(),
@@ -105,8 +108,6 @@ impl Groups {
             echoes: Mutex::default(),
         });
         let network = Factory(outside.clone());
-        let dir = options.snapshots.clone().map(|disk| SnapshotDir::new(disk, options.group, options.member));
-        let kept = Arc::new(Kept::new(dir, self.wal(), self.sending.clone()));
         let inbox = Inbox::new(machine.stager(), kept.clone());
         let outdated = Arc::default();
         if let Some(later) = self.later_member(&options) {

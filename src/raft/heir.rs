@@ -61,7 +61,13 @@ impl Group {
             return Err(GroupError::Refused("this node keeps nothing on disk (durability memory)".into()));
         };
         let (mut meta, cut) = self.0.cut().await?;
-        let rest = self.0.log.after(meta.last_log_id).into_iter().map(without_members).collect();
+        let rest: Vec<_> = self.0.log.after(meta.last_log_id).into_iter().map(without_members).collect();
+        if rest
+            .first()
+            .is_some_and(|entry| entry.log_id.index != meta.last_log_id.map_or(0, |id| id.index + 1))
+        {
+            return Err(GroupError::Unavailable("entries are still being applied".into()));
+        }
         let members = BTreeMap::from([(heir, options.me.clone())]);
         let alone = Membership::new(vec![BTreeSet::from([heir])], members);
         let alone = alone.map_err(|error| GroupError::Refused(error.to_string()))?;

@@ -108,10 +108,12 @@ impl Inside {
             {
                 self.tell_end(message).await
             }
-            false if let Message::Continues(id) = message => match self.leads() {
-                true => Answer::Continues(self.log.continues(id)),
-                false => Answer::Refused("this member does not lead".into()),
-            },
+            false if let Message::Continues(id) = message => {
+                match self.leads().then(|| self.log.continues(id)).flatten() {
+                    Some(continues) => Answer::Continues(continues),
+                    None => Answer::Refused("this member does not lead, or cannot read that entry".into()),
+                }
+            }
             false if matches!(message, Message::LastChange) => {
                 Answer::LastChange(*self.raft.metrics().borrow_watched().membership_config.log_id())
             }

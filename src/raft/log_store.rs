@@ -23,7 +23,7 @@ use tokio::task::spawn_blocking;
 
 use crate::id::GroupId;
 use crate::raft::proposal::VITAL;
-use crate::raft::retention::Extent;
+use crate::raft::retention::{Extent, MAX_FINDABLE};
 use crate::raft::stored::{decode_payload, encode_payload};
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 use crate::raft::wire::{MEMBERSHIP, NORMAL};
@@ -218,18 +218,20 @@ impl LogStore {
 
     /// Whether a member can go on with this log that has committed this entry in another era, and none after it. What was
     /// purged after that entry was committed in the same era, and then so was the entry; or the member gets a snapshot,
-    /// which has another state take the place of all there was.
-    pub fn continues(&self, id: LogId) -> bool {
+    /// which has another state take the place of all there was. `None`: the entry cannot be read just now.
+    pub fn continues(&self, id: LogId) -> Option<bool> {
         let spilled = self.log.lock().spilled(id.index..=id.index);
         if !spilled.is_empty() {
-            // Asked once in an era, by a member that comes back. One that cannot be read is about to be purged.
-            return self.read_back(spilled).first().is_none_or(|entry| entry.log_id == id);
+            // Asked once in an era, by a member that comes back.
+            return self.read_back(spilled).first().map(|entry| entry.log_id == id);
         }
         let log = self.log.lock();
         let entry = log.entries.get(log.positions(id.index..=id.index).start).map(|entry| entry.log_id);
-        log.purged.is_some_and(|purged| purged.index > id.index)
-            || log.purged == Some(id)
-            || entry == Some(id)
+        Some(
+            log.purged.is_some_and(|purged| purged.index > id.index)
+                || log.purged == Some(id)
+                || entry == Some(id),
+        )
     }
 
     /// Notes that nothing is missing from it.
@@ -254,15 +256,21 @@ impl LogStore {
         self.durable.as_ref().map_or(0..0, |(wal, key)| wal.readable(*key))
     }
 
-    /// How it stands if it may take `limit` bytes of memory, half of them at most to find entries in the files. Entries up to
-    /// `applied` are in the state.
-    pub fn fit(&self, limit: usize, applied: u64) -> Extent {
-        let unfindable = self.in_files().end.checked_sub(1 + (limit / 2 / PLACE_BYTES) as u64);
-        if let Some(((wal, key), upto)) = self.durable.as_ref().zip(unfindable) {
+    /// How it stands if it may take `limit` bytes of memory, half of them at most to find entries in the files; more only for those
+    /// that are `needed`. Entries up to `applied` are in the state.
+    pub fn fit(&self, limit: usize, applied: u64, needed: impl Iterator<Item = u64>) -> Extent {
+        let found = self.in_files();
+        let needed = needed.filter(|index| found.contains(index) && found.end - index <= MAX_FINDABLE);
+        let first = needed.fold(found.end.saturating_sub((limit / 2 / PLACE_BYTES) as u64), u64::min);
+        if let Some(((wal, key), upto)) = self.durable.as_ref().zip(first.checked_sub(1)) {
             wal.overlook(*key, upto.min(applied));
         }
-        let in_files = self.in_files();
-        let keep = limit.saturating_sub(in_files.clone().count() * PLACE_BYTES);
+        let mut in_files = self.in_files();
+        let keep = limit - (in_files.clone().count() * PLACE_BYTES).min(limit / 2);
+        if !self.takes_entries() {
+            // A truncation may wait for room with the entries behind it: the files still have those that it takes back.
+            in_files.end = in_files.end.min(self.log.lock().first());
+        }
         let log = self.log.lock();
         Extent {
             first: log.spilled(..).start,
@@ -333,8 +341,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 return Ok(entries);
             }
             let read = self.read_aside(spilled).await?;
-            rest.start =
-                read.last().ok_or_else(|| io::Error::other("entries cannot be read back"))?.log_id.index + 1;
+            let Some(last) = read.last() else {
+                // Asked when the member starts. A disk's error must not have it replaced.
+                let why = "entries of the log cannot be read back";
+                self.durable.iter().for_each(|(wal, _)| wal.fail(&why));
+                return Err(io::Error::other(why));
+            };
+            rest.start = last.log_id.index + 1;
             entries.extend(read);
         }
     }
@@ -567,9 +580,9 @@ mod tests {
     #[tokio::test]
     async fn it_continues_what_it_holds_or_has_purged() {
         let log = seven().await;
-        assert!([1, 2, 3, 9].into_iter().all(|index| log.continues(id(index))));
+        assert!([1, 2, 3, 9].into_iter().all(|index| log.continues(id(index)).unwrap()));
         let other = LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 5);
-        assert!(!log.continues(other) && !log.continues(id(10)));
+        assert!(!log.continues(other).unwrap() && !log.continues(id(10)).unwrap());
     }
 
     #[tokio::test]
@@ -615,10 +628,10 @@ mod tests {
     async fn the_excess_leaves_what_it_shall_and_all_that_is_not_applied() {
         let log = seven().await;
         let one = entry_bytes(&entry(0, 1000));
-        assert_eq!(log.fit(7 * one, 9).excess, None);
-        assert_eq!(log.fit(3 * one, 9).excess, Some(6));
-        assert_eq!(log.fit(3 * one, 4).excess, Some(4));
-        assert_eq!(log.fit(3 * one, 2).excess, None);
+        assert_eq!(log.fit(7 * one, 9, [].into_iter()).excess, None);
+        assert_eq!(log.fit(3 * one, 9, [].into_iter()).excess, Some(6));
+        assert_eq!(log.fit(3 * one, 4, [].into_iter()).excess, Some(4));
+        assert_eq!(log.fit(3 * one, 2, [].into_iter()).excess, None);
     }
 
     #[tokio::test]
@@ -642,11 +655,12 @@ mod tests {
             [1002, 1003, 1004, 1005, 1006]
         );
         assert!(
-            log.continues(id(4)) && !log.continues(LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 4))
+            log.continues(id(4)).unwrap()
+                && !log.continues(LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 4)).unwrap()
         );
         disk.open(&name(1)).unwrap().write_at(500, b"damage").unwrap();
         assert!(log.limited_get_log_entries(0, 2).await.unwrap().is_empty());
-        assert_eq!(log.fit(1 << 20, 9).trim().purge, Some(1));
+        assert_eq!(log.fit(1 << 20, 9, [].into_iter()).trim().purge, Some(1));
     }
 
     #[tokio::test]

@@ -161,18 +161,25 @@ impl Client {
         vote: Vote,
         snapshot: RaftSnapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, AnyError> {
+        // One that is away is tried several times a second. If files gave way to it, none would ever be finished.
+        if self.peer.node.is_some_and(|node| self.outside.bus.is_reachable(node)) {
+            self.outside.kept.note_follower(!matches!(snapshot.snapshot, SnapshotBody::Busy));
+        }
         let SnapshotBody::Cut(cut, _leave) = snapshot.snapshot else {
             return Err(AnyError::error(
                 "other snapshots are being sent, or this one's machine is being read",
             ));
         };
         let count = self.outside.transfers.fetch_add(1, Ordering::Relaxed);
-        let _kept = KeptLog::after(&self.outside, count, snapshot.meta.last_log_id);
+        let mut kept = KeptLog::after(&self.outside, count, snapshot.meta.last_log_id);
         let transfer = (self.outside.member, count);
         let chunks = self.send_chunks(transfer, cut).await?;
         let end = Message::SnapshotEnd { transfer, chunks, vote, meta: snapshot.meta };
         match self.call(Lane::Bulk, &end, INSTALL_TIMEOUT).await? {
-            Answer::Installed(vote) => Ok(SnapshotResponse::new(vote)),
+            Answer::Installed(vote) => {
+                kept.is_installed = true;
+                Ok(SnapshotResponse::new(vote))
+            }
             answer => Err(unexpected(answer)),
         }
     }
@@ -206,22 +213,28 @@ impl Client {
     }
 }
 
-/// While it lives and [`CATCH_UP`] longer, the log after a snapshot's cut is kept, so that the follower can go on
+/// While it lives the log after a snapshot's cut is kept, and [`CATCH_UP`] longer if the follower has the snapshot: it goes on
 /// from there.
-struct KeptLog<'a>(&'a Outside, u64);
+struct KeptLog<'a> {
+    outside: &'a Outside,
+    count: u64,
+    is_installed: bool,
+}
 
 impl<'a> KeptLog<'a> {
     fn after(outside: &'a Outside, count: u64, cut: Option<LogId>) -> KeptLog<'a> {
         let cut = KeptFrom { index: cut.map_or(0, |id| id.index), until: None };
         outside.cuts.lock().insert(count, cut);
-        KeptLog(outside, count)
+        KeptLog { outside, count, is_installed: false }
     }
 }
 
 impl Drop for KeptLog<'_> {
     fn drop(&mut self) {
-        if let Some(cut) = self.0.cuts.lock().get_mut(&self.1) {
-            cut.until = Some(Instant::now() + CATCH_UP);
+        let mut cuts = self.outside.cuts.lock();
+        match cuts.get_mut(&self.count).filter(|_| self.is_installed) {
+            Some(cut) => cut.until = Some(Instant::now() + CATCH_UP),
+            None => drop(cuts.remove(&self.count)),
         }
     }
 }

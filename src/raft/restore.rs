@@ -257,7 +257,11 @@ mod tests {
         assert_eq!((log.committed(), log.last()), (Some(log_id_of(2, committed)), Some(log_id_of(2, last))));
         let kept = (log.bytes() / entry_bytes(&decode(2, 6, &[BLANK]).unwrap())) as u64;
         assert!((KEPT_ENTRIES..KEPT_ENTRIES + 2000).contains(&kept), "{kept}");
-        assert_eq!(log.fit(usize::MAX, committed).trim().purge, None, "the others can be read back");
+        assert_eq!(
+            log.fit(usize::MAX, committed, [].into_iter()).trim().purge,
+            None,
+            "the others can be read back"
+        );
     }
 
     #[test]

@@ -9,6 +9,14 @@ use std::time::Duration;
 
 /// A follower that is silent for longer holds no files back.
 pub const AWAY: Duration = Duration::from_secs(60);
+/// Of a follower that has not answered this leader yet, it is assumed that it lacks so many entries from before.
+pub const UNSURE: u64 = 1024;
+/// Entries that can be found in the files for followers that lack them, at most, whatever memory the log may take.
+pub const MAX_FINDABLE: u64 = 1 << 20;
+/// A follower is prompt if it has answered within this time.
+pub const PROMPT: Duration = Duration::from_secs(1);
+/// Bytes beyond its limit that a log keeps in memory for prompt followers: they are a few entries behind at any time.
+pub const MAX_UNSENT: usize = 4 << 20;
 /// Files that could go may stay while they take at most so many times `GroupOptions::log_bytes` ...
 const SPARE_FACTOR: u64 = 16;
 /// ... and this part of what is free on the disk.
@@ -17,6 +25,24 @@ const SPARE_PART: u64 = 4;
 /// Bytes of files that may stay though they need not: for a follower, or to put a snapshot off.
 pub fn spare(log_bytes: usize, free: u64) -> u64 {
     SPARE_FACTOR.saturating_mul(log_bytes as u64).min(free / SPARE_PART)
+}
+
+/// The first entries that others lack.
+#[derive(Debug, Default)]
+pub struct Lacking {
+    /// Of each follower that is not away.
+    pub followers: Vec<u64>,
+    /// Of those that are prompt.
+    pub prompt: Vec<u64>,
+    /// Behind each snapshot that is being sent, or was just now.
+    pub cuts: Vec<u64>,
+}
+
+impl Lacking {
+    /// All of them.
+    pub fn all(&self) -> impl Iterator<Item = u64> {
+        self.followers.iter().chain(&self.cuts).copied()
+    }
 }
 
 /// How a log stands. All are indexes of entries.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::raft::inside::Inside;
-use crate::raft::retention::spare;
+use crate::raft::retention::{Lacking, spare};
 use crate::wal::Key;
 use crate::wal::log::Wal;
 
@@ -22,6 +22,8 @@ const START: Duration = Duration::from_secs(5);
 const GROWTH: u64 = 2;
 /// Or to so many times, where there is room to spare.
 const SPARE_GROWTH: u64 = 8;
+/// But not beyond so many entries: a restart takes the longer the more they are.
+const SPARE_ENTRIES: u64 = 1 << 19;
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);
 /// After a snapshot that could not be written.
@@ -50,8 +52,8 @@ impl Saving {
         Saving { since, covered, released, next_look, begins: now + START, task, cut_at: 0 }
     }
 
-    /// Looks whether a snapshot has come to the disk, and whether one should. `needed`: the first entry that each follower lacks.
-    pub async fn look(&mut self, inside: &Arc<Inside>, needed: &[u64], now: Instant) {
+    /// Looks whether a snapshot has come to the disk, and whether one should.
+    pub async fn look(&mut self, inside: &Arc<Inside>, lacking: &Lacking, now: Instant) {
         let Some((wal, key)) = inside.log.behind_it() else { return };
         if self.next_look.is_some_and(|at| now < at) {
             return;
@@ -65,11 +67,12 @@ impl Saving {
             }
         }
         self.cover(inside, wal, cut_at);
-        self.release(inside, (wal, key), needed);
+        self.release(inside, (wal, key), lacking);
         let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
         let grown = wal.written().saturating_sub(since);
         let (least, snapshots) = (inside.options.log_bytes, snapshot_bytes(inside));
         let roomy = (SPARE_GROWTH * snapshots).min(spare(least, wal.free()));
+        let roomy = if uncovered_entries(inside) < SPARE_ENTRIES { roomy } else { 0 };
         let is_long = grown > (least as u64).max(GROWTH * snapshots).max(roomy);
         if self.task.is_none() && now >= self.begins && is_long && wal.behind(key) > 0 {
             self.cut_at = wal.written();
@@ -88,12 +91,12 @@ impl Saving {
     }
 
     /// Lets the files go that the newest snapshot covers, but for those from which a follower can still catch up.
-    fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), needed: &[u64]) {
+    fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), lacking: &Lacking) {
         let Some(covered) = self.covered.filter(|_| self.covered > self.released) else { return };
         let (readable, most) = (wal.readable(key), spare(inside.options.log_bytes, wal.free()));
         let has_room = inside.log.takes_entries();
         let is_held = |index: &u64| has_room && readable.contains(index) && wal.since(key, *index) <= most;
-        let kept = needed.iter().copied().filter(is_held).fold(covered + 1, u64::min);
+        let kept = lacking.all().filter(is_held).fold(covered + 1, u64::min);
         if let Some(upto) = kept.checked_sub(1).filter(|upto| Some(*upto) > self.released) {
             self.released = Some(upto);
             wal.release(key, upto);
@@ -104,6 +107,17 @@ impl Saving {
 /// Bytes of the newest snapshots of all members on this node.
 fn snapshot_bytes(inside: &Inside) -> u64 {
     inside.members.read().values().map(|member| member.kept.newest_bytes()).sum()
+}
+
+/// Entries of all members on this node behind their newest snapshots.
+fn uncovered_entries(inside: &Inside) -> u64 {
+    let last = |member: &Inside| member.log.last().map_or(0, |id| id.index);
+    inside
+        .members
+        .read()
+        .values()
+        .map(|member| last(member).saturating_sub(member.kept.newest().unwrap_or(0)))
+        .sum()
 }
 
 /// Whether it is on the disk.

@@ -33,6 +33,8 @@ pub enum SnapshotBody {
     Cut(Cut, OwnedSemaphorePermit),
     /// All of one, received: the state it makes, and its file where snapshots are kept on disk.
     Received(Box<dyn Staged>, Option<Finished>),
+    /// No cut now: the machine has one for a file.
+    Busy,
     /// Only the fact that the log up to here could be had as a snapshot: openraft purges nothing else.
     Possible,
 }
@@ -210,10 +212,9 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         if self.applied.is_none() {
             return Ok(None); // Asked once at the start, when there is nothing to restore from.
         }
-        let body = self.kept.leave_to_send().and_then(|leave| {
+        let body = self.kept.leave_to_send().map(|leave| {
             let cut = self.machine.lock().snapshot();
-            self.kept.note_follower(cut.is_some());
-            Some(SnapshotBody::Cut(self.patient(cut?), leave))
+            cut.map_or(SnapshotBody::Busy, |cut| SnapshotBody::Cut(self.patient(cut), leave))
         });
         Ok(Some(Snapshot { meta: self.meta(), snapshot: body.unwrap_or(SnapshotBody::Possible) }))
     }
@@ -236,7 +237,7 @@ impl Iterator for Patient {
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.cut.size_hint().0, None)
+        (self.machine.try_lock().map_or(0, |_idle| self.cut.size_hint().0), None)
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
@@ -14,15 +14,13 @@ use tokio::sync::Notify;
 
 use crate::id::GroupId;
 use crate::keyspace::eviction::{Coldness, Policy};
+use crate::server::pressure::Pressure;
 use crate::shard::Shard;
 use crate::topology::view::View;
 
 /// Eviction begins this part of the limit below it, and goes as far again: writes find room while it is under way.
 const MARGIN_PART: u64 = 256;
 const MAX_MARGIN: u64 = 4 << 20;
-/// Writes wait at this part of the limit above it.
-const GRACE_PART: u64 = 64;
-const MAX_GRACE: u64 = 32 << 20;
 /// Evictions are divided among a node's shards as this coldest part of its evictable bytes is.
 const COLDEST_PART: u64 = 32;
 
@@ -48,15 +46,21 @@ pub struct Replica {
     pub coldness: Option<Coldness>,
 }
 
+/// Another node whose limit may be reached before this one's.
+pub struct Peer {
+    /// What holds of its last report.
+    pub report: Report,
+    /// Of its limit.
+    pub pressure: Arc<Pressure>,
+}
+
 /// What the request path shares with the task that evicts.
 #[derive(Default)]
 pub struct Budget {
-    /// Of the other nodes whose limits may be reached before this one's.
-    pub peers: ArcSwap<Vec<Report>>,
-    /// Bytes above a limit that has just been lowered at which writes do not wait yet. It shrinks as keys go.
-    pub leeway: AtomicU64,
-    /// Eviction gets nowhere: writes are refused instead of waiting.
-    pub is_stuck: AtomicBool,
+    /// Of this node's limit.
+    pub pressure: Pressure,
+    /// The other limits that hold here.
+    pub peers: ArcSwap<Vec<Peer>>,
     /// The task that evicts needs no wake-up.
     pub is_watched: AtomicBool,
     /// Wakes it.
@@ -74,6 +78,8 @@ pub struct Fill<'a> {
     pub used: u64,
     /// Its report; `None`: it is this node.
     pub peer: Option<&'a Report>,
+    /// Where writes wait for it.
+    pub pressure: &'a Pressure,
 }
 
 impl Fill<'_> {
@@ -81,11 +87,6 @@ impl Fill<'_> {
     pub fn to_evict(self) -> u64 {
         let margin = (self.limit / MARGIN_PART).min(MAX_MARGIN);
         if self.used > self.limit - margin { self.used - (self.limit - 2 * margin) } else { 0 }
-    }
-
-    /// Where writes wait for evictions.
-    pub fn hard_limit(self) -> u64 {
-        self.limit.saturating_add((self.limit / GRACE_PART).min(MAX_GRACE))
     }
 
     /// Whether that node has a replica of a shard of this one.
@@ -101,23 +102,30 @@ pub struct Replicas<'a> {
     pub shards: &'a BTreeMap<GroupId, Arc<Shard>>,
     /// The cluster; `None` in single-node mode.
     pub view: Option<&'a View>,
+    /// Theirs.
+    pub budget: &'a Budget,
 }
 
 impl<'a> Replicas<'a> {
-    /// How full this node is, whose limit is `limit`, and each of `peers`; only those with a limit.
-    pub fn fills(self, limit: u64, peers: &'a [Report]) -> impl Iterator<Item = Fill<'a>> {
+    /// How full this node is, whose limit is `limit`, unless that is 0, and each of `peers`.
+    pub fn fills(self, limit: u64, peers: &'a [Peer]) -> impl Iterator<Item = Fill<'a>> {
         let own = (limit > 0).then(|| {
             let used = self.shards.values().map(|shard| self.counted(shard, None)).sum();
-            Fill { limit, used, peer: None }
+            Fill { limit, used, peer: None, pressure: &self.budget.pressure }
         });
-        let of_peer = move |peer: &'a Report| {
+        let of_peer = move |Peer { report: peer, pressure }: &'a Peer| {
             let bytes = |(id, replica): (&GroupId, &Replica)| {
-                self.shards.get(id).map_or(replica.bytes, |shard| self.counted(shard, Some(peer)))
+                self.sizes(*id).map_or(replica.bytes, |shard| self.counted(shard, Some(peer)))
             };
             let used = peer.shards.iter().map(bytes).fold(0, u64::saturating_add);
-            Fill { limit: peer.limit, used, peer: Some(peer) }
+            Fill { limit: peer.limit, used, peer: Some(peer), pressure }
         };
-        own.into_iter().chain(peers.iter().filter(|peer| peer.limit > 0).map(of_peer))
+        own.into_iter().chain(peers.iter().map(of_peer))
+    }
+
+    /// The replica here that tells how large a shard is. One that is still to be built does not.
+    pub fn sizes(self, shard: GroupId) -> Option<&'a Arc<Shard>> {
+        self.shards.get(&shard).filter(|shard| shard.history.lineage() != 0)
     }
 
     /// What a shard counts for on this node, or on a peer. Slots on their way between two replicas of one node lie in both for a
@@ -125,9 +133,16 @@ impl<'a> Replicas<'a> {
     pub fn counted(self, shard: &Shard, peer: Option<&Report>) -> u64 {
         let bytes: i64 = shard.keyspace.databases().map(|keyspace| keyspace.usage().bytes).sum();
         let holds = |id| peer.map_or(self.shards.contains_key(id), |peer| peer.shards.contains_key(id));
-        let mut open = self.view.into_iter().flat_map(|view| &view.topology.migrations.open);
-        let is_doubled = open.any(|migration| migration.to == shard.id && holds(&migration.from));
-        (bytes - if is_doubled { shard.arrived.load(Relaxed) } else { 0 }).max(0) as u64
+        let open = self.view.into_iter().flat_map(|view| &view.topology.migrations.open);
+        let doubled = open.filter(|migration| migration.to == shard.id && holds(&migration.from)).find_map(
+            |migration| {
+                let (transfer, bytes) = *shard.arrived.lock();
+                let source = self.shards.get(&migration.from);
+                let is_over = source.map_or(shard, |source| source).ownership.has_come_to(transfer);
+                (transfer.migration == migration.id && !is_over).then_some(bytes)
+            },
+        );
+        (bytes - doubled.unwrap_or(0)).max(0) as u64
     }
 
     /// Whether a node has any key that the policy lets go.
@@ -150,11 +165,15 @@ impl Budget {
 
 /// Which part of a node's evictions falls to each of its keyspaces: the coldest keys go, wherever they are.
 pub fn shares<K: Copy + Ord>(keyspaces: &[(K, &Coldness)]) -> BTreeMap<K, f64> {
-    let mut groups: Vec<(u64, f64, K)> = (keyspaces.iter())
-        .flat_map(|(key, Coldness(groups))| groups.iter().map(|(score, bytes)| (*score, *bytes as f64, *key)))
-        .collect();
+    let groups = keyspaces.iter().flat_map(|(key, coldness)| {
+        coldness.groups.iter().map(|(score, bytes)| (*score, *bytes as f64, *key))
+    });
+    let mut groups: Vec<(u64, f64, K)> = groups.collect();
+    // Nodes whose policies differ cannot tell whose keys are colder: each keyspace gives by its size.
+    let is_comparable = keyspaces.windows(2).all(|pair| pair[0].1.first == pair[1].1.first);
+    let part = if is_comparable { COLDEST_PART } else { 1 };
     groups.sort_by_key(|(score, ..)| std::cmp::Reverse(*score));
-    let coldest = groups.iter().map(|(_, bytes, _)| bytes).sum::<f64>() / COLDEST_PART as f64;
+    let coldest = groups.iter().map(|(_, bytes, _)| bytes).sum::<f64>() / part as f64;
     let (mut shares, mut left) = (BTreeMap::new(), coldest);
     for (_, bytes, key) in groups {
         let taken = bytes.min(left);
@@ -170,38 +189,45 @@ pub fn shares<K: Copy + Ord>(keyspaces: &[(K, &Coldness)]) -> BTreeMap<K, f64> {
 mod tests {
     use super::*;
     use crate::keyspace::effect::Nobody;
+    use crate::keyspace::eviction::First;
     use crate::keyspace::locked::{Deadline, Needs};
     use crate::time::Clock;
 
     #[test]
     fn evictions_fall_to_whoever_has_the_coldest_keys() {
-        let (small_and_cold, large) = (Coldness(vec![(90, 25)]), Coldness(vec![(50, 1000), (10, 2175)]));
-        let shares = shares(&[(1, &small_and_cold), (2, &large), (3, &Coldness::default())]);
-        assert_eq!(shares, BTreeMap::from([(1, 0.25), (2, 0.75)]));
-        assert!(super::shares(&[(1, &Coldness(vec![(1, 0)]))]).is_empty());
+        let coldness = |first, groups: &[_]| Coldness { first, groups: groups.to_vec() };
+        let [small_and_cold, large, empty] = [&[(90, 25)][..], &[(50, 1000), (10, 2175)], &[]]
+            .map(|groups| coldness(First::LeastRecent, groups));
+        assert_eq!(shares(&[(1, &small_and_cold), (2, &large), (3, &empty)]), [(1, 0.25), (2, 0.75)].into());
+        assert!(shares(&[(1, &coldness(First::Random, &[(1, 0)]))]).is_empty());
+        let other = coldness(First::LeastFrequent, &[(1 << 60, 75)]);
+        assert_eq!(shares(&[(1, &small_and_cold), (2, &other)]), [(1, 0.25), (2, 0.75)].into());
     }
 
     #[test]
-    fn eviction_begins_just_below_the_limit_and_writes_wait_just_above() {
-        let fill = |used| Fill { limit: 25_600, used, peer: None };
-        assert_eq!([25_500, 25_501, 30_000].map(|used| fill(used).to_evict()), [0, 101, 4_600]);
-        assert_eq!(fill(0).hard_limit(), 26_000);
-        assert_eq!(Fill { limit: u64::MAX, ..fill(0) }.hard_limit(), u64::MAX);
+    fn eviction_begins_just_below_the_limit() {
+        let pressure = &Pressure::default();
+        let to_evict = |used| Fill { limit: 25_600, used, peer: None, pressure }.to_evict();
+        assert_eq!([25_500, 25_501, 30_000].map(to_evict), [0, 101, 4_600]);
     }
 
     #[test]
     fn a_peer_is_as_full_as_the_shards_are_here_and_as_it_says_of_others() {
         let shard = |id| (GroupId(id), Arc::new(Shard::new(GroupId(id), Arc::new(Nobody), Clock::System, 1)));
-        let shards = BTreeMap::from([shard(1), shard(2)]);
-        shards
-            .values()
-            .for_each(|shard| shard.lock(&Needs::Slot(0), 1).put_bytes(b"", b"v", Deadline::Never));
+        let shards = BTreeMap::from([shard(1), shard(2), shard(4)]);
+        for shard in shards.values().take(2) {
+            shard.history.begin(7);
+            shard.lock(&Needs::Slot(0), 1).put_bytes(b"", b"v", Deadline::Never);
+        }
         let each = shards[&GroupId(1)].keyspace.usage().bytes as u64;
-        let replica = |id| (GroupId(id), Replica { bytes: 7000, ..Replica::default() });
-        let peers =
-            [Report { limit: 9, obeys: false, shards: [replica(2), replica(3)].into() }, Report::default()];
-        let fills = Replicas { shards: &shards, view: None }.fills(5, &peers);
+        let held = [2, 3, 4].map(|id| (GroupId(id), Replica { bytes: 7000, ..Replica::default() }));
+        let peers = [Peer {
+            report: Report { limit: 9, obeys: false, shards: held.into() },
+            pressure: Arc::default(),
+        }];
+        let budget = &Budget::default();
+        let fills = Replicas { shards: &shards, view: None, budget }.fills(5, &peers);
         let fills: Vec<_> = fills.map(|fill| (fill.limit, fill.used, fill.holds(GroupId(1)))).collect();
-        assert_eq!(fills, [(5, 2 * each, true), (9, each + 7000, false)]);
+        assert_eq!(fills, [(5, 2 * each, true), (9, each + 2 * 7000, false)]);
     }
 }

@@ -29,6 +29,7 @@ pub mod outbox;
 pub mod pending;
 pub mod piece;
 pub mod place;
+pub mod pressure;
 pub mod publisher;
 mod reads;
 mod refused;

@@ -22,6 +22,9 @@ use crate::tracking::rings::Rings;
 use crate::tracking::segment::Touched;
 use crate::tracking::slots::Slots;
 
+/// Bytes of each invalidation log, however many share the budget: a few segments, or even who listens all the time is too late.
+const MIN_WINDOW: usize = 256 << 10;
+
 /// See the module's documentation.
 pub struct Observed {
     shard: GroupId,
@@ -127,7 +130,7 @@ impl Observer for Observed {
 /// Bytes to which each invalidation log may grow now.
 pub fn window(live: &Live, rings: &Rings) -> usize {
     let shared = || share::cap(live.window_memory(), rings.all().values().map(|ring| ring.extent().bytes));
-    live.invalidation_window_bytes.map_or_else(shared, |each| each as usize)
+    live.invalidation_window_bytes.map_or_else(|| shared().max(MIN_WINDOW), |each| each as usize)
 }
 
 fn touched(effect: &Effect) -> Touched<'_> {

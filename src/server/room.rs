@@ -1,7 +1,6 @@
 //! What a write meets when memory is short: it goes on, waits for evictions, or is refused. It never evicts itself.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_wire::args::Args;
@@ -18,7 +17,7 @@ use crate::keyspace::record::Record;
 use crate::keyspace::uses::Counting;
 use crate::keyspace::value::ValueRef;
 use crate::server::Server;
-use crate::server::budget::{Replicas, Report};
+use crate::server::budget::{Peer, Replicas};
 use crate::server::dispatch::{Dispatch, Step};
 use crate::shard::Shard;
 
@@ -85,9 +84,9 @@ impl Dispatch<'_> {
         }
     }
 
-    fn room_beside(&self, shard: &Shard, peers: &[Report]) -> Result<u64, Shortage> {
+    fn room_beside(&self, shard: &Shard, peers: &[Peer]) -> Result<u64, Shortage> {
         let (budget, policy) = (&self.server.budget, policy(self.maxmemory_policy));
-        let replicas = Replicas { shards: self.shards, view: self.view.as_deref() };
+        let replicas = Replicas { shards: self.shards, view: self.view.as_deref(), budget };
         let mut room = u64::MAX;
         for fill in replicas.fills(self.maxmemory, peers).filter(|fill| fill.holds(shard.id)) {
             let is_full = fill.to_evict() > 0;
@@ -95,9 +94,10 @@ impl Dispatch<'_> {
             if evicts {
                 budget.wake();
             }
-            let (limit, shortage) = match evicts && !budget.is_stuck.load(Relaxed) {
-                true => (fill.hard_limit().saturating_add(budget.leeway.load(Relaxed)), Shortage::Passing),
-                false => (fill.limit, Shortage::Lasting),
+            let (limit, shortage) = match fill.pressure.hard_limit(fill.limit).filter(|_| evicts || !is_full)
+            {
+                Some(hard) if policy.is_some() => (hard, Shortage::Passing),
+                _ => (fill.limit, Shortage::Lasting),
             };
             room = room.min(limit.checked_sub(fill.used).ok_or(shortage)?);
         }

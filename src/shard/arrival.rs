@@ -1,7 +1,5 @@
 //! What the machine does when its log says that slots come or go.
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::codec::Malformed;
@@ -41,7 +39,10 @@ impl Shard {
     /// Drops what a transfer has brought so far.
     fn refuse_transfer(&self, id: TransferId) {
         self.keyspace.vacate(self.ownership.refuse(id).iter());
-        self.arrived.store(0, Relaxed);
+        let mut arrived = self.arrived.lock();
+        if arrived.0 == id {
+            arrived.1 = 0;
+        }
     }
 }
 
@@ -78,10 +79,10 @@ impl ShardMachine {
         let Shard { ownership, keyspace, arrived, .. } = &*self.shard;
         let Some(staged) = ownership.join(id, number) else { return false };
         keyspace.vacate(staged.iter());
-        let before = keyspace.usage().bytes - if number == 0 { 0 } else { arrived.load(Relaxed) };
+        let before = keyspace.usage().bytes - if number == 0 { 0 } else { arrived.lock().1 };
         while !pieces.is_empty() {
             match self.take_one(entry.index, &mut pieces) {
-                Ok(Ok(())) => arrived.store(keyspace.usage().bytes - before, Relaxed),
+                Ok(Ok(())) => *arrived.lock() = (id, keyspace.usage().bytes - before),
                 Ok(Err(Malformed)) => {
                     self.shard.refuse_transfer(id);
                     return false;

@@ -33,13 +33,12 @@ pub mod unit;
 pub mod waiters;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::id::GroupId;
+use crate::id::{GroupId, TransferId};
 use crate::keyspace::Keyspace;
 use crate::keyspace::databases::Databases;
 use crate::keyspace::effect::{Audience, Nobody};
@@ -71,8 +70,8 @@ pub struct Shard {
     pub stamp: Arc<Stamper>,
     /// How writes go through the group's log; none in single-node mode, and none yet while the group is starting.
     proposer: ArcSwapOption<Proposer>,
-    /// Bytes that the last transfer of slots has brought.
-    pub arrived: AtomicI64,
+    /// The last transfer that has brought slots, and how many bytes.
+    pub arrived: Mutex<(TransferId, i64)>,
     /// Who waits for elements of its keys.
     pub waiters: Waiters,
     /// A single node's further databases.
@@ -98,7 +97,7 @@ impl Shard {
             departure: Mutex::default(),
             stamp: Arc::new(Stamper::new(clock, seed)),
             proposer: ArcSwapOption::empty(),
-            arrived: AtomicI64::new(0),
+            arrived: Mutex::default(),
             waiters: Waiters::default(),
             databases: Databases::default(),
         }

@@ -9,8 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::keyspace::effect::Change;
 use crate::keyspace::eviction::Victim;
-use crate::keyspace::locked::Needs;
-use crate::keyspace::uses::Counting;
+use crate::keyspace::locked::{Execution, Needs};
 use crate::keyspace::{FETCHED_AT_ONCE, prefetch_keys};
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, Occasion, PieceReply};
@@ -81,6 +80,8 @@ impl Shard {
                     continue; // Its next owner will see to it.
                 }
                 let mut locked = self.lock_for(&Needs::Slot(slot), occasion);
+                locked.execution =
+                    if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
                 let gone = match cause {
                     Cause::Expiry => locked.expire(key).then_some(Change::Expired),
                     Cause::Eviction(version) => locked.evict(key, version),
@@ -93,9 +94,6 @@ impl Shard {
                     changed(key, cause);
                 }
             }
-        }
-        if evicted > 0 && keyspace.uses.counting() == Counting::Adaptive {
-            keyspace.uses.ghosts.fit(keyspace.usage());
         }
         if occasion.repeated.is_none() {
             self.observer.removed(Change::Expired, expired);

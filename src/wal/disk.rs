@@ -11,7 +11,7 @@ use std::sync::Arc;
 #[cfg(target_os = "linux")]
 use nix::errno::Errno;
 #[cfg(target_os = "linux")]
-use nix::fcntl::{FallocateFlags, fallocate};
+use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::sys::statvfs::statvfs;
 
 /// A directory of files. Each call blocks until it is done.
@@ -63,6 +63,8 @@ pub trait DiskFile: Send + Sync {
     fn truncate(&self, length: u64) -> io::Result<()>;
     /// Makes what was written outlast a power loss (fdatasync).
     fn sync(&self) -> io::Result<()>;
+    /// Says that what is on the disk of it need not stay in memory.
+    fn uncache(&self) {}
 }
 
 /// A real directory.
@@ -155,5 +157,11 @@ impl DiskFile for File {
 
     fn sync(&self) -> io::Result<()> {
         self.sync_data()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn uncache(&self) {
+        // Advice: nothing depends on it.
+        let _ = posix_fadvise(self, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
 }

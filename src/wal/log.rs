@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
 
 use crate::wal::disk::Disk;
 use crate::wal::entries::Reader;
@@ -27,6 +28,9 @@ pub const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// A disk that takes longer for the last flush is given up.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The newest segments stay in the page cache, for a restart and for followers that lag. The older ones leave it: the log would
+/// otherwise take fresh memory for every byte it writes, a gigabyte of it, which a container counts.
+const CACHED_SEGMENTS: usize = 3;
 /// The next segment is zeroed in pieces of this size.
 const ZEROS: usize = 1 << 20;
 
@@ -43,7 +47,7 @@ struct Shared {
     wake: Notify,
     condition: watch::Sender<Condition>,
     closed: AtomicBool,
-    /// Bytes that were free on the disk at the last flush; as many as there are numbers if that is not known.
+    /// Bytes that were free on the disk a moment ago; as many as there are numbers if that is not known.
     free: AtomicU64,
 }
 
@@ -289,6 +293,16 @@ impl Shared {
         waiting.into_iter().for_each(|done| done(Err(io::Error::other(failed.clone()))));
     }
 
+    /// Lets the old segments behind number `done` leave the page cache.
+    fn uncache(&self, done: &mut u64) {
+        let numbers = if self.disk.blocks() { self.writer.lock().ledger.numbers() } else { Vec::new() };
+        let (old, from) = (&numbers[..numbers.len().saturating_sub(CACHED_SEGMENTS)], *done);
+        for number in old.iter().filter(|number| **number > from) {
+            self.disk.open(&name(*number)).iter().for_each(|file| file.uncache());
+            *done = *number;
+        }
+    }
+
     fn tidy_up(&self) {
         let unneeded = self.writer.lock().take_unneeded();
         for number in unneeded {
@@ -299,7 +313,6 @@ impl Shared {
                 return self.fail(format!("{} cannot be removed: {error}", name(number)));
             }
         }
-        self.free.store(self.disk.free().unwrap_or(u64::MAX), Ordering::Relaxed);
         let wanted = self.writer.lock().unprepared();
         if let Some((disk, called, size)) = wanted {
             // Without room for it the log goes on in a file that grows.
@@ -329,7 +342,15 @@ pub struct Flusher(Arc<Shared>);
 impl Flusher {
     /// Runs until the last handle of the log is gone.
     pub async fn run(self) {
+        // What an earlier process has left is about to be read.
+        let (mut next_look, mut uncached) =
+            (Instant::now(), self.0.writer.lock().ledger.numbers().pop().unwrap_or(0));
         while !self.0.closed.load(Ordering::Acquire) {
+            if Instant::now() >= next_look {
+                next_look = Instant::now() + FLUSH_INTERVAL;
+                self.0.free.store(self.0.disk.free().unwrap_or(u64::MAX), Ordering::Relaxed);
+                self.0.uncache(&mut uncached);
+            }
             let full = *self.0.condition.borrow() == Condition::Full;
             let pause = if full { RETRY_INTERVAL } else { FLUSH_INTERVAL };
             let woken = tokio::time::timeout(pause, self.0.wake.notified()).await;

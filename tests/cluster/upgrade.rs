@@ -80,6 +80,26 @@ fn a_rolling_upgrade_from_version_3_has_no_errors_either() {
     upgrade_under_load(3, &new, "-ERR Invalid stream ID");
 }
 
+#[test]
+fn a_full_cache_goes_on_evicting_through_an_upgrade_from_version_4() {
+    let flags = [&PATIENT[..], &["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"]].concat();
+    let mut cluster = Cluster::of_version(Some(4), NODES, "upgrade-full", &flags);
+    cluster.version = None;
+    let value = "x".repeat(20_000);
+    for n in 0..=NODES {
+        (0..300).for_each(|key| assert_eq!(cluster.ask(&["SET", &format!("{n}:{key}"), &value]), "+OK"));
+        cluster.has_equal_copies();
+        if n < NODES {
+            cluster.stop(n);
+            cluster.run(n);
+            cluster.serves();
+        }
+    }
+    assert!(ask(cluster.ports[0], &["CLUSTER", "INFO"]).unwrap().contains("cluster_version:5"));
+    assert!((0..NODES).all(|n| !cluster.log(n).contains("a newer version")));
+    assert_eq!(cluster.ask(&["EXISTS", "0:0"]), ":0");
+}
+
 /// `new` is a request that gets the `refusal` until the last node is upgraded.
 fn upgrade_under_load(from: u16, new: &[&str], refusal: &str) {
     let mut cluster = Cluster::of_version(Some(from), NODES, &format!("upgrade-{from}"), &PATIENT);

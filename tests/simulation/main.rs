@@ -13,6 +13,7 @@ mod client;
 mod entropy;
 mod faults;
 mod feeding;
+mod full;
 mod invariants;
 mod machines;
 mod messages;

@@ -47,6 +47,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::feeding::{Followed, Stream};
+use crate::full;
 use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
 use crate::machines::Machines;
@@ -55,8 +56,8 @@ use crate::server::{Fault, Server, serve};
 
 /// Nodes, and shards, and copies of each.
 pub const NODES: usize = 3;
-/// Small, so that a node that was away for a second gets a snapshot.
-const LOG_BYTES: usize = 16 << 10;
+/// Small, so that a node that was away for a second gets entries out of the files, or a snapshot.
+const LOG_BYTES: usize = 8 << 10;
 /// Longer than anybody is away while no acknowledged write may be lost.
 pub const MISSING_COPIES: Duration = Duration::from_secs(8);
 const UPKEEP: Duration = Duration::from_millis(100);
@@ -107,7 +108,7 @@ impl Node {
         let started = runtime.block_on(async {
             let start = Instant::now();
             let clock = setup.machines.clock(setup.node);
-            let rooms = Rooms::new();
+            let rooms = Rooms::new(&full::configuration(setup.seed, setup.node));
             let hosted = Hosted::new(rooms.observers(), clock, seed);
             let options = options(setup, seed);
             let cluster = Arc::new(Cluster::start(options, factory(setup, &hosted)).await?);
@@ -202,8 +203,9 @@ struct Rooms {
 }
 
 impl Rooms {
-    fn new() -> Rooms {
-        let config = Arc::new(Config::from_text("simulation", CONFIG).unwrap());
+    fn new(configuration: &str) -> Rooms {
+        let config =
+            Arc::new(Config::from_text("simulation", &format!("{CONFIG}\n{configuration}")).unwrap());
         let (metrics, rings) = (Arc::<Metrics>::default(), Arc::default());
         let invalidation = Arc::new(Invalidation::new(config.clone()));
         let (publisher, _) = Publisher::new(config.clone(), metrics.clone(), false);
@@ -318,6 +320,7 @@ async fn upkeep(server: Arc<Server>) {
     loop {
         sleep(UPKEEP).await;
         vouching.look(&server.whole);
+        server.whole.count_uses();
         begin_histories(&server.whole);
         limit_logs(&server.whole.context, begun.elapsed());
     }

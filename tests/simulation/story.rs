@@ -9,6 +9,7 @@ use slotcast::topology::migrations::State;
 use crate::client::Client;
 use crate::entropy;
 use crate::faults::Faults;
+use crate::full;
 use crate::invariants::health::{PATIENCE, recover};
 use crate::invariants::linearizable::Pair;
 use crate::invariants::staleness::{Counts, Weather};
@@ -60,7 +61,8 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
         world.spawn(follow(near.clone(), seed));
         world.spawn(keep_using(near.clone(), client(40 + near.number), records.clone(), stop.clone()))
     });
-    let clients: Vec<_> = workers.chain(readers).chain(users).collect();
+    let filler = full::is_full(seed).then(|| world.spawn(full::fill(client(50), stop.clone())));
+    let clients: Vec<_> = workers.chain(readers).chain(users).chain(filler).collect();
 
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
@@ -81,6 +83,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     world.step_until(CALM.max(heard_all.saturating_sub(world.now)), |_| false);
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
+    let evicted = full::check(world, seed);
     stop.store(true, Ordering::Relaxed);
     let mut idle = Vec::new();
     for client in clients {
@@ -97,7 +100,11 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     acknowledged::check(world, &records, seed);
     replicas::check(world);
     owners::check(world);
-    linearizable::check(&records, &Pair { mended, skew: faults.skew }, &world.trace);
+    linearizable::check(
+        &records,
+        &Pair { mended, skew: faults.skew, evicts: full::is_full(seed) },
+        &world.trace,
+    );
 
     let outage = match world.durability() {
         Durability::Quorum => outage::tell(world, seed, &records, &caches)?,
@@ -107,7 +114,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     let ((calls, unknown), (installed, compared)) = (records.counts(), world.replicas.counts());
     Some(format!(
         "{} faults, {}, {calls} calls ({unknown} without an answer), {} leaderships, {installed} snapshots, \
-         {compared} digests, {tracked} tracked values, {near} near, {}, healthy after {recovery} ms, {after}, {outage}",
+         {evicted} evicted, {compared} digests, {tracked} tracked values, {near} near, {}, healthy after {recovery} ms, {after}, {outage}",
         faults.count,
         migrated(world),
         world.leaders.count(),

@@ -19,6 +19,8 @@ use slotcast_verify::linearizability::Call;
 pub const OBJECTS: usize = 8;
 /// Clients; each has a slot of its own for writes that are never overwritten.
 pub const CLIENTS: usize = 6;
+/// Hash tags of the keys that fill a [full](crate::full) cache.
+pub const FILLER_TAGS: usize = 9;
 /// Between two operations of a client (ms), at most.
 const THINK: u64 = 20;
 /// Times to live (ms).
@@ -76,6 +78,11 @@ fn kept_key(client: usize, number: i64) -> String {
     format!("{{kept{client}}}{number}")
 }
 
+/// One of the keys that fill a full cache.
+pub fn filler_key(tag: usize, number: usize) -> String {
+    format!("{{filler{tag}}}{number}")
+}
+
 /// A write to a client's own slot; all of these slots together are in all shards.
 pub fn probe(client: usize) -> Request {
     Request::Commands(vec![command(&["SET", &kept_key(client, -1), "probe"])])
@@ -84,6 +91,7 @@ pub fn probe(client: usize) -> Request {
 /// All slots that ever hold keys.
 pub fn slots() -> Vec<u16> {
     let objects = (0..OBJECTS).map(|object| key(object, 0));
+    let objects = objects.chain((0..FILLER_TAGS).map(|tag| filler_key(tag, 0)));
     objects.chain((0..CLIENTS).map(|client| kept_key(client, 0))).map(|key| slot_of(key.as_bytes())).collect()
 }
 

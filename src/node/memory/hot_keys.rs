@@ -31,6 +31,8 @@ const USES_SERVICE: u8 = 7;
 const PACE: Duration = Duration::from_millis(100);
 /// Records that a node looks at in a step: a third of a millisecond's work, and at worst as much again for each receiver.
 const SWEPT_AT_ONCE: usize = 1 << 14;
+/// Steps from the beginning of one sweep to that of the next, at least: a small cache would send its hot keys all the time.
+const STEPS_A_SWEEP: u32 = 10;
 /// Messages that wait to be taken in; further ones are dropped.
 const MAX_WAITING: usize = 64;
 
@@ -41,6 +43,8 @@ struct Sweeps {
     leader: Option<NodeId>,
     /// The sweep under way, and whether it sends all uses.
     current: Option<(Position, bool)>,
+    /// Steps until the next may begin.
+    rest: u32,
 }
 
 /// Sends and receives, for ever.
@@ -87,9 +91,10 @@ fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<GroupId, Sweeps>) {
             && std::mem::replace(&mut sweeps.leader, leader).is_some_and(|last| Some(last) != leader)
         {
             sweeps.current = Some((Position::default(), true));
-        } else if sweeps.current.is_none() && shard.keyspace.uses.take_unshared() {
-            sweeps.current = Some((Position::default(), false));
+        } else if sweeps.current.is_none() && sweeps.rest == 0 && shard.keyspace.uses.take_unshared() {
+            (sweeps.current, sweeps.rest) = (Some((Position::default(), false)), STEPS_A_SWEEP);
         }
+        sweeps.rest = sweeps.rest.saturating_sub(1);
     }
     let budget = SWEPT_AT_ONCE / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
     for ((id, shard), sweeps) in shards.iter().zip(sweeps.values_mut()) {

@@ -17,6 +17,7 @@ use crate::bus::Bus;
 use crate::bus::call::{Lane, Peer};
 use crate::id::NodeId;
 use crate::server::budget::Report;
+use crate::server::pressure::Pressure;
 use crate::topology::view::View;
 
 /// The bus's service number.
@@ -26,12 +27,29 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// Reports that wait to be taken, one a node; those of further nodes are dropped.
 const MAX_WAITING: usize = 4096;
 
+/// The last report of a node.
+pub struct Heard {
+    /// Whose it is.
+    pub node: NodeId,
+    /// What it says.
+    pub report: Report,
+    /// Of that node's limit, as long as it has one.
+    pub pressure: Arc<Pressure>,
+    at: Instant,
+}
+
+impl Heard {
+    /// Whether the node has stopped reporting.
+    pub fn is_silent(&self, now: Instant) -> bool {
+        now - self.at >= SILENCE
+    }
+}
+
 /// One node's end.
 pub struct Reports {
     bus: Bus,
     waiting: Arc<Mutex<BTreeMap<NodeId, Bytes>>>,
-    /// The last of each node, and when it came.
-    heard: BTreeMap<NodeId, (Report, Instant)>,
+    heard: BTreeMap<NodeId, Heard>,
 }
 
 impl Reports {
@@ -55,8 +73,12 @@ impl Reports {
     pub fn receive(&mut self, view: &View, now: Instant) -> bool {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         let has_news = !waiting.is_empty();
-        let read = |(from, body): (NodeId, Bytes)| Some((from, (serde_json::from_slice(&body).ok()?, now)));
-        self.heard.extend(waiting.into_iter().filter_map(read));
+        for (node, body) in waiting {
+            let Ok(report) = serde_json::from_slice::<Report>(&body) else { continue };
+            let before = self.heard.remove(&node).filter(|heard| heard.report.limit > 0);
+            let pressure = before.map(|heard| heard.pressure).unwrap_or_default();
+            self.heard.insert(node, Heard { node, report, pressure, at: now });
+        }
         self.heard.retain(|node, _| view.topology.nodes.contains_key(node));
         has_news
     }
@@ -64,12 +86,12 @@ impl Reports {
     /// A silent node's limit still holds, or it would come back to more than it can take. But an operator who changes
     /// `maxmemory` while it is away means the nodes that are there.
     pub fn forget_silent(&mut self, now: Instant) {
-        self.heard.retain(|_, (_, at)| now - *at < SILENCE);
+        self.heard.retain(|_, heard| !heard.is_silent(now));
     }
 
-    /// The last report of each node, and whether that node is silent.
-    pub fn heard(&self, now: Instant) -> impl Iterator<Item = (NodeId, &Report, bool)> {
-        self.heard.iter().map(move |(node, (report, at))| (*node, report, now - *at >= SILENCE))
+    /// The last report of each node.
+    pub fn heard(&self) -> impl Iterator<Item = &Heard> {
+        self.heard.values()
     }
 
     /// Sends this node's to all that have a replica of one of its shards.

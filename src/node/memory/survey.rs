@@ -12,13 +12,16 @@ use tokio::time::Instant;
 use crate::bus::Bus;
 use crate::id::GroupId;
 use crate::keyspace::eviction::Coldness;
-use crate::node::memory::reports::Reports;
-use crate::server::budget::{Budget, Fill, Replica, Replicas, Report, shares};
+use crate::node::memory::reports::{Heard, Reports};
+use crate::server::budget::{Budget, Fill, Peer, Replica, Replicas, Report, shares};
+use crate::topology::view::View;
 
 /// Between two surveys while keys are evicted: a cache may turn over in a fraction of a second.
 const OFTEN: Duration = Duration::from_millis(20);
 /// While none are.
 const SELDOM: Duration = Duration::from_millis(500);
+/// A silent node is taken to have been at most so full.
+const SILENT_FILL: f64 = 0.98;
 
 /// A shard, and which of its databases.
 pub type Database = (GroupId, u32);
@@ -45,10 +48,10 @@ impl Survey {
     }
 
     /// Takes in what other nodes have said.
-    pub fn listen(&mut self, replicas: Replicas<'_>, budget: &Budget, now: Instant) {
+    pub fn listen(&mut self, replicas: Replicas<'_>, now: Instant) {
         if self.reports.as_mut().zip(replicas.view).is_some_and(|(reports, view)| reports.receive(view, now))
         {
-            self.conclude(replicas, budget, now);
+            self.conclude(replicas, now);
         }
     }
 
@@ -57,17 +60,15 @@ impl Survey {
         self.made = None;
     }
 
-    /// Whether it is time for another, on a node with this limit. While no node has one, none is needed.
+    /// Whether it is time for another, on a node with this limit. While no node has one, none is needed; but a peer that keeps
+    /// to one may have missed that this node has none any more.
     pub fn is_due(&self, limit: u64, budget: &Budget, evicts: bool, now: Instant) -> bool {
+        let mut heard = self.reports.iter().flat_map(Reports::heard);
+        let is_needed = limit > 0
+            || !budget.peers.load().is_empty()
+            || heard.any(|heard| !heard.is_silent(now) && heard.report.obeys);
         let pause = if evicts { OFTEN } else { SELDOM };
-        let is_needed = limit > 0 || !budget.peers.load().is_empty() || self.has_obeying_peer(now);
         limit != self.limit || is_needed && self.made.is_none_or(|made| made + pause <= now)
-    }
-
-    /// Whether a peer keeps to some node's limit. It may have missed that this one has none any more.
-    fn has_obeying_peer(&self, now: Instant) -> bool {
-        let mut heard = self.reports.iter().flat_map(|reports| reports.heard(now));
-        heard.any(|(_, report, is_silent)| !is_silent && report.obeys)
     }
 
     /// Makes one of what was sampled, and tells the other nodes.
@@ -75,21 +76,20 @@ impl Survey {
         &mut self,
         (limit, coldness): (u64, BTreeMap<Database, Coldness>),
         replicas: Replicas<'_>,
-        budget: &Budget,
         now: Instant,
     ) {
         if limit != self.limit {
             self.reports.iter_mut().for_each(|reports| reports.forget_silent(now));
         }
         (self.made, self.limit, self.coldness) = (Some(now), limit, coldness);
-        self.conclude(replicas, budget, now);
+        self.conclude(replicas, now);
         let Some((reports, view)) = self.reports.as_ref().zip(replicas.view) else { return };
         let shards = replicas.shards.iter().map(|(id, shard)| {
             let (share, coldness) = (self.own_share((*id, 0)), self.coldness.get(&(*id, 0)).cloned());
             (*id, Replica { bytes: replicas.counted(shard, None), share, coldness })
         });
-        reports
-            .send(view, &Report { limit, obeys: !budget.peers.load().is_empty(), shards: shards.collect() });
+        let obeys = !replicas.budget.peers.load().is_empty();
+        reports.send(view, &Report { limit, obeys, shards: shards.collect() });
     }
 
     /// The part of a node's evictions that falls to a keyspace here.
@@ -105,40 +105,47 @@ impl Survey {
     }
 
     /// Works out the shares and the peers' limits anew.
-    fn conclude(&mut self, replicas: Replicas<'_>, budget: &Budget, now: Instant) {
+    fn conclude(&mut self, replicas: Replicas<'_>, now: Instant) {
         let mut known: Vec<_> =
             self.coldness.iter().map(|(database, coldness)| (*database, coldness)).collect();
         let Some((reports, view)) = self.reports.as_ref().zip(replicas.view) else {
             self.shares = shares(&known);
             return;
         };
-        for (node, report, _) in reports.heard(now).filter(|(.., is_silent)| !is_silent) {
+        for Heard { node, report, .. } in reports.heard().filter(|heard| !heard.is_silent(now)) {
             // A shard without a leader evicts nothing, so the others have to.
-            let is_led = |id: &GroupId| replicas.shards.contains_key(id) && view.leader(*id) == Some(node);
+            let is_led = |id: &GroupId| replicas.shards.contains_key(id) && view.leader(*id) == Some(*node);
             let led = report.shards.iter().filter(|(id, _)| is_led(id));
             known.extend(led.filter_map(|(id, replica)| Some(((*id, 0), replica.coldness.as_ref()?))));
         }
         self.shares = shares(&known);
-        let peers =
-            reports.heard(now).filter(|(_, report, _)| report.limit > 0).map(|(node, report, is_silent)| {
-                let has_replica =
-                    |id| view.topology.shards.get(id).is_some_and(|shard| shard.copies.contains_key(&node));
-                let held = report.shards.iter().filter(|(id, _)| has_replica(*id));
-                // The shares of a silent node are out of date: it cannot see that they have been evicted.
-                let its_own =
-                    known.iter().copied().filter(|((id, _), _)| is_silent && report.shards.contains_key(id));
-                let own = shares(&Vec::from_iter(its_own));
-                let replica = |(id, replica): (&GroupId, &Replica)| {
-                    let share =
-                        if is_silent { own.get(&(*id, 0)).copied().unwrap_or(0.0) } else { replica.share };
-                    (*id, Replica { bytes: replica.bytes, share, coldness: None })
-                };
-                Report { shards: held.map(replica).collect(), ..*report }
-            });
-        let is_implied = |peer: &Report| {
-            (1..=peer.limit).contains(&self.limit)
-                && peer.shards.keys().all(|id| replicas.shards.contains_key(id))
+        let is_implied = |Peer { report, .. }: &Peer| {
+            (1..=report.limit).contains(&self.limit)
+                && report.shards.keys().all(|id| replicas.sizes(*id).is_some())
         };
-        budget.peers.store(Arc::new(peers.filter(|peer| !is_implied(peer)).collect()));
+        let limited = reports.heard().filter(|heard| heard.report.limit > 0);
+        let peers = limited.map(|heard| peer(heard, view, &known, now)).filter(|peer| !is_implied(peer));
+        replicas.budget.peers.store(Arc::new(peers.collect()));
     }
+}
+
+/// What holds of another node's report now.
+fn peer(heard: &Heard, view: &View, known: &[(Database, &Coldness)], now: Instant) -> Peer {
+    let has_replica =
+        |id| view.topology.shards.get(id).is_some_and(|shard| shard.copies.contains_key(&heard.node));
+    let held = heard.report.shards.iter().filter(|(id, _)| has_replica(*id));
+    let mut shards: BTreeMap<_, _> =
+        held.map(|(id, replica)| (*id, Replica { coldness: None, ..*replica })).collect();
+    if heard.is_silent(now) {
+        // It cannot see evictions any more: its last shares, and an excess that it had, would be made up for again and again.
+        let shares =
+            shares(&Vec::from_iter(known.iter().copied().filter(|((id, _), _)| shards.contains_key(id))));
+        let bytes: f64 = shards.values().map(|replica| replica.bytes as f64).sum();
+        let scale = (SILENT_FILL * heard.report.limit as f64 / bytes).min(1.0);
+        for (id, replica) in &mut shards {
+            replica.share = shares.get(&(*id, 0)).copied().unwrap_or(0.0);
+            replica.bytes = (replica.bytes as f64 * scale) as u64;
+        }
+    }
+    Peer { report: Report { shards, ..heard.report }, pressure: heard.pressure.clone() }
 }

@@ -1,9 +1,11 @@
 //! What the process's memory is taken by, part by part: for INFO, MEMORY STATS and `/metrics`.
 //!
-//! Each part is counted by whoever holds it. What is left of the resident memory is the allocator's: blocks that are free, and
-//! small things that nobody counts.
+//! Each part is counted by whoever holds it. What is left of the resident memory are small things that nobody counts: stacks,
+//! the bus's buffers, scripts.
 
 use std::sync::atomic::Ordering::Relaxed;
+
+use tikv_jemalloc_ctl::{epoch, stats};
 
 use crate::keyspace::Keyspace;
 use crate::session::context::Context;
@@ -31,6 +33,7 @@ pub fn parts(context: &Context, vitals: &Vitals) -> Vec<Part> {
     };
     let log = context.groups.load().values().map(|group| group.log_memory() as u64).sum();
     let invalidations = context.rings.all().values().map(|ring| ring.extent().bytes as u64).sum();
+    let [allocated, active, resident] = allocator().unwrap_or_default().map(|bytes| bytes as u64);
     let part = |field, statistic, label, bytes| Part { field, statistic, label, bytes };
     vec![
         part("used_memory_dataset", "dataset.bytes", "keys", context.used_memory()),
@@ -42,7 +45,15 @@ pub fn parts(context: &Context, vitals: &Vitals) -> Vec<Part> {
         part("mem_invalidation_log", "invalidation.log", "invalidation_log", invalidations),
         part("mem_tracking_table", "tracking.table", "tracking_table", context.tracked.memory() as u64),
         part("mem_clients_normal", "clients.normal", "clients", context.clients.held()),
+        part("allocator_frag_bytes", "allocator-fragmentation.bytes", "allocator_gaps", active.saturating_sub(allocated)),
+        part("allocator_rss_bytes", "allocator-rss.bytes", "allocator_reserve", resident.saturating_sub(active)),
         part("used_memory_startup", "startup.allocated", "startup", context.metrics.startup_memory.load(Relaxed)),
         part("mem_code", "code.bytes", "code", vitals.resident_files),
     ]
+}
+
+/// Bytes in use, in pages that are in use, and in all that the allocator has: also free pages and its own tables.
+fn allocator() -> tikv_jemalloc_ctl::Result<[usize; 3]> {
+    epoch::advance()?;
+    Ok([stats::allocated::read()?, stats::active::read()?, stats::resident::read()?])
 }

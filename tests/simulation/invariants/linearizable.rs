@@ -78,6 +78,8 @@ pub struct Pair {
     pub mended: u64,
     /// Clocks are wrong by so much (ms), at most.
     pub skew: u64,
+    /// Keys with a deadline may be evicted before it.
+    pub evicts: bool,
 }
 
 /// Deadlines are whole milliseconds, and so is this simulation's time.
@@ -101,7 +103,7 @@ impl Pair {
         if timed.invoked <= latest.saturating_add(self.late(timed.invoked) + 2 * self.skew) {
             views.push(*state);
         }
-        if timed.returned.saturating_add(SLACK + 2 * self.skew) >= earliest {
+        if self.evicts || timed.returned.saturating_add(SLACK + 2 * self.skew) >= earliest {
             let mut expired = *state;
             expired[field] = None;
             views.push(expired);

@@ -1,0 +1,62 @@
+//! A full cache: in every fifth run the nodes have little memory, one less than the others, and a client keeps filling it.
+//!
+//! The policy is a volatile one, so keys without a deadline must stay whatever happens, also those that have just lost theirs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rand::Rng;
+
+use crate::client::Client;
+use crate::messages::Request;
+use crate::workload::{FILLER_TAGS, command, filler_key};
+use crate::world::World;
+
+/// Each node's `maxmemory`.
+const LIMITS: [u64; 3] = [64 << 10, 48 << 10, 64 << 10];
+/// Keys of a hash tag. So few that their table's size does not depend on its random seed, and a run replays.
+const KEYS_A_TAG: usize = 7;
+const VALUE_BYTES: usize = 1500;
+/// Short enough to be over when the run is at rest (ms).
+const TTL: &str = "400";
+/// Between two writes (ms), at most.
+const THINK: u64 = 4;
+
+/// Whether a run has this setting.
+pub fn is_full(seed: u64) -> bool {
+    seed % 5 == 4
+}
+
+/// What it adds to a node's configuration.
+pub fn configuration(seed: u64, node: usize) -> String {
+    let policy = ["volatile-adaptive", "volatile-lru", "volatile-ttl"][seed as usize / 15 % 3];
+    if is_full(seed) {
+        format!("maxmemory {}\nmaxmemory-policy {policy}", LIMITS[node])
+    } else {
+        String::new()
+    }
+}
+
+/// Writes until told to stop.
+pub async fn fill(mut client: Client, stop: Arc<AtomicBool>) -> Client {
+    let value = "x".repeat(VALUE_BYTES);
+    while !stop.load(Ordering::Relaxed) {
+        client.pause(THINK).await;
+        let tag = client.rng.random_range(0..FILLER_TAGS);
+        let keys = [(); 3].map(|()| filler_key(tag, client.rng.random_range(0..KEYS_A_TAG)));
+        let writes = keys.iter().map(|key| command(&["SET", key, &value, "PX", TTL]));
+        client.request(&Request::Commands(writes.collect())).await;
+    }
+    client
+}
+
+/// In calm weather every node is within the lowest limit, but for writes under way; how many keys were evicted.
+pub fn check(world: &World, seed: u64) -> u64 {
+    let contexts = || world.nodes().iter().flatten().map(|node| &node.server.whole.context);
+    let evicted = contexts().map(|context| context.metrics.evicted_keys.count()).max().unwrap_or(0);
+    let used = contexts().map(|context| context.used_memory()).max().unwrap_or(0);
+    if is_full(seed) != (evicted > 0) || is_full(seed) && used > LIMITS[1] * 5 / 4 {
+        world.trace.violation(format!("{evicted} keys are evicted, and a node holds {used} bytes"));
+    }
+    evicted
+}
