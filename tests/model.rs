@@ -10,6 +10,7 @@ use slotcast::command::execute::execute;
 use slotcast::command::needs::needs;
 use slotcast::keyspace::Keyspace;
 use slotcast::keyspace::cut::cut;
+use slotcast::keyspace::deadlines::TICK;
 use slotcast::keyspace::effect::{Effect, Everybody};
 use slotcast::keyspace::expiry::lapsed;
 use slotcast::keyspace::locked::{Locked, Needs};
@@ -431,6 +432,9 @@ proptest! {
             prop_assert_eq!(digest(&server.keyspace, slot), digest(&replica.keyspace, slot));
         }
 
+        // Deadlines are collected by whole ticks.
+        let rest_of_the_tick = Step::Wait(TICK - server.now % TICK);
+        prop_assert_eq!(model.step(&rest_of_the_tick), Ok(server.step(&rest_of_the_tick).0));
         server.step(&Step::Sweep);
         let usage = server.keyspace.usage();
         prop_assert_eq!(usage.keys as usize, model.keys.len());

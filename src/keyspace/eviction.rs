@@ -58,6 +58,15 @@ impl Policy {
     }
 }
 
+/// Why a key is to be removed.
+#[derive(Clone, Copy, Debug)]
+pub enum Cause {
+    /// If it is past its deadline; or of its elements those that are.
+    Expiry,
+    /// Memory is short; only if it still has this version, where one is named.
+    Eviction(Option<u32>),
+}
+
 /// A key that is to be evicted, unless it has changed since it was chosen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Victim {

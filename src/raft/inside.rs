@@ -149,20 +149,22 @@ impl Inside {
     }
 
     /// Writes a cut of the machine, made as soon as it can be had, to disk; the last index in it. Begins again if a
-    /// follower needs one meanwhile: there is one cut at a time.
+    /// follower needs one meanwhile: there is one cut at a time. But only once, since a follower that cannot take a snapshot asks
+    /// again and again, and the log's files stay until this one is written.
     pub async fn save_snapshot(&self) -> Result<u64, GroupError> {
         let Some((dir, _turn)) = self.kept.turn_to_save().await else {
             return Err(GroupError::Refused("this node keeps nothing on disk".into()));
         };
+        let mut gives_way = true;
         loop {
-            let (meta, cut) = self.cut().await?;
-            match dir.save(&meta, self.giving_way(cut)).await {
+            let (meta, cut) = self.next_cut(gives_way).await?;
+            match dir.save(&meta, if gives_way { self.giving_way(cut) } else { cut }).await {
                 Ok(()) => {
                     let index = meta.last_log_id.map_or(0, |id| id.index);
                     self.kept.note(index);
                     return Ok(index);
                 }
-                Err(SnapshotError::Lost(GAVE_WAY)) => {}
+                Err(SnapshotError::Lost(GAVE_WAY)) => gives_way = false,
                 Err(error) => return Err(GroupError::Unavailable(error.to_string())),
             }
         }
@@ -170,8 +172,12 @@ impl Inside {
 
     /// A cut for a file, as soon as it can be had.
     pub async fn cut(&self) -> Result<(SnapshotMeta, Cut), GroupError> {
+        self.next_cut(true).await
+    }
+
+    async fn next_cut(&self, gives_way: bool) -> Result<(SnapshotMeta, Cut), GroupError> {
         loop {
-            if !self.kept.is_follower_waiting() {
+            if !(gives_way && self.kept.is_follower_waiting()) {
                 let cut = self.raft.with_state_machine(|adapter| Box::pin(ready(adapter.cut()))).await;
                 if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
                     return Ok(cut);

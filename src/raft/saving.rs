@@ -74,7 +74,9 @@ impl Saving {
         let roomy = (SPARE_GROWTH * snapshots).min(spare(least, wal.free()));
         let roomy = if uncovered_entries(inside) < SPARE_ENTRIES { roomy } else { 0 };
         let is_long = grown > (least as u64).max(GROWTH * snapshots).max(roomy);
-        if self.task.is_none() && now >= self.begins && is_long && wal.behind(key) > 0 {
+        // Not what is still there: a follower may hold files back that the newest snapshot covers already.
+        let has_news = wal.since(key, self.covered.map_or(0, |covered| covered + 1)) > 0;
+        if self.task.is_none() && now >= self.begins && is_long && has_news {
             self.cut_at = wal.written();
             self.task = Some(tokio::spawn(save(inside.clone(), grown)));
         }
@@ -83,7 +85,7 @@ impl Saving {
     /// Takes note of the newest snapshot, whether written here or received.
     fn cover(&mut self, inside: &Inside, wal: &Wal, cut_at: Option<u64>) {
         let newest = inside.kept.newest();
-        if newest > self.covered {
+        if newest > self.covered || cut_at.is_some() {
             self.covered = newest;
             // The log behind one that was found at the start counts, or it would grow with every restart.
             self.since = self.since.map(|_| cut_at.unwrap_or_else(|| wal.written()));

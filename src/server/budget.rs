@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,8 @@ pub struct Budget {
     pub pressure: Pressure,
     /// The other limits that hold here.
     pub peers: ArcSwap<Vec<Peer>>,
+    /// When CONFIG SET last changed something here, by the node's clock.
+    pub configured: Arc<AtomicU64>,
     /// The task that evicts needs no wake-up.
     pub is_watched: AtomicBool,
     /// Wakes it.

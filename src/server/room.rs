@@ -1,6 +1,7 @@
 //! What a write meets when memory is short: it goes on, waits for evictions, or is refused. It never evicts itself.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_wire::args::Args;
@@ -20,9 +21,13 @@ use crate::server::Server;
 use crate::server::budget::{Peer, Replicas};
 use crate::server::dispatch::{Dispatch, Step};
 use crate::shard::Shard;
+use crate::time::Millis;
 
 /// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
+/// write waits for another node's limit instead of being refused for it.
+const REPORTS_FOLLOW: Millis = 500;
 
 /// Why a write cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +62,9 @@ impl Server {
     pub fn follow_memory_settings(self: &Arc<Self>) {
         self.count_uses();
         let (keyspaces, changed) = (self.context.keyspaces.clone(), self.budget.changed.clone());
+        let (configured, clock) = (self.budget.configured.clone(), self.context.clock);
         self.context.config.on_change(move |live| {
+            configured.store(clock.now(), Relaxed);
             let keyspaces = keyspaces.load();
             let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
             databases.for_each(|keyspace| keyspace.uses.count(counting(live)));
@@ -97,6 +104,9 @@ impl Dispatch<'_> {
             let (limit, shortage) = match fill.pressure.hard_limit(fill.limit).filter(|_| evicts || !is_full)
             {
                 Some(hard) if policy.is_some() => (hard, Shortage::Passing),
+                _ if fill.peer.is_some() && self.now < budget.configured.load(Relaxed) + REPORTS_FOLLOW => {
+                    (fill.limit, Shortage::Passing)
+                }
                 _ => (fill.limit, Shortage::Lasting),
             };
             room = room.min(limit.checked_sub(fill.used).ok_or(shortage)?);

@@ -8,21 +8,12 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::keyspace::effect::Change;
-use crate::keyspace::eviction::Victim;
+use crate::keyspace::eviction::{Cause, Victim};
 use crate::keyspace::locked::{Execution, Needs};
 use crate::keyspace::{FETCHED_AT_ONCE, prefetch_keys};
 use crate::shard::Shard;
 use crate::shard::asker::{Asker, Occasion, PieceReply};
 use crate::shard::proposal::{EVICT_UNCHANGED_SINCE, put_evict, put_evict_unchanged, put_expire};
-
-/// Why a key is to be removed.
-#[derive(Clone, Copy, Debug)]
-pub enum Cause {
-    /// If it is past its deadline; or of its elements those that are.
-    Expiry,
-    /// Memory is short; only if it still has this version, where one is named.
-    Eviction(Option<u32>),
-}
 
 impl Shard {
     /// Removes keys, at once or through the log; then the answer says when that is over.

@@ -484,7 +484,7 @@ mod tests {
         let expected = [
             "The copy of shard 1 on h:7003 is being brought up: it lacks 70 entries",
             "The disk of h:7002 is nearly full: 1 MB free, and logs and snapshots may soon need 9 MB",
-            "on h:7002 takes 96 MB of the 100 MB",
+            "The keys on h:7002 take 96 MB of the 100 MB",
             "The disk of h:7003 takes nothing: it is full",
             "The clock of h:7003 is 5 s behind the one of h:7001",
         ];

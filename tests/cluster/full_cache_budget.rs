@@ -1,5 +1,7 @@
 //! One budget of memory a node: its shards share it, its limit binds their leaders, and the process stays near it.
 
+use std::time::Duration;
+
 use crate::full_cache::{ONE_SHARD, leader, tag_led_by};
 use crate::full_cache_cases::limit;
 use crate::full_cache_client::{Cache, MB, VALUE, at_last, named};
@@ -127,6 +129,28 @@ fn without_eviction_a_leader_refuses_what_a_follower_has_no_room_for() {
         assert_within(&mut cache, limits);
         assert!(cache.used() > 10 * MB && !cache.has_evicted(), "{} bytes are used", cache.used());
     }
+}
+
+#[test]
+fn a_write_right_after_the_limit_is_lifted_on_all_nodes_is_taken() {
+    let cluster = Cluster::start("full-lifted", &ONE_SHARD);
+    let leader = leader(&mut Cache::at(&cluster.ports));
+    let set =
+        |n: usize, bytes| ask(cluster.ports[n % NODES], &["CONFIG", "SET", "maxmemory", bytes]).unwrap();
+    let write = || ask(cluster.ports[leader], &["SET", "key", "value"]).unwrap();
+    assert_eq!(write(), "+OK");
+    (0..NODES).for_each(|n| assert_eq!(set(n, "1"), "+OK"));
+    assert!(write().starts_with("-OOM"));
+    // The leader has the followers' limits only once it has heard of them, and the last of them is lifted late.
+    std::thread::sleep(Duration::from_millis(100));
+    assert_eq!([set(leader + 1, "0"), set(leader, "0")], ["+OK"; 2]);
+    std::thread::sleep(Duration::from_millis(10));
+    std::thread::scope(|threads| {
+        let written = threads.spawn(write);
+        std::thread::sleep(Duration::from_millis(10));
+        assert_eq!(set(leader + 2, "0"), "+OK");
+        assert_eq!(written.join().unwrap(), "+OK");
+    });
 }
 
 /// Bytes of a process that are in memory and no file's.

@@ -47,11 +47,11 @@ fn databases_share_maxmemory_and_keys_expire_in_all_of_them() {
         rest.split(|c: char| !c.is_ascii_digit()).next().and_then(|n| n.parse().ok()).expect("a number")
     };
     assert!(
-        figure(&client.ask("INFO memory"), "used_memory:") <= (4 << 20) + 20_000,
-        "more than the last value above"
+        figure(&client.ask("INFO memory"), "used_memory:") <= (4 << 20) + (4 << 20) / 64 + 20_000,
+        "more than the last value above the hard limit"
     );
     let keys = client.ask("INFO keyspace");
-    assert!(figure(&keys, "db1:keys=") > 50 && figure(&keys, "db2:keys=") > 50, "{keys}");
+    assert!(figure(&keys, "db2:keys=") > 300, "the newer keys stay, in whatever database: {keys}");
     for database in [1, 2] {
         client.ask(&format!("SELECT {database}"));
         assert_eq!(client.ask("SET short v PX 1"), "OK");

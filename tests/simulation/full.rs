@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::Rng;
+use slotcast::session::context::Context;
 
 use crate::client::Client;
 use crate::messages::Request;
@@ -19,6 +20,8 @@ const KEYS_A_TAG: usize = 7;
 const VALUE_BYTES: usize = 1500;
 /// Short enough to be over when the run is at rest (ms).
 const TTL: &str = "400";
+/// For eviction to make up for the last writes (ms). What was written in the rest of their time to live is beyond the limits.
+const CATCHES_UP: u64 = 200;
 /// Between two writes (ms), at most.
 const THINK: u64 = 4;
 
@@ -50,12 +53,17 @@ pub async fn fill(mut client: Client, stop: Arc<AtomicBool>) -> Client {
     client
 }
 
-/// In calm weather every node is within the lowest limit, but for writes under way; how many keys were evicted.
-pub fn check(world: &World, seed: u64) -> u64 {
-    let contexts = || world.nodes().iter().flatten().map(|node| &node.server.whole.context);
-    let evicted = contexts().map(|context| context.metrics.evicted_keys.count()).max().unwrap_or(0);
-    let used = contexts().map(|context| context.used_memory()).max().unwrap_or(0);
-    if is_full(seed) != (evicted > 0) || is_full(seed) && used > LIMITS[1] * 5 / 4 {
+/// Soon after the filling has stopped every node is within the lowest limit; how many keys were evicted. Only then, since the
+/// simulation's server lets no write wait for room.
+pub fn check(world: &mut World, seed: u64) -> u64 {
+    let most = |world: &World, figure: fn(&Context) -> u64| {
+        world.nodes().iter().flatten().map(|node| figure(&node.server.whole.context)).max().unwrap_or(0)
+    };
+    let fits = |world: &World| !is_full(seed) || most(world, Context::used_memory) <= LIMITS[1];
+    world.step_until(CATCHES_UP, fits);
+    let evicted = most(world, |context| context.metrics.evicted_keys.count());
+    if is_full(seed) != (evicted > 0) || !fits(world) {
+        let used = most(world, Context::used_memory);
         world.trace.violation(format!("{evicted} keys are evicted, and a node holds {used} bytes"));
     }
     evicted

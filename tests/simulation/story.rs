@@ -83,8 +83,8 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     world.step_until(CALM.max(heard_all.saturating_sub(world.now)), |_| false);
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
-    let evicted = full::check(world, seed);
     stop.store(true, Ordering::Relaxed);
+    let evicted = full::check(world, seed);
     let mut idle = Vec::new();
     for client in clients {
         match world.wait_for(client, PATIENCE) {

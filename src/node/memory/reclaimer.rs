@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::bus::Bus;
 use crate::config::setting::Live;
+use crate::id::GroupId;
 use crate::keyspace::eviction::Policy;
 use crate::keyspace::expiry::lapsed;
 use crate::keyspace::totals::Usage;
@@ -124,10 +125,10 @@ impl Reclaimer {
         self.follow_leadership(replicas, now);
         self.survey.listen(replicas, now);
         let peers = budget.peers.load_full();
-        let must_evict = |fill: &Fill<'_>| {
-            fill.to_evict() > 0 && policy.is_some_and(|policy| replicas.can_evict(*fill, policy))
-        };
-        let full: Vec<Fill<'_>> = replicas.fills(live.maxmemory, &peers).filter(must_evict).collect();
+        let short = replicas.fills(live.maxmemory, &peers).filter(|fill| fill.to_evict() > 0);
+        let mut full: Vec<Fill<'_>> = short.collect();
+        let expires = now >= self.rests || !full.is_empty();
+        full.retain(|fill| policy.is_some_and(|policy| replicas.can_evict(*fill, policy)));
         if self.survey.is_due(live.maxmemory, budget, !full.is_empty(), now) {
             self.make_survey(replicas, &live, now);
         }
@@ -135,18 +136,17 @@ impl Reclaimer {
         let keyspaces = shards.values().flat_map(|shard| shard.keyspace.databases());
         let key_bytes =
             keyspaces.fold(Usage::default(), |sum, keyspace| sum + keyspace.usage()).bytes_per_key();
-        let expires = now >= self.rests || !full.is_empty();
         let expiring = self.led.values_mut().filter(|_| expires).map(Led::find_expired).sum();
-        let has_removed = self.remove(policy.map(|policy| (policy, &full[..])), (expiring, key_bytes), &live);
+        let removing = self.remove(policy.map(|policy| (policy, &full[..])), (expiring, key_bytes), &live);
         if expires {
             self.pace(&live, now);
         }
-        self.tell_writers(replicas, &live, (key_bytes, has_removed), now);
+        self.tell_writers(replicas, &live, (key_bytes, &removing), now);
 
         budget.is_watched.store(!full.is_empty(), Relaxed);
         let next = match full.is_empty() {
             true => now + live.upkeep_interval(),
-            false if has_removed && view.is_none() => now,
+            false if !removing.is_empty() && view.is_none() => now,
             false => now + WATCH,
         };
         let is_behind = self.led.values().any(|led| led.is_behind() && !led.is_busy());
@@ -185,13 +185,13 @@ impl Reclaimer {
     }
 
     /// Begins the removals: of the keys that were found expired, which take `expiring` bytes, and of as many others as the nodes
-    /// that are full need besides. Whether any began.
+    /// that are full need besides. The shards in which any began.
     fn remove(
         &mut self,
         eviction: Option<(Policy, &[Fill<'_>])>,
         (expiring, key_bytes): (u64, u64),
         live: &Live,
-    ) -> bool {
+    ) -> Vec<GroupId> {
         // Where many keys have just expired, these are all the room that is needed.
         let has_backlog =
             |fill: &Fill<'_>| self.led.values().any(|led| led.has_backlog() && fill.holds(led.shard.id));
@@ -201,7 +201,7 @@ impl Reclaimer {
         };
         let wanted: Vec<_> =
             eviction.iter().flat_map(|(_, full)| *full).map(|fill| (*fill, wanted(fill))).collect();
-        let mut has_removed = false;
+        let mut removing = Vec::new();
         for (database, led) in &mut self.led {
             let quotas = wanted.iter().map(|(fill, bytes)| {
                 let share = self.survey.share(*fill, *database);
@@ -209,9 +209,9 @@ impl Reclaimer {
             });
             let quota = quotas.max_by(|one, other| one.bytes.total_cmp(&other.bytes)).unwrap_or_default();
             let victims = eviction.map(|(policy, _)| led.victims(policy, quota, live.maxmemory_samples));
-            has_removed |= led.remove(&victims.unwrap_or_default());
+            removing.extend(led.remove(&victims.unwrap_or_default()).then_some(database.0));
         }
-        has_removed
+        removing
     }
 
     /// Has expiry rest when it has worked for a while, now since `begun`.
@@ -232,14 +232,15 @@ impl Reclaimer {
         &mut self,
         replicas: Replicas<'_>,
         live: &Live,
-        (key_bytes, is_own): (u64, bool),
+        (key_bytes, removing): (u64, &[GroupId]),
         now: Instant,
     ) {
         let (budget, evicted) = (replicas.budget, self.server.context.metrics.evicted_keys.count());
         let bytes = evicted.saturating_sub(std::mem::replace(&mut self.evicted, evicted)) * key_bytes;
         let peers = budget.peers.load();
         let mut has_room = live.maxmemory == 0 && peers.is_empty();
-        for Fill { limit, used, pressure, .. } in replicas.fills(live.maxmemory, &peers) {
+        for fill @ Fill { limit, used, pressure, .. } in replicas.fills(live.maxmemory, &peers) {
+            let is_own = removing.iter().any(|shard| fill.holds(*shard));
             pressure.observe((limit, used), Progress { bytes, is_own }, now);
             has_room |= pressure.hard_limit(limit).is_none_or(|hard| used <= hard);
         }

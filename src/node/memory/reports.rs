@@ -84,9 +84,9 @@ impl Reports {
     }
 
     /// A silent node's limit still holds, or it would come back to more than it can take. But an operator who changes
-    /// `maxmemory` while it is away means the nodes that are there.
-    pub fn forget_silent(&mut self, now: Instant) {
-        self.heard.retain(|_, heard| !heard.is_silent(now));
+    /// `maxmemory` while it is away means the nodes that are there: this forgets those not heard since `changed`.
+    pub fn forget_silent(&mut self, changed: Instant, now: Instant) {
+        self.heard.retain(|_, heard| heard.at > changed || !heard.is_silent(now));
     }
 
     /// The last report of each node.

@@ -34,6 +34,8 @@ pub struct Survey {
     made: Option<Instant>,
     /// This node's limit then.
     limit: u64,
+    /// When that last changed.
+    changed: Option<Instant>,
     /// Of the keyspaces that this node leads.
     coldness: BTreeMap<Database, Coldness>,
     /// Of this node's evictions.
@@ -44,7 +46,8 @@ impl Survey {
     /// None was made yet.
     pub fn new(bus: Option<Bus>, budget: &Budget) -> Self {
         let reports = bus.map(|bus| Reports::begin(bus, budget.changed.clone()));
-        Self { reports, made: None, limit: 0, coldness: BTreeMap::new(), shares: BTreeMap::new() }
+        let (made, limit, changed, coldness, shares) = Default::default();
+        Self { reports, made, limit, changed, coldness, shares }
     }
 
     /// Takes in what other nodes have said.
@@ -79,7 +82,10 @@ impl Survey {
         now: Instant,
     ) {
         if limit != self.limit {
-            self.reports.iter_mut().for_each(|reports| reports.forget_silent(now));
+            self.changed = Some(now);
+        }
+        if let Some((reports, changed)) = self.reports.as_mut().zip(self.changed) {
+            reports.forget_silent(changed, now);
         }
         (self.made, self.limit, self.coldness) = (Some(now), limit, coldness);
         self.conclude(replicas, now);
