@@ -157,7 +157,7 @@ impl Inside {
         };
         let mut gives_way = true;
         loop {
-            let (meta, cut) = self.next_cut(gives_way).await?;
+            let (meta, cut) = self.cut().await?;
             match dir.save(&meta, if gives_way { self.giving_way(cut) } else { cut }).await {
                 Ok(()) => {
                     let index = meta.last_log_id.map_or(0, |id| id.index);
@@ -172,12 +172,8 @@ impl Inside {
 
     /// A cut for a file, as soon as it can be had.
     pub async fn cut(&self) -> Result<(SnapshotMeta, Cut), GroupError> {
-        self.next_cut(true).await
-    }
-
-    async fn next_cut(&self, gives_way: bool) -> Result<(SnapshotMeta, Cut), GroupError> {
         loop {
-            if !(gives_way && self.kept.is_follower_waiting()) {
+            if !self.kept.is_follower_waiting() {
                 let cut = self.raft.with_state_machine(|adapter| Box::pin(ready(adapter.cut()))).await;
                 if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
                     return Ok(cut);

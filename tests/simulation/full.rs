@@ -22,6 +22,8 @@ const VALUE_BYTES: usize = 1500;
 const TTL: &str = "400";
 /// For eviction to make up for the last writes (ms). What was written in the rest of their time to live is beyond the limits.
 const CATCHES_UP: u64 = 200;
+/// Of a log without files. It has to hold what is written while a snapshot is sent, or the follower needs the next one at once.
+pub const LOG_BYTES: usize = 128 << 10;
 /// Between two writes (ms), at most.
 const THINK: u64 = 4;
 

@@ -307,7 +307,7 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
         copies: NODES,
         timing: Timing { missing_copies: MISSING_COPIES, ..Timing::default() },
         replace_after: Duration::from_secs(15),
-        log_bytes: LOG_BYTES,
+        log_bytes: if full::is_full(setup.seed) && durable.is_none() { full::LOG_BYTES } else { LOG_BYTES },
         transport: setup.network.host(address(setup.node)),
         secret: Secret::none(),
         durable,
