@@ -11,16 +11,16 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use slotcast::id::GroupId;
-use slotcast::keyspace::effect::{Audience, Change, Effect};
-use slotcast::keyspace::locked::Lookups;
-use slotcast::raft::machine::Machine;
-use slotcast::shard::Shard;
-use slotcast::shard::machine::ShardMachine;
-use slotcast::shard::observer::Observer;
-use slotcast::time::Clock;
-use slotcast::tracking::ring::Ring;
-use slotcast::tracking::segment::Touched;
+use slotcast_base::id::GroupId;
+use slotcast_base::time::Clock;
+use slotcast_keyspace::effect::{Audience, Change, Effect};
+use slotcast_keyspace::locked::Lookups;
+use slotcast_raft::machine::Machine;
+use slotcast_shard::Shard;
+use slotcast_shard::apply::machine::ShardMachine;
+use slotcast_shard::observer::Observer;
+use slotcast_tracking::ring::Ring;
+use slotcast_tracking::segment::Touched;
 
 use crate::entries::entry;
 

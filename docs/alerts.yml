@@ -1,4 +1,4 @@
-# Prometheus rules for slotcast: what is worth waking somebody, and what can wait until morning. docs/operate.md says what to
+# Prometheus rules for slotcast: what is worth waking somebody, and what can wait until morning. docs/monitoring.md says what to
 # do about each; CLUSTER HEALTH names the nodes.
 groups:
   - name: slotcast

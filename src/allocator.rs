@@ -1,5 +1,7 @@
 //! The binary's allocator, and how it is set up so that the process stays near `maxmemory`.
 
+#![allow(unsafe_code)]
+
 use std::ffi::c_char;
 
 #[global_allocator]

@@ -5,11 +5,12 @@
 
 mod allocator;
 
-use slotcast::config::Config;
-use slotcast::config::flags::{self, Invocation};
-use slotcast::config::setting::LogLevel;
-use slotcast::import::Import;
 use std::process::ExitCode;
+
+use slotcast::import::Import;
+use slotcast_config::Config;
+use slotcast_config::flags::{self, Invocation};
+use slotcast_config::setting::LogLevel;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
@@ -102,5 +103,5 @@ fn filter(level: LogLevel) -> Targets {
         LogLevel::Nothing => LevelFilter::OFF,
     };
     let theirs = if level == LevelFilter::TRACE { LevelFilter::DEBUG } else { level.min(LevelFilter::ERROR) };
-    Targets::new().with_default(level).with_target(slotcast::raft::LOG_TARGET, theirs)
+    Targets::new().with_default(level).with_target(slotcast_raft::LOG_TARGET, theirs)
 }

@@ -1,9 +1,11 @@
-//! What documents say of the sources is true. The README's table of commands is what the rows say. `UPDATE_GOLDEN=1 cargo test --test readme` writes it anew.
+//! What documents say of the sources is true. The table in docs/commands.md is what the rows say;
+//! `UPDATE_GOLDEN=1 cargo test --test readme` writes it anew.
 
-use slotcast::session::entry::Entry;
-use slotcast::session::table;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+use slotcast_session::entry::Entry;
+use slotcast_session::table;
 
 const BEGIN: &str = "<!-- commands:begin -->";
 const END: &str = "<!-- commands:end -->";
@@ -32,17 +34,17 @@ fn shown(entry: &Entry) -> String {
 
 #[test]
 fn lists_every_command() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
-    let text = std::fs::read_to_string(&path).expect("README.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/commands.md");
+    let text = std::fs::read_to_string(&path).expect("docs/commands.md");
     let (before, rest) = text.split_once(BEGIN).expect("the table's begin");
     let (_, after) = rest.split_once(END).expect("the table's end");
     let expected = format!("{before}{}{after}", commands());
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &expected).expect("README.md can be written");
+        std::fs::write(&path, &expected).expect("docs/commands.md can be written");
     } else {
         assert!(
             text == expected,
-            "README.md's commands differ from the rows: UPDATE_GOLDEN=1 cargo test --test readme"
+            "docs/commands.md's commands differ from the rows: UPDATE_GOLDEN=1 cargo test --test readme"
         );
     }
 }
@@ -62,7 +64,8 @@ fn sources(folder: &Path) -> String {
 fn each_test_that_security_md_names_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(root.join("docs/security.md")).expect("docs/security.md");
-    let sources = sources(&root.join("src")) + &sources(&root.join("tests"));
+    let sources =
+        ["src", "crates", "tests/cluster", "tests/server"].map(|folder| sources(&root.join(folder))).concat();
     let named = text.split('`').skip(1).step_by(2).filter(|name| name.matches('_').count() > 2);
     let named: Vec<&str> = named.collect();
     assert!(named.len() > 5, "the table names no tests");

@@ -1,27 +1,46 @@
-//! House rules that no compiler checks, read from the sources: who may import whom, how long a function may be, what
-//! nothing may be called. A finding names file, line and rule. rustfmt's layout is relied upon: a function ends at
-//! the brace that stands where it began.
+//! House rules that neither the compiler nor Cargo checks, read from the sources: which files may import which, how long a
+//! function may be, what nothing may be called. A finding names file, line and rule. rustfmt's layout is relied upon: a
+//! function ends at the brace that stands where it began.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The rooms by floor, lowest first. A room imports from floors below its own only.
-const FLOORS: &[&[&str]] = &[
-    &["broken", "codec", "glob", "id", "metrics", "script", "share", "time", "tls", "version"],
-    &["bus", "config", "keyspace", "topology", "wal"],
-    &["command", "import", "pubsub", "raft", "tracking"],
-    &["meta", "session", "shard"],
-    &["server"],
-    &["node"],
-    &["allocator", "main"],
+/// The server's crates below the top level. The others are its clients and tools.
+const LAYERS: &[&str] = &[
+    "base", "cluster", "command", "config", "keyspace", "lua", "net", "raft", "session", "shard", "topology",
+    "tracking",
 ];
 
-/// Rooms that may name `tokio::net`. All others are told what arrived and say what to send.
-const SOCKET_ROOMS: &[&str] = &["bus", "server", "node", "main"];
+/// Layers that are too small for a crate of their own: they import nothing from the rest of theirs.
+const LOWER_FOLDERS: &[&str] = &[
+    "crates/cluster/src/meta/",
+    "crates/net/src/tls/",
+    "crates/raft/src/wal/",
+    "crates/session/src/pubsub/",
+    "src/import/",
+    "src/server/",
+];
 
-/// Files that may hold `unsafe`: each argues its safety and has its tests at the foot.
-const UNSAFE_FILES: &[&str] = &["src/allocator.rs", "src/keyspace/record.rs", "src/script/direct.rs"];
+/// The only circles of imports. A table lists every command, and these commands look others up in it.
+const CIRCLES: &[&[&str]] = &[
+    // A script calls commands by name, and its user's rights name them.
+    &[
+        "crates/command/src/access/permit.rs",
+        "crates/command/src/script/function.rs",
+        "crates/command/src/script/mod.rs",
+        "crates/command/src/table.rs",
+    ],
+    // LATENCY HISTOGRAM takes the names of commands.
+    &["crates/session/src/commands/latency.rs", "crates/session/src/table.rs"],
+];
+
+/// Where the server may name `tokio::net`. All other code is told what arrived and says what to send.
+const SOCKET_FOLDERS: &[&str] =
+    &["crates/cluster/src/options.rs", "crates/net/src/bus/", "src/node/", "src/server/"];
+
+/// Re-exports keep this library's released paths.
+const RE_EXPORTS: &str = "crates/near-cache/src/lib.rs";
 
 const LONGEST_FILE: usize = 700;
 const LONGEST_FUNCTION: usize = 70;
@@ -32,7 +51,7 @@ const BANNED_WORDS: &[&str] = &[
 ];
 
 /// Where a banned word is the protocol's own.
-const PROTOCOL_WORDS: &[(&str, &str)] = &[("src/session/", "info"), ("src/command/", "info")];
+const PROTOCOL_WORDS: &[(&str, &str)] = &[("crates/session/", "info"), ("crates/command/", "info")];
 
 /// A source file, with its tests (below the first `#[cfg(test)]`) told apart.
 struct Source {
@@ -48,11 +67,9 @@ impl Source {
         Source { path: path.to_owned(), code_lines: tests.unwrap_or(lines.len()), lines }
     }
 
-    /// The top-level module a file of `src/` belongs to.
-    fn room(&self) -> Option<&str> {
-        let inside = self.path.strip_prefix("src/")?;
-        let room = inside.split('/').next()?;
-        Some(room.strip_suffix(".rs").unwrap_or(room)).filter(|room| *room != "lib")
+    fn is_of_the_server(&self) -> bool {
+        self.path.starts_with("src/")
+            || LAYERS.iter().any(|name| self.path.starts_with(&format!("crates/{name}/src/")))
     }
 
     /// Every line but comments, numbered from 1.
@@ -103,17 +120,13 @@ fn sources(folders: &[&str]) -> Vec<Source> {
 fn product() -> Vec<Source> {
     let sources = sources(&["src", "crates"]);
     assert!(sources.len() > 20, "tidy does not find the sources");
-    sources.into_iter().filter(|source| !source.path.contains("/fuzz/")).collect()
+    sources.into_iter().filter(|source| source.path.split('/').any(|folder| folder == "src")).collect()
 }
 
 #[track_caller]
 fn assert_clean(findings: impl IntoIterator<Item = String>) {
     let findings: Vec<String> = findings.into_iter().collect();
     assert!(findings.is_empty(), "\n{}\n{} finding(s)\n", findings.join("\n"), findings.len());
-}
-
-fn floor(room: &str) -> Option<usize> {
-    FLOORS.iter().position(|rooms| rooms.contains(&room))
 }
 
 /// The identifiers that follow each occurrence of `prefix`.
@@ -123,115 +136,125 @@ fn names_after<'a>(line: &'a str, prefix: &str) -> Vec<&'a str> {
     line.match_indices(prefix).map(|(at, _)| name(&line[at + prefix.len()..])).collect()
 }
 
-fn upward_imports(source: &Source) -> Vec<String> {
-    let Some(room) = source.room() else { return Vec::new() };
-    let Some(own) = floor(room) else {
-        return vec![source.finding(1, format!("room `{room}` has no floor: give it one in tests/tidy.rs"))];
-    };
-    let prefix = if room == "main" { "slotcast::" } else { "crate::" };
-    let mut findings = Vec::new();
-    for (number, line) in source.statements() {
-        for other in names_after(line, prefix).into_iter().filter(|other| *other != room) {
-            match floor(other) {
-                None => findings
-                    .push(source.finding(number, "write the full path: `use crate::room::module::Name`")),
-                Some(theirs) if theirs >= own => findings.push(source.finding(
-                    number,
-                    format!(
-                        "`{room}` (floor {}) imports `{other}` (floor {}): imports point downward only",
-                        own + 1,
-                        theirs + 1
-                    ),
-                )),
-                Some(_) => {}
+/// The paths that `text` begins with: `a::{b, c::{self, d}};` gives `a::b`, `a::c::self` and `a::c::d`.
+fn paths(text: &str) -> Vec<String> {
+    let (mut found, mut prefixes, mut path) = (Vec::new(), Vec::<String>::new(), String::new());
+    let mut rest = text.chars();
+    loop {
+        match rest.next() {
+            Some(c) if c.is_alphanumeric() || c == '_' || c == ':' => path.push(c),
+            Some('{') if path.ends_with("::") || path.is_empty() => prefixes.push(path.clone()),
+            next => {
+                if Some(&path) != prefixes.last() {
+                    found.push(path);
+                }
+                // Up to the next branch: white space, `as name`, and the ends of inner braces.
+                let mut next = next;
+                while !prefixes.is_empty() && !matches!(next, Some(',' | '\n') | None) {
+                    if next == Some('}') {
+                        prefixes.pop();
+                    }
+                    next = rest.next();
+                }
+                let (Some(prefix), Some(_)) = (prefixes.last(), next) else { return found };
+                path = prefix.clone();
+                rest = rest.as_str().trim_start().chars();
             }
         }
+    }
+}
+
+/// The paths of the modules that a file declares and then names without `crate::`.
+fn children_named(file: &str, code: &str) -> Vec<String> {
+    let folder = file.trim_end_matches("lib.rs").trim_end_matches("mod.rs").replace(".rs", "/");
+    let children = code.lines().filter_map(declared).filter(|(kind, _)| *kind == "mod").map(|(_, name)| name);
+    let begins_a_path =
+        |at: usize| !code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':');
+    let is_named = |name: &&str| code.match_indices(&format!("{name}::")).any(|(at, _)| begins_a_path(at));
+    children.filter(is_named).map(|name| format!("{folder}{name}").replace('/', "::")).collect()
+}
+
+/// Of each file, the files of its crate that its code names.
+fn imports(sources: &[Source]) -> BTreeMap<&str, BTreeSet<&str>> {
+    let files: BTreeSet<&str> = sources.iter().map(|source| source.path.as_str()).collect();
+    let file_of = |root: &str, path: &str| {
+        let names: Vec<&str> = path.split("::").collect();
+        let modules = (1..=names.len()).rev().map(|length| names[..length].join("/"));
+        let candidates = modules.flat_map(|module| [format!("{module}.rs"), format!("{module}/mod.rs")]);
+        let mut candidates = candidates.chain(["lib.rs".to_owned()]);
+        candidates.find_map(|file| files.get(format!("{root}{file}").as_str()).copied())
+    };
+    let mut imports = BTreeMap::new();
+    for source in sources {
+        let root = &source.path[..source.path.find("src/").expect("a crate's source") + "src/".len()];
+        let code = source.code().map(|(_, line)| line).collect::<Vec<_>>().join("\n");
+        let mut named: Vec<String> = code.split("crate::").skip(1).flat_map(paths).collect();
+        named.extend(children_named(&source.path[root.len()..], &code));
+        let named = named.iter().filter_map(|path| file_of(root, path));
+        imports.insert(source.path.as_str(), named.filter(|file| *file != source.path).collect());
+    }
+    imports
+}
+
+fn server() -> Vec<Source> {
+    product().into_iter().filter(Source::is_of_the_server).collect()
+}
+
+fn upward_imports(sources: &[Source]) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (file, imported) in imports(sources) {
+        let Some(folder) = LOWER_FOLDERS.iter().find(|folder| file.starts_with(**folder)) else { continue };
+        let outside = imported.iter().filter(|other| !other.starts_with(folder));
+        findings.extend(outside.map(|other| format!("{file} imports {other}: imports point downward only")));
     }
     findings
 }
 
 #[test]
 fn imports_point_downward() {
-    assert_clean(product().iter().filter(|source| source.path.starts_with("src/")).flat_map(upward_imports));
+    assert_clean(upward_imports(&server()));
 }
 
-/// Files of a room that import each other in a circle, as one finding a circle.
-fn circles(sources: &[Source]) -> Vec<String> {
-    let module = |source: &Source| {
-        let path = source.path.strip_prefix("src/").and_then(|path| path.strip_suffix(".rs"));
-        path.map(|path| path.strip_suffix("/mod").unwrap_or(path).replace('/', "::"))
-    };
-    let names: BTreeSet<String> = sources.iter().filter_map(module).collect();
-    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for source in sources {
-        let Some(own) = module(source) else { continue };
-        for (_, line) in source.code() {
-            for path in line.match_indices("crate::").map(|(at, _)| &line[at + "crate::".len()..]) {
-                let end =
-                    path.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').unwrap_or(path.len());
-                let full = path[..end].trim_end_matches(':').to_owned();
-                let parent = full.rsplit_once("::").map(|(parent, _)| parent.to_owned());
-                let target = Some(full).filter(|full| names.contains(full)).or(parent);
-                if let Some(target) = target.filter(|target| *target != own && names.contains(target)) {
-                    imports.entry(own.clone()).or_default().insert(target);
-                }
-            }
-        }
-    }
-    let reached = |from: &String| {
-        let (mut seen, mut open) = (BTreeSet::new(), vec![from]);
+/// The sets of files that import each other in a circle.
+fn circles(sources: &[Source]) -> Vec<Vec<&str>> {
+    let imports = imports(sources);
+    let reached = |from: &&str| {
+        let mut seen = imports[from].clone();
+        let mut open: Vec<&str> = seen.iter().copied().collect();
         while let Some(next) = open.pop() {
-            open.extend(
-                imports.get(next).into_iter().flatten().filter(|target| seen.insert((*target).clone())),
-            );
+            open.extend(imports[next].iter().copied().filter(|target| seen.insert(*target)));
         }
         seen
     };
-    let circle = |name: &String| {
-        let others: Vec<String> =
-            reached(name).into_iter().filter(|other| reached(other).contains(name)).collect();
-        (!others.is_empty()).then(|| format!("modules import each other in a circle: {}", others.join(", ")))
+    let reached: BTreeMap<&str, BTreeSet<&str>> = imports.keys().map(|file| (*file, reached(file))).collect();
+    let circle = |file: &&str| -> Vec<&str> {
+        reached[file].iter().copied().filter(|other| reached[other].contains(file)).collect()
     };
-    names.iter().filter_map(circle).collect::<BTreeSet<String>>().into_iter().collect()
+    let circles: BTreeSet<Vec<&str>> = imports.keys().map(circle).filter(|files| !files.is_empty()).collect();
+    circles.into_iter().collect()
 }
 
 #[test]
-fn modules_form_no_circles() {
-    assert_clean(circles(&product()));
+fn files_form_no_circles_but_the_named_ones() {
+    assert_eq!(circles(&server()), CIRCLES);
 }
 
 fn foreign_names(source: &Source) -> Vec<String> {
-    let room = source.room().unwrap_or("a crate");
-    let served = source.path.starts_with("src/"); // the crates beside it are clients, or wire
+    let knows_sockets = SOCKET_FOLDERS.iter().any(|folder| source.path.starts_with(folder));
     let mut findings = Vec::new();
     for (number, line) in source.statements() {
-        if line.contains("openraft") && room != "raft" {
-            findings.push(source.finding(number, "only src/raft names openraft"));
+        if line.contains("tokio::net") && source.is_of_the_server() && !knows_sockets {
+            findings.push(source.finding(number, format!("tokio::net is for {SOCKET_FOLDERS:?}")));
         }
-        if served && line.contains("tokio::net") && !SOCKET_ROOMS.contains(&room) {
-            findings.push(
-                source.finding(
-                    number,
-                    format!("`{room}` knows no sockets: tokio::net is for {SOCKET_ROOMS:?}"),
-                ),
-            );
-        }
-        if line.contains("tokio") && source.path.starts_with("crates/wire/src") {
-            findings.push(source.finding(number, "the wire crate does no I/O"));
-        }
-        if line.trim_start().starts_with("pub use ") {
-            findings.push(source.finding(number, "no `pub use`: a path names the room it comes from"));
-        }
-        let unsafe_code = names_after(line, "unsafe").first() == Some(&"") && !line.contains("unsafe_");
-        if unsafe_code && !UNSAFE_FILES.contains(&source.path.as_str()) {
-            findings.push(source.finding(number, format!("unsafe belongs into {UNSAFE_FILES:?} only")));
+        if line.trim_start().starts_with("pub use ") && source.path != RE_EXPORTS {
+            findings.push(source.finding(number, "no `pub use`: a path names the module it comes from"));
         }
     }
     findings
 }
 
 #[test]
-fn each_room_names_only_what_it_may() {
+fn each_file_names_only_what_it_may() {
     assert_clean(product().iter().flat_map(foreign_names));
 }
 
@@ -357,6 +380,8 @@ fn unexplained(path: &str, text: &str) -> Vec<String> {
     for (index, line) in source.lines.iter().enumerate() {
         if line.starts_with('[') {
             inside = line.contains("dependencies");
+        } else if line.contains("workspace = true") {
+            // The workspace's line says why.
         } else if inside && line.contains(" = ") && !line.contains("# ") && !line.starts_with('#') {
             findings.push(source.finding(index + 1, "a dependency says in a comment why it is there"));
         }
@@ -381,47 +406,58 @@ mod rules {
     use super::*;
 
     #[test]
-    fn floors() {
-        let findings = |path: &str, text: &str| upward_imports(&Source::new(path, text)).len();
-        assert_eq!(
-            findings(
-                "src/keyspace/slot.rs",
-                "use crate::time::Millis;\nuse crate::keyspace::record::Record;"
-            ),
-            0
-        );
-        assert_eq!(findings("src/keyspace/slot.rs", "use crate::shard::machine::Machine;"), 1);
-        assert_eq!(findings("src/shard/machine.rs", "    let x = crate::meta::controller::plan();"), 1);
-        assert_eq!(findings("src/shard/machine.rs", "// crate::meta is not known here"), 0);
-        assert_eq!(findings("src/shard/machine.rs", "use crate::{id, time};"), 1);
-        assert_eq!(findings("src/main.rs", "use slotcast::node::Node;"), 0);
-        assert_eq!(findings("src/attic.rs", ""), 1);
+    fn trees() {
+        assert_eq!(paths("a::B::new(x, y)"), ["a::B::new"]);
+        assert_eq!(paths("a::B { c, d }"), ["a::B"]);
+        assert_eq!(paths("{a, b};\nc"), ["a", "b"]);
+        assert_eq!(paths("a::{b as x, c::{self, d}, e};"), ["a::b", "a::c::self", "a::c::d", "a::e"]);
+        assert_eq!(paths("a::{\n    b, c,\n    d,\n};\nuse e;"), ["a::b", "a::c", "a::d"]);
+    }
+
+    #[test]
+    fn lower_folders() {
+        let findings = |text: &str| {
+            let others =
+                ["src/lib.rs", "src/node/mod.rs", "src/server/b.rs"].map(|path| Source::new(path, ""));
+            let sources: Vec<_> = others.into_iter().chain([Source::new("src/server/a.rs", text)]).collect();
+            upward_imports(&sources).len()
+        };
+        assert_eq!(findings("use crate::server::b::B;"), 0);
+        assert_eq!(findings("// crate::node is not known here"), 0);
+        assert_eq!(findings("    let x = crate::node::run();"), 1);
+        assert_eq!(findings("use crate::{node, server::b};"), 1);
+        assert_eq!(findings("use crate::AtTheRoot;"), 1);
     }
 
     #[test]
     fn circle() {
-        let one = Source::new("src/keyspace/a.rs", "use crate::keyspace::b::B;");
-        let two = Source::new("src/keyspace/b.rs", "use crate::keyspace::c::C;");
-        let back = Source::new("src/keyspace/c.rs", "use crate::keyspace::a;");
-        let straight = Source::new("src/keyspace/c.rs", "use crate::time::Millis;");
-        let expected = "modules import each other in a circle: keyspace::a, keyspace::b, keyspace::c";
-        assert_eq!(circles(&[one, two, back]), [expected]);
-        let one = Source::new("src/keyspace/a.rs", "use crate::keyspace::b::B;");
-        let two = Source::new("src/keyspace/b.rs", "use crate::keyspace::c::C;");
-        assert_eq!(circles(&[one, two, straight]), Vec::<String>::new());
+        let files = |last: &str| {
+            let one = Source::new("crates/x/src/a.rs", "use crate::f::{\n    b, d,\n};");
+            let two = Source::new("crates/x/src/f/b.rs", "use crate::c::C;");
+            [
+                one,
+                two,
+                Source::new("crates/x/src/c/mod.rs", last),
+                Source::new("src/a.rs", "use crate::c::C;"),
+            ]
+        };
+        let expected = ["crates/x/src/a.rs", "crates/x/src/c/mod.rs", "crates/x/src/f/b.rs"];
+        assert_eq!(circles(&files("use crate::{a, z};")), [expected]);
+        assert!(circles(&files("use crate::z::Z;")).is_empty());
+        let family = |parent: &str| {
+            [Source::new("src/p/c.rs", "use crate::p::P;"), Source::new("src/p/mod.rs", parent)]
+        };
+        assert_eq!(circles(&family("mod c;\nconst ROWS: Rows = c::ROWS;")).len(), 1);
+        assert!(circles(&family("mod c;")).is_empty());
     }
 
     #[test]
     fn foreign() {
         let findings = |path: &str, text: &str| foreign_names(&Source::new(path, text)).len();
-        assert_eq!(findings("src/shard/machine.rs", "use openraft::Raft;"), 1);
-        assert_eq!(findings("src/raft/machine.rs", "use openraft::Raft;"), 0);
-        assert_eq!(findings("src/session/table.rs", "use tokio::net::TcpStream;"), 1);
-        assert_eq!(findings("src/server/dispatch.rs", "    unsafe { *pointer }"), 1);
-        assert_eq!(findings("src/server/dispatch.rs", "#![deny(unsafe_op_in_unsafe_fn)]"), 0);
-        assert_eq!(findings("src/keyspace/record.rs", "    unsafe { *pointer }"), 0);
+        assert_eq!(findings("crates/session/src/table.rs", "use tokio::net::TcpStream;"), 1);
+        assert_eq!(findings("src/server/mod.rs", "use tokio::net::TcpStream;"), 0);
         assert_eq!(findings("src/lib.rs", "pub use crate::node::Node;"), 1);
-        assert_eq!(findings("crates/wire/src/frame.rs", "use tokio::io::AsyncRead;"), 1);
+        assert_eq!(findings(RE_EXPORTS, "pub use memory::l1;"), 0);
     }
 
     #[test]
@@ -470,7 +506,7 @@ mod rules {
         assert_eq!(findings("impl Log {\n    fn get_reader() {}\n}"), 1);
         assert_eq!(findings("impl Store for Log {\n}\nfn get_reader() {}"), 1);
         assert_eq!(bad_names(&Source::new("src/keyspace/helpers.rs", "")).len(), 1);
-        assert_eq!(bad_names(&Source::new("src/session/info.rs", "fn info() {}")).len(), 0);
+        assert_eq!(bad_names(&Source::new("crates/session/src/info.rs", "fn info() {}")).len(), 0);
     }
 
     #[test]

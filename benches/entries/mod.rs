@@ -1,8 +1,8 @@
 //! Log entries of SETs, as they are applied: what several benches have in common.
 
 use bytes::Bytes;
-use slotcast::shard::proposal;
-use slotcast::version::NEWEST;
+use slotcast_base::version::NEWEST;
+use slotcast_shard::log::proposal;
 use slotcast_wire::args::OwnedArgs;
 
 const VALUE: &str = "a value of sixty-four bytes, as the comparison with others has it";

@@ -5,19 +5,19 @@
 //! bytes and goes to all nodes at once. What a node didn't take because slots have moved, or because it is gone, is sent again
 //! for a while; keys that are there already stay as they are unless they are to be replaced.
 
-pub mod node;
-pub mod round;
+mod node;
+mod round;
 
 use std::fs::File;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use slotcast_base::time::{Clock, Millis};
+use slotcast_keyspace::rdb::file::{Item, Key, Reader};
 use tracing::info;
 
 use crate::import::node::Nodes;
 use crate::import::round::{Round, Tally};
-use crate::keyspace::rdb::file::{Item, Key, Reader};
-use crate::time::{Clock, Millis};
 
 /// Between two lines of the log.
 const PROGRESS: Duration = Duration::from_secs(2);

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use slotcast_keyspace::rdb::file::Key;
+use slotcast_keyspace::rdb::payload::dump;
+use slotcast_keyspace::reclaim::uses::Past;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::slot::slot_of;
 
 use crate::import::node::Nodes;
-use crate::keyspace::rdb::file::Key;
-use crate::keyspace::rdb::payload::dump;
-use crate::keyspace::uses::Past;
 
 /// Bytes and keys of a round; one long value may be more.
 const BYTES: usize = 4 << 20;

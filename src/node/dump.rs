@@ -9,18 +9,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use slotcast_base::time::Millis;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_keyspace::rdb::checksum::Sum;
+use slotcast_keyspace::rdb::file::{Item, Key, LAST, RECORDS, Reader, put_database, put_head, put_record};
+use slotcast_keyspace::rdb::payload::put_library;
+use slotcast_keyspace::rdb::unfit::Unfit;
+use slotcast_keyspace::snapshot::cut::cut_as;
 use slotcast_wire::slot::{SLOTS, slot_of};
 use tracing::{info, warn};
-
-use crate::keyspace::Keyspace;
-use crate::keyspace::cut::cut_as;
-use crate::keyspace::effect::Nobody;
-use crate::keyspace::locked::{Locked, Needs};
-use crate::keyspace::rdb::checksum::Sum;
-use crate::keyspace::rdb::file::{Item, Key, LAST, RECORDS, Reader, put_database, put_head, put_record};
-use crate::keyspace::rdb::payload::put_library;
-use crate::keyspace::rdb::unfit::Unfit;
-use crate::time::Millis;
 
 /// Between two lines of the log about a file that is being read.
 const PROGRESS: Duration = Duration::from_secs(2);

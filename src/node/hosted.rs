@@ -9,18 +9,17 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use slotcast_base::id::GroupId;
+use slotcast_base::time::Clock;
+use slotcast_cluster::shards::{Factory, OpenShards};
+use slotcast_keyspace::Keyspace;
+use slotcast_raft::group::Group;
+use slotcast_shard::Shard;
+use slotcast_shard::apply::machine::ShardMachine;
+use slotcast_shard::log::proposer::Proposer;
+use slotcast_shard::observer::Observer;
+use slotcast_topology::view::View;
 use tokio::sync::watch;
-
-use crate::id::GroupId;
-use crate::keyspace::Keyspace;
-use crate::node::cluster::shards::{Factory, OpenShards};
-use crate::raft::group::Group;
-use crate::shard::Shard;
-use crate::shard::machine::ShardMachine;
-use crate::shard::observer::Observer;
-use crate::shard::proposer::Proposer;
-use crate::time::Clock;
-use crate::topology::view::View;
 
 /// Shards by group.
 pub type Shards = Arc<ArcSwap<BTreeMap<GroupId, Arc<Shard>>>>;

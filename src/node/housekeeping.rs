@@ -4,19 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use slotcast_base::share;
+use slotcast_config::setting::OutputLimit;
+use slotcast_keyspace::memory::totals::Usage;
+use slotcast_keyspace::reclaim::uses::Counting;
+use slotcast_session::context::Context;
+use slotcast_session::shared::clients::Patience;
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::config::setting::OutputLimit;
-use crate::keyspace::totals::Usage;
-use crate::keyspace::uses::Counting;
 use crate::node::vouching::Vouching;
 use crate::server::Server;
 use crate::server::connection::STALL_LIMIT;
-use crate::server::observed::window;
-use crate::session::clients::Patience;
-use crate::session::context::Context;
-use crate::share;
+use crate::server::push::observed::window;
 
 /// Between two looks at all clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 //! The giver's leader does it, and remembers nothing: what comes next follows from the topology, from its own shard's log,
 //! and from what the taker's says. So the next leader goes on, wherever the last one stopped. It copies some slots and
 //! repeats what happens there meanwhile, has its own shard freeze them when little is left, hands that over, and the taker
-//! serves them ([`ownership`](crate::shard::ownership) says why that is safe at every step). Requests wait from the freeze
+//! serves them ([`ownership`](slotcast_shard::migration::ownership) says why that is safe at every step). Requests wait from the freeze
 //! until the topology has changed: four commits. What goes wrong before the freeze is begun anew; behind it the taker is asked
 //! to refuse, and says what it has done.
 //!
@@ -16,29 +16,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
+use slotcast_base::codec::{Malformed, read_u32, take};
+use slotcast_base::id::{GroupId, NodeId, TransferId};
+use slotcast_cluster::Cluster;
+use slotcast_config::Config;
+use slotcast_config::setting::EvictionPolicy;
+use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_shard::Shard;
+use slotcast_shard::asker::{Asker, PieceReply};
+use slotcast_shard::log::mailbox::ReturnAddress;
+use slotcast_shard::log::piece::{Piece, PieceStep};
+use slotcast_shard::log::proposal::put_transfer;
+use slotcast_shard::migration::departure::Departure;
+use slotcast_shard::migration::ownership::TransferState;
+use slotcast_shard::migration::transfer::{TransferStep, read_step};
+use slotcast_topology::Topology;
+use slotcast_topology::change::Change;
+use slotcast_topology::migrations::{Migration, Ranges, State, each};
+use slotcast_topology::view::View;
+use slotcast_tracking::slots::Slots;
 use slotcast_wire::reply::Proto;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::bus::call::{Lane, Peer};
-use crate::codec::{Malformed, read_u32, take};
-use crate::config::Config;
-use crate::config::setting::EvictionPolicy;
-use crate::id::{GroupId, NodeId, TransferId};
-use crate::node::cluster::Cluster;
 use crate::node::hosted::Hosted;
-use crate::shard::Shard;
-use crate::shard::asker::{Asker, PieceReply};
-use crate::shard::departure::Departure;
-use crate::shard::mailbox::ReturnAddress;
-use crate::shard::ownership::TransferState;
-use crate::shard::piece::{Piece, PieceStep};
-use crate::shard::proposal::put_transfer;
-use crate::shard::transfer::{TransferStep, read_step};
-use crate::topology::Topology;
-use crate::topology::change::Change;
-use crate::topology::migrations::{Migration, Ranges, State, each};
-use crate::topology::view::View;
-use crate::tracking::slots::Slots;
 
 /// The bus's service number.
 const MIGRATION_SERVICE: u8 = 5;

@@ -4,17 +4,16 @@
 //! calling thread accepts and keeps the house; in a cluster one more runs the Raft groups and the bus, so that a
 //! slow command of a client cannot hold up a heartbeat.
 
-pub mod cluster;
-pub mod dump;
+mod dump;
 pub mod hosted;
 pub mod housekeeping;
 pub mod memory;
 pub mod migration;
-pub mod relay;
-pub mod saving;
-pub mod signals;
-pub mod single;
-pub mod threads;
+mod relay;
+mod saving;
+mod signals;
+mod single;
+mod threads;
 pub mod vouching;
 
 use std::io;
@@ -23,37 +22,39 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use slotcast_base::id::NodeId;
+use slotcast_base::metrics::Metrics;
+use slotcast_base::time::Clock;
+use slotcast_config::Config;
+use slotcast_config::setting::Startup;
+use slotcast_net::tls::certificates::Certificates;
+use slotcast_session::context::Context;
+use slotcast_session::info::vitals::Vitals;
+use slotcast_session::shared::clients::Clients;
+use slotcast_session::shared::saves::Saves;
+use slotcast_session::table::vocabulary;
+use slotcast_session::users::Users;
+use slotcast_session::users::file::configured;
+use slotcast_topology::PortKind;
+use slotcast_tracking::rings::Rings;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tracing::{error, info, warn};
 
-use crate::config::Config;
-use crate::config::setting::Startup;
-use crate::id::NodeId;
-use crate::metrics::Metrics;
 use crate::node::hosted::{Hosted, Observers};
 use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::relay::Carrier;
 use crate::node::signals::Signals;
 use crate::node::threads::{ClusterThread, IoThreads};
-use crate::server::examining::Examiner;
-use crate::server::handshakes::Handshakes;
-use crate::server::invalidation::Invalidation;
-use crate::server::notifications::Notifications;
-use crate::server::observed::Observed;
-use crate::server::publisher::{Publisher, Traffic};
-use crate::server::{SINGLE, Server, listener, scraping};
-use crate::session::clients::Clients;
-use crate::session::context::Context;
-use crate::session::info::vitals::Vitals;
-use crate::session::saves::Saves;
-use crate::session::table::vocabulary;
-use crate::session::users::Users;
-use crate::session::users::file::configured;
-use crate::time::Clock;
-use crate::tls::certificates::Certificates;
-use crate::topology::PortKind;
-use crate::tracking::rings::Rings;
+use crate::server::admin::examining::Examiner;
+use crate::server::admin::scraping;
+use crate::server::connection::handshakes::Handshakes;
+use crate::server::connection::listener;
+use crate::server::push::invalidation::Invalidation;
+use crate::server::push::notifications::Notifications;
+use crate::server::push::observed::Observed;
+use crate::server::push::publisher::{Publisher, Traffic};
+use crate::server::{SINGLE, Server};
 
 /// Between two looks at the files of certificates.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);

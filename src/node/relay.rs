@@ -11,15 +11,15 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
+use slotcast_base::id::NodeId;
+use slotcast_base::metrics::Metrics;
+use slotcast_cluster::Cluster;
+use slotcast_net::bus::Bus;
+use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_topology::view::View;
 
-use crate::bus::Bus;
-use crate::bus::call::{Lane, Peer};
-use crate::id::NodeId;
-use crate::metrics::Metrics;
-use crate::node::cluster::Cluster;
-use crate::server::backlog::{Receiver, Sender};
-use crate::server::publisher::{Messages, Publisher, To};
-use crate::topology::view::View;
+use crate::server::push::backlog::{Receiver, Sender};
+use crate::server::push::publisher::{Messages, Publisher, To};
 
 /// The bus's service number.
 const MESSAGE_SERVICE: u8 = 3;

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use slotcast_base::time::Clock;
+use slotcast_cluster::directory::lock;
+use slotcast_config::Config;
+use slotcast_keyspace::Keyspace;
+use slotcast_session::shared::saves::Saves;
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
-use crate::config::Config;
-use crate::keyspace::Keyspace;
-use crate::node::cluster::directory::lock;
 use crate::node::dump::{load, save, save_for_good};
 use crate::node::hosted::Keyspaces;
 use crate::node::signals::Signals;
 use crate::server::{SINGLE, Server};
-use crate::session::saves::Saves;
-use crate::time::Clock;
 
 /// Between two looks whether it is time to save.
 const LOOK: Duration = Duration::from_secs(1);

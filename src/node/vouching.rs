@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use slotcast_base::id::GroupId;
+use slotcast_config::setting::Live;
+use slotcast_shard::Shard;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::config::setting::Live;
-use crate::id::GroupId;
 use crate::server::Server;
-use crate::shard::Shard;
 
 /// The bound is at least so many looks long: between two of them nothing is known.
 const LOOKS: u32 = 4;

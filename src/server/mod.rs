@@ -5,61 +5,33 @@
 //! for the log, for a leader, or for a socket. This floor is the only one that knows sockets, and the place where
 //! sessions, shards and tracking meet.
 
-pub mod backlog;
-mod backup;
-pub mod batch;
-mod blocking;
-pub mod budget;
-pub mod connection;
-mod copies;
-mod databases;
+pub(crate) mod admin;
+pub(crate) mod connection;
 pub mod dispatch;
-pub mod examining;
-pub mod feeding;
-pub mod handshakes;
-pub mod input;
-pub mod invalidation;
-pub mod listener;
-mod migrating;
-pub mod monitoring;
-pub mod moving;
-pub mod notifications;
-pub mod observed;
-pub mod outbox;
-pub mod pending;
-pub mod piece;
-pub mod place;
-pub mod pressure;
-pub mod publisher;
-mod reads;
-mod refused;
-pub mod room;
-pub mod scraping;
-pub mod socket;
-mod subscribing;
-pub mod transaction;
-pub mod waiting;
+pub(crate) mod memory;
+pub mod push;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use slotcast_base::id::GroupId;
+use slotcast_session::Session;
+use slotcast_session::commands::pubsub::leave_all;
+use slotcast_session::context::Context;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::Asker;
 use tokio::sync::{Notify, watch};
 use tracing::info;
 
-use crate::id::GroupId;
-use crate::server::budget::Budget;
-use crate::server::examining::Examiner;
-use crate::server::handshakes::Handshakes;
-use crate::server::invalidation::Invalidation;
-use crate::server::monitoring::Monitors;
-use crate::server::outbox::Outbox;
-use crate::server::publisher::Publisher;
-use crate::session::Session;
-use crate::session::context::Context;
-use crate::session::pubsub::leave_all;
-use crate::shard::Shard;
-use crate::shard::asker::Asker;
+use crate::server::admin::examining::Examiner;
+use crate::server::connection::handshakes::Handshakes;
+use crate::server::memory::budget::Budget;
+use crate::server::push::invalidation::Invalidation;
+use crate::server::push::monitoring::Monitors;
+use crate::server::push::outbox::Outbox;
+use crate::server::push::publisher::Publisher;
 
 /// What all connections of a node share.
 pub struct Server {

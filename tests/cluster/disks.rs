@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask, ports};
+use slotcast_testkit::ports::ports;
+
+use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
 
 #[test]
 fn waitaof_counts_the_disks_that_have_the_last_write() {

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Cluster, Connection, LIMIT, ask, ports};
+use slotcast_testkit::ports::ports;
+
+use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
 /// What a node says of the cluster: a word, then sentences.
 fn health(port: u16) -> Vec<String> {

@@ -1,7 +1,5 @@
 //! A cluster as an operator meets it: three real processes on a real disk.
 
-#[path = "../authority/mod.rs"]
-mod authority;
 mod blocking;
 mod commands;
 mod disks;
@@ -18,12 +16,6 @@ mod invalidations;
 mod large;
 mod migrations;
 mod near_cache;
-mod near_cache_events;
-mod near_cache_faults;
-mod near_cache_loading;
-mod near_cache_many;
-mod near_cache_reads;
-mod near_cache_stores;
 mod nodes;
 mod notifications;
 mod pubsub;

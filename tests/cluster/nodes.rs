@@ -5,8 +5,9 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
+
+use slotcast_testkit::ports::ports;
 
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// For clusters whose clients may see no error: a slow disk's elections take longer than requests are usually parked.
@@ -20,7 +21,7 @@ pub struct Cluster {
     pub flags: Vec<String>,
     /// Further ones of a node, by its port.
     own_flags: fn(u16) -> Vec<String>,
-    /// The version (`slotcast::version`) that nodes understand at most when they are run; none: the newest.
+    /// The version (`slotcast_base::version`) that nodes understand at most when they are run; none: the newest.
     pub version: Option<u16>,
     /// Words in front of a node's command line, by its number.
     pub through: BTreeMap<usize, Vec<String>>,
@@ -262,18 +263,6 @@ impl Drop for Cluster {
         }
         let _ = std::fs::remove_dir_all(&self.dir);
     }
-}
-
-/// Free ports whose bus ports are free too, below those the system gives to outgoing connections. No two clusters of a
-/// process look at the same ones.
-pub fn ports(nodes: usize) -> Vec<u16> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let turn = NEXT.fetch_add(nodes as u16 + 2, Ordering::Relaxed);
-    let start = 11_000 + (std::process::id() as u16 % 40 * 100 + turn) % 9_000;
-    let free = |port: &u16| {
-        [*port, port + 10_000].iter().all(|port| TcpStream::connect(("127.0.0.1", *port)).is_err())
-    };
-    (start..).filter(free).take(nodes).collect()
 }
 
 /// One request on a connection of its own; a bulk string's text, or the first line of another reply.

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use slotcast::id::GroupId;
-use slotcast::shard::proposal::{begin, put_request};
-use slotcast::version::NEWEST;
-use slotcast::wal::disk::Directory;
-use slotcast::wal::log::{Flusher, Wal};
-use slotcast::wal::record::{Kind, Record};
-use slotcast::wal::recovery::{WalOptions, open};
-use slotcast::wal::scan::Found;
-use slotcast::wal::trust::{Boot, Sync};
-use slotcast::wal::writer::Sizes;
-use slotcast::wal::{Key, NODE};
+use slotcast_base::id::GroupId;
+use slotcast_base::version::NEWEST;
+use slotcast_raft::wal::disk::Directory;
+use slotcast_raft::wal::log::{Flusher, Wal};
+use slotcast_raft::wal::record::{Kind, Record};
+use slotcast_raft::wal::recovery::{WalOptions, open};
+use slotcast_raft::wal::scan::Found;
+use slotcast_raft::wal::trust::{Boot, Sync};
+use slotcast_raft::wal::writer::Sizes;
+use slotcast_raft::wal::{Key, NODE};
+use slotcast_shard::log::proposal::{begin, put_request};
 use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
@@ -145,7 +145,7 @@ fn append_set(wal: &Wal, key: Key, (term, index): (u64, u64)) {
 }
 
 /// With a million entries, and the times that are meant for them, after `cargo build --release`:
-/// `RESTART_FIGURES=1 SLOTCAST_BINARY=target/release/slotcast cargo test --profile ci --test cluster long_logs -- --nocapture`
+/// `RESTART_FIGURES=1 SLOTCAST_BINARY=target/release/slotcast cargo test --profile quick --test cluster long_logs -- --nocapture`
 #[test]
 fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any() {
     let (entries, all_back, one_gone) = match std::env::var_os("RESTART_FIGURES") {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use slotcast_near_cache::cache::NearCache;
 use slotcast_near_cache::options::Options;
+use slotcast_testkit::authority::{Authority, Identity, directory};
 
-use crate::authority::{Authority, Identity, directory};
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
 
 fn flags<'a>(me: &'a Identity, ca: &'a Authority) -> Vec<&'a str> {

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use crate::figures::figure;
-use crate::node::{Client, LIMIT, Node};
+use slotcast_testkit::client::{Client, LIMIT};
+
+use crate::node::Node;
 
 /// A connection that has sent a request which waits, as its `n`th.
 fn waiting(node: &Node, other: &mut Client, n: u64, request: &str) -> Client {

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::node::{Client, LIMIT, Node};
+use slotcast_testkit::client::{Client, LIMIT};
+
+use crate::node::Node;
 
 /// A figure of INFO.
 pub fn figure(client: &mut Client, section: &str, name: &str) -> u64 {

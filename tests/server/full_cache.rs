@@ -4,7 +4,9 @@ use std::process::{Command, Stdio};
 
 use crate::full_cache_cases as cases;
 use crate::full_cache_client::{Cache, MB, VALUE, figure, is_ok, named};
-use crate::node::{Node, binary, next_port, until};
+use slotcast_testkit::ports::next_port;
+
+use crate::node::{Node, binary, until};
 
 fn on_a_node(flags: &[&str], case: impl FnOnce(&mut Cache)) {
     let node = Node::start(flags);

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 use slotcast_wire::args::OwnedArgs;
 
 use crate::figures::figure;
-use crate::node::{Client, LIMIT, Node, until};
+use slotcast_testkit::client::{Client, LIMIT};
+
+use crate::node::{Node, until};
 
 #[test]
 fn a_client_beyond_maxclients_is_told_so() {

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::node::{LIMIT, Node, next_port};
+use slotcast_testkit::client::LIMIT;
+use slotcast_testkit::ports::next_port;
+
+use crate::node::Node;
 
 /// A node with /metrics, and the port of that.
 fn scraped(flags: &[&str]) -> (Node, u16) {

@@ -1,8 +1,9 @@
 //! MIGRATE: keys on their way to another server.
 
+use slotcast_testkit::client::Client;
 use slotcast_wire::frame::Frame;
 
-use crate::node::{Client, Node};
+use crate::node::Node;
 
 fn migrate(client: &mut Client, to: &Node, rest: &str) -> String {
     client.ask(&format!("MIGRATE 127.0.0.1 {} {rest}", to.port))

@@ -1,8 +1,9 @@
 //! Keyspace notifications on one node. What each command announces is in the golden scripts.
 
+use slotcast_testkit::client::Client;
 use slotcast_wire::frame::Frame;
 
-use crate::node::{Client, Node};
+use crate::node::Node;
 
 fn listener(node: &Node) -> Client {
     let mut client = node.connect();

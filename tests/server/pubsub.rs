@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
+use slotcast_testkit::client::{Client, LIMIT};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
-use crate::node::{Client, LIMIT, Node};
+use crate::node::Node;
 
 /// A connection in this protocol, subscribed by these commands of one name each.
 fn subscriber(node: &Node, resp3: bool, commands: &[&str]) -> Client {

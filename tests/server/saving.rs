@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 
+use slotcast_testkit::client::LIMIT;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::node::{LIMIT, Node};
+use crate::node::Node;
 
 /// An empty directory of a test's own.
 fn folder(name: &str) -> String {

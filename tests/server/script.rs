@@ -9,9 +9,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
+use slotcast_testkit::client::{Client, LIMIT, connect};
+use slotcast_testkit::ports::next_port;
 use slotcast_wire::frame::Frame;
 
-use crate::node::{Client, LIMIT, Node, connect, next_port};
+use crate::node::Node;
 
 /// From here on slotcast differs on purpose.
 const OURS: &str = "# Otherwise than in Redis:";

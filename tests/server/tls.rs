@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use slotcast_testkit::authority::{Authority, Identity, directory};
+use slotcast_testkit::client::LIMIT;
+use slotcast_testkit::ports::next_port;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::FrameDecoder;
 
-use crate::authority::{Authority, Identity, directory};
-use crate::node::{LIMIT, Node, next_port};
+use crate::node::Node;
 
 struct Secure {
     node: Node,

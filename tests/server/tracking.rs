@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use slotcast_testkit::client::{Client, LIMIT};
 use slotcast_wire::frame::Frame;
 
-use crate::node::{Client, LIMIT, Node};
+use crate::node::Node;
 
 fn tracking(node: &Node, mode: &str) -> Client {
     let mut client = node.connect();

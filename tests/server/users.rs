@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use slotcast_testkit::client::Client;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::node::{Client, Node, until};
+use crate::node::{Node, until};
 
 const DENIED_KEY: &str =
     "(error) NOPERM this user has no permissions to access one of the keys used as arguments";

@@ -5,6 +5,8 @@
 //! beginning. This module takes that symbol's place in the test's executable: on a thread that was [`seed`]ed it
 //! answers with a sequence out of the seed, elsewhere with the system's own entropy.
 
+#![allow(unsafe_code)]
+
 use std::cell::Cell;
 use std::fs::File;
 use std::io::Read;

@@ -12,10 +12,10 @@
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use slotcast::bus::simulated::LATENCY;
-use slotcast::id::GroupId;
-use slotcast::topology::migrations::Wanted;
-use slotcast::wal::simulated::{Crash, Operation};
+use slotcast_base::id::GroupId;
+use slotcast_net::bus::simulated::LATENCY;
+use slotcast_raft::wal::simulated::{Crash, Operation};
+use slotcast_topology::migrations::Wanted;
 
 use crate::invariants::health::unsettled;
 use crate::machines::Durability;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use slotcast::server::Server;
-use slotcast::server::feeding::Feeding;
-use slotcast::session::Session;
-use slotcast::session::table;
-use slotcast::topology::PortKind;
-use slotcast::wal::simulated::SimulatedDisk;
+use slotcast::server::push::feeding::Feeding;
+use slotcast_raft::wal::simulated::SimulatedDisk;
+use slotcast_session::Session;
+use slotcast_session::table;
+use slotcast_topology::PortKind;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::position::Position;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::Rng;
-use slotcast::session::context::Context;
+use slotcast_session::context::Context;
 
 use crate::client::Client;
 use crate::messages::Request;

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use slotcast::id::NodeId;
-use slotcast::node::cluster::options::Durable;
-use slotcast::time::Clock;
-use slotcast::wal::recovery::WalOptions;
-use slotcast::wal::simulated::SimulatedDisk;
-use slotcast::wal::trust::{Boot, Sync};
-use slotcast::wal::writer::Sizes;
+use slotcast_base::id::NodeId;
+use slotcast_base::time::Clock;
+use slotcast_cluster::options::Durable;
+use slotcast_raft::wal::recovery::WalOptions;
+use slotcast_raft::wal::simulated::SimulatedDisk;
+use slotcast_raft::wal::trust::{Boot, Sync};
+use slotcast_raft::wal::writer::Sizes;
 
 use crate::node::NODES;
 

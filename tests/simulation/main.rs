@@ -103,7 +103,7 @@ fn broken_rules_are_noticed() {
 #[test]
 #[cfg(feature = "broken")]
 fn broken_rules_of_the_server_are_noticed() {
-    slotcast::broken::ALL.iter().for_each(|(name, _)| assert_noticed(Broken::Server(name)));
+    slotcast_base::broken::ALL.iter().for_each(|(name, _)| assert_noticed(Broken::Server(name)));
 }
 
 fn assert_noticed(broken: Broken) {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use slotcast::id::GroupId;
+use slotcast_base::id::GroupId;
 
 use crate::client::Client;
 use crate::invariants::health::{PATIENCE, recover};

@@ -44,7 +44,7 @@ pub enum Broken {
     Nothing,
     /// See [`crate::server::Fault`].
     Here(&'static str),
-    /// See `slotcast::broken`; in a build with that feature.
+    /// See `slotcast_base::broken`; in a build with that feature.
     #[cfg_attr(not(feature = "broken"), expect(dead_code, reason = "in a build with the feature only"))]
     Server(&'static str),
 }

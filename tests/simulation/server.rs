@@ -12,26 +12,26 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::SmallRng;
-use slotcast::command::needs::needs;
-use slotcast::command::table;
-use slotcast::id::GroupId;
-use slotcast::keyspace::locked::Needs;
-use slotcast::keyspace::slot::KeyVersion;
 use slotcast::node::hosted::Hosted;
-use slotcast::server::moving::{has_come, is_coming};
-use slotcast::server::outbox::Outbox;
-use slotcast::session::tracking::Tracking;
-use slotcast::shard::Shard;
-use slotcast::shard::asker::{Asker, Occasion, PieceReply};
-use slotcast::shard::mailbox::ReturnAddress;
-use slotcast::shard::piece::{Piece, PieceStep};
-use slotcast::shard::proposal::{put_request, put_transaction};
-use slotcast::shard::unit::Resolved;
-use slotcast::topology::PortKind;
-use slotcast::topology::route::{Route, route};
-use slotcast::topology::view::View;
-use slotcast::tracking::backlog::Form;
-use slotcast::wal::simulated::SimulatedDisk;
+use slotcast::server::dispatch::moving::{has_come, is_coming};
+use slotcast::server::push::outbox::Outbox;
+use slotcast_base::id::GroupId;
+use slotcast_command::needs::needs;
+use slotcast_command::table;
+use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_raft::wal::simulated::SimulatedDisk;
+use slotcast_session::state::tracking::Tracking;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::{Asker, Occasion, PieceReply};
+use slotcast_shard::log::mailbox::ReturnAddress;
+use slotcast_shard::log::piece::{Piece, PieceStep};
+use slotcast_shard::log::proposal::{put_request, put_transaction};
+use slotcast_shard::unit::Resolved;
+use slotcast_topology::PortKind;
+use slotcast_topology::route::{Route, route};
+use slotcast_topology::view::View;
+use slotcast_tracking::backlog::Form;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 use slotcast_wire::reply::{Proto, Reply};
@@ -42,7 +42,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::messages::{Message, Request};
 
-/// As `cluster-park-timeout`'s default and `server::waiting::OUTCOME_TIMEOUT`.
+/// As `cluster-park-timeout`'s default and `server::wait::waiting::OUTCOME_TIMEOUT`.
 const PARK: Duration = Duration::from_millis(800);
 const OUTCOME: Duration = Duration::from_secs(5);
 /// A connection looks for pushes this often.
@@ -400,7 +400,7 @@ fn reply(bytes: &mut Vec<u8>) -> Reply<'_> {
     Reply::new(bytes, Proto::Resp3)
 }
 
-fn resolve(request: &OwnedArgs) -> Option<(&'static slotcast::command::spec::Command, Needs)> {
+fn resolve(request: &OwnedArgs) -> Option<(&'static slotcast_command::spec::Command, Needs)> {
     let command = table::row_of(request.as_args())?;
     Some((command, needs(command, request.as_args()).ok()?))
 }

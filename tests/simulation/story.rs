@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use slotcast::raft::groups::seed_elections;
-use slotcast::topology::migrations::State;
+use slotcast_raft::groups::seed_elections;
+use slotcast_topology::migrations::State;
 
 use crate::client::Client;
 use crate::entropy;

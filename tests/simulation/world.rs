@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use slotcast::bus::simulated::Network;
-use slotcast::id::GroupId;
-use slotcast::topology::migrations::Wanted;
-use slotcast::wal::simulated::{Crash, Failure};
+use slotcast_base::id::GroupId;
+use slotcast_net::bus::simulated::Network;
+use slotcast_raft::wal::simulated::{Crash, Failure};
+use slotcast_topology::migrations::Wanted;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};

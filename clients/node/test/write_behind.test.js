@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { Round, SCRIPTS, WriteBehind } from "../src/write_behind.js";
 import { numbers } from "./numbers.js";
 
-const read = (name) => readFileSync(new URL(`../../../crates/near-cache/src/${name}`, import.meta.url), "utf8");
+const read = (name) => readFileSync(new URL(`../../../crates/near-cache/src/write/${name}`, import.meta.url), "utf8");
 
 test("queues are those of the near cache for Rust", () => {
   const source = read("write_behind.rs");

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::content::Reason;
+use crate::memory::content::Reason;
 
 /// See [`Error::is_certain`].
 #[derive(Clone, Debug)]

@@ -15,8 +15,8 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::error::Error;
-use crate::l1::L1;
-use crate::told::{Subscribed, ranges};
+use crate::memory::l1::L1;
+use crate::memory::told::{Subscribed, ranges};
 
 /// So many events may wait for a listener; then the oldest go, and it is told how many.
 const MAX_WAITING: usize = 1024;
@@ -160,8 +160,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::l1::Limits;
-    use crate::told::Start;
+    use crate::memory::l1::Limits;
+    use crate::memory::told::Start;
 
     fn at(shard: u32, index: u64) -> Position {
         Position { shard, lineage: 7, index }

@@ -35,41 +35,26 @@
 //!
 //! [`Options::max_staleness`]: options::Options::max_staleness
 
-mod breaker;
+#![warn(rustdoc::private_intra_doc_links)] // users read these pages without the private items
+
 pub mod cache;
-mod cluster;
-mod coarse;
-mod connection;
-pub mod content;
-mod cover;
 pub mod error;
 pub mod events;
-mod fetching;
-mod flights;
 pub mod follow;
-mod follower;
-pub mod l1;
-mod lease;
-pub mod loading;
+mod memory;
 #[cfg(test)]
 mod model;
-#[cfg(test)]
-mod network;
+mod net;
 pub mod options;
-mod pause;
 pub mod policy;
-pub mod recovering;
-pub mod recovery;
+mod read;
 pub mod scope;
-mod socket;
-#[cfg(test)]
-mod stories;
-mod stream;
-mod stripe;
-pub mod told;
-#[cfg(test)]
-mod world;
-pub mod write_behind;
+mod write;
+
+// Released paths: they stay, whichever folder a module lies in.
+pub use memory::{content, l1, told};
+pub use read::loading;
+pub use write::{recovering, recovery, write_behind};
 
 /// The guide's examples are compiled.
 #[cfg(doctest)]

@@ -9,11 +9,11 @@ use bytes::Bytes;
 #[cfg(feature = "tls")]
 use tokio_rustls::rustls::ClientConfig;
 
-use crate::connection::request;
-use crate::l1::Limits;
+use crate::memory::l1::Limits;
+use crate::net::connection::request;
+use crate::net::socket::Way;
 use crate::policy::Policy;
-use crate::recovery::Bounds;
-use crate::socket::Way;
+use crate::write::recovery::Bounds;
 
 /// A user's name and password, as ACL SETUSER or `requirepass` has set them. The password is never printed.
 #[derive(Clone, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::l1::Found;
+use crate::memory::l1::Found;
 
 /// Settings for what a loader brings ([`NearCache::get_or_load`]).
 ///

@@ -13,9 +13,9 @@ use rand::Rng;
 
 use crate::cache::NearCache;
 use crate::error::Error;
-use crate::loading::Load;
 use crate::policy::Policy;
-use crate::recovering::Sent;
+use crate::read::loading::Load;
+use crate::write::recovering::Sent;
 
 /// A word is good for so long; then everything in the scope is loaded anew.
 const TTL: Duration = Duration::from_secs(365 * 86_400);

@@ -3,7 +3,7 @@
 //!
 //! Ten applications ([`application`]) have four caches each, one of a kind: slotcast's near cache ([`resuming`]) and three
 //! others for comparison ([`tracking`], [`backplane`], [`expiring`]). They reach the cluster ([`nodes`]) over lines that can be
-//! cut ([`line`]). All read all keys again and again, which is judged ([`judge`]), and change some, in the [`database`] first.
+//! cut ([`mod@line`]). All read all keys again and again, which is judged ([`judge`]), and change some, in the [`database`] first.
 //! What is done to them is written in [`orders`]; [`stage`] does it; [`page`] and [`headless`] show what comes of it.
 
 mod application;

@@ -10,20 +10,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use slotcast_base::codec::{Malformed, put_u32, read_u32};
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_keyspace::memory::slot::Position;
+use slotcast_keyspace::reclaim::eviction::First;
+use slotcast_keyspace::reclaim::shared_uses::{merge, put};
+use slotcast_net::bus::Bus;
+use slotcast_net::bus::call::Lane;
+use slotcast_shard::Shard;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::bus::Bus;
-use crate::bus::call::Lane;
-use crate::codec::{Malformed, put_u32, read_u32};
-use crate::id::{GroupId, NodeId};
-use crate::keyspace::eviction::First;
-use crate::keyspace::shared_uses::{merge, put};
-use crate::keyspace::slot::Position;
 use crate::node::memory::reports::tell;
 use crate::server::Server;
-use crate::server::room::policy;
-use crate::shard::Shard;
+use crate::server::memory::room::policy;
 
 /// The bus's service number.
 const USES_SERVICE: u8 = 7;

@@ -7,14 +7,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::FutureExt;
+use slotcast_keyspace::reclaim::eviction::{Choice, Coldness, Policy, Victim};
+use slotcast_keyspace::reclaim::expiry::{Lapsed, lapsed};
+use slotcast_keyspace::reclaim::sample::Sampler;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::PieceReply;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-
-use crate::keyspace::eviction::{Choice, Coldness, Policy, Victim};
-use crate::keyspace::expiry::{Lapsed, lapsed};
-use crate::keyspace::sample::Sampler;
-use crate::shard::Shard;
-use crate::shard::asker::PieceReply;
 
 /// Keys that expire at once, unless they are made faster than that: well under a millisecond's work.
 pub const EXPIRED_AT_ONCE: usize = 512;

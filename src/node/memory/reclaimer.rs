@@ -10,24 +10,24 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
+use slotcast_base::id::GroupId;
+use slotcast_base::metrics::latency::Event;
+use slotcast_config::setting::Live;
+use slotcast_keyspace::memory::totals::Usage;
+use slotcast_keyspace::reclaim::eviction::Policy;
+use slotcast_keyspace::reclaim::expiry::lapsed;
+use slotcast_net::bus::Bus;
+use slotcast_shard::Shard;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::bus::Bus;
-use crate::config::setting::Live;
-use crate::id::GroupId;
-use crate::keyspace::eviction::Policy;
-use crate::keyspace::expiry::lapsed;
-use crate::keyspace::totals::Usage;
-use crate::metrics::latency::Event;
 use crate::node::memory::led::{EXPIRED_AT_ONCE, Led, Quota};
 use crate::node::memory::survey::{Database, Survey};
 use crate::server::Server;
-use crate::server::budget::{Fill, Replicas};
-use crate::server::pressure::Progress;
-use crate::server::room::policy;
-use crate::shard::Shard;
+use crate::server::memory::budget::{Fill, Replicas};
+use crate::server::memory::pressure::Progress;
+use crate::server::memory::room::policy;
 
 /// Expiry goes on for so long before it rests as long as it has worked.
 const SLICE: Duration = Duration::from_millis(1);

@@ -10,15 +10,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
+use slotcast_base::id::NodeId;
+use slotcast_net::bus::Bus;
+use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_topology::view::View;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::bus::Bus;
-use crate::bus::call::{Lane, Peer};
-use crate::id::NodeId;
-use crate::server::budget::Report;
-use crate::server::pressure::Pressure;
-use crate::topology::view::View;
+use crate::server::memory::budget::Report;
+use crate::server::memory::pressure::Pressure;
 
 /// The bus's service number.
 const MEMORY_SERVICE: u8 = 6;

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slotcast_base::id::GroupId;
+use slotcast_keyspace::reclaim::eviction::Coldness;
+use slotcast_net::bus::Bus;
+use slotcast_topology::view::View;
 use tokio::time::Instant;
 
-use crate::bus::Bus;
-use crate::id::GroupId;
-use crate::keyspace::eviction::Coldness;
 use crate::node::memory::reports::{Heard, Reports};
-use crate::server::budget::{Budget, Fill, Peer, Replica, Replicas, Report, shares};
-use crate::topology::view::View;
+use crate::server::memory::budget::{Budget, Fill, Peer, Replica, Replicas, Report, shares};
 
 /// Between two surveys while keys are evicted: a cache may turn over in a fraction of a second.
 const OFTEN: Duration = Duration::from_millis(20);

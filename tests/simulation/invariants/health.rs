@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use slotcast::id::{GroupId, MemberId};
+use slotcast_base::id::{GroupId, MemberId};
 
 use crate::client::{Client, Outcome};
 use crate::node::{NODES, Node};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use slotcast::id::{GroupId, MemberId};
+use slotcast_base::id::{GroupId, MemberId};
 
 use crate::node::Node;
 use crate::trace::Trace;

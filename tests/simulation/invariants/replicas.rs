@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use slotcast::id::GroupId;
-use slotcast::keyspace::Keyspace;
-use slotcast::keyspace::snapshot::digest;
+use slotcast_base::id::GroupId;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::snapshot::digest;
 
 use crate::trace::Trace;
 use crate::world::World;

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use slotcast::id::GroupId;
-use slotcast::keyspace::effect::Nobody;
-use slotcast::keyspace::locked::{Locked, Needs};
-use slotcast::shard::Shard;
-use slotcast::topology::slot_map::SlotMap;
+use slotcast_base::id::GroupId;
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_near_cache::l1::{L1, Lookup};
+use slotcast_shard::Shard;
+use slotcast_topology::slot_map::SlotMap;
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use slotcast_wire::position::Position;
 
-use crate::cover::{Candidate, cover};
+use crate::follow::cover::{Candidate, cover};
 use crate::follow::{Act, Follow, Followed, Known, LONGEST_AVOIDED, Node, Pending};
-use crate::l1::L1;
+use crate::memory::l1::L1;
 
 /// While a shard is to be found nowhere all are asked: first so soon, then more and more seldom, up to the longest.
 const FIRST_SEARCH: Duration = Duration::from_millis(50);

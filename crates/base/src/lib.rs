@@ -1,0 +1,14 @@
+//! What every layer of the server uses: ids, time, encodings, glob patterns, format versions, metrics.
+//!
+//! A part of the slotcast server, without a stable API.
+
+#[cfg(feature = "broken")]
+pub mod broken;
+pub mod codec;
+pub mod glob;
+pub mod id;
+pub mod metrics;
+pub mod prefetch;
+pub mod share;
+pub mod time;
+pub mod version;

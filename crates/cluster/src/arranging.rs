@@ -1,0 +1,66 @@
+//! Brings the topology to what is wanted of it: the metadata group's leader proposes what
+//! [`planning::next`] says, one change after the other. It remembers nothing: the next leader goes on.
+
+use std::time::Duration;
+
+use slotcast_base::id::NodeId;
+use slotcast_base::time::Clock;
+use slotcast_topology::arrangement::{SINCE, Wish};
+use slotcast_topology::change::Change;
+use slotcast_topology::{Shape, Topology, planning};
+use tokio::time::sleep;
+
+use crate::Cluster;
+use crate::meta::identity::NodeIdentity;
+use crate::meta::proposer::propose_here;
+
+/// Nodes fall silent by mere passing of time.
+const GLANCE: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    /// Does so for ever, whenever this node leads the metadata group. `shape`: how a cluster is to be divided of which nobody
+    /// has said it yet.
+    pub async fn arrange(&self, clock: Clock, shape: Shape) {
+        let mut topology = self.identity.topology();
+        loop {
+            let now = topology.borrow_and_update().clone();
+            if let Some(group) = self.identity.leading_group()
+                && let Some(change) = next(&self.identity, &now, clock, shape)
+            {
+                let failed = propose_here(&self.identity, &group, &change).await.err();
+                match (&change, failed) {
+                    (_, Some(why)) => tracing::warn!("the cluster is not arranged anew yet: {why}"),
+                    (Change::Arrange(_), None) => tracing::info!("shards and their copies get other places"),
+                    (Change::Forget { id }, None) => {
+                        tracing::info!("node {} has left the cluster", id.short())
+                    }
+                    _ => {}
+                }
+            }
+            tokio::select! {
+                biased;
+                changed = topology.changed() => if changed.is_err() { return },
+                () = sleep(GLANCE) => {}
+            }
+        }
+    }
+}
+
+fn next(identity: &NodeIdentity, topology: &Topology, clock: Clock, shape: Shape) -> Option<Change> {
+    if topology.shape.is_none() && topology.version >= SINCE && !topology.shards.is_empty() {
+        let Shape { shards, copies } = shape;
+        return Some(Change::Reshape(Wish { shards: Some(shards), copies: Some(copies), ..Wish::default() }));
+    }
+    let change = planning::next(topology, &identity.silent(topology), clock.now())?;
+    // Before it is gone for good the metadata group must not count on it any more.
+    let is_counted_on = |id: NodeId| {
+        let Some(group) = identity.leading_group() else { return true };
+        let state = group.state();
+        let state = state.borrow();
+        !state.members_committed || state.joint || state.voters.values().any(|member| member.node == id)
+    };
+    match change {
+        Change::Forget { id } if is_counted_on(id) => None,
+        change => Some(change),
+    }
+}

@@ -1,0 +1,169 @@
+//! Finds the other nodes wherever they are now, and lets them find this one.
+//!
+//! A node is its id; every address may be an old one, in the topology, in the groups' memberships, in what the nodes
+//! remember: all may have been started again somewhere else. So while one of them does not answer, the seeds' names are
+//! resolved anew and whoever is there is connected to; the bus then knows who is where ([`Bus::whereabouts`]). And as
+//! long as the topology has another address of this node than it has now, or nobody leads the metadata group here, it
+//! tells everybody where it is: they connect to it, and the leader puts its address into the topology.
+//!
+//! The leader may answer that another node has this one's place by now. Then it begins anew, empty.
+//!
+//! [`Bus::whereabouts`]: slotcast_net::bus::Bus::whereabouts
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use slotcast_net::bus::call::Peer;
+use slotcast_raft::groups::Groups;
+use slotcast_topology::Topology;
+use slotcast_topology::change::Change;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::leaving::take_leave;
+use crate::meta::gathering::introduce;
+use crate::meta::identity::NodeIdentity;
+use crate::meta::joining::Founding;
+use crate::meta::message::{Answer, Hello, Phase, Request, ask};
+use crate::meta::proposer::propose_here;
+
+/// Between two rounds.
+const ROUND: Duration = Duration::from_millis(500);
+/// For the seeds' names; one that takes longer is asked for again in the next round.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// For the answers of all nodes; the leader asks back before it answers.
+const TELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// What the cluster says against this node is logged when it changes, and again after this time.
+const REMIND: Duration = Duration::from_secs(10);
+/// A failover of the metadata group is over by then: a node that sees no leader for longer may be the only one.
+const LEADERLESS: Duration = Duration::from_secs(1);
+
+/// See the module's documentation.
+pub(super) struct Finder {
+    identity: Arc<NodeIdentity>,
+    groups: Groups,
+    founding: Founding,
+    /// Where the seeds were when last asked for.
+    seeds: BTreeSet<SocketAddr>,
+    /// The addresses that connections are kept to.
+    kept: BTreeSet<SocketAddr>,
+    /// Why the cluster did not take this node back, and when that was logged.
+    refused: Option<(String, Instant)>,
+}
+
+impl Finder {
+    pub fn new(identity: Arc<NodeIdentity>, groups: Groups, founding: Founding) -> Finder {
+        Finder { identity, groups, founding, seeds: BTreeSet::new(), kept: BTreeSet::new(), refused: None }
+    }
+
+    /// For ever.
+    pub async fn run(mut self) {
+        let mut topology = self.identity.topology();
+        loop {
+            let now = topology.borrow_and_update().clone();
+            self.connect(&now).await;
+            self.meet().await;
+            let is_lost = self.identity.group().is_some_and(|group| group.leaderless_for() > LEADERLESS);
+            if is_lost || has_changed(&now, &self.identity.hello()) {
+                self.tell().await;
+            }
+            let _ = timeout_at(self.identity.bus.tick(ROUND), topology.changed()).await;
+        }
+    }
+
+    /// Keeps a connection to where each node of the topology was, to where it is, and to no other address.
+    async fn connect(&mut self, topology: &Topology) {
+        let Phase::Member(_) = self.identity.hello().phase else { return };
+        let (bus, me) = (&self.identity.bus, self.identity.site.me);
+        let others: Vec<Peer> = topology
+            .nodes
+            .iter()
+            .filter(|(id, _)| **id != me)
+            .map(|(id, node)| Peer { node: Some(*id), addr: node.bus })
+            .collect();
+        // Without a topology this node has just joined, or stopped before it knew that one was committed.
+        if topology.nodes.is_empty() || !topology.nodes.keys().all(|id| bus.is_reachable(*id)) {
+            self.seeds = seed_addresses(&self.founding).await;
+        }
+        if !others.is_empty() {
+            self.identity.gathering.belong(others.iter().map(|peer| bus.whereabouts(*peer)));
+        }
+        let addresses = others.iter().flat_map(|peer| [peer.addr, bus.whereabouts(*peer)]);
+        let mut wanted: BTreeSet<SocketAddr> = addresses.chain(self.seeds.iter().copied()).collect();
+        wanted.remove(&self.identity.site.bus);
+        bus.keep(&wanted);
+        self.kept = wanted;
+    }
+
+    /// CLUSTER MEET, said to a node of the cluster: lets those that are named know of it, once.
+    async fn meet(&self) {
+        let Phase::Member(_) = self.identity.hello().phase else { return };
+        let gathering = &self.identity.gathering;
+        let named = gathering.named();
+        if named.is_empty() {
+            return;
+        }
+        for (seed, _) in introduce(&self.identity, named.clone()).await {
+            if let Err(why) = seed.answer {
+                tracing::warn!("CLUSTER MEET: nobody is met at {}: {why}", seed.name);
+            }
+        }
+        named.into_iter().for_each(|address| gathering.forget(address));
+    }
+
+    /// Tells everybody where this node is.
+    async fn tell(&mut self) {
+        let (identity, hello) = (self.identity.clone(), self.identity.hello());
+        let Phase::Member(cluster) = hello.phase else { return };
+        if let Some(group) = identity.leading_group() {
+            let moved = Change::Join { id: hello.id, node: hello.node };
+            if let Err(why) = propose_here(&identity, &group, &moved).await {
+                tracing::debug!(%why, "this node's address is not in the topology yet");
+            }
+            return;
+        }
+        let incarnation = hello.node.incarnation;
+        let request = Request::Join { id: hello.id, node: hello.node, of: Some(cluster) };
+        let ask_one = |addr: &SocketAddr| ask(&identity.bus, Peer::at(*addr), &request, TELL_TIMEOUT);
+        let answers = join_all(self.kept.iter().map(ask_one)).await;
+        for answer in answers.into_iter().flatten() {
+            match answer {
+                Answer::Replaced => {
+                    tracing::error!(
+                        "this node was replaced while it was away: another has its place in cluster {cluster}. It \
+                         begins anew, empty, and joins as a new node"
+                    );
+                    take_leave(&self.groups, &identity).await;
+                    return identity.give_up(incarnation).await;
+                }
+                Answer::Refused(why) => {
+                    self.complain(format!("the cluster does not take this node back: {why}"))
+                }
+                Answer::Joined { .. } if self.refused.take().is_some() => identity.wait_for(None),
+                _ => {}
+            }
+        }
+    }
+
+    fn complain(&mut self, why: String) {
+        if self.refused.as_ref().is_none_or(|(last, at)| *last != why || at.elapsed() > REMIND) {
+            tracing::warn!("{why}");
+            self.identity.wait_for(Some(&why));
+            self.refused = Some((why, Instant::now()));
+        }
+    }
+}
+
+/// Whether the topology has this life of the node under another address or version.
+fn has_changed(topology: &Topology, me: &Hello) -> bool {
+    let known = topology.nodes.get(&me.id);
+    known.is_some_and(|known| known.incarnation == me.node.incarnation && *known != me.node)
+}
+
+/// Where the seeds are now; without those that cannot be told.
+async fn seed_addresses(founding: &Founding) -> BTreeSet<SocketAddr> {
+    let seeds = (0..founding.seeds.len()).map(|at| timeout(RESOLVE_TIMEOUT, (founding.resolve)(at)));
+    join_all(seeds).await.into_iter().flatten().flatten().collect()
+}

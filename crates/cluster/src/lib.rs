@@ -1,0 +1,268 @@
+//! A node's life in its cluster: enters it, holds its copies of shards, tells the rest of the node what to route by.
+//!
+//! All of it runs on one thread, the one that calls [`Cluster::start`]. What the shards' groups replicate into is
+//! the caller's: a factory makes a machine for each copy this node comes to hold. Deliberately unknown here: keys,
+//! requests, clients' connections.
+//!
+//! A part of the slotcast server, without a stable API.
+
+mod arranging;
+pub mod directory;
+mod finding;
+mod founders;
+mod leaving;
+pub mod meta;
+mod observer;
+pub mod options;
+pub mod shards;
+mod storage;
+mod summoning;
+mod upkeep;
+mod view_publisher;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use slotcast_base::id::GroupId;
+use slotcast_base::time::Millis;
+use slotcast_net::bus::Bus;
+use slotcast_raft::group::Group;
+use slotcast_raft::groups::Groups;
+use slotcast_raft::wal::flush::Condition;
+use slotcast_topology::Topology;
+use slotcast_topology::change::Change;
+use slotcast_topology::gathering::Gathering;
+use slotcast_topology::view::View;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::finding::Finder;
+use crate::meta::alone::go_alone;
+use crate::meta::identity::{LOG_BYTES, NodeIdentity, Site};
+use crate::meta::joining::{Founding, Resolve, enter};
+use crate::meta::message::Phase;
+use crate::meta::proposer::propose;
+use crate::meta::service;
+use crate::options::{ClusterOptions, SeedAddress};
+use crate::shards::{Factory, OpenShards, Shards};
+use crate::storage::Former;
+use crate::view_publisher::ViewPublisher;
+
+/// Handing over all leaderships takes a few milliseconds; a voter that does not take one by then never will.
+const HAND_OVER: Duration = Duration::from_secs(1);
+
+/// A node's part in its cluster. Dropping it ends its tasks, as a crash would; [`Cluster::stop`] does it in order.
+pub struct Cluster {
+    identity: Arc<NodeIdentity>,
+    groups: Groups,
+    view_publisher: Arc<ViewPublisher>,
+    opened: watch::Receiver<OpenShards>,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl Cluster {
+    /// Starts the bus and enters the cluster, which may take for ever (the log says what it waits for); the view is
+    /// empty until then.
+    pub async fn start(options: ClusterOptions, factory: Factory) -> io::Result<Cluster> {
+        let bus =
+            Bus::start(options.me, options.secret.clone(), options.listen, options.transport.clone()).await?;
+        let announced = match options.announce {
+            Some(address) => SocketAddr::new(address, bus.local_addr().port()),
+            None => bus.local_addr(),
+        };
+        let site = Site {
+            me: options.me,
+            host: options.host.clone(),
+            port: options.port,
+            tls_port: options.tls_port,
+            replica_ports: options.replica_ports,
+            region: options.region.clone(),
+            bus: announced,
+            timing: options.timing,
+            log_bytes: options.log_bytes.min(LOG_BYTES),
+            snapshots: options.durable.as_ref().map(|durable| durable.snapshots.clone()),
+            replace_after: options.replace_after,
+        };
+        let (groups, former) = storage::open_groups(&bus, options.durable.as_ref())?;
+        let (publisher, topology) = watch::channel(Arc::default());
+        let rng = StdRng::seed_from_u64(options.seed);
+        let over = matches!(former, Former::Remains);
+        let (memory, summons) = match former {
+            Former::Life(memory) => (Some(memory), BTreeSet::new()),
+            Former::Summons(members) => (None, members),
+            Former::Nothing | Former::Remains => (None, BTreeSet::new()),
+        };
+        let identity = Arc::new(NodeIdentity::new(site, bus.clone(), groups.clone(), publisher, rng, memory));
+        identity.summon(summons);
+        if over {
+            identity.forget().await;
+        }
+        service::serve(&identity);
+        let view_publisher = Arc::new(ViewPublisher::new(bus, topology, identity.waits()));
+        let (open, opened) = watch::channel(OpenShards::default());
+        let shards = Shards {
+            identity: identity.clone(),
+            groups: groups.clone(),
+            view_publisher: view_publisher.clone(),
+            factory,
+            log_bytes: options.log_bytes,
+            opened: open,
+            open: BTreeMap::new(),
+            outdated: BTreeMap::new(),
+            stopped: BTreeMap::new(),
+            swept: 0,
+        };
+        let mut tasks = JoinSet::new();
+        let follower = view_publisher.clone();
+        tasks.spawn(async move { follower.follow().await });
+        if let Some(wal) = groups.wal() {
+            tasks.spawn(upkeep::watch_disk(wal.condition(), groups.clone(), identity.clone()));
+        }
+        let founding = founding(&options, announced);
+        tasks.spawn(Finder::new(identity.clone(), groups.clone(), founding.clone()).run());
+        tasks.spawn(summoning::summon(identity.clone()));
+        tasks.spawn(live(identity.clone(), founding, shards));
+        Ok(Cluster { identity, groups, view_publisher, opened, tasks: Mutex::new(tasks) })
+    }
+
+    /// What to route by. Load it anew for each request.
+    pub fn view(&self) -> Arc<ArcSwap<View>> {
+        self.view_publisher.view()
+    }
+
+    /// A counter that changes after each new view.
+    pub fn changed(&self) -> watch::Receiver<u64> {
+        self.view_publisher.changes()
+    }
+
+    /// This node's members of the shards' groups: to propose to, and to check leases of.
+    pub fn opened(&self) -> watch::Receiver<OpenShards> {
+        self.opened.clone()
+    }
+
+    /// This node's end of the bus.
+    pub fn bus(&self) -> &Bus {
+        &self.identity.bus
+    }
+
+    /// What tools say to this node while it belongs to no cluster.
+    pub fn gathering(&self) -> Arc<Gathering> {
+        self.identity.gathering.clone()
+    }
+
+    /// How the log's disk is; none: nothing is kept there.
+    pub fn disk(&self) -> Option<watch::Receiver<Condition>> {
+        self.groups.wal().map(|wal| wal.condition())
+    }
+
+    /// The metadata group's state.
+    pub fn topology(&self) -> watch::Receiver<Arc<Topology>> {
+        self.identity.topology()
+    }
+
+    /// All Raft members on this node, the metadata group's among them.
+    pub fn groups(&self) -> Vec<Group> {
+        self.groups.all()
+    }
+
+    /// How far this node has come.
+    pub fn phase(&self) -> Phase {
+        self.identity.hello().phase
+    }
+
+    /// What it waits for before it belongs to a cluster, in words for the operator; `None`: nothing any more.
+    pub fn waits(&self) -> watch::Receiver<Option<String>> {
+        self.identity.waits()
+    }
+
+    /// Where other nodes reach this one.
+    pub fn bus_addr(&self) -> SocketAddr {
+        self.identity.site.bus
+    }
+
+    /// Makes this node the home of a shard; its leadership follows when this node is fit for it.
+    pub async fn become_home(&self, shard: GroupId) {
+        match propose(&self.identity, &Change::Home { shard, id: self.identity.site.me }).await {
+            Ok(()) => tracing::info!("{shard}: this node is its home from now on, as CLUSTER FAILOVER asked"),
+            Err(why) => tracing::warn!("{shard}: this node does not become its home: {why}"),
+        }
+    }
+
+    /// Brings a change into the metadata group's log. It may have been overtaken there.
+    pub async fn propose(&self, change: &Change) -> Result<(), String> {
+        propose(&self.identity, change).await
+    }
+
+    /// Has this node's region go on without all others, as home is gone. What may be missing, in sentences; `Err`: why
+    /// nothing has happened.
+    pub async fn go_alone(&self, region: &str, now: Millis) -> Result<Vec<String>, String> {
+        go_alone(&self.identity, region, now).await
+    }
+
+    /// Has those try again who wait for other routes: something else has changed that they were refused for.
+    pub fn reroute(&self) {
+        self.view_publisher.renew();
+    }
+
+    /// Hands all leaderships to other nodes, in a second at most. Requests are still served and redirected; the
+    /// node can then be stopped without a failover.
+    pub async fn hand_over(&self) {
+        leaving::hand_over(&self.groups.all(), &self.identity, HAND_OVER).await;
+    }
+
+    /// Waits, until a moment at most, until the other nodes' copies have all that is needed to go on without this node.
+    pub async fn wait_until_spared(&self, until: Instant) {
+        leaving::wait_until_spared(&self.groups.all(), &self.identity, until).await;
+    }
+
+    /// Leaves in order: hands leaderships over, stops all members, closes the bus.
+    pub async fn stop(&self) {
+        self.hand_over().await;
+        self.tasks.lock().abort_all();
+        let members = self.groups.all();
+        futures::future::join_all(members.iter().map(Group::shutdown)).await;
+        self.identity.bus.shutdown();
+        if let Some(Err(error)) = self.groups.wal().map(|wal| wal.stop()) {
+            tracing::error!("not all this node has written is on the disk: {error}");
+        }
+    }
+}
+
+/// Life after life: into the cluster, then with it until it goes on without this one.
+async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shards) {
+    loop {
+        let cluster = enter(&identity, &founding).await;
+        tracing::info!("this node ({}) belongs to cluster {cluster}", identity.site.me.short());
+        let life = identity.life().borrow().clone();
+        summoning::listen(&identity, &life).await;
+        let why = shards.follow(&life).await;
+        if identity.life().borrow().resumed.is_some() && identity.runs(life.incarnation).is_none() {
+            continue; // It has gone over into another cluster, with what it has.
+        }
+        if !shards.groups.has_disk_failed() {
+            tracing::error!("this node begins anew, empty: {why}");
+        }
+        identity.give_up(life.incarnation).await;
+    }
+}
+
+fn founding(options: &ClusterOptions, announced: SocketAddr) -> Founding {
+    let seeds = options.seeds.clone();
+    let names = seeds.iter().map(SeedAddress::to_string).collect();
+    let resolve: Resolve = Arc::new(move |at| {
+        let seed = seeds.get(at).cloned();
+        Box::pin(async move {
+            let seed = seed.ok_or(io::ErrorKind::NotFound)?;
+            seed.resolve(announced.is_ipv4()).await
+        })
+    });
+    Founding { seeds: names, resolve, shards: options.shards, copies: options.copies }
+}

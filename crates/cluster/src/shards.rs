@@ -1,0 +1,275 @@
+//! Opens and closes this node's members of the shards' groups, as the topology says.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, StreamExt};
+use slotcast_base::id::{GroupId, MemberId};
+use slotcast_raft::group::Group;
+use slotcast_raft::groups::Groups;
+use slotcast_raft::machine::{Machine, TooNew};
+use slotcast_raft::state::{GroupError, GroupOptions, Member};
+use slotcast_topology::change::Change;
+use slotcast_topology::{Shard, Topology};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep_until;
+
+use crate::founders::found;
+use crate::leaving::take_leave;
+use crate::meta::identity::{Life, NodeIdentity};
+use crate::meta::joining::names;
+use crate::meta::proposer::propose;
+use crate::observer::observe;
+use crate::upkeep::{announce, keep_members};
+use crate::view_publisher::ViewPublisher;
+
+/// Looks for members that have stopped, and tries again what failed.
+const GLANCE: Duration = Duration::from_millis(500);
+/// Copies that are opened at a time; the others wait for their turn.
+const OPENING: usize = 16;
+
+/// Makes the machine for a copy of a shard; called anew each time this node comes to hold one.
+pub type Factory = Arc<dyn Fn(GroupId) -> Box<dyn Machine> + Send + Sync>;
+/// The members of shards' groups that run here.
+pub type OpenShards = Arc<BTreeMap<GroupId, Group>>;
+
+/// This node's members of shards during one life.
+pub(super) struct Shards {
+    pub identity: Arc<NodeIdentity>,
+    pub groups: Groups,
+    pub view_publisher: Arc<ViewPublisher>,
+    pub factory: Factory,
+    pub log_bytes: usize,
+    pub opened: watch::Sender<OpenShards>,
+    pub open: BTreeMap<GroupId, Open>,
+    /// Members that wait for a newer version to be started here.
+    pub outdated: BTreeMap<GroupId, MemberId>,
+    /// Members that could not go on with what they had on disk, and why: they never start again.
+    pub stopped: BTreeMap<GroupId, (MemberId, String)>,
+    /// As of this epoch nothing is on the disk that this node is to have no more.
+    pub swept: u64,
+}
+
+/// A running member and those who look after it.
+pub(super) struct Open {
+    group: Group,
+    tasks: JoinSet<()>,
+}
+
+impl Shards {
+    /// Follows the topology until it names this life of the node no more, or cannot be followed any more. Returns
+    /// why; all members are closed then.
+    pub async fn follow(&mut self, life: &Life) -> String {
+        let Some(meta) = life.group.clone() else { return "its member of the metadata group is gone".into() };
+        let mut upkeep = JoinSet::new();
+        upkeep.spawn(keep_members(meta.clone(), self.identity.clone()));
+        let mut topology = self.identity.topology();
+        let why = loop {
+            let now = topology.borrow_and_update().clone();
+            if !names(&now, &self.identity, life) {
+                // Without any topology it is this node that gives its life up, and nobody counts on its copies. Nor does
+                // anybody on those of a node that was to leave.
+                let has_left = now.removed.contains(&self.identity.site.me) && self.open.is_empty();
+                let is_replaced = !now.nodes.is_empty() && !has_left;
+                if is_replaced && self.identity.runs(life.incarnation) == Some(true) {
+                    take_leave(&self.groups, &self.identity).await;
+                }
+                break "it belongs to the cluster no more: it has left, or another node has its place".into();
+            }
+            if let Some(failed) = failure(&meta) {
+                break format!("its member of the metadata group has stopped: {failed}");
+            }
+            if let Some(why) = outdated(&meta) {
+                // Nobody knows what has become of the shards.
+                self.close_unwanted(&Topology::default()).await;
+                self.identity.stand_still(&format!("{}: {why}", meta.id())).await;
+                continue;
+            }
+            self.close_unwanted(&now).await;
+            self.discard_remains(&meta).await;
+            self.close_outdated().await;
+            self.open_wanted(&now).await;
+            self.renew_stopped().await;
+            tokio::select! {
+                biased;
+                _ = topology.changed() => {}
+                _ = sleep_until(self.identity.bus.tick(GLANCE)) => {}
+            }
+        };
+        self.close_unwanted(&Topology::default()).await;
+        why
+    }
+
+    async fn close_unwanted(&mut self, topology: &Topology) {
+        let wanted = self.wanted(topology);
+        let closing: Vec<GroupId> = self
+            .open
+            .iter()
+            .filter(|(id, open)| wanted.get(id) != Some(&open.group.member()))
+            .map(|(id, _)| *id)
+            .collect();
+        for id in closing {
+            if let Some(member) = self.close(id).await {
+                tracing::info!("{id}: this node gives up its copy (member {member})");
+            }
+        }
+    }
+
+    /// Lets go of what copies have left on the disk that this node is to have no more, also if they went while it was away.
+    /// Not before somebody has just vouched for the topology: an old one may lack a copy.
+    async fn discard_remains(&mut self, meta: &Group) {
+        let is_recent = meta.as_of().is_some_and(|as_of| as_of.elapsed() < GLANCE);
+        let topology = self.identity.topology().borrow().clone();
+        if !is_recent || self.swept == topology.epoch {
+            return;
+        }
+        let wanted = self.wanted(&topology);
+        let is_left = |(group, _): &(GroupId, MemberId)| {
+            *group != GroupId::META && !wanted.contains_key(group) && !self.open.contains_key(group)
+        };
+        let snapshots = self.identity.site.snapshots.as_ref();
+        let left: Vec<_> = self.groups.remains(snapshots).into_iter().filter(is_left).collect();
+        for (group, member) in left {
+            self.groups.discard(&self.options(group, member)).await;
+        }
+        self.swept = topology.epoch;
+    }
+
+    /// Copies whose log goes on with what this version does not understand.
+    async fn close_outdated(&mut self) {
+        let why = |(id, open): (&GroupId, &Open)| Some((*id, outdated(&open.group)?));
+        for (id, why) in self.open.iter().filter_map(why).collect::<Vec<_>>() {
+            if let Some(member) = self.close(id).await {
+                self.await_upgrade(id, member, &why);
+            }
+        }
+    }
+
+    fn await_upgrade(&mut self, id: GroupId, member: MemberId, why: &TooNew) {
+        tracing::error!("{id}: {why}");
+        self.identity.wait_for(Some(&format!("{id}: {why}")));
+        self.outdated.insert(id, member);
+    }
+
+    async fn close(&mut self, id: GroupId) -> Option<MemberId> {
+        let Open { group, tasks } = self.open.remove(&id)?;
+        self.publish();
+        // First those who look after it: what they see of its end is nothing to route by.
+        drop(tasks);
+        self.view_publisher.observe(id, None);
+        group.shutdown().await;
+        Some(group.member())
+    }
+
+    /// Several at a time: each takes its while if it has to read what it had on disk.
+    async fn open_wanted(&mut self, topology: &Topology) {
+        let is_there = |id: &GroupId, member: &MemberId| {
+            self.open.contains_key(id)
+                || self.outdated.get(id) == Some(member)
+                || self.stopped.get(id).is_some_and(|(stopped, _)| stopped == member)
+        };
+        let wanted = self.wanted(topology).into_iter().filter(|(id, member)| !is_there(id, member));
+        let starts = wanted.filter_map(|(id, member)| {
+            let start = self.start(id, member, topology.shards.get(&id)?.clone());
+            Some(async move { (id, member, start.await) })
+        });
+        let mut starting = stream::iter(starts.collect::<Vec<_>>()).buffer_unordered(OPENING);
+        while let Some((id, member, started)) = starting.next().await {
+            match started {
+                Ok(open) => {
+                    self.open.insert(id, open);
+                    self.publish();
+                }
+                // What it had on disk is not all there: it must not come back as the same member.
+                Err(GroupError::Stopped(why)) => drop(self.stopped.insert(id, (member, why))),
+                Err(GroupError::Outdated(why)) => self.await_upgrade(id, member, &why),
+                Err(why) => tracing::error!("{id}: this node's copy cannot be opened: {why}"),
+            }
+        }
+    }
+
+    fn wanted(&self, topology: &Topology) -> BTreeMap<GroupId, MemberId> {
+        let held = topology.shards.iter().map(|(id, shard)| (*id, shard.member_on(self.identity.site.me)));
+        held.filter_map(|(id, member)| member.map(|member| (id, member))).collect()
+    }
+
+    fn options(&self, group: GroupId, member: MemberId) -> GroupOptions {
+        let site = &self.identity.site;
+        GroupOptions {
+            group,
+            member,
+            me: Member { node: site.me, addr: site.bus },
+            timing: site.timing,
+            log_bytes: self.log_bytes,
+            snapshots: site.snapshots.clone(),
+        }
+    }
+
+    fn start(
+        &self,
+        group: GroupId,
+        member: MemberId,
+        shard: Shard,
+    ) -> impl Future<Output = Result<Open, GroupError>> + use<> {
+        let (identity, view_publisher) = (self.identity.clone(), self.view_publisher.clone());
+        let options = self.options(group, member);
+        let (groups, factory) = (self.groups.clone(), self.factory.clone());
+        async move {
+            let group = groups.start(options, factory(group)).await?;
+            let mut tasks = JoinSet::new();
+            tasks.spawn(found(group.clone(), shard));
+            tasks.spawn(observe(group.clone(), view_publisher, identity.site.timing));
+            tasks.spawn(keep_members(group.clone(), identity.clone()));
+            tasks.spawn(announce(group.clone(), identity));
+            Ok(Open { group, tasks })
+        }
+    }
+
+    fn publish(&self) {
+        let open = self.open.iter().map(|(id, open)| (*id, open.group.clone())).collect();
+        self.opened.send_replace(Arc::new(open));
+    }
+
+    /// A member that has stopped (a snapshot did not fit, what it had on disk is not all there) needs a fresh id to begin anew.
+    /// Not if the disk has failed: that may happen to most nodes at once, and new members are no majority.
+    async fn renew_stopped(&mut self) {
+        let wanted = self.wanted(&self.identity.topology().borrow().clone());
+        self.stopped.retain(|group, (member, _)| wanted.get(group) == Some(member));
+        let failed =
+            |(group, open): (&GroupId, &Open)| Some((*group, open.group.member(), failure(&open.group)?));
+        let stopped = self.stopped.iter().map(|(group, (member, why))| (*group, *member, why.clone()));
+        let all: Vec<_> = self.open.iter().filter_map(failed).chain(stopped).collect();
+        if self.groups.has_disk_failed() {
+            return;
+        }
+        for (group, member, why) in all {
+            self.renew(group, member, &why).await;
+        }
+    }
+
+    async fn renew(&self, group: GroupId, member: MemberId, why: &str) {
+        let topology = self.identity.topology().borrow().clone();
+        if topology
+            .shards
+            .get(&group)
+            .is_some_and(|shard| shard.leaving.get(&self.identity.site.me) == Some(&member))
+        {
+            return; // it goes anyway
+        }
+        tracing::error!("{group}: this node's copy has stopped and is replaced: {why}");
+        let change = Change::Renew { group, id: self.identity.site.me, member };
+        if let Err(why) = propose(&self.identity, &change).await {
+            tracing::warn!("{group}: no fresh member id for this node's copy yet: {why}");
+        }
+    }
+}
+
+fn failure(group: &Group) -> Option<String> {
+    group.state().borrow().failed.clone()
+}
+
+fn outdated(group: &Group) -> Option<TooNew> {
+    group.state().borrow().outdated.clone()
+}

@@ -1,0 +1,255 @@
+//! What a leader does for its group: members, the way home, and telling the cluster that it leads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_base::id::{GroupId, MemberId, NodeId};
+use slotcast_raft::group::Group;
+use slotcast_raft::groups::Groups;
+use slotcast_raft::member::membership::{HomeWatch, MembershipStep, Situation, Wanted};
+use slotcast_raft::state::{GroupError, GroupState, Member};
+use slotcast_raft::wal::flush::Condition;
+use slotcast_topology::change::Change;
+use slotcast_topology::{Leadership, Topology};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::leaving::hand_over;
+use crate::meta::identity::NodeIdentity;
+use crate::meta::proposer::propose;
+
+/// At most one look at a group in this time, however often its figures change.
+const PACE: Duration = Duration::from_millis(50);
+/// At least one look in this time while leading: members fall silent and homes become steady by time alone.
+const TICK: Duration = Duration::from_millis(250);
+/// While the disk is full leaderships are handed over so often.
+const FULL_PACE: Duration = Duration::from_secs(1);
+/// After a step that failed, or a change that is not visible yet.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Brings the group's members to what the topology wants, whenever this node leads it. Until it is shut down.
+pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
+    let (mut state, mut topology) = (group.state(), identity.topology());
+    let mut reachability = identity.bus.reachability();
+    let mut home = HomeWatch::default();
+    loop {
+        let leads = state.borrow_and_update().am_leader;
+        let now = topology.borrow_and_update().clone();
+        let silent = if group.id() == GroupId::META { identity.silent(&now) } else { BTreeSet::new() };
+        let wanted = wanted(&now, group.id(), &silent);
+        let step = next(&group, &mut home, &wanted, &identity);
+        if let Err(error) = perform(&group, &step, &wanted).await {
+            tracing::debug!("{}: {step:?} failed: {error}", group.id());
+            home.restart();
+            sleep(PAUSE).await;
+        }
+        if step == MembershipStep::Nothing {
+            spare_copies(&group, &identity).await;
+        }
+        let next_look = Instant::now() + PACE;
+        let ended = tokio::select! {
+            biased;
+            changed = state.changed() => changed.is_err(),
+            changed = topology.changed() => changed.is_err(),
+            changed = reachability.changed() => changed.is_err(),
+            _ = sleep(TICK), if leads => false,
+        };
+        if ended {
+            return;
+        }
+        if Instant::now() < next_look {
+            sleep_until(next_look).await;
+        }
+    }
+}
+
+fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIdentity) -> MembershipStep {
+    let state = group.state();
+    let state = state.borrow();
+    let nodes = wanted.voters.values().map(|member| member.node);
+    let unreachable: BTreeSet<NodeId> = nodes.filter(|node| !identity.bus.is_reachable(*node)).collect();
+    let (me, now) = (group.member(), Instant::now());
+    home.next(&Situation { me, state: &state, wanted, unreachable: &unreachable, now })
+}
+
+/// Whom a topology wants in a group, while these nodes have been silent for long.
+pub fn wanted(topology: &Topology, group: GroupId, silent: &BTreeSet<NodeId>) -> Wanted {
+    let member = |(id, member): (&NodeId, &MemberId)| {
+        topology.nodes.get(id).map(|node| (*member, Member { node: *id, addr: node.bus }))
+    };
+    let next_member = topology.next_member;
+    match (group, topology.shards.get(&group)) {
+        (GroupId::META, _) => {
+            let votes = topology.meta_voters(silent);
+            let members = topology.meta.iter().filter_map(member);
+            let (voters, learners) = members.partition(|(id, _)| votes.contains(id));
+            Wanted { voters, learners, home: None, next_member }
+        }
+        (_, Some(shard)) => {
+            let (voting, following) = shard.copies.iter().partition::<Vec<_>, _>(|(id, _)| shard.votes(**id));
+            Wanted {
+                voters: voting.into_iter().filter_map(member).collect(),
+                learners: following.into_iter().filter_map(member).collect(),
+                home: shard.copies.get(&shard.home).copied(),
+                next_member,
+            }
+        }
+        (_, None) => Wanted::default(),
+    }
+}
+
+/// Tells the cluster which copies that were to go the group can do without: they are no members any more.
+async fn spare_copies(group: &Group, identity: &NodeIdentity) {
+    let topology = identity.topology().borrow().clone();
+    let Some(shard) = topology.shards.get(&group.id()).filter(|shard| !shard.leaving.is_empty()) else {
+        return;
+    };
+    let copies: BTreeMap<NodeId, MemberId> = {
+        let state = group.state();
+        let state = state.borrow();
+        let is_member = |id: &MemberId| state.voters.contains_key(id) || state.learners.contains_key(id);
+        let certain = state.am_leader && state.ready && state.members_committed;
+        let spared = shard.leaving.iter().filter(|(_, id)| certain && !is_member(id));
+        spared.map(|(node, id)| (*node, *id)).collect()
+    };
+    if copies.is_empty() {
+        return;
+    }
+    let spared = Change::Spared { shard: group.id(), since: shard.arranged, copies };
+    if let Err(why) = propose(identity, &spared).await {
+        tracing::warn!("{}: the cluster cannot be told yet which copies may go: {why}", group.id());
+    }
+}
+
+async fn perform(group: &Group, step: &MembershipStep, wanted: &Wanted) -> Result<(), GroupError> {
+    let name = group.id();
+    match step {
+        MembershipStep::Nothing => Ok(()),
+        MembershipStep::AddLearner(id, member) => {
+            tracing::info!("{name}: node {} comes as member {id} and receives the log", member.node.short());
+            group.add_learner(*id, member.clone()).await
+        }
+        MembershipStep::ChangeVoters(voters) => {
+            group.change_voters(voters.clone()).await?;
+            let nodes =
+                voters.iter().filter_map(|id| wanted.voters.get(id)).map(|member| member.node.short());
+            tracing::info!(
+                "{name}: the copies that vote are now on {}",
+                nodes.collect::<Vec<_>>().join(", ")
+            );
+            Ok(())
+        }
+        MembershipStep::RemoveLearner(id) => group.remove_learner(*id).await,
+        MembershipStep::TransferTo(id) => {
+            let node = wanted.voters.get(id).map(|member| member.node.short()).unwrap_or_default();
+            tracing::info!("{name}: leadership goes home to {node}");
+            group.transfer_leader(*id).await
+        }
+    }
+}
+
+/// Puts this node's leadership of a shard into the topology, until it is visible there.
+pub async fn announce(group: Group, identity: Arc<NodeIdentity>) {
+    let (mut state, mut topology) = (group.state(), identity.topology());
+    loop {
+        let term = leading_term(&state.borrow_and_update());
+        let published = topology.borrow_and_update().shards.get(&group.id()).map(|shard| shard.leadership);
+        let newer = |term: &u64| published.is_some_and(|known| known.is_none_or(|known| known.term < *term));
+        if let Some(term) = term.filter(newer) {
+            let leadership = Leadership { term, node: identity.site.me };
+            if let Err(why) = propose(&identity, &Change::Lead { shard: group.id(), leadership }).await {
+                tracing::warn!("{}: the cluster cannot be told that this node leads: {why}", group.id());
+            }
+            sleep(PAUSE).await;
+            continue;
+        }
+        let ended = tokio::select! {
+            biased;
+            changed = state.changed() => changed.is_err(),
+            changed = topology.changed() => changed.is_err(),
+        };
+        if ended {
+            return;
+        }
+    }
+}
+
+fn leading_term(state: &GroupState) -> Option<u64> {
+    (state.am_leader && state.ready).then_some(state.term)
+}
+
+/// Tells how the log's disk is, and leads nothing while it takes nothing: what this node cannot write itself it must
+/// not promise to others, and what waits for room is bounded.
+pub async fn watch_disk(
+    mut condition: watch::Receiver<Condition>,
+    groups: Groups,
+    identity: Arc<NodeIdentity>,
+) {
+    let mut full = false;
+    loop {
+        let now = condition.borrow_and_update().clone();
+        match now {
+            Condition::Full => {
+                if !full {
+                    tracing::error!(
+                        "the disk below dir is full: this node acknowledges nothing more and leads nothing until \
+                         there is room; it then goes on by itself"
+                    );
+                }
+                full = true;
+                hand_over(&groups.all(), &identity, FULL_PACE).await;
+            }
+            Condition::Good if full => {
+                full = false;
+                tracing::info!("the disk below dir has room again: this node goes on");
+            }
+            Condition::Good => {}
+            Condition::Failed(why) => {
+                tracing::error!(
+                    "the disk below dir has failed ({why}): nothing more is acknowledged, this node's copies stop. \
+                     See to the disk, then start the node again"
+                );
+                return;
+            }
+        }
+        tokio::select! {
+            changed = condition.changed() => if changed.is_err() { return },
+            // A leadership that could not be handed over yet, or came here meanwhile.
+            () = sleep(FULL_PACE), if full => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_topology::Node;
+
+    use super::*;
+
+    #[test]
+    fn a_topology_says_who_belongs_to_which_group() {
+        let [a, b] = [1, 2].map(|n| NodeId::from_bytes([n; 20]));
+        let node = |port| Node {
+            host: "h".into(),
+            port,
+            tls_port: 0,
+            replica_ports: Default::default(),
+            region: String::new(),
+            bus: ([127, 0, 0, 1], port).into(),
+            incarnation: 1,
+            version: 1,
+        };
+        let (nodes, meta) = (BTreeMap::from([(a, node(1)), (b, node(2))]), BTreeMap::from([(a, 1), (b, 2)]));
+        let mut topology = Topology::default();
+        let nobody = BTreeSet::new();
+        assert_eq!(wanted(&topology, GroupId(1), &nobody), Wanted::default());
+        topology.apply(1, &Change::Form { nodes, meta, shards: 2, copies: 1 });
+        let meta = wanted(&topology, GroupId::META, &nobody);
+        assert_eq!((meta.voters.len(), meta.home, meta.next_member), (2, None, 5));
+        let second = wanted(&topology, GroupId(2), &nobody);
+        let member = Member { node: b, addr: ([127, 0, 0, 1], 2).into() };
+        let (voters, learners) = (BTreeMap::from([(4, member)]), BTreeMap::new());
+        assert_eq!(second, Wanted { voters, learners, home: Some(4), next_member: 5 });
+    }
+}

@@ -1,0 +1,4 @@
+//! Whether a user's rights allow a request, also inside a script.
+
+pub mod permit;
+pub mod rights;

@@ -1,0 +1,121 @@
+//! Commands that reach into other databases of a single node: MOVE, COPY, SWAPDB, FLUSHALL. In a cluster, which has one,
+//! they find only that.
+
+use slotcast_keyspace::locked::Locked;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+
+use crate::argument::{integer, is_word};
+use crate::error::{CommandError, Outcome};
+use crate::keys::scan::{EVERY_SHARD, check_flush};
+use crate::keys::second_key;
+use crate::spec::{Beside, Command, Flags, one_key};
+
+/// The rows of this file.
+#[rustfmt::skip] // a row reads as a row
+pub const ROWS: &[Command] = &[
+    Command::across("copy", -3, Beside::Behind("DB"), copy).flags(Flags::DENYOOM)
+        .keys(&[one_key("RO ACCESS"), second_key("OW UPDATE")])
+        .docs("generic", "6.2.0", "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.", "Copies the value of a key to a new key."),
+    Command::across("move", 3, Beside::At(&[2]), move_key).flags(Flags::FAST).alone()
+        .keys(&[one_key("RW ACCESS UPDATE")])
+        .docs("generic", "1.0.0", "O(1)", "Moves a key to another database."),
+    Command::across("swapdb", 3, Beside::At(&[1, 2]), swap).flags(Flags::FAST).alone()
+        .categories(&["@keyspace", "@dangerous"])
+        .docs("server", "4.0.0", "O(N) where N is the count of clients watching or blocking on keys from both databases.", "Swaps two databases."),
+    Command::across("flushall", -1, Beside::All, flush_all).tips(EVERY_SHARD)
+        .categories(&["@keyspace", "@dangerous"])
+        .docs("server", "1.0.0", "O(N) where N is the total number of keys in all databases.", "Removes all keys from all databases."),
+];
+
+const OUT_OF_RANGE: CommandError = CommandError::text("ERR DB index is out of range");
+const SAME: CommandError = CommandError::text("ERR source and destination objects are the same");
+
+/// A database's number, of so many.
+pub fn database(arg: &[u8], count: u32) -> Result<u32, CommandError> {
+    let number = integer(arg)?;
+    if i32::try_from(number).is_err() {
+        return Err(CommandError::not_between(i32::MIN.into(), i32::MAX.into()));
+    }
+    u32::try_from(number).ok().filter(|number| *number < count).ok_or(OUT_OF_RANGE)
+}
+
+/// The numbers of the databases that a request is about besides the selected one; none: all.
+pub fn named(beside: Beside, args: Args<'_>, count: u32) -> Option<Vec<u32>> {
+    let positions = match beside {
+        Beside::All => return None,
+        Beside::At(positions) => positions.to_vec(),
+        Beside::Behind(option) => (1..args.len()).filter(|at| is_word(args.at(at - 1), option)).collect(),
+    };
+    // The command itself says what is wrong with others.
+    Some(positions.into_iter().filter_map(|at| database(args.get(at)?, count).ok()).collect())
+}
+
+/// Where a database is among those that are held.
+fn find(databases: &[Locked<'_>], arg: &[u8]) -> Result<usize, CommandError> {
+    let number = database(arg, u32::MAX)?;
+    databases.iter().position(|database| database.keyspace().number == number).ok_or(OUT_OF_RANGE)
+}
+
+fn copy(databases: &mut [Locked<'_>], args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (mut replace, mut target) = (false, 0);
+    let mut at = 3;
+    while let Some(word) = args.get(at) {
+        at += 1;
+        if is_word(word, "replace") {
+            replace = true;
+        } else if let Some(number) = args.get(at).filter(|_| is_word(word, "db")) {
+            target = find(databases, number)?;
+            at += 1;
+        } else {
+            return Err(CommandError::SYNTAX);
+        }
+    }
+    let (from, to) = (args.at(1), args.at(2));
+    if target == 0 && from == to {
+        return Err(SAME);
+    }
+    let Some((keys, others)) = databases.split_first_mut() else { return Err(OUT_OF_RANGE) };
+    let found = keys.find(from).is_some();
+    if !found {
+        keys.events.missed(from);
+    }
+    let copied = found
+        && match target.checked_sub(1).and_then(|at| others.get_mut(at)) {
+            Some(other) => (replace || other.find(to).is_none()) && keys.copy_to(other, from, to),
+            None => (replace || keys.find(to).is_none()) && keys.copy(from, to),
+        };
+    reply.integer(copied as i64);
+    Ok(())
+}
+
+fn move_key(databases: &mut [Locked<'_>], args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let target = find(databases, args.at(2))?;
+    let Some((keys, others)) = databases.split_first_mut() else { return Err(OUT_OF_RANGE) };
+    let other = target.checked_sub(1).and_then(|at| others.get_mut(at)).ok_or(SAME)?;
+    let moved = other.find(args.at(1)).is_none() && keys.move_to(other, args.at(1));
+    reply.integer(moved as i64);
+    Ok(())
+}
+
+fn swap(databases: &mut [Locked<'_>], args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let number = |at, error| {
+        let fits = |number: &i64| i32::try_from(*number).is_ok();
+        integer(args.at(at)).ok().filter(fits).ok_or(CommandError::text(error))
+    };
+    number(1, "ERR invalid first DB index")?;
+    number(2, "ERR invalid second DB index")?;
+    let (one, other) = (find(databases, args.at(1))?, find(databases, args.at(2))?);
+    if let Ok([one, other]) = databases.get_disjoint_mut([one, other]) {
+        one.swap(other);
+    }
+    reply.ok();
+    Ok(())
+}
+
+fn flush_all(databases: &mut [Locked<'_>], args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    check_flush(args)?;
+    databases.iter_mut().for_each(Locked::flush);
+    reply.ok();
+    Ok(())
+}

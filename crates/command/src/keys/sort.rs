@@ -1,0 +1,195 @@
+//! SORT and SORT_RO: the elements of a list, a set or a sorted set in another order, or what keys named after them hold.
+//!
+//! Elements of equal weight come in the order of their bytes, and what is equal even so stays as it was: so every copy
+//! stores the same list.
+
+use std::cmp::Ordering;
+
+use slotcast_keyspace::event::Class;
+use slotcast_keyspace::locked::{Deadline, Locked};
+use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::hash::Hash;
+use slotcast_keyspace::types::list::{End, List};
+use slotcast_keyspace::types::set::Set;
+use slotcast_keyspace::types::sorted_set::SortedSet;
+use slotcast_keyspace::types::value::Typed;
+use slotcast_wire::args::Args;
+use slotcast_wire::number::parse_f64;
+use slotcast_wire::reply::Reply;
+
+use crate::error::{CommandError, Outcome};
+use crate::keys::sort_options::SortOptions;
+use crate::reply_limit::{MAX_REPLY, check};
+use crate::spec::{Command, Find, Flags, KeySpec, one_key};
+
+/// What BY and GET name.
+const NAMED_BY_ELEMENTS: KeySpec = KeySpec { flags: "RO ACCESS", begin: 0, find: Find::ByContent };
+const SOURCE: KeySpec = one_key("RO ACCESS");
+const COMPLEXITY: &str = "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of returned elements. When the elements are not sorted, complexity is O(N).";
+const CATEGORIES: &[&str] = &["@set", "@sortedset", "@list", "@dangerous"];
+
+/// The rows of this file.
+pub const ROWS: &[Command] = &[
+    Command::write("sort", -2, sort)
+        .event(Class::List, "sortstore")
+        .flags(Flags::DENYOOM.or(Flags::MOVABLEKEYS))
+        .keys(&[SOURCE, NAMED_BY_ELEMENTS, KeySpec { flags: "OW UPDATE", begin: 0, find: Find::SortStore }])
+        .categories(CATEGORIES)
+        .docs(
+            "generic",
+            "1.0.0",
+            COMPLEXITY,
+            "Sorts the elements in a list, a set, or a sorted set, optionally storing the result.",
+        ),
+    Command::read("sort_ro", -2, sort_ro)
+        .flags(Flags::MOVABLEKEYS)
+        .keys(&[SOURCE, NAMED_BY_ELEMENTS])
+        .categories(CATEGORIES)
+        .docs(
+            "generic",
+            "7.0.0",
+            COMPLEXITY,
+            "Returns the sorted elements of a list, a set, or a sorted set.",
+        ),
+];
+
+/// What an element takes beside its bytes, about.
+const ELEMENT: usize = 16;
+
+fn sort(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let options = SortOptions::parse(args, true)?;
+    let Some(target) = options.store else { return answer(keys, args.at(1), &options, reply) };
+    let (mut list, mut bytes) = (List::default(), 0);
+    for element in sorted(keys, args.at(1), &options)? {
+        for value in values(keys, &options, element) {
+            let value = value.unwrap_or_default();
+            bytes += value.len() + ELEMENT;
+            if bytes > MAX_REPLY {
+                return Err(CommandError::REPLY_TOO_LONG);
+            }
+            list.push(End::Right, value);
+        }
+    }
+    reply.integer(list.len() as i64);
+    keys.put(args.at(target), list, Deadline::Never);
+    Ok(())
+}
+
+fn sort_ro(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    answer(keys, args.at(1), &SortOptions::parse(args, false)?, reply)
+}
+
+fn answer(keys: &Locked<'_>, key: &[u8], options: &SortOptions<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let elements = sorted(keys, key, options)?;
+    let start = reply.mark();
+    reply.array(elements.len() * options.get.len().max(1));
+    for element in elements {
+        for value in values(keys, options, element) {
+            match value {
+                Some(value) => reply.bulk(value),
+                None => reply.null(),
+            }
+            check(reply, start)?;
+        }
+    }
+    Ok(())
+}
+
+/// What is returned for an element: itself, or what GET names.
+fn values<'a>(
+    keys: &'a Locked<'_>,
+    options: &SortOptions<'a>,
+    element: &'a [u8],
+) -> impl Iterator<Item = Option<&'a [u8]>> {
+    let itself = options.get.is_empty().then_some(Some(element));
+    itself.into_iter().chain(options.get.iter().map(move |pattern| named(keys, pattern, element)))
+}
+
+/// The string that a pattern names for an element: the element takes the place of the first `*`; behind `->` stands a field.
+fn named<'a>(keys: &'a Locked<'_>, pattern: &[u8], element: &'a [u8]) -> Option<&'a [u8]> {
+    if pattern == b"#" {
+        return Some(element);
+    }
+    let star = pattern.iter().position(|byte| *byte == b'*')?;
+    let (before, behind) = (&pattern[..star], &pattern[star + 1..]);
+    let arrow = behind.windows(2).position(|two| two == b"->").filter(|at| at + 2 < behind.len());
+    match arrow {
+        Some(at) => {
+            let hash = keys.get::<Hash>(&[before, element, &behind[..at]].concat()).ok()??;
+            hash.get(&behind[at + 2..], keys.now())
+        }
+        None => keys.string(&[before, element, behind].concat()).ok()?,
+    }
+}
+
+/// The elements to return, in their order.
+fn sorted<'a>(
+    keys: &'a Locked<'_>,
+    key: &[u8],
+    options: &SortOptions<'a>,
+) -> Result<Vec<&'a [u8]>, CommandError> {
+    if let Some(option) = options.reaches_beyond(key).filter(|_| !keys.holds_everything()) {
+        return Err(CommandError(
+            format!("ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.").into(),
+        ));
+    }
+    let Some(record) = keys.find(key) else { return Ok(Vec::new()) };
+    let value = keys.collection(record).ok_or(CommandError::WRONG_TYPE)?;
+    let (mut elements, is_set) = if let Some(list) = List::of(value) {
+        (list.iter().collect::<Vec<_>>(), false)
+    } else if let Some(set) = Set::of(value) {
+        (set.iter().collect(), true)
+    } else if let Some(set) = SortedSet::of(value) {
+        (set.iter().map(|(member, _)| member).collect(), false)
+    } else {
+        return Err(CommandError::WRONG_TYPE);
+    };
+    match options.by {
+        Some(by) if by.contains(&b'*') => {
+            order(&mut elements, options, |element| named(keys, by, element))?;
+        }
+        // A set has no order that Redis would store.
+        Some(_) if is_set && options.store.is_some() => {
+            let options =
+                SortOptions { alpha: true, descending: options.descending, ..SortOptions::default() };
+            order(&mut elements, &options, Some)?;
+        }
+        Some(_) if options.descending && !is_set => elements.reverse(),
+        Some(_) => {}
+        None => order(&mut elements, options, Some)?,
+    }
+    let first = usize::try_from(options.offset).unwrap_or(0).min(elements.len());
+    elements.drain(..first);
+    elements.truncate(usize::try_from(options.count).unwrap_or(usize::MAX));
+    Ok(elements)
+}
+
+/// Orders elements by what `weigh` finds for them.
+fn order<'a>(
+    elements: &mut Vec<&'a [u8]>,
+    options: &SortOptions<'_>,
+    weigh: impl Fn(&'a [u8]) -> Option<&'a [u8]>,
+) -> Outcome {
+    let turned = |order: Ordering| if options.descending { order.reverse() } else { order };
+    if options.alpha {
+        let mut weighed: Vec<_> = elements.iter().map(|element| (weigh(element), *element)).collect();
+        weighed.sort_by(|(one, _), (other, _)| turned(one.cmp(other)));
+        *elements = weighed.into_iter().map(|(_, element)| element).collect();
+        return Ok(());
+    }
+    let number =
+        |element: &&'a [u8]| Ok((weigh(element).map_or(Some(0.0), number).ok_or(NO_NUMBER)?, *element));
+    let mut weighed: Vec<(f64, &[u8])> = elements.iter().map(number).collect::<Result<_, CommandError>>()?;
+    weighed.sort_by(|(one, a), (other, b)| {
+        turned(one.partial_cmp(other).unwrap_or(Ordering::Equal).then_with(|| a.cmp(b)))
+    });
+    *elements = weighed.into_iter().map(|(_, element)| element).collect();
+    Ok(())
+}
+
+const NO_NUMBER: CommandError = CommandError::text("ERR One or more scores can't be converted into double");
+
+/// A weight, as `strtod` reads it: nothing is 0, blanks may stand in front.
+fn number(text: &[u8]) -> Option<f64> {
+    if text.is_empty() { Some(0.0) } else { parse_f64(text.trim_ascii_start()) }
+}

@@ -1,0 +1,628 @@
+//! Consumer groups of streams: who was handed which entry, and has acknowledged it.
+
+use slotcast_base::id::StreamId;
+use slotcast_base::time::Millis;
+use slotcast_keyspace::event::{Class, Event};
+use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::types::consumer_group::Group;
+use slotcast_keyspace::types::stream::Stream;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+
+use crate::argument::{integer, is_word};
+use crate::error::{CommandError, Outcome};
+use crate::reply_limit::Room;
+use crate::spec::{Command, Find, Flags, KeySpec, one_key};
+use crate::stream::{
+    Reading, can_be_made, close_streams, edit, id, interval, open_stream, write_entries, write_entry,
+    write_id,
+};
+
+const GROUP: &str = "stream";
+const JOINED: Event = Event::new(Class::Stream, "xgroup-createconsumer");
+
+const fn subcommand_key(flags: &'static str) -> KeySpec {
+    KeySpec { flags, begin: 2, find: Find::Range { last: 0, step: 1 } }
+}
+
+/// The rows of this file.
+pub const ROWS: &[Command] = &[
+    Command::container(
+        "xgroup",
+        &[
+            Command::write("create", -5, create)
+                .event(Class::Stream, "xgroup-create")
+                .flags(Flags::DENYOOM)
+                .keys(&[subcommand_key("RW INSERT")])
+                .docs(GROUP, "5.0.0", "O(1)", "Creates a consumer group."),
+            Command::write("setid", -5, setid)
+                .event(Class::Stream, "xgroup-setid")
+                .keys(&[subcommand_key("RW UPDATE")])
+                .docs(GROUP, "5.0.0", "O(1)", "Sets the last-delivered ID of a consumer group."),
+            Command::write("destroy", 4, destroy)
+                .event(Class::Stream, "xgroup-destroy")
+                .keys(&[subcommand_key("RW DELETE")])
+                .docs(
+                    GROUP,
+                    "5.0.0",
+                    "O(N) where N is the number of entries in the group's pending entries list (PEL).",
+                    "Destroys a consumer group.",
+                ),
+            Command::write("createconsumer", 5, create_consumer)
+                .event(Class::Stream, "xgroup-createconsumer")
+                .flags(Flags::DENYOOM)
+                .keys(&[subcommand_key("RW INSERT")])
+                .docs(GROUP, "6.2.0", "O(1)", "Creates a consumer in a consumer group."),
+            Command::write("delconsumer", 5, delete_consumer)
+                .event(Class::Stream, "xgroup-delconsumer")
+                .keys(&[subcommand_key("RW DELETE")])
+                .docs(GROUP, "5.0.0", "O(1)", "Deletes a consumer from a consumer group."),
+        ],
+    )
+    .docs(GROUP, "5.0.0", "Depends on subcommand.", "A container for consumer groups commands."),
+    Command::write("xreadgroup", -7, xreadgroup)
+        .flags(Flags::BLOCKING.or(Flags::MOVABLEKEYS))
+        .keys(&[KeySpec { flags: "RO ACCESS", begin: 4, find: Find::Streams }])
+        .docs(
+            GROUP,
+            "5.0.0",
+            "O(M) for each stream, with M being the number of elements returned.",
+            "Returns new or historical messages from a stream for a consumer in a group. Blocks until a message is available otherwise.",
+        ),
+    Command::write("xack", -4, xack).flags(Flags::FAST).keys(&[one_key("RW UPDATE")]).docs(
+        GROUP,
+        "5.0.0",
+        "O(1) for each message ID processed.",
+        "Returns the number of messages that were successfully acknowledged by the consumer group member of a stream.",
+    ),
+    Command::read("xpending", -3, xpending)
+        .keys(&[one_key("RO ACCESS")])
+        .tips(&["nondeterministic_output"])
+        .docs(
+            GROUP,
+            "5.0.0",
+            "O(N) with N being the number of elements returned.",
+            "Returns the information and entries from a stream consumer group's pending entries list.",
+        ),
+    Command::write("xclaim", -6, xclaim)
+        .flags(Flags::FAST)
+        .keys(&[one_key("RW UPDATE")])
+        .tips(&["nondeterministic_output"])
+        .docs(
+            GROUP,
+            "5.0.0",
+            "O(log N) with N being the number of messages in the PEL of the consumer group.",
+            "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
+        ),
+    Command::write("xautoclaim", -6, xautoclaim)
+        .flags(Flags::FAST)
+        .keys(&[one_key("RW DELETE")])
+        .tips(&["nondeterministic_output"])
+        .docs(
+            GROUP,
+            "6.2.0",
+            "O(1) if COUNT is small.",
+            "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered to a consumer group member.",
+        ),
+];
+
+const NO_KEY: CommandError = CommandError::text(
+    "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
+);
+
+/// XGROUP and XINFO name a group that isn't there.
+pub fn no_group(group: &[u8], key: &[u8]) -> CommandError {
+    let (group, key) = (String::from_utf8_lossy(group), String::from_utf8_lossy(key));
+    CommandError(format!("NOGROUP No such consumer group '{group}' for key name '{key}'").into())
+}
+
+/// Others name a stream or a group that isn't there.
+fn nothing_there(key: &[u8], group: &[u8], where_: &str) -> CommandError {
+    let (group, key) = (String::from_utf8_lossy(group), String::from_utf8_lossy(key));
+    CommandError(format!("NOGROUP No such key '{key}' or consumer group '{group}'{where_}").into())
+}
+
+/// `XGROUP … key group id|$ [MKSTREAM] [ENTRIESREAD n]`: where the group begins, and whether it may make the stream.
+fn beginning(keys: &Locked<'_>, args: Args<'_>) -> Result<(StreamId, Option<u64>, bool), CommandError> {
+    let is_create = is_word(args.at(1), "create");
+    let (mut read, mut makes, mut at) = (None, false, 5);
+    while let Some(word) = args.get(at) {
+        if is_create && is_word(word, "mkstream") {
+            makes = true;
+            at += 1;
+        } else if is_word(word, "entriesread") && at + 1 < args.len() {
+            let count = integer(args.at(at + 1))?;
+            if count < -1 {
+                return Err(CommandError::text("ERR value for ENTRIESREAD must be positive or -1"));
+            }
+            read = u64::try_from(count).ok();
+            at += 2;
+        } else {
+            return Err(bad_subcommand("XGROUP", args.at(1)));
+        }
+    }
+    let stream = keys.get::<Stream>(args.at(2))?;
+    if stream.is_none() && !makes {
+        return Err(NO_KEY);
+    }
+    let last = match args.at(4) {
+        b"$" => stream.map_or(StreamId::MIN, |stream| stream.marks().last),
+        b"-" => StreamId::MIN,
+        b"+" => StreamId::MAX,
+        from => id(from, 0)?,
+    };
+    Ok((last, read, makes))
+}
+
+/// A subcommand was given words it doesn't know.
+pub fn bad_subcommand(container: &str, word: &[u8]) -> CommandError {
+    let word = String::from_utf8_lossy(word);
+    let text =
+        format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try {container} HELP.");
+    CommandError(text.into())
+}
+
+fn create(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (key, name) = (args.at(2), args.at(3));
+    can_be_made(key)?;
+    let (last, read, _) = beginning(keys, args)?;
+    if keys.get::<Stream>(key)?.is_some_and(|stream| stream.group(name).is_some()) {
+        return Err(CommandError::text("BUSYGROUP Consumer Group name already exists"));
+    }
+    keys.edit(key, |stream: &mut Stream| (true, stream.add_group(name, Group::new(last, read))))?;
+    reply.ok();
+    Ok(())
+}
+
+/// Changes a group for XGROUP; `f` returns whether it changed anything, and its result.
+fn edit_group<R>(
+    keys: &mut Locked<'_>,
+    args: Args<'_>,
+    f: impl FnOnce(&mut Group) -> (bool, R),
+) -> Result<R, CommandError> {
+    let (key, name) = (args.at(2), args.at(3));
+    let edited = edit(keys, key, |stream| match stream.edit_group(name, f) {
+        Some((changed, result)) => (changed, Some(result)),
+        None => (false, None),
+    })?;
+    edited.ok_or(NO_KEY)?.ok_or_else(|| no_group(name, key))
+}
+
+fn setid(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (last, read, _) = beginning(keys, args)?;
+    edit_group(keys, args, |group| (true, (group.last, group.read) = (last, read)))?;
+    reply.ok();
+    Ok(())
+}
+
+fn destroy(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let destroyed = edit(keys, args.at(2), |stream| {
+        let destroyed = stream.remove_group(args.at(3));
+        (destroyed, destroyed)
+    })?;
+    reply.integer(destroyed.ok_or(NO_KEY)? as i64);
+    Ok(())
+}
+
+fn create_consumer(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (now, name) = (keys.now(), args.at(4));
+    let created = edit_group(keys, args, |group| {
+        let is_new = group.consumer(name).is_none() && group.join(name, now);
+        (is_new, is_new)
+    })?;
+    reply.integer(created as i64);
+    Ok(())
+}
+
+fn delete_consumer(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let pending = edit_group(keys, args, |group| {
+        let left = group.leave(args.at(4));
+        (left.is_some(), left)
+    })?;
+    reply.integer(pending.unwrap_or(0) as i64);
+    Ok(())
+}
+
+/// What a consumer wants of a stream.
+enum Wanted {
+    /// Entries that nobody was handed yet.
+    New,
+    /// What it was handed and has not acknowledged, behind an id.
+    History(StreamId),
+}
+
+fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let reading = Reading::parse(args, true)?;
+    let (group, consumer) = reading.group.unwrap_or_default();
+    let mut wanted = Vec::new();
+    for (key, after) in reading.streams() {
+        let stream = keys.get::<Stream>(key)?;
+        if stream.and_then(|stream| stream.group(group)).is_none() {
+            return Err(nothing_there(key, group, " in XREADGROUP with GROUP option"));
+        }
+        let after = match after {
+            b">" => Wanted::New,
+            b"$" => {
+                return Err(CommandError::text(
+                    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
+                ));
+            }
+            after => Wanted::History(id(after, 0)?),
+        };
+        wanted.push((key, after));
+    }
+    let (mark, mut found, now, mut room) = (reply.mark(), 0, keys.now(), Room::default());
+    for (key, wanted) in wanted {
+        let read = edit(keys, key, |stream| {
+            let joined = stream.edit_group(group, |group| group.join(consumer, now)).unwrap_or(false);
+            let found = match wanted {
+                Wanted::New => hand_out(stream, (key, group, consumer), &reading, now, (&mut room, reply)),
+                Wanted::History(after) => {
+                    let reader = (key, group, consumer);
+                    tell_again(stream, reader, (after, reading.count), now, (&mut room, reply))
+                }
+            };
+            // Even if there is nothing to read: the consumer was heard of.
+            (true, (joined, found))
+        })?;
+        let Some((joined, read)) = read else { continue };
+        if joined {
+            keys.events.call_changes(Some(JOINED));
+            keys.events.value_changed(key);
+            keys.events.call_changes(None);
+        }
+        found += usize::from(read?);
+    }
+    close_streams(mark, found, reply);
+    Ok(())
+}
+
+/// Hands new entries to a consumer; whether there were any.
+fn hand_out(
+    stream: &mut Stream,
+    (key, group, consumer): (&[u8], &[u8], &[u8]),
+    reading: &Reading<'_>,
+    now: Millis,
+    (room, reply): (&mut Room, &mut Reply<'_>),
+) -> Result<bool, CommandError> {
+    let state = stream.group(group).map(|state| (state.last.next(), state.read));
+    let Some((Some(from), mut read)) = state else { return Ok(false) };
+    if stream.range(from, StreamId::MAX).next().is_none() {
+        return Ok(false);
+    }
+    open_stream(key, reply);
+    let mut handed = Vec::new();
+    write_entries(
+        stream.range(from, StreamId::MAX).take(reading.count).inspect(|entry| handed.push(entry.id)),
+        room,
+        reply,
+    )?;
+    for id in &handed {
+        read = match read {
+            Some(read) if !stream.has_gaps_from(*id) => Some(read + 1),
+            _ => stream.ordinal(*id),
+        };
+    }
+    stream.edit_group(group, |state| {
+        state.last = handed.last().copied().unwrap_or(state.last);
+        state.read = read;
+        if !reading.noack {
+            handed.iter().for_each(|id| state.assign(*id, consumer, now, 1));
+        }
+    });
+    Ok(true)
+}
+
+/// Tells a consumer again what it has not acknowledged. That is an answer even if there is nothing.
+fn tell_again(
+    stream: &mut Stream,
+    (key, group, consumer): (&[u8], &[u8], &[u8]),
+    (after, count): (StreamId, usize),
+    now: Millis,
+    (room, reply): (&mut Room, &mut Reply<'_>),
+) -> Result<bool, CommandError> {
+    open_stream(key, reply);
+    let owner = stream.group(group).and_then(|group| group.consumer(consumer));
+    let from = after.next();
+    let ids = owner.zip(from).into_iter().flat_map(|(owner, from)| owner.pending(from));
+    let ids: Vec<StreamId> = ids.take(count).collect();
+    reply.array(ids.len());
+    for id in ids {
+        let start = reply.mark();
+        let Some(entry) = stream.range(id, id).next() else {
+            reply.array(2);
+            write_id(id, reply);
+            room.take(reply, start)?;
+            reply.null_array();
+            continue;
+        };
+        write_entry(entry, reply);
+        room.take(reply, start)?;
+        stream.edit_group(group, |group| {
+            let times = group.pending_at(id).map_or(0, |pending| pending.times);
+            group.assign(id, consumer, now, times + 1);
+        });
+    }
+    Ok(true)
+}
+
+fn xack(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let key = args.at(1);
+    let known = keys.get::<Stream>(key)?.is_some_and(|stream| stream.group(args.at(2)).is_some());
+    let mut acknowledged = 0;
+    if known {
+        let ids = args.from(3).iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>()?;
+        let released = edit(keys, key, |stream| {
+            let release = |group: &mut Group| ids.into_iter().filter(|id| group.release(*id)).count();
+            let released = stream.edit_group(args.at(2), release).unwrap_or(0);
+            (released > 0, released)
+        })?;
+        acknowledged = released.unwrap_or(0);
+    }
+    reply.integer(acknowledged as i64);
+    Ok(())
+}
+
+/// XPENDING key group [[IDLE min] start end count \[consumer\]]
+fn xpending(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (key, name) = (args.at(1), args.at(2));
+    let idles = args.get(3).is_some_and(|word| is_word(word, "idle"));
+    let at = if idles { 5 } else { 3 };
+    let range = match args.len() {
+        3 => None,
+        _ if !(at + 3..=at + 4).contains(&args.len()) => return Err(CommandError::SYNTAX),
+        _ => {
+            let idle = if idles { integer(args.at(4))? } else { 0 };
+            let count = usize::try_from(integer(args.at(at + 2))?).unwrap_or(0);
+            Some((idle, interval(args.at(at), args.at(at + 1))?, count))
+        }
+    };
+    let group = keys.get::<Stream>(key)?.and_then(|stream| stream.group(name));
+    let group = group.ok_or_else(|| nothing_there(key, name, ""))?;
+    let Some((idle, (start, end), count)) = range else {
+        summarize(group, reply);
+        return Ok(());
+    };
+    let (owner, now) = (args.get(at + 3), keys.now());
+    let of_owner = |owner: &[u8]| owner_is(args.get(at + 3), owner);
+    let mark = reply.mark();
+    let mut shown = 0;
+    if owner.is_none_or(|owner| group.consumer(owner).is_some()) {
+        for (id, pending) in group.pending(start, end) {
+            let idles_for = now.saturating_sub(pending.delivered) as i64;
+            if shown == count {
+                break;
+            }
+            if idles_for < idle || !of_owner(&pending.owner) {
+                continue;
+            }
+            reply.array(4);
+            write_id(id, reply);
+            reply.bulk(&pending.owner);
+            reply.integer(idles_for);
+            reply.integer(pending.times as i64);
+            shown += 1;
+        }
+    }
+    reply.array_at(mark, shown);
+    Ok(())
+}
+
+fn owner_is(wanted: Option<&[u8]>, owner: &[u8]) -> bool {
+    wanted.is_none_or(|wanted| wanted == owner)
+}
+
+fn summarize(group: &Group, reply: &mut Reply<'_>) {
+    reply.array(4);
+    reply.integer(group.pending_len() as i64);
+    let mut pending = group.pending(StreamId::MIN, StreamId::MAX).map(|(id, _)| id);
+    let Some(first) = pending.next() else {
+        reply.null();
+        reply.null();
+        reply.null_array();
+        return;
+    };
+    write_id(first, reply);
+    write_id(pending.next_back().unwrap_or(first), reply);
+    let busy = || group.consumers().filter(|(_, consumer)| !consumer.is_empty());
+    reply.array(busy().count());
+    for (name, consumer) in busy() {
+        reply.array(2);
+        reply.bulk(name);
+        reply.bulk(consumer.len().to_string().as_bytes());
+    }
+}
+
+/// What XCLAIM does with the entries it is given.
+struct Claim {
+    ids: Vec<StreamId>,
+    delivered: Millis,
+    times: Option<u64>,
+    force: bool,
+    only_ids: bool,
+    last: Option<StreamId>,
+}
+
+impl Claim {
+    fn parse(args: Args<'_>, now: Millis) -> Result<Claim, CommandError> {
+        let number = |arg: &[u8], option: &str| {
+            let text = || CommandError(format!("ERR Invalid {option} option argument for XCLAIM").into());
+            integer(arg).map_err(|_| text())
+        };
+        let ids = args.from(5).iter().map_while(|arg| StreamId::parse(arg, 0));
+        let mut claim = Claim {
+            ids: ids.collect(),
+            delivered: now,
+            times: None,
+            force: false,
+            only_ids: false,
+            last: None,
+        };
+        let mut at = 5 + claim.ids.len();
+        while let Some(word) = args.get(at) {
+            let value = args.get(at + 1);
+            let takes = match (word, value) {
+                (word, _) if is_word(word, "force") => {
+                    claim.force = true;
+                    1
+                }
+                (word, _) if is_word(word, "justid") => {
+                    claim.only_ids = true;
+                    1
+                }
+                (word, Some(value)) if is_word(word, "idle") => {
+                    claim.delivered = past(now as i64 - number(value, "IDLE")?, now);
+                    2
+                }
+                (word, Some(value)) if is_word(word, "time") => {
+                    claim.delivered = past(number(value, "TIME")?, now);
+                    2
+                }
+                (word, Some(value)) if is_word(word, "retrycount") => {
+                    claim.times = u64::try_from(number(value, "RETRYCOUNT")?).ok();
+                    2
+                }
+                (word, Some(value)) if is_word(word, "lastid") => {
+                    claim.last = Some(id(value, 0)?);
+                    2
+                }
+                _ => {
+                    let word = String::from_utf8_lossy(word);
+                    return Err(CommandError(format!("ERR Unrecognized XCLAIM option '{word}'").into()));
+                }
+            };
+            at += takes;
+        }
+        Ok(claim)
+    }
+}
+
+/// A moment that isn't in the future, or now.
+fn past(at: i64, now: Millis) -> Millis {
+    Millis::try_from(at).ok().filter(|at| *at <= now).unwrap_or(now)
+}
+
+fn idle_time(arg: &[u8], command: &str) -> Result<u64, CommandError> {
+    let idle = integer(arg);
+    let idle =
+        idle.map_err(|_| CommandError(format!("ERR Invalid min-idle-time argument for {command}").into()))?;
+    Ok(u64::try_from(idle).unwrap_or(0))
+}
+
+fn xclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (key, name, consumer, now) = (args.at(1), args.at(2), args.at(3), keys.now());
+    if keys.get::<Stream>(key)?.and_then(|stream| stream.group(name)).is_none() {
+        return Err(nothing_there(key, name, ""));
+    }
+    let idle = idle_time(args.at(4), "XCLAIM")?;
+    let claim = Claim::parse(args, now)?;
+    let (mark, mut claimed, mut room) = (reply.mark(), 0, Room::default());
+    let written = edit(keys, key, |stream| {
+        stream.edit_group(name, |group| {
+            group.last = claim.last.map_or(group.last, |last| last.max(group.last));
+            group.join(consumer, now);
+        });
+        for id in &claim.ids {
+            let pending = stream.group(name).and_then(|group| group.pending_at(*id));
+            let (is_pending, fits) =
+                (pending.is_some(), pending.is_none_or(|it| now.saturating_sub(it.delivered) >= idle));
+            let times = pending.map_or(1, |pending| pending.times);
+            if !stream.has(*id) {
+                // What is gone from the stream can't be worked on any more.
+                stream.edit_group(name, |group| group.release(*id));
+                continue;
+            }
+            if !fits || !is_pending && !claim.force {
+                continue;
+            }
+            let times = claim.times.unwrap_or(times + u64::from(!claim.only_ids));
+            stream.edit_group(name, |group| group.assign(*id, consumer, claim.delivered, times));
+            if let Err(error) = write_claimed(stream, *id, claim.only_ids, (&mut room, reply)) {
+                return (true, Err(error));
+            }
+            claimed += 1;
+        }
+        (true, Ok(()))
+    })?;
+    written.unwrap_or(Ok(()))?;
+    reply.array_at(mark, claimed);
+    Ok(())
+}
+
+fn write_claimed(
+    stream: &Stream,
+    id: StreamId,
+    only_id: bool,
+    (room, reply): (&mut Room, &mut Reply<'_>),
+) -> Outcome {
+    let start = reply.mark();
+    match stream.range(id, id).next() {
+        Some(entry) if !only_id => write_entry(entry, reply),
+        _ => write_id(id, reply),
+    }
+    room.take(reply, start)
+}
+
+/// Entries looked at for each that may be claimed.
+const LOOKS: usize = 10;
+
+/// XAUTOCLAIM key group consumer min-idle-time start [COUNT count] \[JUSTID\]
+fn xautoclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let (key, name, consumer, now) = (args.at(1), args.at(2), args.at(3), keys.now());
+    let idle = idle_time(args.at(4), "XAUTOCLAIM")?;
+    let (start, _) = interval(args.at(5), b"+")?;
+    let (mut count, mut only_ids, mut at) = (100, false, 6);
+    while let Some(word) = args.get(at) {
+        if is_word(word, "count") && at + 1 < args.len() {
+            count = usize::try_from(integer(args.at(at + 1)).unwrap_or(0)).unwrap_or(0);
+            if count == 0 || count > usize::MAX / LOOKS / 16 {
+                return Err(CommandError::text("ERR COUNT must be > 0"));
+            }
+            at += 2;
+        } else if is_word(word, "justid") {
+            only_ids = true;
+            at += 1;
+        } else {
+            return Err(CommandError::SYNTAX);
+        }
+    }
+    if keys.get::<Stream>(key)?.and_then(|stream| stream.group(name)).is_none() {
+        return Err(nothing_there(key, name, ""));
+    }
+    reply.array(3);
+    let written = edit(keys, key, |stream| {
+        stream.edit_group(name, |group| group.join(consumer, now));
+        let pending = stream.group(name).into_iter().flat_map(|group| group.pending(start, StreamId::MAX));
+        let mut looked =
+            pending.map(|(id, pending)| (id, pending.delivered, pending.times)).take(count * LOOKS + 1);
+        let (mut taken, mut gone, mut looks, mut next) = (Vec::new(), Vec::new(), 0, StreamId::MIN);
+        for (id, delivered, times) in &mut looked {
+            if looks == count * LOOKS || taken.len() + gone.len() == count {
+                next = id;
+                break;
+            }
+            looks += 1;
+            if !stream.has(id) {
+                gone.push(id);
+            } else if now.saturating_sub(delivered) >= idle {
+                taken.push((id, times + u64::from(!only_ids)));
+            }
+        }
+        drop(looked);
+        stream.edit_group(name, |group| {
+            gone.iter().for_each(|id| {
+                group.release(*id);
+            });
+            taken.iter().for_each(|(id, times)| group.assign(*id, consumer, now, *times));
+        });
+        write_id(next, reply);
+        reply.array(taken.len());
+        let mut room = Room::default();
+        let mut taken = taken.iter();
+        let written = taken.try_for_each(|(id, _)| write_claimed(stream, *id, only_ids, (&mut room, reply)));
+        reply.array(gone.len());
+        gone.iter().for_each(|id| write_id(*id, reply));
+        (true, written)
+    })?;
+    written.unwrap_or(Ok(()))
+}

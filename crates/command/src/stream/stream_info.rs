@@ -1,0 +1,184 @@
+//! XINFO: what is known about a stream, its groups and their consumers.
+
+use slotcast_base::id::StreamId;
+use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::consumer_group::Group;
+use slotcast_keyspace::types::stream::{Entry, Stream};
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+
+use crate::argument::{integer, is_word};
+use crate::error::{CommandError, Outcome};
+use crate::reply_limit::Room;
+use crate::spec::{Command, Find, KeySpec};
+use crate::stream::stream_group::{bad_subcommand, no_group};
+use crate::stream::{write_entries, write_entry, write_id};
+
+const KEY: &[KeySpec] = &[KeySpec { flags: "RO ACCESS", begin: 2, find: Find::Range { last: 0, step: 1 } }];
+
+/// The rows of this file.
+pub const ROWS: &[Command] = &[Command::container(
+    "xinfo",
+    &[
+        Command::read("stream", -3, stream).reads_logs().keys(KEY).docs(
+            "stream",
+            "5.0.0",
+            "O(1)",
+            "Returns information about a stream.",
+        ),
+        Command::read("groups", 3, groups).keys(KEY).docs(
+            "stream",
+            "5.0.0",
+            "O(1)",
+            "Returns a list of the consumer groups of a stream.",
+        ),
+        Command::read("consumers", 4, consumers).keys(KEY).tips(&["nondeterministic_output"]).docs(
+            "stream",
+            "5.0.0",
+            "O(1)",
+            "Returns a list of the consumers in a consumer group.",
+        ),
+    ],
+)
+.docs("stream", "5.0.0", "Depends on subcommand.", "A container for stream introspection commands.")];
+
+/// Entries that XINFO STREAM FULL shows, unless COUNT says otherwise.
+const SHOWN: usize = 10;
+
+fn write_number(name: &str, n: u64, reply: &mut Reply<'_>) {
+    reply.bulk(name.as_bytes());
+    reply.integer(n as i64);
+}
+
+fn write_named_id(name: &str, id: StreamId, reply: &mut Reply<'_>) {
+    reply.bulk(name.as_bytes());
+    write_id(id, reply);
+}
+
+fn write_known(name: &str, n: Option<u64>, reply: &mut Reply<'_>) {
+    reply.bulk(name.as_bytes());
+    match n {
+        Some(n) => reply.integer(n as i64),
+        None => reply.null(),
+    }
+}
+
+/// XINFO STREAM key [FULL [COUNT n]]
+fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let count = match args.len() {
+        3 => None,
+        4 if is_word(args.at(3), "full") => Some(SHOWN),
+        6 if is_word(args.at(3), "full") && is_word(args.at(4), "count") => {
+            let count = usize::try_from(integer(args.at(5))?).unwrap_or(SHOWN);
+            Some(if count == 0 { usize::MAX } else { count })
+        }
+        _ => return Err(bad_subcommand("XINFO", args.at(1))),
+    };
+    let stream = keys.get::<Stream>(args.at(2))?.ok_or(CommandError::NO_SUCH_KEY)?;
+    let marks = stream.marks();
+    reply.map(if count.is_some() { 9 } else { 10 });
+    write_number("length", stream.len() as u64, reply);
+    write_number("radix-tree-keys", stream.blocks() as u64, reply);
+    write_number("radix-tree-nodes", stream.blocks() as u64 + 1, reply);
+    write_named_id("last-generated-id", marks.last, reply);
+    write_named_id("max-deleted-entry-id", marks.deleted, reply);
+    write_number("entries-added", marks.added, reply);
+    write_named_id("recorded-first-entry-id", stream.first().map_or(StreamId::MIN, |entry| entry.id), reply);
+    let Some(count) = count else {
+        write_number("groups", stream.groups().len() as u64, reply);
+        write_end("first-entry", stream.first(), reply);
+        write_end("last-entry", stream.last(), reply);
+        return Ok(());
+    };
+    reply.bulk(b"entries");
+    write_entries(stream.range(StreamId::MIN, StreamId::MAX).take(count), &mut Room::default(), reply)?;
+    reply.bulk(b"groups");
+    reply.array(stream.groups().len());
+    stream.groups().for_each(|(name, group)| write_group(stream, name, group, count, reply));
+    Ok(())
+}
+
+fn write_end(name: &str, entry: Option<Entry<'_>>, reply: &mut Reply<'_>) {
+    reply.bulk(name.as_bytes());
+    match entry {
+        Some(entry) => write_entry(entry, reply),
+        None => reply.null(),
+    }
+}
+
+/// How many entries a group has before it, as far as that can be told.
+fn lag(stream: &Stream, group: &Group) -> Option<u64> {
+    let added = stream.marks().added;
+    let read = group.read.filter(|_| !stream.has_gaps_from(group.last));
+    let read = if added == 0 { Some(0) } else { read.or_else(|| stream.ordinal(group.last)) };
+    read.map(|read| added.saturating_sub(read))
+}
+
+fn write_group(stream: &Stream, name: &[u8], group: &Group, count: usize, reply: &mut Reply<'_>) {
+    reply.map(7);
+    reply.bulk(b"name");
+    reply.bulk(name);
+    write_named_id("last-delivered-id", group.last, reply);
+    write_known("entries-read", group.read, reply);
+    write_known("lag", lag(stream, group), reply);
+    write_number("pel-count", group.pending_len() as u64, reply);
+    reply.bulk(b"pending");
+    reply.array(group.pending_len().min(count));
+    for (id, pending) in group.pending(StreamId::MIN, StreamId::MAX).take(count) {
+        reply.array(4);
+        write_id(id, reply);
+        reply.bulk(&pending.owner);
+        reply.integer(pending.delivered as i64);
+        reply.integer(pending.times as i64);
+    }
+    reply.bulk(b"consumers");
+    reply.array(group.consumers().len());
+    for (name, consumer) in group.consumers() {
+        reply.map(4);
+        reply.bulk(b"name");
+        reply.bulk(name);
+        write_number("seen-time", consumer.seen, reply);
+        write_number("pel-count", consumer.len() as u64, reply);
+        reply.bulk(b"pending");
+        reply.array(consumer.len().min(count));
+        for id in consumer.pending(StreamId::MIN).take(count) {
+            let (delivered, times) =
+                group.pending_at(id).map_or((0, 0), |pending| (pending.delivered, pending.times));
+            reply.array(3);
+            write_id(id, reply);
+            reply.integer(delivered as i64);
+            reply.integer(times as i64);
+        }
+    }
+}
+
+fn groups(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let stream = keys.get::<Stream>(args.at(2))?.ok_or(CommandError::NO_SUCH_KEY)?;
+    reply.array(stream.groups().len());
+    for (name, group) in stream.groups() {
+        reply.map(6);
+        reply.bulk(b"name");
+        reply.bulk(name);
+        write_number("consumers", group.consumers().len() as u64, reply);
+        write_number("pending", group.pending_len() as u64, reply);
+        write_named_id("last-delivered-id", group.last, reply);
+        write_known("entries-read", group.read, reply);
+        write_known("lag", lag(stream, group), reply);
+    }
+    Ok(())
+}
+
+fn consumers(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let stream = keys.get::<Stream>(args.at(2))?.ok_or(CommandError::NO_SUCH_KEY)?;
+    let group = stream.group(args.at(3)).ok_or_else(|| no_group(args.at(3), args.at(2)))?;
+    reply.array(group.consumers().len());
+    for (name, consumer) in group.consumers() {
+        reply.map(3);
+        reply.bulk(b"name");
+        reply.bulk(name);
+        write_number("pending", consumer.len() as u64, reply);
+        write_number("idle", keys.now().saturating_sub(consumer.seen), reply);
+    }
+    Ok(())
+}

@@ -1,0 +1,4 @@
+//! The data commands as a whole: against golden scripts, and against a model.
+
+mod golden;
+mod model;

@@ -1,0 +1,636 @@
+//! The configuration: redis.conf's syntax and names, one table of directives, typed settings.
+//!
+//! ```text
+//! file ─ syntax ─┐                          ┌ Startup   fixed while the node runs
+//!                ├ table (a row a directive) ┤
+//! flags ─────────┘                          └ Live      CONFIG SET replaces it whole
+//! ```
+//!
+//! A later setting of the same directive wins, and flags win over the file. [`Live`] is one immutable value behind an
+//! `ArcSwap`: CONFIG SET with several pairs is atomic because a reader sees the old one or the new one, and readers
+//! take no lock. Nothing here knows what a setting is for; rooms that must act at the moment of a change subscribe
+//! with [`Config::on_change`]. CONFIG REWRITE is deliberately absent: the file is the operator's, the same on every node.
+//!
+//! A part of the slotcast server, without a stable API.
+
+mod field;
+pub mod flags;
+mod machine;
+pub mod notify;
+pub mod setting;
+mod syntax;
+mod table;
+mod unused;
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Cache, Guard};
+use parking_lot::Mutex;
+use slotcast_base::glob;
+
+use crate::setting::{Live, Startup};
+use crate::syntax::Origin;
+use crate::table::{DIRECTIVES, Directive, Value};
+
+/// A node's configuration. Shared as `Arc<Config>`.
+pub struct Config {
+    /// What stays as it was at the start.
+    pub startup: Startup,
+    /// What the log should say about settings that do less than somebody may expect.
+    pub remarks: Vec<String>,
+    /// A file of keys that a single node begins with (`--load`).
+    pub load: Option<PathBuf>,
+    live: Arc<ArcSwap<Live>>,
+    /// Called after each CONFIG SET; the lock also keeps two CONFIG SETs apart.
+    watchers: Mutex<Vec<Watcher>>,
+    /// Asked before a CONFIG SET.
+    guards: Mutex<Vec<(&'static str, Guarding)>>,
+}
+
+type Watcher = Box<dyn Fn(&Live) + Send>;
+type Guarding = Box<dyn Fn(&Live) -> Result<(), String> + Send>;
+
+/// A reader's own handle to [`Live`], for the hot path: a load is one relaxed read while nothing changes.
+pub type LiveCache = Cache<Arc<ArcSwap<Live>>, Arc<Live>>;
+
+/// Why the configuration is refused: where, and what was expected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigError {
+    /// `None`: no single line is to blame.
+    pub origin: Option<Origin>,
+    /// What is wrong and what to do.
+    pub message: String,
+}
+
+impl fmt::Display for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.origin {
+            Some(origin) => write!(f, "{origin}: {}", self.message),
+            None => f.write_str(&self.message),
+        }
+    }
+}
+
+impl std::error::Error for ConfigError {}
+
+/// Why CONFIG SET is refused; prints as the error reply without its `-`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SetError {
+    /// No such directive.
+    Unknown(String),
+    /// The directive and the reason.
+    Refused(String, String),
+}
+
+impl fmt::Display for SetError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SetError::Unknown(name) => {
+                write!(f, "ERR Unknown option or number of arguments for CONFIG SET - '{name}'")
+            }
+            SetError::Refused(name, reason) => {
+                write!(f, "ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
+            }
+        }
+    }
+}
+
+/// Directives whose values no message repeats.
+const SECRETS: [&str; 5] = ["requirepass", "cluster-secret", "masterauth", "primaryauth", "user"];
+
+/// One setting as written: the first word names the directive.
+#[derive(Clone)]
+pub struct Line {
+    origin: Origin,
+    words: Vec<String>,
+}
+
+impl Config {
+    /// Defaults, then `lines` in order, then the checks that look at several settings together.
+    pub fn from_lines(lines: &[Line]) -> Result<Config, ConfigError> {
+        let (mut startup, mut live, mut remarks) = (Startup::default(), Live::default(), Vec::new());
+        for row in DIRECTIVES {
+            let default = syntax::words(row.default).unwrap_or_default();
+            let default: Vec<&str> = default.iter().map(String::as_str).collect();
+            if let Err(reason) = row.read(&mut startup, &mut live, &default) {
+                debug_assert!(false, "the default of {} is refused: {reason}", row.name);
+            }
+        }
+        let mut save = Vec::new();
+        for line in lines {
+            read_line(&with_those_before(line, &mut save), &mut startup, &mut live, &mut remarks)?;
+        }
+        // Redis has two kinds of connections between nodes, and a file may say no for one of them.
+        startup.tls_cluster |= startup.tls_replication;
+        startup.tls_replication = startup.tls_cluster;
+        check(&startup, &live).map_err(|message| ConfigError { origin: None, message })?;
+        if !live.unused.is_empty() {
+            let names: Vec<&str> = live.unused.keys().copied().collect();
+            remarks.push(format!("these directives mean nothing here: {}", names.join(", ")));
+        }
+        Ok(Config { remarks, ..Config::new(startup, live) })
+    }
+
+    /// Reads the text of a configuration file; `file` is its name in error messages.
+    pub fn from_text(file: &str, text: &str) -> Result<Config, ConfigError> {
+        Config::from_lines(&lines(file, text)?)
+    }
+
+    fn new(startup: Startup, live: Live) -> Config {
+        Config {
+            startup,
+            live: Arc::new(ArcSwap::from_pointee(live)),
+            remarks: Vec::new(),
+            load: None,
+            watchers: Mutex::default(),
+            guards: Mutex::default(),
+        }
+    }
+
+    /// The settings that CONFIG SET may change, as they are now. Don't keep the guard: take it anew for each use.
+    pub fn live(&self) -> Guard<Arc<Live>> {
+        self.live.load()
+    }
+
+    /// What the nodes of the cluster know each other by, in the order of `cluster-secret`: that, or `requirepass` as it
+    /// was at the start, or `masterauth`.
+    pub fn cluster_secret(&self) -> Vec<String> {
+        cluster_secret(&self.startup, &self.live())
+    }
+
+    /// A cached handle to the same, for a thread that asks often.
+    pub fn live_cache(&self) -> LiveCache {
+        Cache::new(Arc::clone(&self.live))
+    }
+
+    /// Calls `watcher` after every CONFIG SET that changed something. It must be quick and must not call CONFIG SET.
+    pub fn on_change(&self, watcher: impl Fn(&Live) + Send + 'static) {
+        self.watchers.lock().push(Box::new(watcher));
+    }
+
+    /// Asks `guard` before a CONFIG SET that names a directive beginning with `prefix`: it takes the new settings into use, or
+    /// refuses them with a reason, and then nothing changes.
+    pub fn guard(&self, prefix: &'static str, guard: impl Fn(&Live) -> Result<(), String> + Send + 'static) {
+        self.guards.lock().push((prefix, Box::new(guard)));
+    }
+
+    /// CONFIG GET: names and values of the directives that match any pattern, each once, in the table's order.
+    pub fn matching(&self, patterns: &[impl AsRef<[u8]>]) -> Vec<(&'static str, String)> {
+        let (mut startup, mut live) = (self.startup.clone(), Live::clone(&self.live()));
+        let asked = |name: &str| {
+            patterns.iter().any(|pattern| glob::matches_ignore_case(pattern.as_ref(), name.as_bytes()))
+        };
+        let rows = DIRECTIVES.iter().filter(|row| asked(row.name));
+        let mut found: Vec<_> = rows.map(|row| (row.name, row.print(&mut startup, &mut live))).collect();
+        let unused = unused::all().filter(|(name, _)| asked(name) && table::find(name).is_none());
+        found.extend(unused.map(|(name, default)| {
+            (name, live.unused.get(name).cloned().unwrap_or_else(|| default.to_owned()))
+        }));
+        found
+    }
+
+    /// CONFIG SET: all pairs or none.
+    pub fn set(&self, pairs: &[(impl AsRef<[u8]>, impl AsRef<[u8]>)]) -> Result<(), SetError> {
+        let watchers = self.watchers.lock();
+        let before = self.live.load_full();
+        let mut live = Live::clone(&before);
+        let mut seen: Vec<&str> = Vec::new();
+        for (name, value) in pairs {
+            let name = String::from_utf8_lossy(name.as_ref()).into_owned();
+            if let (None, Some((unused, _))) = (table::find(&name), unused::find(&name)) {
+                live.unused.insert(unused, String::from_utf8_lossy(value.as_ref()).into_owned());
+                continue;
+            }
+            let row = table::find(&name).ok_or_else(|| SetError::Unknown(name.clone()))?;
+            let refused = |reason: String| SetError::Refused(name.clone(), reason);
+            if seen.contains(&row.name) {
+                return Err(refused("duplicate parameter".to_owned()));
+            }
+            seen.push(row.name);
+            self.set_one(row, value.as_ref(), &mut live).map_err(refused)?;
+        }
+        for (prefix, guard) in self.guards.lock().iter() {
+            if let Some(name) = seen.iter().find(|name| name.starts_with(prefix)) {
+                guard(&live).map_err(|reason| SetError::Refused((*name).to_owned(), reason))?;
+            }
+        }
+        if live != *before {
+            self.live.store(Arc::new(live));
+            let live = self.live.load();
+            watchers.iter().for_each(|watcher| watcher(&live));
+        }
+        Ok(())
+    }
+
+    fn set_one(&self, row: &Directive, value: &[u8], live: &mut Live) -> Result<(), String> {
+        let value = std::str::from_utf8(value).map_err(|_| "argument must be UTF-8 text".to_owned())?;
+        let words: Vec<&str> = if row.many() { value.split(' ').collect() } else { vec![value] };
+        match row.value {
+            Value::Startup(_) => Err("can't set immutable config".to_owned()),
+            Value::Live(_) | Value::Fixed => row.read(&mut self.startup.clone(), live, &words),
+        }
+    }
+}
+
+impl Default for Config {
+    fn default() -> Config {
+        Config::from_lines(&[]).unwrap_or_else(|_| Config::new(Startup::default(), Live::default()))
+    }
+}
+
+/// Splits the text of a file into settings, without looking at what they mean.
+pub fn lines(file: &str, text: &str) -> Result<Vec<Line>, ConfigError> {
+    let mut lines = Vec::new();
+    for (index, line) in text.lines().enumerate() {
+        let origin = Origin::Line(file.to_owned(), index + 1);
+        match syntax::words(line) {
+            Ok(words) if words.is_empty() => {}
+            Ok(words) => lines.push(Line { origin, words }),
+            Err(reason) => {
+                // A name that is unknown may be a secret's, misspelt.
+                let row = line.split_whitespace().next().and_then(table::find);
+                let message = match row {
+                    Some(row) if SECRETS.contains(&row.name) => format!("'{}': {reason}", row.name),
+                    Some(_) => format!("'{}': {reason}", line.trim()),
+                    None => reason.to_owned(),
+                };
+                return Err(ConfigError { origin: Some(origin), message });
+            }
+        }
+    }
+    Ok(lines)
+}
+
+/// Lines of `save` add up, until one with nothing in quotes takes them away: each counts together with those before it.
+fn with_those_before(line: &Line, save: &mut Vec<String>) -> Line {
+    let mut line = line.clone();
+    match line.words.split_first() {
+        Some((name, points)) if name.eq_ignore_ascii_case("save") => {
+            if points.iter().all(String::is_empty) {
+                save.clear();
+            } else {
+                save.extend_from_slice(points);
+                line.words.splice(1.., save.iter().cloned());
+            }
+        }
+        _ => {}
+    }
+    line
+}
+
+fn read_line(
+    line: &Line,
+    startup: &mut Startup,
+    live: &mut Live,
+    remarks: &mut Vec<String>,
+) -> Result<(), ConfigError> {
+    let error = |message| ConfigError { origin: Some(line.origin.clone()), message };
+    let words: Vec<&str> = line.words.iter().map(String::as_str).collect();
+    let Some((name, values)) = words.split_first() else { return Ok(()) };
+    let Some(row) = table::find(name) else {
+        if let Some((unused, _)) = unused::find(name) {
+            live.unused.insert(unused, values.join(" "));
+            return Ok(());
+        }
+        let hint = table::nearest(name).map_or_else(
+            || "cluster.conf and --help list the directives".to_owned(),
+            |near| format!("did you mean '{near}'?"),
+        );
+        return Err(error(format!("unknown directive '{name}'; {hint}")));
+    };
+    // Once only: some directives add to what is there.
+    let read = row.read(startup, live, values);
+    if let (Value::Fixed, Err(_)) = (&row.value, &read) {
+        // An existing file has it; what it leads to is said where it can be read.
+        remarks.push(format!("{} {} is not followed: {}", row.name, values.join(" "), row.doc));
+        return Ok(());
+    }
+    read.map_err(|reason| {
+        let written =
+            if SECRETS.contains(&row.name) { String::new() } else { format!(" {}", values.join(" ")) };
+        error(format!("'{}{written}': {reason}; expected {}", row.name, row.expects()))
+    })
+}
+
+/// What no single line can get wrong.
+fn check(startup: &Startup, live: &Live) -> Result<(), String> {
+    if startup.bind.is_empty() {
+        return Err("bind: no address to listen on".to_owned());
+    }
+    let open = startup.bind.iter().find(|bind| !bind.address.is_loopback());
+    if let Some(open) = open
+        && startup.protected_mode
+        && live.requirepass.is_empty()
+    {
+        return Err(format!(
+            "bind {open} opens this node to other machines without a password: set requirepass, or \
+             protected-mode no if the network is closed"
+        ));
+    }
+    check_ports(startup)?;
+    if startup.dbfilename.is_empty() || startup.dbfilename.contains('/') {
+        return Err("dbfilename can't be a path, just a filename".to_owned());
+    }
+    if !startup.cluster_enabled {
+        return Ok(());
+    }
+    let is_open = cluster_secret(startup, live).iter().any(String::is_empty);
+    if let Some(open) = open.filter(|_| startup.protected_mode && is_open) {
+        return Err(format!(
+            "bind {open} lets other machines into the cluster without a secret: set cluster-secret, or \
+             protected-mode no if the network is closed"
+        ));
+    }
+    check_cluster(startup)
+}
+
+/// Letters of a region's name, at most: all nodes keep it.
+const LONGEST_REGION: usize = 64;
+
+/// A region's name stands in a line of INFO, and behind a command without quotes.
+fn check_region(name: &str) -> Result<(), String> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    match name.len() <= LONGEST_REGION && name.bytes().all(is_plain) {
+        true => Ok(()),
+        false => Err(format!(
+            "cluster-region is a word of letters, digits, '-', '_' and '.', {LONGEST_REGION} at most"
+        )),
+    }
+}
+
+fn check_ports(startup: &Startup) -> Result<(), String> {
+    let Startup { port, tls_port, replica_port, tls_replica_port, .. } = *startup;
+    let ports = [
+        ("port", port),
+        ("tls-port", tls_port),
+        ("replica-port", replica_port),
+        ("tls-replica-port", tls_replica_port),
+        ("metrics-port", startup.metrics_port),
+        ("cluster-port", if startup.cluster_enabled { startup.bus_port() } else { 0 }),
+    ];
+    let taken = ports.iter().filter(|(_, number)| *number != 0);
+    for (at, (name, number)) in taken.clone().enumerate() {
+        if let Some((other, _)) = taken.clone().take(at).find(|(_, other)| other == number) {
+            return Err(format!("{other} and {name} are the same: give each one of its own"));
+        }
+    }
+    for (name, number, (main, master)) in
+        [("replica-port", replica_port, ports[0]), ("tls-replica-port", tls_replica_port, ports[1])]
+    {
+        if number != 0 && !(startup.cluster_enabled && master != 0) {
+            return Err(format!(
+                "{name} is for a cluster's node that has a {main} too, where its clients are sent to write"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn cluster_secret(startup: &Startup, live: &Live) -> Vec<String> {
+    if !startup.cluster_secret.is_empty() {
+        startup.cluster_secret.clone()
+    } else if live.requirepass.is_empty() && !startup.masterauth.is_empty() {
+        startup.masterauth.clone()
+    } else {
+        vec![live.requirepass.clone()]
+    }
+}
+
+fn check_cluster(startup: &Startup) -> Result<(), String> {
+    check_region(&startup.cluster_region)?;
+    let seeds = &startup.cluster_seeds;
+    if let Some(twice) = seeds.iter().enumerate().find(|(at, seed)| seeds[..*at].contains(seed)) {
+        return Err(format!("cluster-seeds: {} is there twice", twice.1));
+    }
+    if startup.client_port() == 0 {
+        return Err("port 0 is for single-node mode: the other nodes must know the port".to_owned());
+    }
+    if startup.cluster_port == 0 && startup.client_port().checked_add(setting::BUS_PORT_OFFSET).is_none() {
+        return Err("port: too high for cluster mode, where port + 10000 is the node bus; set cluster-port"
+            .to_owned());
+    }
+    if startup.cluster_election_timeout < startup.cluster_heartbeat_interval * 2 {
+        return Err("cluster-election-timeout must be at least twice cluster-heartbeat-interval".to_owned());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::setting::{Address, EvictionPolicy};
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    fn refused(text: &str) -> String {
+        Config::from_text("x.conf", text).err().expect("should be refused").to_string()
+    }
+
+    #[test]
+    fn every_default_is_accepted_and_set() {
+        let config = Config::default();
+        assert_eq!(config.startup.port, 6379);
+        assert_eq!(config.startup.bus_port(), 16379);
+        assert_eq!(config.live().cluster_park_timeout, Duration::from_millis(2000));
+        assert_eq!(config.live().upkeep_interval(), Duration::from_millis(100));
+        for row in DIRECTIVES {
+            let default = syntax::words(row.default).expect("quotes");
+            let default: Vec<&str> = default.iter().map(String::as_str).collect();
+            let read = row.read(&mut Startup::default(), &mut Live::default(), &default);
+            assert_eq!(read, Ok(()), "{}", row.name);
+        }
+    }
+
+    #[test]
+    fn printed_values_read_back() {
+        let config = Config::default();
+        let (mut startup, mut live) = (Startup::default(), Live::default());
+        for (name, value) in config.matching(&["*"]) {
+            let Some(row) = table::find(name) else { continue };
+            let words: Vec<&str> = if row.many() { value.split(' ').collect() } else { vec![&value] };
+            assert_eq!(row.read(&mut startup, &mut live, &words), Ok(()), "{name} {value}");
+        }
+        assert_eq!((startup, &live), (config.startup.clone(), &**config.live()));
+    }
+
+    #[test]
+    fn nodes_speak_tls_if_tls_cluster_or_tls_replication_says_so() {
+        let files = "tls-cert-file a\ntls-key-file b\ntls-ca-cert-file c\n";
+        for (lines, speaks) in [
+            ("tls-replication yes", true),
+            ("tls-cluster yes\ntls-replication no", true),
+            ("tls-replication yes\ntls-cluster no", true),
+            ("tls-cluster yes\ntls-cluster no", false),
+        ] {
+            let config = Config::from_text("x.conf", &format!("{files}{lines}")).expect("good");
+            assert_eq!(config.startup.tls_cluster, speaks, "{lines}");
+        }
+    }
+
+    #[test]
+    fn masterauth_is_the_last_choice_for_the_secret_and_is_never_shown() {
+        let config = |text: &str| Config::from_text("x.conf", text).expect("good");
+        for name in ["masterauth", "primaryauth"] {
+            let secret = |more: &str| config(&format!("{name} m\n{more}")).cluster_secret();
+            assert_eq!(secret(""), ["m"]);
+            assert_eq!(secret("requirepass r"), ["r"]);
+            assert_eq!(secret("requirepass r\ncluster-secret c"), ["c"]);
+            assert_eq!(config(&format!("{name} m")).matching(&[name]), [(name, "(hidden)".into())]);
+            assert!(!refused(&format!("{name} hidden 2 3")).contains("hidden"));
+        }
+    }
+
+    #[test]
+    fn reads_a_file() {
+        let text =
+            "# three nodes\nCluster-Enabled yes\ncluster-seeds a:1 b:2\n\nmaxmemory 1gb\nmaxmemory 2gb\n";
+        let config = Config::from_text("x.conf", text).expect("good");
+        let seeds = [Address { host: "a".into(), port: 1 }, Address { host: "b".into(), port: 2 }];
+        assert_eq!(config.startup.cluster_seeds, seeds);
+        assert_eq!(config.live().maxmemory, 2 << 30);
+    }
+
+    #[test]
+    fn errors_say_where_and_what_was_expected() {
+        assert_eq!(
+            refused("\nmaxmemory 12x"),
+            "x.conf:2: 'maxmemory 12x': argument must be a memory value; expected a size such as 1gb, 64mb or 100k, or a part of \
+             all memory such as 75%"
+        );
+        assert_eq!(
+            refused("maxmemroy 1gb"),
+            "x.conf:1: unknown directive 'maxmemroy'; did you mean 'maxmemory'?"
+        );
+        assert_eq!(refused("port \"70"), "x.conf:1: 'port \"70': unbalanced quotes");
+        assert_eq!(
+            refused("port"),
+            "x.conf:1: 'port ': wrong number of arguments; expected a port, 0 to 65535"
+        );
+        assert!(!refused("requirepass secret words").contains("secret"));
+        assert!(!refused("cluster-secret hidden 2 3").contains("hidden"));
+        assert_eq!(refused("Cluster-Secret \"hidden"), "x.conf:1: 'cluster-secret': unbalanced quotes");
+        assert_eq!(refused("requirepass\"hidden"), "x.conf:1: unbalanced quotes");
+    }
+
+    #[test]
+    fn a_stock_file_starts_a_node_and_the_log_names_what_is_not_followed() {
+        let stock: String = unused::all().map(|(name, default)| format!("{name} \"{default}\"\n")).collect();
+        let text = stock
+            + "daemonize yes\nsave 3600 1\nsave 300 100\nappendonly yes\ndatabases 1\nclient-output-buffer-limit replica 256mb 64mb 60\n";
+        let config = Config::from_text("redis.conf", &text).expect("good");
+        let [appends, unused] = &config.remarks[..] else { panic!("{:?}", config.remarks) };
+        assert!(appends.starts_with("appendonly yes is not followed: slotcast writes no"), "{appends}");
+        assert_eq!(config.matching(&["save"]), [("save", "3600 1 300 100".into())]);
+        assert!(Config::from_text("x", "save 1 1\nsave \"\"").expect("good").live().save.is_empty());
+        assert!(unused.contains("daemonize") && unused.contains("hash-max-listpack-entries"), "{unused}");
+        assert_eq!(
+            config.matching(&["daemonize", "appendfsync"]),
+            [("daemonize", "yes".into()), ("appendfsync", "everysec".into())]
+        );
+        assert_eq!(config.set(&[("appendfsync", "always"), ("hz", "20")]), Ok(()));
+        assert_eq!(config.matching(&["appendfsync"]), [("appendfsync", "always".into())]);
+        assert!(Config::default().remarks.is_empty());
+    }
+
+    #[test]
+    fn settings_are_checked_together() {
+        assert!(refused("bind *").contains("requirepass"));
+        assert!(Config::from_text("x", "bind *\nrequirepass s").is_ok());
+        assert!(Config::from_text("x", "cluster-enabled yes").is_ok(), "tools bring such nodes together");
+        let open = "bind *\nrequirepass s\ncluster-enabled yes\ncluster-seeds a:1";
+        assert_eq!(Config::from_text("x", open).expect("good").cluster_secret(), ["s"]);
+        assert!(refused(&format!("{open}\ncluster-secret new \"\"")).contains("cluster-secret"));
+        assert!(refused("cluster-enabled yes\ncluster-seeds a:1 a:1").contains("twice"));
+        assert!(refused("cluster-enabled yes\ncluster-seeds a:1\nport 60000").contains("cluster-port"));
+        assert!(refused("cluster-enabled yes\ncluster-seeds a:1\nport 0").contains("port 0"));
+        let only_tls = "cluster-enabled yes\ncluster-seeds a:1\nport 0\ntls-port 7001";
+        assert_eq!(Config::from_text("x", only_tls).expect("good").startup.bus_port(), 17001);
+        assert!(refused("port 7001\ntls-port 7001").contains("the same"));
+        assert!(refused("port 7001\nmetrics-port 7001").contains("one of its own"));
+        assert!(refused("replica-port 7101").contains("cluster"));
+        assert!(refused("cluster-enabled yes\ncluster-region \"eu west\"").contains("is a word of letters"));
+        assert!(refused("cluster-enabled yes\ntls-replica-port 7101").contains("has a tls-port too"));
+        assert!(refused("cluster-enabled yes\nport 7001\nreplica-port 7001").contains("the same"));
+        assert!(Config::from_text("x", "cluster-enabled yes\nreplica-port 7101").is_ok());
+    }
+
+    #[test]
+    fn get_takes_patterns_and_answers_each_directive_once() {
+        let config = Config::default();
+        let names =
+            |patterns: &[&str]| -> Vec<_> { config.matching(patterns).into_iter().map(|x| x.0).collect() };
+        assert_eq!(
+            names(&["maxmemory*", "MAXMEMORY"]),
+            ["maxmemory", "maxmemory-policy", "maxmemory-samples", "maxmemory-clients"]
+        );
+        assert_eq!(names(&["nosuch"]), Vec::<&str>::new());
+        assert_eq!(
+            config.matching(&["save", "appendonly"]),
+            [("save", "3600 1 300 100 60 10000".into()), ("appendonly", "no".into())]
+        );
+    }
+
+    #[test]
+    fn set_changes_all_or_nothing() {
+        let config = Config::default();
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&calls);
+        config.on_change(move |live| {
+            assert_eq!(live.maxmemory, 1 << 20);
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
+        let error = config.set(&[("maxmemory", "5mb"), ("timeout", "-1")]).expect_err("bad");
+        assert_eq!(
+            error.to_string(),
+            "ERR CONFIG SET failed (possibly related to argument 'timeout') - argument must be between 0 and \
+             2147483647 inclusive"
+        );
+        assert_eq!((config.live().maxmemory, calls.load(Ordering::Relaxed)), (0, 0));
+
+        config.set(&[("MAXMEMORY", "1mb"), ("maxmemory-policy", "allkeys-lru")]).expect("good");
+        assert_eq!(config.live().maxmemory_policy, EvictionPolicy::AllKeysLru);
+        assert_eq!((config.live_cache().load().maxmemory, calls.load(Ordering::Relaxed)), (1 << 20, 1));
+    }
+
+    #[test]
+    fn set_refuses_as_redis_does() {
+        let config = Config::default();
+        let refusal = |pairs: &[(&str, &str)]| config.set(pairs).expect_err("bad").to_string();
+        assert_eq!(
+            refusal(&[("nosuch", "1")]),
+            "ERR Unknown option or number of arguments for CONFIG SET - 'nosuch'"
+        );
+        assert!(refusal(&[("port", "1")]).ends_with("'port') - can't set immutable config"));
+        assert!(refusal(&[("hz", "1"), ("hz", "2")]).ends_with("'hz') - duplicate parameter"));
+        assert!(refusal(&[("appendonly", "yes")]).ends_with("can't set immutable config"));
+        assert_eq!(config.set(&[("save", "900 1"), ("appendonly", "no")]), Ok(()));
+        assert_eq!(config.matching(&["save"]), [("save", "900 1".to_owned())]);
+        assert!(config.set(&[(&b"requirepass"[..], &b"\xff"[..])]).is_err());
+        let limits = [("client-output-buffer-limit", "normal 0 0 0")];
+        assert_eq!(config.set(&limits), Ok(()));
+        assert_eq!(config.live().client_output_buffer_limit.normal.hard, 0);
+    }
+
+    #[test]
+    fn cluster_conf_explains_every_directive() {
+        let text = include_str!("../../../cluster.conf");
+        let config = Config::from_text("cluster.conf", text).expect("cluster.conf is good");
+        assert_eq!(config.startup.cluster_seeds.len(), 3);
+        for row in DIRECTIVES {
+            let shown = text.lines().enumerate().find(|(_, line)| {
+                let line = line.strip_prefix('#').unwrap_or(line);
+                line.strip_prefix(row.name).is_some_and(|rest| rest.starts_with(' '))
+            });
+            let (at, _) = shown.unwrap_or_else(|| panic!("cluster.conf does not show {}", row.name));
+            let explained = text.lines().take(at).last().is_some_and(|line| line.starts_with("# "));
+            assert!(
+                explained,
+                "cluster.conf line {}: {} stands without a comment above it",
+                at + 1,
+                row.name
+            );
+        }
+    }
+}

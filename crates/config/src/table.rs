@@ -1,0 +1,366 @@
+//! The directives, one row each. From here come the parser of the file, the flags, the help, CONFIG GET and SET, and
+//! the test that `cluster.conf` explains them all. Adding a directive: a field in `setting.rs`, a row here, a
+//! paragraph in `cluster.conf`.
+//!
+//! A name that redis.conf has means what it means there. Which struct a row points into says whether CONFIG SET may
+//! change it: the compiler keeps that promise.
+
+use crate::field::Field;
+use crate::setting::{Live, Startup};
+
+/// One directive.
+pub struct Directive {
+    /// As redis.conf and CONFIG GET spell it.
+    pub name: &'static str,
+    /// As it would stand in the file.
+    pub default: &'static str,
+    /// A paragraph for `--help`.
+    pub doc: &'static str,
+    /// Kind, range and place of the value.
+    pub value: Value,
+}
+
+/// Where a directive's value lives, and so when it can change.
+pub enum Value {
+    /// Read when the node starts.
+    Startup(Field<Startup>),
+    /// CONFIG SET may change it.
+    Live(Field<Live>),
+    /// Known to redis.conf and asked for by clients, but slotcast has only one answer: the default.
+    Fixed,
+}
+
+const fn startup(
+    name: &'static str,
+    default: &'static str,
+    field: Field<Startup>,
+    doc: &'static str,
+) -> Directive {
+    Directive { name, default, doc, value: Value::Startup(field) }
+}
+
+const fn live(name: &'static str, default: &'static str, field: Field<Live>, doc: &'static str) -> Directive {
+    Directive { name, default, doc, value: Value::Live(field) }
+}
+
+const fn fixed(name: &'static str, default: &'static str, doc: &'static str) -> Directive {
+    Directive { name, default, doc, value: Value::Fixed }
+}
+
+/// Redis's upper bound of most numbers.
+const INT_MAX: u64 = i32::MAX as u64;
+const MINUTE_MS: u64 = 60_000;
+const MIB: u64 = 1 << 20;
+/// The greatest `proto-max-bulk-len`; more is refused. Lengths in the log have 32 bits, and an entry holds more than a request.
+const MAX_BULK: u64 = 2 << 30;
+
+/// All directives, in the order of `cluster.conf`.
+#[rustfmt::skip] // a row reads as a row
+pub static DIRECTIVES: &[Directive] = &[
+    // Network
+    startup("bind", "127.0.0.1 -::1", Field::Binds(|s| &mut s.bind),
+        "Addresses to listen on, for clients and for the other nodes. * is every IPv4 address, ::* every IPv6 one; \
+         an address with - in front is skipped if the machine does not have it."),
+    startup("port", "6379", Field::Port(|s| &mut s.port),
+        "The port clients connect to. 0: none if there is a tls-port; else one the system picks (single-node mode only)."),
+    startup("replica-port", "0", Field::Port(|s| &mut s.replica_port),
+        "A further port of a cluster's node, where clients that read from replicas see it as one: it answers reads of all shards it \
+         has copies of, and redirects everything else. 0: none, and CLUSTER SLOTS names masters only."),
+    startup("metrics-port", "0", Field::Port(|s| &mut s.metrics_port),
+        "The port where Prometheus finds this node's figures: http://HOST:PORT/metrics, at the addresses of bind. 0: none. It \
+         logs in (HTTP's Basic) as a user that may use INFO, unless the default user may and has no password."),
+    startup("tcp-backlog", "511", Field::Number(|s| &mut s.tcp_backlog, 1, 65_535),
+        "Connections the kernel keeps waiting to be accepted (it caps this at net.core.somaxconn)."),
+    startup("protected-mode", "yes", Field::YesNo(|s| &mut s.protected_mode),
+        "yes: refuse to start when bind reaches beyond this machine and no requirepass is set."),
+    live("requirepass", "\"\"", Field::Text(|s| &mut s.requirepass),
+        "The default user's password, which clients must give with AUTH or HELLO. Empty: none."),
+    startup("user", "\"\"", Field::Users(|s| &mut s.users),
+        "A user: its name and rules, as ACL SETUSER takes them. May be given once a user. In a cluster it holds until ACL \
+         SETUSER, DELUSER or LOAD says otherwise."),
+    startup("aclfile", "\"\"", Field::Text(|s| &mut s.aclfile),
+        "A file of users, in place of user lines, for ACL LOAD and ACL SAVE."),
+    live("acl-pubsub-default", "resetchannels", Field::PubsubDefault(|s| &mut s.acl_pubsub_default),
+        "Which channels a user that ACL SETUSER makes may use to begin with: allchannels or resetchannels (none)."),
+    live("acllog-max-len", "128", Field::Count(|s| &mut s.acllog_max_len, 0, 1 << 20),
+        "Entries of ACL LOG, which shows what was denied lately."),
+    live("maxclients", "10000", Field::Count(|s| &mut s.maxclients, 1, u32::MAX as usize),
+        "Connections served at once; one more is told so and closed."),
+    live("timeout", "0", Field::Seconds(|s| &mut s.timeout, 0, INT_MAX),
+        "Seconds after which an idle client is closed. 0: never."),
+    live("tcp-keepalive", "300", Field::Seconds(|s| &mut s.tcp_keepalive, 0, INT_MAX),
+        "Seconds between TCP keep-alive probes to a silent client. 0: none."),
+    startup("io-threads", "0", Field::Count(|s| &mut s.io_threads, 0, 128),
+        "Threads that own connections and run their commands. 0: one a core."),
+    startup("disable-thp", "yes", Field::YesNo(|s| &mut s.disable_thp),
+        "Do without the system's huge pages: with them a node whose values change keeps a tenth more memory than they need."),
+
+    startup("enable-debug-command", "no", Field::DebugAccess(|s| &mut s.enable_debug_command),
+        "Who may use DEBUG, which clients' tests need: no, local (connections from this machine) or yes."),
+
+    // TLS
+    startup("tls-port", "0", Field::Port(|s| &mut s.tls_port),
+        "The port clients connect to with TLS, beside port or, with port 0, instead of it. 0: none."),
+    startup("tls-replica-port", "0", Field::Port(|s| &mut s.tls_replica_port),
+        "The same as replica-port for clients with TLS. 0: none."),
+    live("tls-cert-file", "\"\"", Field::Text(|s| &mut s.tls.cert_file),
+        "This node's certificate in PEM, with those between it and its CA behind it. A new file is noticed, and used by new \
+         connections."),
+    live("tls-key-file", "\"\"", Field::Text(|s| &mut s.tls.key_file),
+        "The private key that belongs to it, in PEM and without a passphrase."),
+    live("tls-ca-cert-file", "\"\"", Field::Text(|s| &mut s.tls.ca_cert_file),
+        "The certificates of the CAs that clients' and other nodes' certificates have to be signed by, in PEM."),
+    live("tls-ca-cert-dir", "\"\"", Field::Text(|s| &mut s.tls.ca_cert_dir),
+        "A directory of such files: all in it are read."),
+    live("tls-auth-clients", "yes", Field::ClientAuth(|s| &mut s.tls.auth_clients),
+        "yes: a client has to show a certificate of one of these CAs. optional: if it shows one it has to be such. no: it is \
+         asked for none."),
+    startup("tls-cluster", "no", Field::YesNo(|s| &mut s.tls_cluster),
+        "yes: nodes speak TLS with each other, and each has to show a certificate of one of these CAs. The same on all nodes."),
+    startup("tls-replication", "no", Field::YesNo(|s| &mut s.tls_replication),
+        "yes: the same as tls-cluster yes, since copies are kept over the same connections. no does not turn that off."),
+
+    // Log and directory
+    live("loglevel", "notice", Field::LogLevel(|s| &mut s.loglevel),
+        "How much is logged (to standard output): debug, verbose, notice, warning or nothing."),
+    fixed("logfile", "\"\"",
+        "slotcast logs to standard output only."),
+    startup("dir", "data", Field::Text(|s| &mut s.dir),
+        "The directory of what the node must remember: its identity, logs and snapshots in a cluster, dump.rdb of a single \
+         node. It is created. Two nodes never share one."),
+
+    // A single node's file
+    live("save", "3600 1 300 100 60 10000", Field::SavePoints(|s| &mut s.save),
+        "When a single node writes its keys to disk by itself: so many seconds after the last time if there were so many \
+         changes; then also when it is stopped in order. Empty: never. A cluster's nodes have their logs."),
+    startup("dbfilename", "dump.rdb", Field::Text(|s| &mut s.dbfilename),
+        "The file in dir that a single node's keys are in, in Redis's format. It is read when the node starts."),
+
+    startup("databases", "16", Field::Number(|s| &mut s.databases, 1, 1024),
+        "Databases that SELECT can choose from on a single node, numbered from 0. A cluster has number 0 only."),
+
+    // Memory
+    live("maxmemory", "0", Field::Memory(|s| &mut s.maxmemory),
+        "Bytes that the keys and values of this node may take, over all shards it holds; or a part of the container's limit or \
+         the machine's memory, as 75%. 0: no limit."),
+    live("maxmemory-policy", "noeviction", Field::Policy(|s| &mut s.maxmemory_policy),
+        "What goes when maxmemory is reached. noeviction: nothing, writes get an error. allkeys-adaptive, the best for a cache: \
+         the key idle longest for the number of its uses. allkeys-lru: the key used longest ago. allkeys-lfu: the key used least \
+         frequently. allkeys-random: any key. volatile-adaptive, -lru, -lfu and -random: the same of the keys that expire; \
+         volatile-ttl: of these the one that expires soonest. All but the random ones look at a sample of keys."),
+    live("maxmemory-samples", "5", Field::Count(|s| &mut s.maxmemory_samples, 1, 64),
+        "Keys looked at to choose one to evict (the adaptive policies: three times as many): more is more exact and slower."),
+    live("lfu-log-factor", "10", Field::Number(|s| &mut s.lfu_log_factor, 0, INT_MAX as u32),
+        "For the lfu policies: how slowly a key's counter of uses (up to 255) rises. With 10 it is full after a million."),
+    live("lfu-decay-time", "1", Field::Number(|s| &mut s.lfu_decay_time, 0, INT_MAX as u32),
+        "Minutes without a use in which the counter falls by one. 0: it doesn't fall."),
+
+    live("maxmemory-clients", "0", Field::Portion(|s| &mut s.maxmemory_clients),
+        "Bytes that all clients' buffers may take together (requests not yet complete, replies not yet read, pushes, MULTI's \
+         queues), or a part of maxmemory, as 5%. Beyond it the client that takes most is closed. 0: no limit."),
+
+    // Limits of a client
+    live("proto-max-bulk-len", "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, MAX_BULK),
+        "The longest request or transaction (but for 1mb of keys and options), and so the longest value; a longer one is \
+         refused. Every copy holds a value two or three times while it is written."),
+    live("client-query-buffer-limit", "1gb", Field::Bytes(|s| &mut s.client_query_buffer_limit, MIB, i64::MAX as u64),
+        "Bytes a client may have sent of requests that are not yet complete; one that sends more is closed."),
+    live("client-output-buffer-limit", "normal 1gb 256mb 60 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
+        Field::OutputLimits(|s| &mut s.client_output_buffer_limit),
+        "Bytes of replies and pushes that may wait for a client that does not read, by class: it is closed at once above \
+         the hard limit, or when above the soft limit for so many seconds on end. 0: no limit. May be given once a class."),
+    live("tracking-table-max-keys", "1000000", Field::Count(|s| &mut s.tracking_table_max_keys, 0, usize::MAX),
+        "Keys remembered for client-side caching; beyond it the clients of some key are told to drop it. 0: no limit."),
+    live("invalidation-window-bytes", "auto", Field::BytesOrAuto(|s| &mut s.invalidation_window_bytes, 1 << 40),
+        "Bytes of the newest changes that each copy of a shard remembers, so that a cache which was away can be told what \
+         it has missed (INVALIDATIONS SUBSCRIBE). One that was away for longer is told to drop the shard's slots. auto: all \
+         copies on the node share 1/32 of maxmemory, at least 4mb and at most 96mb."),
+    live("invalidation-window-seconds", "600", Field::Seconds(|s| &mut s.invalidation_window_seconds, 1, INT_MAX),
+        "Seconds for which they are remembered at most."),
+    live("notify-keyspace-events", "\"\"", Field::Events(|s| &mut s.notify_keyspace_events),
+        "Which events of keys are announced as messages, in redis.conf's letters. K on __keyspace@0__:KEY, E on \
+         __keyevent@0__:EVENT; g generic commands, $ strings, h hashes, x expired, e evicted, A all of these; n new keys, m \
+         keys that a read did not find. Empty: none."),
+    live("notify-keyspace-scope", "node", Field::Scope(|s| &mut s.notify_keyspace_scope),
+        "node: this node announces the events of the shards it leads, as a Redis Cluster's does. cluster: those of all \
+         shards, so that subscribing on any one node is enough. The same on all nodes, like notify-keyspace-events."),
+    live("hz", "10", Field::Number(|s| &mut s.hz, 1, 500),
+        "Rounds of upkeep a second: expired keys, eviction, idle clients."),
+
+    live("slowlog-log-slower-than", "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
+        "Microseconds of execution from which on a request is kept for SLOWLOG. -1: none is."),
+    live("slowlog-max-len", "128", Field::Count(|s| &mut s.slowlog_max_len, 0, 1 << 20),
+        "Requests kept for SLOWLOG, the newest."),
+    live("commandlog-execution-slower-than", "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
+        "Valkey's name of slowlog-log-slower-than."),
+    live("commandlog-slow-execution-max-len", "128", Field::Count(|s| &mut s.slowlog_max_len, 0, 1 << 20),
+        "Valkey's name of slowlog-max-len."),
+
+    live("latency-monitor-threshold", "0", Field::Millis(|s| &mut s.latency_monitor_threshold, 0, MINUTE_MS),
+        "Milliseconds from which on LATENCY notes what took so long. 0: nothing is noted."),
+
+    // Cluster
+    startup("cluster-enabled", "no", Field::YesNo(|s| &mut s.cluster_enabled),
+        "yes: this node is one of a cluster. no: it serves all slots alone."),
+    startup("cluster-seeds", "\"\"", Field::Addresses(|s| &mut s.cluster_seeds),
+        "The client address, host:port, of every node a new cluster is made of, the same on all of them. The cluster \
+         forms once all are present and empty, and never a second time. Without seeds a node waits for redis-cli --cluster \
+         create, or CLUSTER MEET."),
+    startup("cluster-shards", "0", Field::Count(|s| &mut s.cluster_shards, 0, 1024),
+        "Shards a new cluster is made with; each is a Raft group that owns an equal part of the 16384 slots. 0: as many \
+         as nodes, also when nodes come and go. CLUSTER ARRANGE changes it later."),
+    startup("cluster-copies", "3", Field::Count(|s| &mut s.cluster_copies, 1, 7),
+        "Nodes that hold a copy of each shard, its leader included. An odd number: a shard serves while more than half \
+         of its copies live."),
+    startup("cluster-region", "\"\"", Field::Text(|s| &mut s.cluster_region),
+        "Where this node stands. All shards are led in the region of the nodes that formed the cluster, and every other one \
+         follows with a copy of each, for reads (replica-port), until CLUSTER PROMOTE makes it the one that leads. Empty: wherever shards are led."),
+    startup("cluster-port", "0", Field::Port(|s| &mut s.cluster_port),
+        "The port the other nodes connect to. 0: port + 10000 (tls-port + 10000 with port 0)."),
+    startup("cluster-announce-ip", "\"\"", Field::Text(|s| &mut s.cluster_announce_ip),
+        "The host name or address that clients and nodes are told to reach this node by. Empty: the first address of \
+         bind."),
+    startup("cluster-secret", "\"\"", Field::Secrets(|s| &mut s.cluster_secret),
+        "What the nodes of a cluster know each other by, the same on all of them; who doesn't know it reaches nothing at \
+         cluster-port. Empty: requirepass, or else masterauth. To change it without a pause, start each node again with the \
+         new secret and the old one behind it, and then with the new one alone."),
+    startup("masterauth", "\"\"", Field::Secrets(|s| &mut s.masterauth),
+        "Takes the place of cluster-secret where neither that nor requirepass is set."),
+    startup("primaryauth", "\"\"", Field::Secrets(|s| &mut s.masterauth),
+        "Valkey's name of masterauth."),
+    startup("durability", "quorum", Field::Durability(|s| &mut s.durability),
+        "When a write is acknowledged. quorum: when it is written to the logs of most copies, which are on disk a second \
+         later at most. quorum-fsync: when it is on the disks of most copies. memory: when it is in the memory of most \
+         copies; nothing is kept on disk. In a cluster only; for a single node see save."),
+    startup("cluster-heartbeat-interval", "50", Field::Millis(|s| &mut s.cluster_heartbeat_interval, 5, MINUTE_MS),
+        "Milliseconds between the heartbeats of a shard's leader."),
+    startup("cluster-election-timeout", "200", Field::Millis(|s| &mut s.cluster_election_timeout, 10, MINUTE_MS),
+        "Milliseconds of silence after which a shard's followers elect a new leader; each draws between once and twice \
+         this. A failover takes three to four times this, or twice this if the leader's process has died. At least twice cluster-heartbeat-interval."),
+    startup("cluster-replace-after", "15", Field::Seconds(|s| &mut s.cluster_replace_after, 1, INT_MAX),
+        "Seconds that a node must have been silent before an empty one that joins from another address gets its place and \
+         its copies. One that comes from the address of the silent node gets them at once. After the same time others take over \
+         what it has, if there are more nodes than copies."),
+    startup("cluster-wait-for-copies", "60", Field::Seconds(|s| &mut s.cluster_wait_for_copies, 0, INT_MAX),
+        "Seconds that a shard without a leader waits, after machines have lost power, for copies that are missing: writes \
+         of the last second may be on no other disk. Then most copies are enough."),
+    live("cluster-node-timeout", "1000", Field::Millis(|s| &mut s.cluster_node_timeout, 50, 3_600_000),
+        "Milliseconds of silence after which a node is marked as failed for clients (CLUSTER NODES, SHARDS)."),
+    live("cluster-park-timeout", "2000", Field::Millis(|s| &mut s.cluster_park_timeout, 0, MINUTE_MS),
+        "Milliseconds a request waits for its shard to have a leader before the client gets CLUSTERDOWN."),
+    live("replica-max-staleness", "1000", Field::Millis(|s| &mut s.replica_max_staleness, 0, 3_600_000),
+        "Milliseconds by which a copy read under READONLY may be behind its leader; beyond, MOVED. 0: any age."),
+    live("cluster-require-full-coverage", "yes", Field::YesNo(|s| &mut s.cluster_require_full_coverage),
+        "yes: no slot is served while some slot belongs to no shard. no: the others go on."),
+    live("shutdown-timeout", "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
+        "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other copies lack some of the \
+         log, so that nobody notices its end. Nodes that don't answer are not waited for."),
+
+    // What clients ask a Redis for
+    fixed("appendonly", "no",
+        "slotcast writes no append-only file: a single node that dies keeps what it has last saved (see save). In a cluster, \
+         also in one of a single node (cluster-enabled yes), every acknowledged write is in a log."),
+];
+
+/// The row of a name, in either case.
+pub fn find(name: &str) -> Option<&'static Directive> {
+    DIRECTIVES.iter().find(|row| row.name.eq_ignore_ascii_case(name))
+}
+
+/// The known name nearest to a misspelt one, if any is near.
+pub fn nearest(name: &str) -> Option<&'static str> {
+    let name = name.to_ascii_lowercase();
+    let far = name.len().div_ceil(3).max(1);
+    let distances = DIRECTIVES.iter().map(|row| (distance(&name, row.name), row.name));
+    let near = distances.min().filter(|(distance, _)| *distance <= far).map(|(_, name)| name);
+    let begun = |row: &&Directive| name.len() > 2 && row.name.starts_with(&name);
+    near.or_else(|| DIRECTIVES.iter().find(begun).map(|row| row.name))
+}
+
+/// Levenshtein's distance. Names are short: a misspelt one longer than this is near to nothing.
+fn distance(a: &str, b: &str) -> usize {
+    const LONGEST: usize = 64;
+    if a.len() > LONGEST {
+        return usize::MAX;
+    }
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, x) in a.bytes().enumerate() {
+        let mut diagonal = row[0];
+        row[0] = i + 1;
+        for (j, y) in b.bytes().enumerate() {
+            let replaced = diagonal + usize::from(x != y);
+            diagonal = row[j + 1];
+            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
+        }
+    }
+    row[b.len()]
+}
+
+impl Directive {
+    /// Does the directive take several words?
+    pub fn many(&self) -> bool {
+        match &self.value {
+            Value::Startup(field) => field.many(),
+            Value::Live(field) => field.many(),
+            Value::Fixed => false,
+        }
+    }
+
+    /// What may stand after the name.
+    pub fn expects(&self) -> String {
+        match &self.value {
+            Value::Startup(field) => field.expects(),
+            Value::Live(field) => field.expects(),
+            Value::Fixed => format!("{}, nothing else", self.default),
+        }
+    }
+
+    /// Reads words from a file or a flag into its place. `Err` is the reason.
+    pub fn read(&self, startup: &mut Startup, live: &mut Live, words: &[&str]) -> Result<(), String> {
+        match &self.value {
+            Value::Startup(field) => field.read(startup, words),
+            Value::Live(field) => field.read(live, words),
+            Value::Fixed if words.join(" ").eq_ignore_ascii_case(self.fixed_value()) => Ok(()),
+            Value::Fixed => Err("can't set immutable config".to_owned()),
+        }
+    }
+
+    /// The value as CONFIG GET prints it.
+    pub fn print(&self, startup: &mut Startup, live: &mut Live) -> String {
+        match &self.value {
+            Value::Startup(field) => field.print(startup),
+            Value::Live(field) => field.print(live),
+            Value::Fixed => self.fixed_value().to_owned(),
+        }
+    }
+
+    fn fixed_value(&self) -> &'static str {
+        self.default.trim_matches('"')
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::HashSet;
+
+    #[test]
+    fn rows_are_well_formed() {
+        let names: HashSet<_> = DIRECTIVES.iter().map(|row| row.name).collect();
+        assert_eq!(names.len(), DIRECTIVES.len(), "a name is there twice");
+        for row in DIRECTIVES {
+            assert!(row.name.bytes().all(|b| b.is_ascii_lowercase() || b == b'-'), "{}", row.name);
+            assert!(row.doc.ends_with('.') && row.doc.len() > 20, "{}: a sentence is missing", row.name);
+        }
+    }
+
+    #[test]
+    fn suggests_the_nearest_name() {
+        assert_eq!(nearest("maxmemroy"), Some("maxmemory"));
+        assert_eq!(nearest("cluster-seed"), Some("cluster-seeds"));
+        assert_eq!(nearest("BIN"), Some("bind"));
+        assert_eq!(nearest("maxmem"), Some("maxmemory"));
+        assert_eq!(nearest("unix-socket-permissions"), None);
+        assert_eq!(nearest(&"x".repeat(100_000)), None);
+    }
+}

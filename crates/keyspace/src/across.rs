@@ -1,0 +1,71 @@
+//! The databases of a single node as keyspaces, and what happens between two of them.
+
+use std::sync::Arc;
+
+use crate::effect::{Change, Effect};
+use crate::locked::{Held, Locked};
+use crate::{Keyspace, first_version};
+
+impl Keyspace {
+    /// A database of a single node, of which this is the first; made now if it was not used yet.
+    pub fn database(self: &Arc<Self>, number: u32) -> &Arc<Self> {
+        if number == 0 {
+            return self;
+        }
+        self.databases.open(number, || {
+            let mut keyspace = self.successor();
+            keyspace.number = number;
+            (keyspace.scripts, keyspace.libraries) = (self.scripts.clone(), self.libraries.clone());
+            keyspace.lineage = self.lineage.clone();
+            let first = first_version(number);
+            keyspace.slots.iter().for_each(|slot| slot.slot.lock().set_versions((first, first)));
+            keyspace
+        })
+    }
+
+    /// This one, the first, and all others that were used.
+    pub fn databases(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Keyspace>> {
+        std::iter::once(self).chain(self.databases.opened())
+    }
+}
+
+impl Locked<'_> {
+    /// Copies what a key holds to a key of another database, deadline included; whether there was anything.
+    pub fn copy_to(&mut self, other: &mut Locked<'_>, from: &[u8], to: &[u8]) -> bool {
+        let copied = self.find(from).map(|record| record.copy_under(to));
+        let copied = copied.map(|record| other.put_record(record)).is_some();
+        if copied {
+            other.events.copied(to);
+        }
+        copied
+    }
+
+    /// Moves a key to another database, deadline included; whether it was there.
+    pub fn move_to(&mut self, other: &mut Locked<'_>, key: &[u8]) -> bool {
+        match self.take_out(key, Change::Removed) {
+            Some((record, Change::Removed)) => {
+                other.put_record(record);
+                self.events.moved_away(key);
+                other.events.moved_here(key);
+                true
+            }
+            lapsed => {
+                lapsed.into_iter().for_each(|(_, change)| self.events.gone(change, key));
+                false
+            }
+        }
+    }
+
+    /// Exchanges all keys with another database. All slots of both have to be held.
+    pub fn swap(&mut self, other: &mut Locked<'_>) {
+        let (here, there) = (self.keyspace(), other.keyspace());
+        let (Held::Many(ours), Held::Many(theirs)) = (&mut self.held, &mut other.held) else { return };
+        here.exchange(there, |exchange| {
+            ours.iter_mut()
+                .zip(theirs)
+                .for_each(|((number, one), (_, another))| exchange(*number, one, another));
+        });
+        self.effects.push(Effect::Flushed);
+        other.effects.push(Effect::Flushed);
+    }
+}

@@ -1,0 +1,7 @@
+//! The data structures that the value types are built from.
+
+mod index;
+pub(crate) mod packed;
+pub(crate) mod ranking;
+pub(crate) mod table;
+pub(crate) mod text;

@@ -1,0 +1,261 @@
+//! The keys of one shard on one node: 16384 slots, each a small hash table of [`memory::record::Record`]s behind a lock of
+//! its own.
+//!
+//! A slot is the unit of everything that follows from the cluster: a multi-key command lives in one slot, so one
+//! lock makes it atomic; COUNTKEYSINSLOT, migration and snapshots walk slots; a table that grows rehashes a
+//! sixteen-thousandth of the keys, so there is no pause. [`locked::Locked`] is the only door: it holds the locks of
+//! the slots a request names, is what a command's function receives, and writes down an [`effect::Effect`] for
+//! every key it changes.
+//!
+//! Deliberately absent: clocks (the caller brings the time), commands, shards and Raft, tracking, sockets.
+//!
+//! A part of the slotcast server, without a stable API.
+
+mod across;
+mod containers;
+pub mod databases;
+mod edit;
+pub mod effect;
+pub mod event;
+pub mod locked;
+pub mod memory;
+pub mod rdb;
+pub mod reclaim;
+pub mod snapshot;
+pub mod territory;
+pub mod types;
+mod walk;
+
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use slotcast_lua::libraries::Libraries;
+use slotcast_lua::sources::Sources;
+use slotcast_wire::slot::SLOTS;
+use smallvec::SmallVec;
+
+use crate::databases::Databases;
+use crate::memory::discard::discard;
+use crate::memory::hint::{Hint, runs};
+use crate::memory::record::{Record, prefetch_record_at};
+use crate::memory::slot::Slot;
+use crate::memory::totals::{Totals, Usage};
+use crate::reclaim::deadlines::Deadlines;
+use crate::reclaim::uses::Uses;
+use crate::snapshot::ahead::Ahead;
+
+/// Keys whose memory is fetched together: enough to keep it busy, few enough to keep their requests in the cache.
+pub const FETCHED_AT_ONCE: usize = 64;
+
+/// A slot's lock and what may be known of it without; one cache line.
+#[derive(Default)]
+#[repr(align(64))]
+struct Guarded {
+    slot: Mutex<Slot>,
+    hint: Hint,
+}
+
+const _: () = assert!(size_of::<Guarded>() == 64);
+
+/// The keys of one shard on one node.
+pub struct Keyspace {
+    slots: Box<[Guarded]>,
+    hasher: foldhash::fast::RandomState,
+    /// What records remember of their uses.
+    pub uses: Uses,
+    /// Which records expire soon.
+    pub deadlines: Deadlines,
+    /// By how many runs the tables have grown and shrunk so far; see `sample`.
+    resized: AtomicU64,
+    /// How many cuts were made; see `cut`.
+    cuts: AtomicU32,
+    cut: Mutex<Option<Box<Ahead>>>,
+    pub(crate) totals: Totals,
+    /// Held by whoever locks several slots: together with others, or alone if it locks them one after the other (scripts).
+    gate: RwLock<()>,
+    /// The scripts that EVALSHA knows.
+    pub scripts: Arc<Sources>,
+    /// The functions that FCALL knows.
+    pub libraries: Arc<Libraries>,
+    /// Which history the versions of its keys are of: numbers of another say nothing.
+    pub lineage: Arc<AtomicU64>,
+    /// Which database of a single node it is; 0 in a cluster.
+    pub number: u32,
+    databases: Databases<Keyspace>,
+}
+
+/// Where a database's slots begin to count their changes. Versions of different ones are far apart: a watched key has changed
+/// when SWAPDB has put another there.
+fn first_version(number: u32) -> u32 {
+    number.reverse_bits()
+}
+
+/// Starts fetching the records of keys, given by slot and hash. Each loop is short, so that the processor waits for many at once.
+pub fn prefetch_keys(places: &[(&Keyspace, u16, u64)]) {
+    for (keyspace, slot, hash) in places {
+        keyspace.slots[*slot as usize % SLOTS].hint.prefetch(*hash);
+    }
+    let records: SmallVec<[_; FETCHED_AT_ONCE]> = places
+        .iter()
+        .filter_map(|(keyspace, slot, hash)| {
+            keyspace.slots[*slot as usize % SLOTS].slot.try_lock()?.likely_address(*hash)
+        })
+        .collect();
+    records.iter().for_each(|address| prefetch_record_at(*address));
+}
+
+impl Default for Keyspace {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Keyspace {
+    /// An empty keyspace. Its hash seed is drawn at random, against crafted collisions; nothing that replicas must
+    /// agree on depends on it.
+    pub fn new() -> Self {
+        Self::with_hasher(foldhash::fast::RandomState::default())
+    }
+
+    fn with_hasher(hasher: foldhash::fast::RandomState) -> Self {
+        Self {
+            slots: (0..SLOTS).map(|_| Guarded::default()).collect(),
+            hasher,
+            uses: Uses::default(),
+            deadlines: Deadlines::default(),
+            resized: AtomicU64::new(0),
+            cuts: AtomicU32::new(0),
+            cut: Mutex::default(),
+            totals: Totals::default(),
+            gate: RwLock::default(),
+            scripts: Arc::default(),
+            libraries: Arc::default(),
+            lineage: Arc::default(),
+            number: 0,
+            databases: Databases::default(),
+        }
+    }
+
+    /// An empty keyspace that can take this one's place.
+    pub fn successor(&self) -> Self {
+        Self::with_hasher(self.hasher.clone())
+    }
+
+    /// Takes over what a [`Keyspace::successor`] holds. Readers see slot after slot change; nobody else may write
+    /// meanwhile. What was here before is freed elsewhere.
+    pub fn succeed_by(&self, successor: Keyspace) {
+        self.scripts.succeed_by(&successor.scripts);
+        self.libraries.succeed_by(&successor.libraries);
+        self.exchange(&successor, |exchange| {
+            for (number, (here, there)) in (0..).zip(self.slots.iter().zip(&successor.slots)) {
+                exchange(number, &mut here.slot.lock(), &mut there.slot.lock());
+            }
+        });
+        discard(successor);
+    }
+
+    /// Exchanges what two keyspaces of one hash seed hold: `each` hands over all their slots, by number.
+    fn exchange(&self, other: &Keyspace, each: impl FnOnce(&dyn Fn(u16, &mut Slot, &mut Slot))) {
+        self.lose_cut();
+        other.lose_cut();
+        let (before, after) = (self.usage(), other.usage());
+        each(&|number: u16, here: &mut Slot, there: &mut Slot| {
+            std::mem::swap(here, there);
+            let number = number as usize % SLOTS;
+            self.slots[number].hint.swap(&other.slots[number].hint);
+        });
+        self.totals.add(after - before);
+        other.totals.add(before - after);
+        for keyspace in [self, other] {
+            keyspace.deadlines.outdate();
+            keyspace.resized.fetch_add(u32::MAX.into(), Relaxed);
+        }
+    }
+
+    /// What the keys take, all slots together.
+    pub fn usage(&self) -> Usage {
+        self.totals.sum()
+    }
+
+    /// A number that grows by about one with each change, over all databases together.
+    pub fn changes(self: &Arc<Self>) -> u64 {
+        let version = |keyspace: &Keyspace, slot| u64::from(keyspace.lock(slot).versions().0);
+        let of_one = |keyspace: &Arc<Keyspace>| {
+            let versions = (0..SLOTS as u16).map(|slot| version(keyspace, slot)).sum::<u64>();
+            versions.wrapping_sub(SLOTS as u64 * u64::from(first_version(keyspace.number)))
+        };
+        self.databases().map(of_one).fold(0, u64::wrapping_add)
+    }
+
+    /// How many keys a slot holds (those past their deadline but not yet removed included, as in Redis).
+    pub fn slot_len(&self, slot: u16) -> usize {
+        self.lock(slot).len()
+    }
+
+    /// Puts a record of a snapshot into its slot as it is, version included.
+    pub(crate) fn restore(&self, number: u16, record: Record) {
+        let added = record.usage();
+        let mut slot = self.lock(number);
+        let before = slot.table_memory() as i64;
+        let hash = self.hash(record.key());
+        self.deadlines.note((number, hash), None, record.lasts_until(), 0);
+        let replaced = slot.insert(hash, record, |key| self.hash(key));
+        let table = slot.table_memory() as i64 - before;
+        self.follow(number, &slot, table);
+        let old = replaced.map_or(Usage::default(), |old| old.usage());
+        self.totals.add(added - old + Usage::of_bytes(table));
+    }
+
+    /// Keeps the hint beside a slot right when its table's memory has changed by `table`.
+    #[inline]
+    pub(crate) fn follow(&self, number: u16, slot: &Slot, table: i64) {
+        if table != 0 {
+            let hint = &self.slots[number as usize % SLOTS].hint;
+            let before = runs(hint.buckets());
+            hint.follow(slot);
+            self.resized.fetch_add(runs(hint.buckets()).abs_diff(before) as u64, Relaxed);
+        }
+    }
+
+    /// Buckets of a slot's table, as far as can be told without its lock.
+    fn buckets(&self, slot: u16) -> usize {
+        self.slots[slot as usize % SLOTS].hint.buckets()
+    }
+
+    /// Starts fetching some buckets of a slot's table, from this one on.
+    fn prefetch_position(&self, slot: u16, bucket: usize) {
+        let hint = &self.slots[slot as usize % SLOTS].hint;
+        [0, 7, 15].into_iter().for_each(|beyond| hint.prefetch((bucket + beyond) as u64));
+    }
+
+    /// Bytes that it takes when it is empty.
+    pub const fn fixed_memory() -> usize {
+        SLOTS * size_of::<Guarded>()
+    }
+
+    /// One slot, for those who only look or count. Changes go through [`locked::Locked`], which notes them.
+    pub fn lock(&self, slot: u16) -> MutexGuard<'_, Slot> {
+        self.slots[slot as usize % SLOTS].slot.lock()
+    }
+
+    /// The hash by which a slot's table finds this key.
+    pub fn hash(&self, key: &[u8]) -> u64 {
+        self.hasher.hash_one(key)
+    }
+
+    /// Starts fetching a slot, so that [`prefetch_keys`] finds it there.
+    #[inline]
+    pub fn prefetch_slot(&self, slot: u16) {
+        slotcast_base::prefetch::prefetch(&raw const self.slots[slot as usize % SLOTS] as *const u8);
+    }
+
+    /// Starts fetching a key's place in its slot's table. Returns the key's hash.
+    #[inline]
+    pub fn prefetch_bucket(&self, slot: u16, key: &[u8]) -> u64 {
+        let hash = self.hash(key);
+        self.slots[slot as usize % SLOTS].hint.prefetch(hash);
+        hash
+    }
+}

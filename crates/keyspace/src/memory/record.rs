@@ -1,0 +1,673 @@
+//! A record: one key with its value, deadline, version and last use, in **one allocation** behind one thin pointer.
+//!
+//! Measured on 2 M keys of 16 + 64 bytes: a map of two boxed slices costs 186 bytes a key, this layout about 115;
+//! and a lookup touches one cache line less. That is what the `unsafe` in this file pays for; it is the only such
+//! file of the keyspace. Small collections lie in it too: 1 M hashes of ten fields then take a fifth less.
+//!
+//! ```text
+//! header = | value_len u32 | version u32 | last use 44 + key_len 12 + flags 8 |
+//! | header | [expires_at u64] |          [key_len u64] | key | string              |
+//! | header | [expires_at u64] |          [key_len u64] | key | count u16, elements |
+//! | header | [expires_at u64] | *Value | [key_len u64] | key |
+//! ```
+//!
+//! A key of 4095 bytes or more has its length in front of it. A record knows nothing of hashing, slots or accounting.
+//!
+//! # Safety argument
+//! A `Record` owns its allocation alone: it is made by [`Record::allocate`], never copied, freed in `Drop` with the
+//! layout computed from the same header fields, which only [`Record::hold`] changes, together with the allocation (`version` and
+//! the last use take no part in the layout). All offsets come from [`Record::body`] and the two lengths. Every body byte is
+//! written before the record is handed out. A layout's size is what the allocator grants, so the allocation of one record serves
+//! for any other of that size.
+
+#![allow(unsafe_code)]
+
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
+use std::cell::RefCell;
+use std::mem::ManuallyDrop;
+use std::ptr::NonNull;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use slotcast_base::time::Millis;
+
+use slotcast_base::prefetch::prefetch;
+
+use crate::containers::packed::Packed;
+use crate::memory::spares::{self, Spares};
+use crate::memory::totals::Usage;
+use crate::reclaim::last_use::{self, LastUse};
+use crate::types::collection::Collection;
+use crate::types::value::{Lent, Value, ValueRef};
+
+const HAS_DEADLINE: u64 = 1;
+const BOXED: u64 = 2;
+/// Some of the value's elements have deadlines.
+const DATED: u64 = 4;
+/// The other flags: the number of the type whose packed elements lie in the record; 0 if that is a string.
+const PACKED: u64 = 8;
+const FLAG_BITS: u32 = 8;
+const FLAGS: u64 = (1 << FLAG_BITS) - 1;
+const USE_SHIFT: u32 = u64::BITS - last_use::BITS;
+/// In place of the length of a key that is at least so long.
+const LONG_KEY: usize = (1 << (USE_SHIFT - FLAG_BITS)) - 1;
+/// Keys and inline values are limited by their length fields; the protocol's limit (512 MiB) lies below.
+const MAX_LEN: usize = u32::MAX as usize;
+/// Bytes of a packed collection that lies in its record: each change copies them twice.
+const MAX_PACKED: usize = 1024;
+/// What stands before its elements: how many there are.
+const COUNT: usize = size_of::<u16>();
+
+#[repr(C, align(8))]
+struct Header {
+    value_len: u32,
+    version: u32,
+    meta: AtomicU64,
+}
+
+const HEADER: usize = size_of::<Header>();
+
+/// Bytes of the next spare allocation that are fetched ahead; the processor goes on by itself from there.
+const FETCHED_OF_A_SPARE: usize = 2048;
+
+thread_local! {
+    /// Evicted records that are not boxed, so that they own nothing but their allocation.
+    static SPARES: RefCell<Spares<Record>> = const { RefCell::new(Spares::new()) };
+}
+
+/// One key and what it holds.
+pub struct Record(NonNull<Header>);
+
+// SAFETY: a record owns its allocation and its `Value` (which is Send and Sync); the only interior mutability is an
+// atomic.
+unsafe impl Send for Record {}
+// SAFETY: as above; `&Record` gives shared references and relaxed atomic stores only.
+unsafe impl Sync for Record {}
+
+impl Record {
+    /// A record of a string that lies inside it.
+    pub fn inline(key: &[u8], value: &[u8], expires_at: Option<Millis>) -> Self {
+        Self::within(key, 0, value, expires_at)
+    }
+
+    /// A record of any other value: inside it if that is small.
+    pub fn of(key: &[u8], value: Value, expires_at: Option<Millis>) -> Self {
+        let Some((number, packed)) = small(&value) else {
+            return Self::boxed(key, Box::new(value), expires_at);
+        };
+        let kind = u64::from(number) * PACKED;
+        let mut record = Self::allocate(key, COUNT + packed.size(), kind, expires_at);
+        record.write_packed(packed);
+        record
+    }
+
+    /// A record whose value lies inside it, packed if it has the number of a type.
+    fn within(key: &[u8], number: u8, value: &[u8], expires_at: Option<Millis>) -> Self {
+        let record = Self::allocate(key, value.len(), u64::from(number) * PACKED, expires_at);
+        // SAFETY: `allocate` left `value_len` bytes behind the key for this.
+        unsafe { record.value_ptr().copy_from_nonoverlapping(value.as_ptr(), value.len()) };
+        record
+    }
+
+    /// A record whose value has an allocation of its own.
+    fn boxed(key: &[u8], value: Box<Value>, expires_at: Option<Millis>) -> Self {
+        let dated = if value.is_dated() { DATED } else { 0 };
+        let record = Self::allocate(key, 0, BOXED | dated, expires_at);
+        // SAFETY: with BOXED set `allocate` left an aligned pointer's room at `body()`.
+        unsafe { record.body().cast::<*mut Value>().write(Box::into_raw(value)) };
+        record
+    }
+
+    /// The same key and content with another deadline; keeps version and last use.
+    pub fn with_deadline(mut self, expires_at: Option<Millis>) -> Self {
+        if self.expires_at().is_some() == expires_at.is_some() {
+            self.write_deadline(expires_at);
+            return self;
+        }
+        let (version, last_use) = (self.version(), self.last_use());
+        let mut changed = if self.is_boxed() {
+            let value = self.take_value();
+            Self::boxed(self.key(), value, expires_at)
+        } else {
+            Self::within(self.key(), self.packed_type(), self.inline_bytes(), expires_at)
+        };
+        changed.set_version(version);
+        changed.touch(last_use);
+        changed
+    }
+
+    /// The same string, in an allocation of its own.
+    pub fn with_room(&self) -> Self {
+        let value = Box::new(Value::Bytes(self.inline_bytes().to_vec()));
+        let mut roomy = Self::boxed(self.key(), value, self.expires_at());
+        roomy.set_version(self.version());
+        roomy.touch(self.last_use());
+        roomy
+    }
+
+    /// The same content and deadline under another key (RENAME).
+    pub fn under(mut self, key: &[u8]) -> Self {
+        let deadline = self.expires_at();
+        if self.is_boxed() { Self::boxed(key, self.take_value(), deadline) } else { self.copy_under(key) }
+    }
+
+    /// A copy of content and deadline under another key (COPY).
+    pub fn copy_under(&self, key: &[u8]) -> Self {
+        let deadline = self.expires_at();
+        match self.boxed_ptr() {
+            // SAFETY: as in `value`.
+            Some(value) => Self::boxed(key, Box::new(unsafe { (*value).clone() }), deadline),
+            None => Self::within(key, self.packed_type(), self.inline_bytes(), deadline),
+        }
+    }
+
+    /// Where it lies: for [`prefetch_record_at`].
+    pub fn address(&self) -> *const u8 {
+        self.0.as_ptr().cast()
+    }
+
+    /// The key.
+    #[inline]
+    pub fn key(&self) -> &[u8] {
+        let (start, length) = self.key_place();
+        // SAFETY: these bytes were written on creation and live as long as `self`.
+        unsafe { std::slice::from_raw_parts(start, length) }
+    }
+
+    /// What it holds.
+    pub fn value(&self) -> ValueRef<'_> {
+        match self.boxed_ptr() {
+            // SAFETY: the pointer came from `Box::into_raw` and is owned by this record.
+            Some(value) => unsafe { (*value).as_ref() },
+            None => match self.packed_type() {
+                0 => ValueRef::Bytes(self.inline_bytes()),
+                number => ValueRef::Collection(self.packed(number)),
+            },
+        }
+    }
+
+    /// The collection of this type that lies in it.
+    fn packed(&self, number: u8) -> Lent<'_> {
+        let (count, elements) =
+            self.inline_bytes().split_first_chunk::<COUNT>().unwrap_or((&[0; COUNT], b""));
+        // SAFETY: whoever gets the value gets `&Value`, for no longer than `self` is borrowed; `Packed` hands its bytes on by
+        // references bound to itself only, and a copy of it has bytes of its own.
+        let elements = unsafe { std::mem::transmute::<&[u8], &'static [u8]>(elements) };
+        Lent::within(Value::unpack(number, Packed::lent(elements, u16::from_le_bytes(*count).into())))
+    }
+
+    /// The string it holds, if it is one.
+    #[inline]
+    pub fn string(&self) -> Option<&[u8]> {
+        if self.is_short() {
+            return Some(self.inline_bytes()); // Nearly always.
+        }
+        match self.value() {
+            ValueRef::Bytes(bytes) => Some(bytes),
+            ValueRef::Collection(_) => None,
+        }
+    }
+
+    /// Changes its value, unless that is a string inside it.
+    pub fn edit<R>(&mut self, f: impl FnOnce(&mut Value) -> R) -> Option<R> {
+        if let Some(value) = self.boxed_ptr() {
+            // SAFETY: as in `value`, and `&mut self` makes the access exclusive.
+            return Some(f(unsafe { &mut *value }));
+        }
+        let ValueRef::Collection(lent) = self.value() else { return None };
+        let (number, packed) = lent.packed()?;
+        let mut value = Value::unpack(number, packed.copy_to_grow());
+        let result = f(&mut value);
+        self.hold(value);
+        Some(result)
+    }
+
+    /// Holds this instead of what lies in it.
+    pub(crate) fn hold(&mut self, value: Value) {
+        let Some((number, packed)) = small(&value) else {
+            let mut boxed = Self::boxed(self.key(), Box::new(value), self.expires_at());
+            boxed.set_version(self.version());
+            boxed.touch(self.last_use());
+            *self = boxed;
+            return;
+        };
+        let old = self.layout();
+        // SAFETY: `&mut self` makes the access exclusive. The value lies behind everything else, so that `realloc` keeps the rest
+        // in its place; the value is written anew.
+        unsafe {
+            let header = self.0.as_mut();
+            header.value_len = (COUNT + packed.size()) as u32;
+            let meta = header.meta.get_mut();
+            *meta = *meta & (!0 << FLAG_BITS | (PACKED - 1)) | (u64::from(number) * PACKED);
+            let new = self.layout();
+            if new.size() != old.size() {
+                let moved = realloc(self.0.as_ptr().cast(), old, new.size()).cast::<Header>();
+                self.0 = NonNull::new(moved).unwrap_or_else(|| handle_alloc_error(new));
+            }
+        }
+        self.write_packed(packed);
+    }
+
+    /// Writes the elements of a collection to where there is room for just them.
+    fn write_packed(&mut self, packed: &Packed) {
+        debug_assert_eq!(self.header().value_len as usize, COUNT + packed.size());
+        let count = (packed.len() as u16).to_le_bytes();
+        // SAFETY: `value_len` bytes behind the key are for this, and callers have set it to what is written.
+        unsafe {
+            let target = self.value_ptr();
+            target.copy_from_nonoverlapping(count.as_ptr(), COUNT);
+            target.add(COUNT).copy_from_nonoverlapping(packed.bytes().as_ptr(), packed.size());
+        }
+    }
+
+    /// Replaces an inline value by one of the same length without allocating; false if that does not fit.
+    pub fn overwrite(&mut self, value: &[u8]) -> bool {
+        if !self.is_short() || self.header().value_len as usize != value.len() {
+            return false;
+        }
+        // SAFETY: the room behind the key is exactly `value_len` long and `&mut self` makes the access exclusive;
+        // a `value` that overlapped it would need a live shared borrow of `self`.
+        unsafe {
+            let target = self.value_ptr();
+            target.copy_from_nonoverlapping(value.as_ptr(), value.len());
+        }
+        true
+    }
+
+    /// When it expires.
+    pub fn expires_at(&self) -> Option<Millis> {
+        if self.header().meta.load(Relaxed) & HAS_DEADLINE == 0 {
+            return None;
+        }
+        // SAFETY: with HAS_DEADLINE set an aligned u64 follows the header.
+        Some(unsafe { self.0.as_ptr().add(1).cast::<u64>().read() })
+    }
+
+    /// Whether anything of it has a deadline.
+    #[inline]
+    pub fn is_volatile(&self) -> bool {
+        self.header().meta.load(Relaxed) & (HAS_DEADLINE | DATED) != 0
+    }
+
+    /// Whether some of its value's elements have deadlines.
+    fn is_dated(&self) -> bool {
+        self.header().meta.load(Relaxed) & DATED != 0
+    }
+
+    /// Its value, if some of the elements have deadlines.
+    #[inline]
+    fn dated(&self) -> Option<&dyn Collection> {
+        if !self.is_dated() {
+            return None; // Nearly always.
+        }
+        // SAFETY: as in `value`.
+        self.boxed_ptr().and_then(|value| unsafe { (*value).collection() }).map(|(_, value)| value)
+    }
+
+    /// Whether its time has come: its own, or that of all its elements.
+    #[inline]
+    pub fn is_lapsed(&self, now: Millis) -> bool {
+        self.is_volatile()
+            && (self.expires_at().is_some_and(|deadline| deadline <= now)
+                || self.dated().is_some_and(|value| value.lapsed(now) == value.len()))
+    }
+
+    /// How many elements are past their deadline.
+    pub fn lapsed_elements(&self, now: Millis) -> usize {
+        self.dated().map_or(0, |value| value.lapsed(now))
+    }
+
+    /// Until when it stays as it is if nobody changes it.
+    #[inline]
+    pub fn lasts_until(&self) -> Option<Millis> {
+        if !self.is_dated() {
+            return self.expires_at(); // Nearly always.
+        }
+        self.expires_at().into_iter().chain(self.dated().and_then(|value| value.next_lapse())).min()
+    }
+
+    /// To be called when the value's elements have changed.
+    pub fn follow_elements(&mut self) {
+        // SAFETY: as in `value`.
+        let dated = self.boxed_ptr().is_some_and(|value| unsafe { (*value).is_dated() });
+        if dated != self.is_dated() {
+            self.header().meta.fetch_xor(DATED, Relaxed);
+        }
+    }
+
+    /// What it adds to the keyspace's totals.
+    pub fn usage(&self) -> Usage {
+        Usage {
+            keys: 1,
+            bytes: self.memory() as i64,
+            volatile: self.expires_at().is_some() as i64,
+            dated: self.is_dated() as i64,
+        }
+    }
+
+    /// The version its last change gave it (`Slot::next_version`).
+    pub fn version(&self) -> u32 {
+        self.header().version
+    }
+
+    /// Stamps a change.
+    pub fn set_version(&mut self, version: u32) {
+        // SAFETY: `&mut self`: nobody else reads the header now.
+        unsafe { self.0.as_mut().version = version };
+    }
+
+    /// What it remembers of its uses.
+    #[inline]
+    pub fn last_use(&self) -> LastUse {
+        LastUse(self.header().meta.load(Relaxed) >> USE_SHIFT)
+    }
+
+    /// Remembers that of its uses. Stores only what is new, so that hot reads leave the line clean.
+    #[inline]
+    pub fn touch(&self, used: LastUse) {
+        let meta = self.header().meta.load(Relaxed);
+        let touched = used.0 << USE_SHIFT | meta & ((1 << USE_SHIFT) - 1);
+        if touched != meta {
+            self.header().meta.store(touched, Relaxed);
+        }
+    }
+
+    /// Bytes that it takes, the value's own included.
+    pub fn memory(&self) -> usize {
+        // SAFETY: as in `value`.
+        self.layout().size() + self.boxed_ptr().map_or(0, |value| unsafe { (*value).memory() })
+    }
+
+    /// Drops it, and keeps its allocation for a record that this thread is about to make.
+    pub fn recycle(self) {
+        let size = self.layout().size();
+        if spares::SIZES.contains(&size) && !self.is_boxed() {
+            SPARES.with_borrow_mut(|spares| spares.put(size, self));
+        }
+    }
+
+    fn allocate(key: &[u8], value_len: usize, kind: u64, expires_at: Option<Millis>) -> Self {
+        assert!(key.len() < MAX_LEN && value_len < MAX_LEN, "the protocol's bulk limit lies below 4 GiB");
+        let deadline = if expires_at.is_some() { HAS_DEADLINE } else { 0 };
+        let header = Header {
+            value_len: value_len as u32,
+            version: 0,
+            meta: AtomicU64::new((key.len().min(LONG_KEY) as u64) << FLAG_BITS | kind | deadline),
+        };
+        let layout = layout(&header, key.len());
+        // SAFETY: the layout is never empty (it holds the header); the header is written before the record exists,
+        // deadline and key go to the offsets that `layout` counted.
+        unsafe {
+            let Some(pointer) = spare(layout.size()).or_else(|| NonNull::new(alloc(layout).cast::<Header>()))
+            else {
+                handle_alloc_error(layout)
+            };
+            pointer.as_ptr().write(header);
+            let mut record = Self(pointer);
+            record.write_deadline(expires_at);
+            if key.len() >= LONG_KEY {
+                record.behind_pointer().cast::<usize>().write(key.len());
+            }
+            record.key_place().0.copy_from_nonoverlapping(key.as_ptr(), key.len());
+            record
+        }
+    }
+
+    fn write_deadline(&mut self, expires_at: Option<Millis>) {
+        if let Some(expires_at) = expires_at {
+            // SAFETY: callers have checked that the record was laid out with a deadline.
+            unsafe { self.0.as_ptr().add(1).cast::<u64>().write(expires_at) };
+        }
+    }
+
+    fn header(&self) -> &Header {
+        // SAFETY: the header was written on creation.
+        unsafe { self.0.as_ref() }
+    }
+
+    /// Whether the value has an allocation of its own.
+    pub fn is_boxed(&self) -> bool {
+        self.header().meta.load(Relaxed) & BOXED != 0
+    }
+
+    /// The number of the type whose packed elements lie in the record; 0: none do.
+    fn packed_type(&self) -> u8 {
+        ((self.header().meta.load(Relaxed) & FLAGS) / PACKED) as u8
+    }
+
+    /// Whether it is a string that lies in the record.
+    #[inline]
+    fn is_short(&self) -> bool {
+        self.header().meta.load(Relaxed) & FLAGS & !HAS_DEADLINE == 0
+    }
+
+    /// Behind the header and the deadline.
+    fn body(&self) -> *mut u8 {
+        let deadline = (self.header().meta.load(Relaxed) & HAS_DEADLINE) as usize * size_of::<u64>();
+        // SAFETY: stays inside the allocation, whose layout counts both.
+        unsafe { self.0.as_ptr().cast::<u8>().add(HEADER + deadline) }
+    }
+
+    fn behind_pointer(&self) -> *mut u8 {
+        let pointer = if self.is_boxed() { size_of::<*mut Value>() } else { 0 };
+        // SAFETY: as in `body`.
+        unsafe { self.body().add(pointer) }
+    }
+
+    /// Where the key begins, and its length.
+    #[inline]
+    fn key_place(&self) -> (*mut u8, usize) {
+        let at = self.behind_pointer();
+        match (self.header().meta.load(Relaxed) >> FLAG_BITS) as usize & LONG_KEY {
+            // SAFETY: `allocate` wrote the length of a long key there, aligned, and left room for the key behind it.
+            LONG_KEY => unsafe { (at.add(size_of::<usize>()), at.cast::<usize>().read()) },
+            length => (at, length),
+        }
+    }
+
+    /// Behind the key.
+    #[inline]
+    fn value_ptr(&self) -> *mut u8 {
+        let (start, length) = self.key_place();
+        // SAFETY: as in `body`.
+        unsafe { start.add(length) }
+    }
+
+    fn inline_bytes(&self) -> &[u8] {
+        // SAFETY: `value_len` bytes follow the key (none in a boxed record).
+        unsafe { std::slice::from_raw_parts(self.value_ptr(), self.header().value_len as usize) }
+    }
+
+    /// The value's pointer; null after `take_value`, whose callers drop the record right away.
+    fn boxed_ptr(&self) -> Option<*mut Value> {
+        // SAFETY: with BOXED set a pointer was written at `body()`.
+        self.is_boxed()
+            .then(|| unsafe { self.body().cast::<*mut Value>().read() })
+            .filter(|pointer| !pointer.is_null())
+    }
+
+    fn take_value(&mut self) -> Box<Value> {
+        // SAFETY: the record owns the pointer; nulling it hands the ownership on. Callers have checked `is_boxed`.
+        unsafe {
+            let at = self.body().cast::<*mut Value>();
+            Box::from_raw(at.replace(std::ptr::null_mut()))
+        }
+    }
+
+    fn layout(&self) -> Layout {
+        layout(self.header(), self.key_place().1)
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        let layout = self.layout();
+        // SAFETY: same layout as on creation, since it follows from fields that never change; the value is owned.
+        unsafe {
+            if let Some(value) = self.boxed_ptr() {
+                Box::from_raw(value).free();
+            }
+            dealloc(self.0.as_ptr().cast(), layout);
+        }
+    }
+}
+
+/// An allocation of this size that an evicted record has left.
+#[inline]
+fn spare(size: usize) -> Option<NonNull<Header>> {
+    let take = |spares: &mut Spares<Record>| {
+        let (record, next) = spares.take(size)?;
+        let lines = (0..size.min(FETCHED_OF_A_SPARE)).step_by(64);
+        next.into_iter()
+            .for_each(|next| lines.clone().for_each(|at| prefetch(next.address().wrapping_add(at))));
+        Some(ManuallyDrop::new(record).0)
+    };
+    spares::SIZES.contains(&size).then(|| SPARES.with_borrow_mut(take)).flatten()
+}
+
+/// The number of its type and the elements of a value that may lie in its record.
+fn small(value: &Value) -> Option<(u8, &Packed)> {
+    value.packed().filter(|(_, packed)| packed.size() <= MAX_PACKED)
+}
+
+/// What an allocator gives for so many bytes: it knows sizes in steps of 16 bytes, and of an eighth to a quarter beyond 64. Counted
+/// without it, `maxmemory` would be passed by a tenth.
+fn granted(size: usize) -> usize {
+    let step = if size <= 64 { 16 } else { 1 << ((size - 1).ilog2() - 2) };
+    (size + step - 1) & !(step - 1)
+}
+
+fn layout(header: &Header, key_len: usize) -> Layout {
+    let meta = header.meta.load(Relaxed);
+    let deadline = if meta & HAS_DEADLINE != 0 { size_of::<u64>() } else { 0 };
+    let pointer = if meta & BOXED != 0 { size_of::<*mut Value>() } else { 0 };
+    let length = if key_len >= LONG_KEY { size_of::<usize>() } else { 0 };
+    let size = HEADER + deadline + pointer + length + key_len + header.value_len as usize;
+    Layout::from_size_align(granted(size), align_of::<Header>())
+        .expect("lengths are 32 bits, so the size fits")
+}
+
+/// Starts fetching a record that is about to be used: the two cache lines that hold most records whole.
+#[inline]
+pub fn prefetch_record(record: &Record) {
+    prefetch_record_at(record.address());
+}
+
+/// The same by its address, where it may be no more.
+#[inline]
+pub fn prefetch_record_at(start: *const u8) {
+    prefetch(start);
+    prefetch(start.wrapping_add(64));
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::types::hash::Hash;
+
+    #[test]
+    fn an_inline_record_keeps_what_it_was_given() {
+        let record = Record::inline(b"key", b"value", Some(7));
+        assert_eq!(record.key(), b"key");
+        assert!(matches!(record.value(), ValueRef::Bytes(b"value")));
+        assert_eq!(record.expires_at(), Some(7));
+        assert_eq!(record.memory(), 16 + 8 + 3 + 5);
+    }
+
+    #[test]
+    fn memory_is_what_the_allocator_gives() {
+        let sizes = [1, 17, 64, 65, 113, 199, 1000, 5121, 10_000];
+        assert_eq!(sizes.map(granted), [16, 32, 64, 80, 128, 224, 1024, 6144, 10_240]);
+    }
+
+    #[test]
+    fn a_recycled_allocation_serves_another_record_of_its_size() {
+        let evicted = Record::inline(b"evicted", &[1; 1100], Some(9));
+        let address = evicted.address();
+        evicted.touch(LastUse(77));
+        evicted.recycle();
+        let (small, next) =
+            (Record::inline(b"small", &[2; 300], None), Record::inline(b"next", &[3; 1200], None));
+        assert!(small.address() != address && next.address() == address);
+        assert_eq!(
+            (next.key(), next.string(), next.expires_at()),
+            (&b"next"[..], Some(&[3; 1200][..]), None)
+        );
+        assert_eq!(next.last_use(), LastUse::default());
+    }
+
+    #[test]
+    fn overwriting_needs_the_same_length() {
+        let mut record = Record::inline(b"k", b"aa", None);
+        assert!(record.overwrite(b"bb"));
+        assert!(!record.overwrite(b"ccc"));
+        assert!(matches!(record.value(), ValueRef::Bytes(b"bb")));
+    }
+
+    #[test]
+    fn a_use_leaves_the_rest_of_the_header_and_keys_of_any_length_fit() {
+        for length in [0, LONG_KEY - 1, LONG_KEY, LONG_KEY + 1, 1 << 20] {
+            let (key, used) = (vec![b'k'; length], LastUse::new(u64::MAX, u8::MAX, true));
+            let record = Record::inline(&key, b"v", Some(1));
+            record.touch(used);
+            for record in [record.with_room(), record.with_deadline(None).with_deadline(Some(1))] {
+                assert_eq!((record.last_use(), record.expires_at()), (used, Some(1)));
+                assert!(record.key() == key && record.string() == Some(b"v"));
+            }
+        }
+    }
+
+    #[test]
+    fn content_moves_and_is_copied_whole() {
+        let mut hash = Hash::default();
+        hash.set(b"f", b"v", 0);
+        let text = |record: &Record| {
+            format!("{} {:?} {:?}", record.key().escape_ascii(), record.value(), record.expires_at())
+        };
+        let boxed = Record::boxed(b"old", Box::new(Value::Hash(hash.clone())), None);
+        for record in
+            [Record::inline(b"old", b"v", Some(3)), Record::of(b"old", Value::Hash(hash), None), boxed]
+        {
+            let before = text(&record);
+            let copy = record.copy_under(b"another key");
+            assert_eq!(text(&copy), before.replace("old", "another key"));
+            let moved = record.under(b"");
+            assert_eq!(text(&moved), before.replace("old", ""));
+            assert_eq!(
+                text(&copy),
+                before.replace("old", "another key"),
+                "the copy has a content of its own"
+            );
+        }
+        let mut inline = Record::inline(b"k", b"v", Some(3));
+        inline.set_version(9);
+        let roomy = inline.with_room();
+        assert!(roomy.is_boxed() && text(&roomy) == text(&inline) && roomy.version() == 9);
+    }
+
+    proptest! {
+        #[test]
+        fn deadlines_come_and_go(key: Vec<u8>, value: Vec<u8>, boxed: bool, steps in proptest::collection::vec(any::<Option<u64>>(), 0..6)) {
+            let mut record = if boxed {
+                let mut hash = Hash::default();
+                hash.set(b"f", &value, 0);
+                Record::boxed(&key, Box::new(Value::Hash(hash)), None)
+            } else {
+                Record::inline(&key, &value, None)
+            };
+            record.set_version(9);
+            record.touch(LastUse(77));
+            for deadline in steps {
+                record = record.with_deadline(deadline);
+                prop_assert_eq!(record.expires_at(), deadline);
+                prop_assert_eq!(record.key(), &key[..]);
+                prop_assert_eq!((record.version(), record.last_use()), (9, LastUse(77)));
+                match record.value() {
+                    ValueRef::Bytes(bytes) => prop_assert_eq!(bytes, &value[..]),
+                    boxed => prop_assert_eq!(boxed.of::<Hash>().and_then(|hash| hash.get(b"f", 0)), Some(&value[..])),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Running totals of a keyspace: keys, bytes, keys with deadlines.
+//!
+//! Every write on every thread moves them, so a single counter would bounce one cache line between cores. Each
+//! thread adds to a stripe of its own; a reader sums the stripes. A single stripe may be negative (one thread
+//! inserts, another removes), the sum is not.
+
+use std::ops::{Add, Sub};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
+
+/// Stripes; threads beyond that share.
+pub(crate) const STRIPES: usize = 8;
+
+#[derive(Default)]
+#[repr(align(128))]
+struct Stripe {
+    keys: AtomicI64,
+    bytes: AtomicI64,
+    volatile: AtomicI64,
+    dated: AtomicI64,
+}
+
+/// Counters that threads move without waiting for one another.
+#[derive(Default)]
+pub struct Totals([Stripe; STRIPES]);
+
+/// A sum of the stripes (or, to [`Totals::add`], a difference).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Keys.
+    pub keys: i64,
+    /// Bytes of records, values and tables, as asked of the allocator.
+    pub bytes: i64,
+    /// Keys with a deadline.
+    pub volatile: i64,
+    /// Keys of whose parts some have deadlines.
+    pub dated: i64,
+}
+
+impl Usage {
+    /// Of so many bytes that belong to no key.
+    pub fn of_bytes(bytes: i64) -> Self {
+        Self { bytes, ..Self::default() }
+    }
+
+    /// Bytes of an average key; at least 1.
+    pub fn bytes_per_key(self) -> u64 {
+        (self.bytes / self.keys.max(1)).max(1) as u64
+    }
+}
+
+impl Add for Usage {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            keys: self.keys + other.keys,
+            bytes: self.bytes + other.bytes,
+            volatile: self.volatile + other.volatile,
+            dated: self.dated + other.dated,
+        }
+    }
+}
+
+impl Sub for Usage {
+    type Output = Self;
+
+    fn sub(self, other: Self) -> Self {
+        Self {
+            keys: self.keys - other.keys,
+            bytes: self.bytes - other.bytes,
+            volatile: self.volatile - other.volatile,
+            dated: self.dated - other.dated,
+        }
+    }
+}
+
+impl Totals {
+    /// Adds a difference.
+    pub fn add(&self, by: Usage) {
+        let stripe = &self.0[stripe_of_this_thread()];
+        for (counter, by) in [
+            (&stripe.keys, by.keys),
+            (&stripe.bytes, by.bytes),
+            (&stripe.volatile, by.volatile),
+            (&stripe.dated, by.dated),
+        ] {
+            if by != 0 {
+                counter.fetch_add(by, Relaxed);
+            }
+        }
+    }
+
+    /// The sum over all threads.
+    pub fn sum(&self) -> Usage {
+        let usage = |stripe: &Stripe| Usage {
+            keys: stripe.keys.load(Relaxed),
+            bytes: stripe.bytes.load(Relaxed),
+            volatile: stripe.volatile.load(Relaxed),
+            dated: stripe.dated.load(Relaxed),
+        };
+        self.0.iter().map(usage).fold(Usage::default(), Usage::add)
+    }
+}
+
+/// The stripe that this thread writes to.
+pub(crate) fn stripe_of_this_thread() -> usize {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    thread_local!(static STRIPE: usize = NEXT.fetch_add(1, Relaxed) % STRIPES);
+    STRIPE.with(|stripe| *stripe)
+}

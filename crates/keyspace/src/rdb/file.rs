@@ -1,0 +1,293 @@
+//! A file of keys (`dump.rdb`): its version, then keys with their values by database, then a checksum of all that.
+
+use std::io::{BufReader, Read};
+
+use slotcast_base::time::Millis;
+
+use crate::memory::record::Record;
+use crate::rdb::checksum::Summed;
+use crate::rdb::payload::{FUNCTIONS, VERSION, is_known, put_library};
+use crate::rdb::source::{Source, put_length, put_string, read_array, read_length, read_string};
+use crate::rdb::unfit::Unfit;
+use crate::rdb::value::{VALKEY, kind, put_value, read_value};
+use crate::reclaim::uses::Past;
+use crate::snapshot::item::Form;
+use crate::types::value::Value;
+
+// What an entry begins with that is no value's type.
+const KEY_REMARKS: u8 = 243;
+const SLOT_SIZES: u8 = 244;
+const MODULE: u8 = 247;
+const IDLE: u8 = 248;
+const FREQUENCY: u8 = 249;
+const REMARK: u8 = 250;
+const SIZES: u8 = 251;
+const DEADLINE: u8 = 252;
+const DEADLINE_SECONDS: u8 = 253;
+const DATABASE: u8 = 254;
+const END: u8 = 255;
+
+/// A key and all that the file says of it.
+#[derive(Debug)]
+pub struct Key {
+    /// The database it is in.
+    pub database: u64,
+    /// Its name.
+    pub name: Vec<u8>,
+    /// What it holds; may be empty, then the key is to be left out.
+    pub value: Value,
+    /// When it expires.
+    pub deadline: Option<Millis>,
+    /// What was remembered of its uses.
+    pub past: Past,
+}
+
+/// What a file holds.
+#[derive(Debug)]
+pub enum Item {
+    /// A key.
+    Key(Key),
+    /// The source of a library of functions.
+    Functions(Vec<u8>),
+}
+
+/// Reads a file.
+pub struct Reader<R> {
+    from: Summed<BufReader<R>>,
+    version: u16,
+    database: u64,
+}
+
+impl<R: Read> Reader<R> {
+    /// Reads its beginning.
+    pub fn new(from: R) -> Result<Self, Unfit> {
+        let mut from = Summed::new(BufReader::with_capacity(1 << 20, from));
+        let head: [u8; 9] = read_array(&mut Source::new(&mut from, 0))?;
+        let version = head.strip_prefix(b"REDIS").or(head.strip_prefix(b"VALKEY"));
+        let version = version.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+        match version {
+            None => Err(Unfit::new("it is no RDB file")),
+            Some(version) if !is_known(version) => {
+                Err(Unfit::new(format!("it is of version {version}, which isn't known here")))
+            }
+            Some(version) => Ok(Self { from, version, database: 0 }),
+        }
+    }
+
+    /// Bytes that were read.
+    pub fn position(&self) -> u64 {
+        self.from.count
+    }
+
+    /// The next thing in it; none: it has ended, and is whole.
+    pub fn item(&mut self) -> Result<Option<Item>, Unfit> {
+        let (mut deadline, mut past) = (None, Past::default());
+        loop {
+            let from = &mut Source::new(&mut self.from, u64::MAX);
+            let [kind] = read_array(from)?;
+            match kind {
+                DEADLINE => deadline = Some(Millis::from_le_bytes(read_array(from)?)),
+                DEADLINE_SECONDS => {
+                    deadline = Some(Millis::from(u32::from_le_bytes(read_array(from)?)) * 1000);
+                }
+                IDLE => past.idle = Some(read_length(from)?),
+                FREQUENCY => past.frequency = Some(read_array::<1>(from)?[0]),
+                DATABASE => self.database = read_length(from)?,
+                SIZES => _ = (read_length(from)?, read_length(from)?),
+                SLOT_SIZES => _ = (read_length(from)?, read_length(from)?, read_length(from)?),
+                REMARK => _ = (read_string(from)?, read_string(from)?),
+                FUNCTIONS => return Ok(Some(Item::Functions(read_string(from)?))),
+                MODULE => {
+                    let _ = (read_length(from)?, read_length(from)?, read_length(from)?);
+                    skip_module(from)?;
+                }
+                KEY_REMARKS if self.version < VALKEY => {
+                    for _ in 0..read_length(from)? {
+                        read_array::<4>(from)?;
+                        skip_module(from)?;
+                    }
+                }
+                END => return self.end(),
+                kind => {
+                    let name = read_string(from)?;
+                    let value = read_value(kind, self.version, from).map_err(|Unfit(why)| {
+                        Unfit::new(format!("the key {}: {why}", name.escape_ascii()))
+                    })?;
+                    let database = self.database;
+                    return Ok(Some(Item::Key(Key { database, name, value, deadline, past })));
+                }
+            }
+        }
+    }
+
+    /// Compares the checksum: there is none before version 5, and zero stands for none.
+    fn end(&mut self) -> Result<Option<Item>, Unfit> {
+        if self.version >= 5 {
+            let is = self.from.sum.get();
+            let said = u64::from_le_bytes(read_array(&mut Source::new(&mut self.from, 0))?);
+            if said != 0 && said != is {
+                return Err(Unfit::new("its checksum is wrong: some of its bytes are not what they were"));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// What a module has written: numbers and strings, each behind its kind.
+fn skip_module(from: &mut Source<'_>) -> Result<(), Unfit> {
+    loop {
+        match read_length(from)? {
+            0 => return Ok(()),
+            1 | 2 => _ = read_length(from)?,
+            3 => _ = read_array::<4>(from)?,
+            4 => _ = read_array::<8>(from)?,
+            5 => _ = read_string(from)?,
+            _ => return Err(Unfit::DAMAGED),
+        }
+    }
+}
+
+/// How records are written for such a file; scripts that aren't functions are not in it, as in Redis.
+pub const RECORDS: Form = Form {
+    slot: |_, _, _| {},
+    record: put_record,
+    slice: put_whole,
+    functions: put_library,
+    script: |_, _| {},
+};
+
+/// Such a file is written by a thread of its own, which holds no lock meanwhile: one slice will do.
+fn put_whole(record: &Record, _first: usize, _bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
+    put_record(record, out);
+    None
+}
+
+/// Appends the beginning of a file.
+pub fn put_head(out: &mut Vec<u8>, now: Millis) {
+    out.extend_from_slice(format!("REDIS{VERSION:04}").as_bytes());
+    for (name, remark) in [("slotcast-ver", env!("CARGO_PKG_VERSION")), ("ctime", &(now / 1000).to_string())]
+    {
+        out.push(REMARK);
+        put_string(out, name.as_bytes());
+        put_string(out, remark.as_bytes());
+    }
+}
+
+/// Appends the beginning of a database with about so many keys, of which so many expire.
+pub fn put_database(out: &mut Vec<u8>, number: u64, keys: u64, volatile: u64) {
+    out.push(DATABASE);
+    put_length(out, number);
+    out.push(SIZES);
+    put_length(out, keys);
+    put_length(out, volatile);
+}
+
+/// Appends a key of the database put before.
+pub fn put_record(record: &Record, out: &mut Vec<u8>) {
+    if let Some(deadline) = record.expires_at() {
+        out.push(DEADLINE);
+        out.extend_from_slice(&deadline.to_le_bytes());
+    }
+    let value = record.value();
+    out.push(kind(&value));
+    put_string(out, record.key());
+    put_value(out, &value);
+}
+
+/// What stands behind the last key; the checksum of the whole file, this included, follows.
+pub const LAST: [u8; 1] = [END];
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::rdb::checksum::checksum;
+    use crate::types::hash::Hash;
+    use crate::types::value::Typed;
+
+    fn file() -> Vec<u8> {
+        let mut out = Vec::new();
+        put_head(&mut out, 1_700_000_000_000);
+        put_database(&mut out, 0, 2, 1);
+        put_record(&Record::inline(b"a", b"value", Some(77)), &mut out);
+        let mut hash = Hash::default();
+        hash.set(b"f", b"12345", 0);
+        put_record(&Record::of(b"10", hash.into_value(), None), &mut out);
+        put_database(&mut out, 3, 1, 0);
+        put_record(&Record::inline(b"b", b"", None), &mut out);
+        out.extend_from_slice(&LAST);
+        let sum = checksum(&out);
+        out.extend_from_slice(&sum.to_le_bytes());
+        out
+    }
+
+    /// The keys' names with their databases, deadlines and types.
+    fn read(bytes: &[u8]) -> Result<Vec<String>, Unfit> {
+        let mut reader = Reader::new(bytes)?;
+        let mut read = Vec::new();
+        while let Some(item) = reader.item()? {
+            read.push(match item {
+                Item::Functions(source) => format!("functions {}", source.escape_ascii()),
+                Item::Key(Key { database, name, value, deadline, past }) => {
+                    format!(
+                        "{database} {} {deadline:?} {:?} {}",
+                        name.escape_ascii(),
+                        past.idle,
+                        value.as_ref().type_name()
+                    )
+                }
+            });
+        }
+        Ok(read)
+    }
+
+    #[test]
+    fn what_is_written_is_read() {
+        assert_eq!(
+            read(&file()),
+            Ok(vec![
+                "0 a Some(77) None string".into(),
+                "0 10 None None hash".into(),
+                "3 b None None string".into(),
+            ])
+        );
+    }
+
+    #[test]
+    fn what_is_of_no_use_here_is_passed_over() {
+        let mut bytes = b"REDIS0013".to_vec();
+        bytes.extend_from_slice(b"\xfa\x03abc\xc0\x07"); // a remark
+        bytes.extend_from_slice(b"\xf7\x01\x02\x01\x02\x05\x05\x02xy\x04\0\0\0\0\0\0\0\0\x00"); // a module's
+        bytes.extend_from_slice(b"\xf5\x05#!lua");
+        bytes.extend_from_slice(
+            b"\xf4\x01\x02\x03\xfd\x01\0\0\0\xf9\x07\xf8\x05\xf3\x01\0\0\0\0\x02\x09\x00\0\x01k\x01v",
+        );
+        bytes.extend_from_slice(b"\xff\0\0\0\0\0\0\0\0");
+        assert_eq!(read(&bytes), Ok(vec!["functions #!lua".into(), "0 k Some(1000) Some(5) string".into()]));
+    }
+
+    #[test]
+    fn a_refusal_says_why() {
+        let why = |bytes: &[u8]| read(bytes).unwrap_err().0;
+        assert_eq!(why(b"<html></html>"), "it is no RDB file");
+        assert_eq!(why(b"REDIS0099"), "it is of version 99, which isn't known here");
+        assert_eq!(why(b"REDIS0011\x07\x01k\x00"), "the key k: it is of a module's type");
+        assert!(why(&file()[..60]).ends_with("it ends too early"));
+        let mut changed = file();
+        let at = changed.windows(5).position(|bytes| bytes == b"value").unwrap();
+        changed[at] = b'V';
+        assert!(why(&changed).starts_with("its checksum is wrong"));
+    }
+
+    proptest! {
+        #[test]
+        fn a_damaged_file_is_refused(at: prop::sample::Index, byte in 1..=255u8, cut: prop::sample::Index) {
+            let whole = file();
+            let mut changed = whole.clone();
+            changed[at.index(whole.len())] ^= byte;
+            prop_assert!(read(&changed).is_err());
+            prop_assert!(read(&whole[..cut.index(whole.len())]).is_err());
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Undoing LZF, with which Redis packs longer strings: runs of plain bytes, and references to what was there before.
+
+use crate::rdb::unfit::Unfit;
+
+/// The `len` bytes that were packed into these. Grows only by what they give.
+pub fn unpack(mut packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
+    let mut out = Vec::new();
+    while let [control, rest @ ..] = packed {
+        let control = *control as usize;
+        if control < 32 {
+            let (run, rest) = rest.split_at_checked(control + 1).ok_or(Unfit::DAMAGED)?;
+            out.extend_from_slice(run);
+            packed = rest;
+        } else {
+            let (more, rest) = match (control >> 5, rest) {
+                (7, [more, rest @ ..]) => (*more as usize, rest),
+                (_, rest) => (0, rest),
+            };
+            let [near, rest @ ..] = rest else { return Err(Unfit::DAMAGED) };
+            let back = ((control & 31) << 8 | *near as usize) + 1;
+            let start = out.len().checked_sub(back).ok_or(Unfit::DAMAGED)?;
+            let count = (control >> 5) + more + 2;
+            // What is copied may only come into being by the copying.
+            (start..start + count).for_each(|at| out.push(out[at]));
+            packed = rest;
+        }
+        if out.len() > len {
+            return Err(Unfit::DAMAGED);
+        }
+    }
+    if out.len() == len { Ok(out) } else { Err(Unfit::DAMAGED) }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn runs_and_references_give_the_string() {
+        // As redis-server packs 30 times "a".
+        assert_eq!(unpack(b"\x01aa\xe0\x11\x00\x01aa", 30), Ok(vec![b'a'; 30]));
+        assert_eq!(unpack(b"\x02abc\x20\x02", 6), Ok(b"abcabc".to_vec()));
+        assert_eq!(unpack(b"\x02abc\x20\x02", 5), Err(Unfit::DAMAGED));
+        assert_eq!(unpack(b"\x02abc\x20\x03", 6), Err(Unfit::DAMAGED), "in front of the beginning");
+    }
+
+    proptest! {
+        #[test]
+        fn nonsense_is_refused(packed: Vec<u8>, len in 0..4000usize) {
+            prop_assert!(unpack(&packed, len).is_ok_and(|out| out.len() == len) || unpack(&packed, len).is_err());
+        }
+    }
+}

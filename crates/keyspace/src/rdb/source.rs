@@ -1,0 +1,176 @@
+//! The smallest pieces, lengths and strings: read in all the forms they have, written in the plain ones.
+
+use std::io::Read;
+
+use slotcast_wire::number::{parse_i64, write_i64};
+
+use crate::rdb::lzf::unpack;
+use crate::rdb::unfit::Unfit;
+
+/// The longest string that a keyspace holds. A longer one is refused.
+const MAX_STRING: u64 = u32::MAX as u64 - 1;
+/// Room that is taken for a string before its bytes have come.
+const ADVANCE: usize = 64 << 10;
+
+/// Where pieces are read from.
+pub struct Source<'a> {
+    from: &'a mut dyn Read,
+    /// Bytes that packed strings may still become, all together.
+    room: u64,
+}
+
+impl<'a> Source<'a> {
+    /// With so much room for what is packed.
+    pub fn new(from: &'a mut dyn Read, room: u64) -> Self {
+        Self { from, room }
+    }
+
+    /// Takes some of that room.
+    pub fn unfold(&mut self, bytes: u64) -> Result<(), Unfit> {
+        self.room = self.room.checked_sub(bytes).ok_or(Unfit::new("it is packed too densely"))?;
+        Ok(())
+    }
+}
+
+/// The next `N` bytes.
+pub fn read_array<const N: usize>(from: &mut Source<'_>) -> Result<[u8; N], Unfit> {
+    let mut bytes = [0; N];
+    from.from.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The next `len` bytes.
+pub fn read_bytes(from: &mut Source<'_>, len: u64) -> Result<Vec<u8>, Unfit> {
+    if len > MAX_STRING {
+        return Err(Unfit::new("a string in it is longer than 4 GB"));
+    }
+    let (mut bytes, len) = (Vec::new(), len as usize);
+    while bytes.len() < len {
+        let there = bytes.len();
+        bytes.resize(len.min(there + there.max(ADVANCE)), 0);
+        from.from.read_exact(&mut bytes[there..])?;
+    }
+    Ok(bytes)
+}
+
+/// What stands where a length or a string begins.
+enum Begin {
+    Length(u64),
+    /// A string in another form.
+    Form(u8),
+}
+
+fn read_begin(from: &mut Source<'_>) -> Result<Begin, Unfit> {
+    let [first] = read_array(from)?;
+    let low = first & 0x3f;
+    Ok(match first >> 6 {
+        0 => Begin::Length(low.into()),
+        1 => Begin::Length(u16::from_be_bytes([low, read_array::<1>(from)?[0]]).into()),
+        2 if low == 0 => Begin::Length(u32::from_be_bytes(read_array(from)?).into()),
+        2 if low == 1 => Begin::Length(u64::from_be_bytes(read_array(from)?)),
+        2 => return Err(Unfit::DAMAGED),
+        _ => Begin::Form(low),
+    })
+}
+
+/// A length, or another number that is not negative.
+pub fn read_length(from: &mut Source<'_>) -> Result<u64, Unfit> {
+    match read_begin(from)? {
+        Begin::Length(length) => Ok(length),
+        Begin::Form(_) => Err(Unfit::DAMAGED),
+    }
+}
+
+/// A string.
+pub fn read_string(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
+    let number = match read_begin(from)? {
+        Begin::Length(length) => return read_bytes(from, length),
+        Begin::Form(0) => i8::from_le_bytes(read_array(from)?).into(),
+        Begin::Form(1) => i16::from_le_bytes(read_array(from)?).into(),
+        Begin::Form(2) => i32::from_le_bytes(read_array(from)?).into(),
+        Begin::Form(3) => {
+            let (packed, len) = (read_length(from)?, read_length(from)?);
+            from.unfold(len)?;
+            let packed = read_bytes(from, packed)?;
+            return if len <= MAX_STRING { unpack(&packed, len as usize) } else { Err(Unfit::DAMAGED) };
+        }
+        Begin::Form(_) => return Err(Unfit::DAMAGED),
+    };
+    let mut text = Vec::new();
+    write_i64(&mut text, number);
+    Ok(text)
+}
+
+/// Appends a length, or another number.
+pub fn put_length(out: &mut Vec<u8>, length: u64) {
+    match length {
+        0..0x40 => out.push(length as u8),
+        0x40..0x4000 => out.extend_from_slice(&(length as u16 | 0x4000).to_be_bytes()),
+        _ => match u32::try_from(length) {
+            Ok(length) => {
+                out.push(0x80);
+                out.extend_from_slice(&length.to_be_bytes());
+            }
+            Err(_) => {
+                out.push(0x81);
+                out.extend_from_slice(&length.to_be_bytes());
+            }
+        },
+    }
+}
+
+/// Digits of the longest number that has a form of its own, with its sign.
+const MAX_DIGITS: usize = 11;
+
+/// Appends a string; a number takes less.
+pub fn put_string(out: &mut Vec<u8>, text: &[u8]) {
+    let number = if text.len() <= MAX_DIGITS { parse_i64(text) } else { None };
+    match number.and_then(|number| i32::try_from(number).ok()) {
+        Some(number @ -0x80..0x80) => out.extend_from_slice(&[0xc0, number as u8]),
+        Some(number @ -0x8000..0x8000) => {
+            out.push(0xc1);
+            out.extend_from_slice(&(number as i16).to_le_bytes());
+        }
+        Some(number) => {
+            out.push(0xc2);
+            out.extend_from_slice(&number.to_le_bytes());
+        }
+        None => {
+            put_length(out, text.len() as u64);
+            out.extend_from_slice(text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn string(mut bytes: &[u8]) -> Result<String, Unfit> {
+        read_string(&mut Source::new(&mut bytes, 10)).map(|text| String::from_utf8(text).unwrap())
+    }
+
+    #[test]
+    fn strings_have_many_forms() {
+        assert_eq!(string(b"\x03abc"), Ok("abc".into()));
+        assert_eq!(string(b"\x40\x03abc"), Ok("abc".into()));
+        assert_eq!(string(b"\x80\0\0\0\x03abc"), Ok("abc".into()));
+        assert_eq!(string(b"\x81\0\0\0\0\0\0\0\x03abc"), Ok("abc".into()));
+        assert_eq!(string(b"\xc0\xff"), Ok("-1".into()));
+        assert_eq!(string(b"\xc1\x39\x30"), Ok("12345".into()));
+        assert_eq!(string(b"\xc2\0\0\0\x80"), Ok("-2147483648".into()));
+        assert_eq!(string(b"\xc3\x06\x06\x02abc\x20\x02"), Ok("abcabc".into()));
+    }
+
+    #[test]
+    fn no_length_is_believed() {
+        let early = Err(Unfit::new("it ends too early"));
+        assert_eq!(string(b"\x05abc"), early);
+        assert_eq!(string(b"\x80\x1f\xff\xff\xffabc"), early, "512 MB are said to follow");
+        assert!(string(b"\x81\xff\xff\xff\xff\xff\xff\xff\xffabc").is_err());
+        let long = b"\xc3\x06\x0b\x02abc\x20\x02";
+        assert_eq!(string(long), Err(Unfit::new("it is packed too densely")), "there is room for ten bytes");
+        assert!(string(b"\x82abc").is_err() && string(b"\xc4abc").is_err());
+        assert!(string(b"\xc3\x06\x81\0\0\0\xff\0\0\0\0\x02abc\x20\x02").is_err());
+    }
+}

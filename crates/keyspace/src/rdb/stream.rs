@@ -1,0 +1,267 @@
+//! Streams: listpacks of entries, each under the id of its first, then the groups.
+//!
+//! A listpack begins with the fields of its first entry; entries with the same ones hold values only. Ids in it are
+//! counted from the first.
+
+use std::collections::BTreeMap;
+
+use slotcast_base::id::StreamId;
+use slotcast_base::time::Millis;
+
+use crate::rdb::listpack::{Element, Listpack, read_listpack};
+use crate::rdb::source::{Source, put_length, put_string, read_array, read_length, read_string};
+use crate::rdb::unfit::Unfit;
+use crate::types::collection::Collection;
+use crate::types::consumer_group::Group;
+use crate::types::stream::{Entry, Marks, Stream};
+
+/// Marks an entry that has been removed.
+const DELETED: i64 = 1;
+/// Marks an entry with the fields that stand in front.
+const SAME_FIELDS: i64 = 2;
+/// Entries and bytes of a listpack that is written, about, as in Redis (`stream-node-max-entries`, `-bytes`).
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+/// What stands for "that can't be told".
+const UNKNOWN: u64 = u64::MAX;
+
+/// A stream of this type (each adds something to the one before).
+pub fn read_stream(kind: u8, from: &mut Source<'_>) -> Result<Stream, Unfit> {
+    let mut stream = Stream::default();
+    for _ in 0..read_length(from)? {
+        let first = read_string(from)?;
+        let first = id(first.as_slice().try_into().map_err(|_| Unfit::DAMAGED)?);
+        let listpack = read_string(from)?;
+        read_entries(&mut stream, first, &read_listpack(&listpack)?, from)?;
+    }
+    let added = read_length(from)?;
+    let mut marks = Marks { last: read_id(from)?, added, deleted: StreamId::MIN };
+    if kind > 15 {
+        read_id(from)?; // the first there is
+        marks.deleted = read_id(from)?;
+        marks.added = read_length(from)?;
+    }
+    if stream.last().is_some_and(|last| last.id > marks.last) {
+        return Err(Unfit::DAMAGED);
+    }
+    stream.set_marks(marks);
+    for _ in 0..read_length(from)? {
+        let name = read_string(from)?;
+        let group = read_group(kind, &stream, from)?;
+        if !stream.add_group(&name, group) {
+            return Err(Unfit::DAMAGED);
+        }
+    }
+    if kind >= 26 {
+        skip_producers(from)?;
+    }
+    Ok(stream)
+}
+
+/// An id as it stands in 16 bytes.
+fn id(bytes: [u8; 16]) -> StreamId {
+    let id = u128::from_be_bytes(bytes);
+    StreamId { ms: (id >> 64) as u64, seq: id as u64 }
+}
+
+fn read_id(from: &mut Source<'_>) -> Result<StreamId, Unfit> {
+    Ok(StreamId { ms: read_length(from)?, seq: read_length(from)? })
+}
+
+/// The elements of a listpack, one after the other.
+struct Rest<'a, 'b>(&'b [Element<'a>]);
+
+impl<'a, 'b> Rest<'a, 'b> {
+    fn take(&mut self, count: usize) -> Result<&'b [Element<'a>], Unfit> {
+        let (taken, rest) = self.0.split_at_checked(count).ok_or(Unfit::DAMAGED)?;
+        self.0 = rest;
+        Ok(taken)
+    }
+
+    fn number(&mut self) -> Result<i64, Unfit> {
+        self.take(1)?[0].integer().ok_or(Unfit::DAMAGED)
+    }
+
+    fn count(&mut self) -> Result<usize, Unfit> {
+        usize::try_from(self.number()?).map_err(|_| Unfit::DAMAGED)
+    }
+}
+
+fn read_entries(
+    stream: &mut Stream,
+    first: StreamId,
+    elements: &[Element<'_>],
+    from: &mut Source<'_>,
+) -> Result<(), Unfit> {
+    let mut rest = Rest(elements);
+    rest.take(2)?; // how many are there, and how many were removed
+    let count = rest.count()?;
+    let names = rest.take(count)?;
+    rest.take(1)?;
+    while !rest.0.is_empty() {
+        let (flags, ms, seq) = (rest.number()?, rest.number()?, rest.number()?);
+        let id = StreamId { ms: first.ms.wrapping_add(ms as u64), seq: first.seq.wrapping_add(seq as u64) };
+        let pairs: Vec<_> = if flags & SAME_FIELDS != 0 {
+            names.iter().zip(rest.take(count)?).collect()
+        } else {
+            let count = rest.count()?.checked_mul(2).ok_or(Unfit::DAMAGED)?;
+            rest.take(count)?.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect()
+        };
+        rest.take(1)?; // how many elements it had
+        if flags & DELETED != 0 {
+            continue;
+        }
+        if stream.last().is_some_and(|last| last.id >= id) {
+            return Err(Unfit::DAMAGED);
+        }
+        let fields: Vec<_> = pairs.iter().map(|(name, value)| (name.text(), value.text())).collect();
+        // The names stand there once, and belong to each entry.
+        from.unfold(fields.iter().map(|(name, value)| (name.len() + value.len()) as u64).sum())?;
+        stream.append(id, fields.iter().map(|(name, value)| (&**name, &**value)));
+    }
+    Ok(())
+}
+
+fn read_group(kind: u8, stream: &Stream, from: &mut Source<'_>) -> Result<Group, Unfit> {
+    let last = read_id(from)?;
+    let read = if kind > 15 {
+        Some(read_length(from)?).filter(|read| *read != UNKNOWN)
+    } else {
+        stream.ordinal(last)
+    };
+    let mut group = Group::new(last, read);
+    let mut pending = BTreeMap::<StreamId, (Millis, u64)>::new();
+    for _ in 0..read_length(from)? {
+        let id = id(read_array(from)?);
+        pending.insert(id, (Millis::from_le_bytes(read_array(from)?), read_length(from)?));
+    }
+    for _ in 0..read_length(from)? {
+        let name = read_string(from)?;
+        group.join(&name, Millis::from_le_bytes(read_array(from)?));
+        if kind > 19 {
+            read_array::<8>(from)?; // when it got something last
+        }
+        for _ in 0..read_length(from)? {
+            let id = id(read_array(from)?);
+            let (delivered, times) = pending.remove(&id).ok_or(Unfit::DAMAGED)?;
+            group.assign(id, &name, delivered, times);
+        }
+    }
+    if kind >= 27 {
+        // Given back by XNACK, for anybody to claim. Here all have an owner: the empty name, which Redis shows for them.
+        for _ in 0..read_length(from)? {
+            let id = id(read_array(from)?);
+            let (delivered, times) = pending.remove(&id).ok_or(Unfit::DAMAGED)?;
+            group.join(b"", delivered);
+            group.assign(id, b"", delivered, times);
+        }
+    }
+    Ok(group)
+}
+
+/// What Redis 8.6 remembers of producers, to take nothing in twice.
+fn skip_producers(from: &mut Source<'_>) -> Result<(), Unfit> {
+    let _ = (read_length(from)?, read_length(from)?);
+    for _ in 0..read_length(from)? {
+        read_string(from)?;
+        for _ in 0..read_length(from)? {
+            read_string(from)?;
+            read_id(from)?;
+        }
+    }
+    let _ = (read_length(from)?, read_length(from)?);
+    Ok(())
+}
+
+fn put_id(out: &mut Vec<u8>, id: StreamId) {
+    put_length(out, id.ms);
+    put_length(out, id.seq);
+}
+
+fn put_raw_id(out: &mut Vec<u8>, id: StreamId) {
+    out.extend_from_slice(&id.ms.to_be_bytes());
+    out.extend_from_slice(&id.seq.to_be_bytes());
+}
+
+/// Appends a stream as Redis 7.0 writes it (type 19).
+pub fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
+    let mut nodes = Vec::new();
+    let mut entries = stream.range(StreamId::MIN, StreamId::MAX).peekable();
+    let mut count = 0;
+    while let Some(first) = entries.peek().map(|entry| entry.id) {
+        put_raw_id_string(&mut nodes, first);
+        put_string(&mut nodes, &node(&mut entries));
+        count += 1;
+    }
+    put_length(out, count);
+    out.append(&mut nodes);
+    let Marks { last, added, deleted } = stream.marks();
+    put_length(out, stream.len() as u64);
+    put_id(out, last);
+    put_id(out, stream.first().map_or(StreamId::MIN, |first| first.id));
+    put_id(out, deleted);
+    put_length(out, added);
+    put_length(out, stream.groups().len() as u64);
+    stream.groups().for_each(|(name, group)| put_group(out, name, group));
+}
+
+fn put_raw_id_string(out: &mut Vec<u8>, id: StreamId) {
+    put_length(out, 16);
+    put_raw_id(out, id);
+}
+
+/// A listpack of the next entries; there is one.
+fn node<'a>(entries: &mut std::iter::Peekable<impl Iterator<Item = Entry<'a>>>) -> Vec<u8> {
+    let (mut body, mut taken) = (Vec::new(), 0);
+    let mut size = 0;
+    while size < NODE_BYTES && body.len() < NODE_ENTRIES {
+        let Some(entry) = entries.next() else { break };
+        size += entry.fields().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        body.push(entry);
+        taken += 1;
+    }
+    let mut listpack = Listpack::default();
+    let Some(first) = body.first().copied() else { return listpack.finish() };
+    listpack.push_integer(taken);
+    listpack.push_integer(0);
+    listpack.push_integer(first.fields().len() as i64);
+    first.fields().for_each(|(name, _)| listpack.push_text(name));
+    listpack.push_integer(0);
+    for entry in body {
+        let fields = entry.fields().len();
+        let same = entry.fields().map(|(name, _)| name).eq(first.fields().map(|(name, _)| name));
+        listpack.push_integer(if same { SAME_FIELDS } else { 0 });
+        listpack.push_integer(entry.id.ms.wrapping_sub(first.id.ms) as i64);
+        listpack.push_integer(entry.id.seq.wrapping_sub(first.id.seq) as i64);
+        if !same {
+            listpack.push_integer(fields as i64);
+        }
+        for (name, value) in entry.fields() {
+            if !same {
+                listpack.push_text(name);
+            }
+            listpack.push_text(value);
+        }
+        listpack.push_integer(if same { fields + 3 } else { 2 * fields + 4 } as i64);
+    }
+    listpack.finish()
+}
+
+fn put_group(out: &mut Vec<u8>, name: &[u8], group: &Group) {
+    put_string(out, name);
+    put_id(out, group.last);
+    put_length(out, group.read.unwrap_or(UNKNOWN));
+    put_length(out, group.pending_len() as u64);
+    for (id, pending) in group.pending(StreamId::MIN, StreamId::MAX) {
+        put_raw_id(out, id);
+        out.extend_from_slice(&pending.delivered.to_le_bytes());
+        put_length(out, pending.times);
+    }
+    put_length(out, group.consumers().len() as u64);
+    for (name, consumer) in group.consumers() {
+        put_string(out, name);
+        out.extend_from_slice(&consumer.seen.to_le_bytes());
+        put_length(out, consumer.len() as u64);
+        consumer.pending(StreamId::MIN).for_each(|id| put_raw_id(out, id));
+    }
+}

@@ -1,0 +1,70 @@
+//! A pass over all records of a keyspace in the background, in steps that hold no lock for long, however large a slot is.
+//!
+//! A record that stays in place is met once. A table that changes its size in the middle of a pass is begun again.
+
+use slotcast_base::prefetch::prefetch;
+use slotcast_wire::slot::SLOTS;
+
+use crate::Keyspace;
+use crate::memory::record::Record;
+use crate::memory::slot::Position;
+
+/// Buckets that are looked at under one lock.
+const BUCKETS_AT_ONCE: usize = 256;
+/// The table of the slot so far ahead is fetched meanwhile.
+const SLOTS_AHEAD: usize = 4;
+
+impl Keyspace {
+    /// Shows the next records with their slots, and takes one from `budget` for each of them and for each lock. Whether the
+    /// pass is over.
+    pub fn sweep(&self, at: &mut Position, budget: &mut usize, mut show: impl FnMut(u16, &Record)) -> bool {
+        while at.slot < SLOTS && *budget > 0 {
+            self.prefetch_position(((at.slot + SLOTS_AHEAD) % SLOTS) as u16, 0);
+            let slot = self.lock(at.slot as u16);
+            if slot.buckets() != at.buckets {
+                (at.bucket, at.buckets) = (0, slot.buckets());
+            }
+            let records =
+                || slot.in_buckets(at.bucket..at.bucket + BUCKETS_AT_ONCE).map(|(_, record)| record);
+            records().for_each(|record| prefetch(record.address()));
+            let shown = records().map(|record| show(at.slot as u16, record)).count();
+            *budget = budget.saturating_sub(shown + 1);
+            at.bucket += BUCKETS_AT_ONCE;
+            if at.bucket >= at.buckets {
+                (at.slot, at.bucket) = (at.slot + 1, 0);
+            }
+        }
+        at.slot == SLOTS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::effect::Nobody;
+    use crate::locked::{Deadline, Locked, Needs};
+
+    #[test]
+    fn a_large_slot_is_passed_in_steps_and_wholly_though_it_grows() {
+        let keyspace = Keyspace::new();
+        let put = |keys: std::ops::Range<u32>| {
+            let mut locked = Locked::new(&keyspace, &Needs::Everything, 0, 0, &Nobody);
+            keys.for_each(|n| locked.put_bytes(format!("{{a}}{n}").as_bytes(), b"", Deadline::Never));
+        };
+        put(0..3000);
+        let (mut at, mut met) = (Position::default(), BTreeSet::new());
+        loop {
+            let before = met.len();
+            if keyspace.sweep(&mut at, &mut 100, |_, record| _ = met.insert(record.key().to_vec())) {
+                break;
+            }
+            assert!(met.len() - before < 100 + BUCKETS_AT_ONCE);
+            if met.len() > 1000 && keyspace.usage().keys == 3000 {
+                put(3000..9000);
+            }
+        }
+        assert_eq!(met.len(), 9000);
+    }
+}

@@ -1,0 +1,100 @@
+//! Slots that come from another keyspace as a whole, or have gone there.
+//!
+//! Nobody is told of keys that come or go like this, and no command does it: they have not changed, only their place. The
+//! versions that WATCH compares come with them. A cut that is running sees a slot as it was before.
+
+use slotcast_base::codec::Malformed;
+
+use crate::Keyspace;
+use crate::memory::discard::discard;
+use crate::memory::totals::Usage;
+use crate::snapshot::Reader;
+use crate::snapshot::item::{put_record, put_slot};
+
+impl Keyspace {
+    /// Appends all of a slot, as items of a snapshot. Its lock is held for as long as that takes.
+    pub fn write_slot(&self, number: u16, out: &mut Vec<u8>) {
+        let slot = self.lock(number);
+        put_slot(number, slot.versions(), out);
+        slot.iter_fetching().for_each(|record| put_record(record, out));
+    }
+
+    /// The version of a slot's last change.
+    pub fn version(&self, number: u16) -> u32 {
+        self.lock(number).versions().0
+    }
+
+    /// Removes all keys of some slots; they are freed elsewhere.
+    pub fn vacate(&self, slots: impl Iterator<Item = u16>) {
+        let (mut gone, mut rubbish) = (Usage::default(), Vec::new());
+        for number in slots {
+            let mut slot = self.lock(number);
+            gone = gone - Usage::of_bytes(slot.table_memory() as i64);
+            gone = slot.iter_fetching().fold(gone, |gone, record| gone - record.usage());
+            let (versions, table) = (slot.versions(), slot.clear());
+            self.follow(number, &slot, table.allocation_size() as i64);
+            match self.is_uncut(number) {
+                true => self.let_go(number, versions, table),
+                false => rubbish.push(table),
+            }
+        }
+        self.totals.add(gone);
+        if rubbish.iter().any(|table| !table.is_empty()) {
+            discard(rubbish);
+        }
+    }
+
+    /// Puts a slot in that another keyspace has written; whatever was there is removed.
+    pub fn stage(&self, number: u16, items: &[u8]) -> Result<(), Malformed> {
+        self.vacate(std::iter::once(number));
+        let mut reader = Reader::new(self);
+        reader.take(items)?;
+        reader.finish().map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use slotcast_wire::slot::slot_of;
+
+    use super::*;
+    use crate::effect::Nobody;
+    use crate::locked::{Deadline, Locked, Needs};
+    use crate::snapshot::cut::cut;
+    use crate::snapshot::digest;
+    use crate::types::hash::Hash;
+
+    fn filled(value: &[u8]) -> Arc<Keyspace> {
+        let keyspace = Arc::new(Keyspace::new());
+        let mut locked = Locked::new(&keyspace, &Needs::Everything, 0, 0, &Nobody);
+        (0..9).for_each(|n| locked.put_bytes(format!("{{a}}{n}").as_bytes(), value, Deadline::At(99)));
+        let mut hash = Hash::default();
+        hash.set(b"field", value, 0);
+        locked.put(b"{a}hash", hash, Deadline::Never);
+        locked.remove(b"{a}3");
+        locked.put_bytes(b"other", value, Deadline::Never);
+        drop(locked);
+        keyspace
+    }
+
+    #[test]
+    fn a_slot_comes_with_keys_and_versions_while_a_cut_shows_what_was_there() {
+        let (from, to, slot) = (filled(b"new"), filled(b"old"), slot_of(b"a"));
+        let (before, keys) = (digest(&to, slot), to.usage().keys);
+        let running = cut(&to).unwrap();
+        let mut items = Vec::new();
+        from.write_slot(slot, &mut items);
+        to.stage(slot, &items).unwrap();
+        assert_eq!((digest(&to, slot), to.version(slot)), (digest(&from, slot), from.version(slot)));
+        assert_eq!(to.usage(), from.usage());
+        let mut reader = Reader::new(Keyspace::new());
+        running.for_each(|chunk| reader.take(&chunk.unwrap()).unwrap());
+        let cut = reader.finish().unwrap();
+        assert_eq!((digest(&cut, slot), cut.usage().keys), (before, keys));
+        to.vacate([slot].into_iter());
+        assert_eq!(to.usage().keys, 1);
+        assert!(to.stage(slot, &items[..items.len() - 1]).is_err());
+    }
+}

@@ -1,0 +1,397 @@
+//! The list type: elements in order, in blocks of a few kilobytes. Both ends are near; the middle is found by counting
+//! blocks from the nearer end.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use either::Either;
+use slotcast_base::codec::Malformed;
+
+use crate::containers::packed::Packed;
+use crate::types::collection::Collection;
+
+/// Bytes of a block; a longer element has one of its own.
+const BLOCK: usize = 4000;
+
+/// One of a list's ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The first elements.
+    Left,
+    /// The last ones.
+    Right,
+}
+
+/// A list of byte strings.
+#[derive(Clone, Debug)]
+pub enum List {
+    /// What fits into one block.
+    Small(Packed),
+    /// What doesn't.
+    Large(Box<Blocks>),
+}
+
+/// The blocks of a list.
+#[derive(Clone, Debug, Default)]
+pub struct Blocks {
+    blocks: VecDeque<Arc<Packed>>,
+    len: usize,
+    /// Of the blocks.
+    heap: usize,
+}
+
+impl Default for List {
+    fn default() -> Self {
+        List::Small(Packed::default())
+    }
+}
+
+impl List {
+    /// Appends an element to an end.
+    pub fn push(&mut self, end: End, element: &[u8]) {
+        match self {
+            List::Small(block) if takes(block, element) => {
+                block.insert(if end == End::Left { 0 } else { block.len() }, &[element]);
+            }
+            _ => self.change(|blocks| blocks.push(end, element)),
+        }
+    }
+
+    /// Takes the element at an end out.
+    pub fn pop(&mut self, end: End) -> Option<Vec<u8>> {
+        self.pop_with(end, <[u8]>::to_vec)
+    }
+
+    /// The same without a copy: `look` sees the element before it goes.
+    pub fn pop_with<R>(&mut self, end: End, look: impl FnOnce(&[u8]) -> R) -> Option<R> {
+        let position = if end == End::Left { 0 } else { self.len().checked_sub(1)? };
+        let seen = look(self.get(position)?);
+        match self {
+            List::Small(block) => block.remove(position),
+            List::Large(_) => self.change(|blocks| blocks.remove(position)),
+        }
+        Some(seen)
+    }
+
+    /// The element at a position.
+    pub fn get(&self, position: usize) -> Option<&[u8]> {
+        match self {
+            List::Small(block) => block.get(position),
+            List::Large(blocks) => blocks.get(position),
+        }
+    }
+
+    /// Replaces the element at a position, which must be there.
+    pub fn replace(&mut self, position: usize, element: &[u8]) {
+        self.change(|blocks| blocks.replace(position, element));
+    }
+
+    /// Puts an element before the one at a position.
+    pub fn insert(&mut self, position: usize, element: &[u8]) {
+        self.change(|blocks| blocks.insert(position, element));
+    }
+
+    /// Removes up to `most` elements equal to this one, from an end on; how many.
+    pub fn remove_equal(&mut self, element: &[u8], most: usize, end: End) -> usize {
+        self.change(|blocks| blocks.remove_equal(element, most, end))
+    }
+
+    /// Keeps only what is at some positions.
+    pub fn keep(&mut self, positions: Range<usize>) {
+        self.change(|blocks| blocks.keep(positions));
+    }
+
+    /// The elements at some positions, from both ends.
+    pub fn range(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = &[u8]> {
+        match self {
+            List::Small(block) => Either::Left(block.iter().skip(positions.start).take(positions.len())),
+            List::Large(blocks) => Either::Right(blocks.range(positions)),
+        }
+    }
+
+    /// All elements in order.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+        self.range(0..self.len())
+    }
+
+    /// Changes the list as blocks, which it may have been before and may be afterwards.
+    fn change<R>(&mut self, f: impl FnOnce(&mut Blocks) -> R) -> R {
+        let mut blocks = match std::mem::take(self) {
+            List::Small(block) => Box::new(Blocks::from(block)),
+            List::Large(blocks) => blocks,
+        };
+        let result = f(&mut blocks);
+        *self = match blocks.blocks.len() {
+            0 => List::default(),
+            1 => List::Small(blocks.blocks.pop_front().map(Arc::unwrap_or_clone).unwrap_or_default()),
+            _ => List::Large(blocks),
+        };
+        result
+    }
+}
+
+/// Whether a block has room for an element.
+fn takes(block: &Packed, element: &[u8]) -> bool {
+    block.is_empty() || block.size() + Packed::size_of(element.len()) <= BLOCK
+}
+
+impl From<Packed> for Blocks {
+    fn from(block: Packed) -> Self {
+        let (len, heap) = (block.len(), block.memory());
+        let mut blocks = VecDeque::with_capacity(2);
+        blocks.extend((len > 0).then(|| Arc::new(block)));
+        Blocks { blocks, len, heap: if len > 0 { heap } else { 0 } }
+    }
+}
+
+impl Blocks {
+    /// Changes a block and counts what that changes.
+    fn change<R>(&mut self, block: usize, f: impl FnOnce(&mut Packed) -> R) -> R {
+        let block = &mut self.blocks[block];
+        (self.len, self.heap) = (self.len - block.len(), self.heap - block.memory());
+        let result = f(Arc::make_mut(block));
+        (self.len, self.heap) = (self.len + block.len(), self.heap + block.memory());
+        result
+    }
+
+    /// The block at an end.
+    fn block_at(&self, end: End) -> usize {
+        if end == End::Left { 0 } else { self.blocks.len().saturating_sub(1) }
+    }
+
+    fn push(&mut self, end: End, element: &[u8]) {
+        if !self.blocks.get(self.block_at(end)).is_some_and(|block| takes(block, element)) {
+            self.blocks.insert(if end == End::Left { 0 } else { self.blocks.len() }, Arc::default());
+        }
+        self.change(self.block_at(end), |block| {
+            block.insert(if end == End::Left { 0 } else { block.len() }, &[element]);
+        });
+    }
+
+    /// The block of a position and the position in it; behind the last element: in the last block.
+    fn locate(&self, position: usize) -> (usize, usize) {
+        let mut block = 0;
+        if position < self.len / 2 {
+            let mut left = position;
+            while left >= self.blocks[block].len() {
+                left -= self.blocks[block].len();
+                block += 1;
+            }
+            return (block, left);
+        }
+        let mut behind = self.len - position;
+        block = self.blocks.len().saturating_sub(1);
+        while block > 0 && behind > self.blocks[block].len() {
+            behind -= self.blocks[block].len();
+            block -= 1;
+        }
+        (block, self.blocks.get(block).map_or(0, |block| block.len() - behind))
+    }
+
+    fn get(&self, position: usize) -> Option<&[u8]> {
+        let (block, at) = (position < self.len).then(|| self.locate(position))?;
+        self.blocks[block].get(at)
+    }
+
+    fn replace(&mut self, position: usize, element: &[u8]) {
+        let (block, at) = self.locate(position);
+        self.change(block, |block| block.replace(at, element));
+        self.settle(block);
+    }
+
+    fn insert(&mut self, position: usize, element: &[u8]) {
+        if self.blocks.is_empty() {
+            self.blocks.push_back(Arc::default());
+        }
+        let (block, at) = self.locate(position);
+        self.change(block, |block| block.insert(at, &[element]));
+        self.settle(block);
+    }
+
+    fn remove(&mut self, position: usize) {
+        let (block, at) = self.locate(position);
+        self.change(block, |block| block.remove(at));
+        self.settle(block);
+    }
+
+    /// Splits a block that has outgrown its size, drops an empty one.
+    fn settle(&mut self, block: usize) {
+        if self.blocks[block].is_empty() {
+            self.drop_block(block);
+        } else if self.blocks[block].size() > BLOCK && self.blocks[block].len() > 1 {
+            let rest = self.change(block, |block| block.split_off(block.len() / 2));
+            self.blocks.insert(block + 1, Arc::default());
+            self.change(block + 1, |block| *block = rest);
+        }
+    }
+
+    fn remove_equal(&mut self, element: &[u8], most: usize, end: End) -> usize {
+        let mut left = most;
+        for number in 0..self.blocks.len() {
+            let at = if end == End::Left { number } else { self.blocks.len() - 1 - number };
+            let found = self.blocks[at].iter().enumerate().filter(|(_, other)| *other == element);
+            let mut found: Vec<usize> = found.map(|(position, _)| position).collect();
+            if end == End::Right {
+                found.reverse();
+            }
+            found.truncate(left);
+            left -= found.len();
+            if !found.is_empty() {
+                found.sort_unstable();
+                self.change(at, |block| found.iter().rev().for_each(|position| block.remove(*position)));
+            }
+            if left == 0 {
+                break;
+            }
+        }
+        let heap = &mut self.heap;
+        self.blocks.retain(|block| {
+            let kept = !block.is_empty();
+            *heap -= if kept { 0 } else { block.memory() };
+            kept
+        });
+        most - left
+    }
+
+    fn keep(&mut self, positions: Range<usize>) {
+        let (mut first, mut last) = (positions.start, self.len - positions.end.min(self.len));
+        while first > 0 {
+            let count = self.blocks[0].len();
+            if first >= count {
+                self.drop_block(0);
+            } else {
+                self.change(0, |block| *block = block.split_off(first));
+            }
+            first = first.saturating_sub(count);
+        }
+        while last > 0 && !self.blocks.is_empty() {
+            let block = self.blocks.len() - 1;
+            let count = self.blocks[block].len();
+            if last >= count {
+                self.drop_block(block);
+            } else {
+                self.change(block, |block| _ = block.split_off(count - last));
+            }
+            last = last.saturating_sub(count);
+        }
+    }
+
+    fn drop_block(&mut self, at: usize) {
+        if let Some(block) = self.blocks.remove(at) {
+            (self.len, self.heap) = (self.len - block.len(), self.heap - block.memory());
+        }
+    }
+
+    fn range(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = &[u8]> {
+        let ((first, from), (last, to)) = (self.locate(positions.start), self.locate(positions.end));
+        (first..=last).flat_map(move |number| {
+            let block = self.blocks.get(number);
+            let from = if number == first { from } else { 0 };
+            let to = if number == last { to } else { block.map_or(0, |block| block.len()) };
+            block.into_iter().flat_map(move |block| block.iter().skip(from).take(to.saturating_sub(from)))
+        })
+    }
+}
+
+impl Collection for List {
+    fn type_name(&self) -> &'static str {
+        "list"
+    }
+
+    fn encoding(&self) -> &'static str {
+        "quicklist"
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            List::Small(block) => block.len(),
+            List::Large(blocks) => blocks.len,
+        }
+    }
+
+    fn memory(&self) -> usize {
+        match self {
+            List::Small(block) => block.memory(),
+            List::Large(blocks) => {
+                size_of::<Blocks>() + blocks.heap + blocks.blocks.capacity() * size_of::<Packed>()
+            }
+        }
+    }
+
+    fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
+        self.range(parts).for_each(|element| put(element, b""));
+    }
+
+    fn restore(&mut self, element: &[u8], _: &[u8]) -> Result<(), Malformed> {
+        self.push(End::Right, element);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(128))]
+        #[test]
+        fn it_is_a_vector_of_byte_strings(steps in proptest::collection::vec((0..9u8, any::<u16>(), 0..6u8, 0..1500usize), 0..300)) {
+            let (mut list, mut model) = (List::default(), VecDeque::<Vec<u8>>::new());
+            for (step, at, byte, length) in steps {
+                let element = vec![byte; length * usize::from(byte / 2)];
+                let (at, end) = (at as usize % (model.len() + 1), if at % 2 == 0 { End::Left } else { End::Right });
+                match step {
+                    0 | 1 => {
+                        list.push(End::Left, &element);
+                        model.push_front(element);
+                    }
+                    2 | 3 => {
+                        list.push(End::Right, &element);
+                        model.push_back(element);
+                    }
+                    4 => {
+                        let popped = if end == End::Left { model.pop_front() } else { model.pop_back() };
+                        prop_assert_eq!(list.pop(end), popped);
+                    }
+                    5 => {
+                        list.insert(at, &element);
+                        model.insert(at, element);
+                    }
+                    6 if at < model.len() => {
+                        list.replace(at, &element);
+                        model[at] = element;
+                    }
+                    7 => {
+                        let mut found: Vec<usize> = (0..model.len()).filter(|at| model[*at] == element).collect();
+                        if end == End::Left {
+                            found.reverse();
+                        }
+                        let removed = found.split_off(found.len().saturating_sub(2));
+                        prop_assert_eq!(list.remove_equal(&element, 2, end), removed.len());
+                        let mut removed = removed;
+                        removed.sort_unstable();
+                        removed.iter().rev().for_each(|at| _ = model.remove(*at));
+                    }
+                    8 if length < 300 => {
+                        let to = (at + length).min(model.len());
+                        list.keep(at..to);
+                        model = model.drain(at..to).collect();
+                    }
+                    _ => {}
+                }
+                prop_assert_eq!(list.len(), model.len());
+                prop_assert!(list.iter().eq(model.iter()));
+                let (from, to) = (at.min(model.len()), model.len().min(at + 9));
+                prop_assert!(list.range(from..to).eq(model.range(from..to)));
+                prop_assert!(list.range(from..to).rev().eq(model.range(from..to).rev()));
+                prop_assert_eq!(list.get(at), model.get(at).map(Vec::as_slice));
+                if let List::Large(blocks) = &list {
+                    prop_assert_eq!(blocks.heap, blocks.blocks.iter().map(|block| block.memory()).sum::<usize>());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! What a key may hold, one type a file.
+
+pub mod collection;
+pub mod consumer_group;
+mod fields;
+pub mod hash;
+pub mod list;
+pub mod set;
+pub mod sorted_set;
+pub mod stream;
+pub mod value;

@@ -1,0 +1,814 @@
+//! One thread's interpreter: compiles scripts once and runs them one at a time.
+//!
+//! A script can tell when garbage is collected: a key that is removed from a table and set again gets another place in its order.
+//! So where there are copies, garbage is collected between scripts. One that needs it sooner begins again in a new interpreter
+//! (`heard`), which collects at the same points on every copy.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use foldhash::HashMap;
+use mlua::chunk::ChunkMode;
+use mlua::{Function as LuaFunction, Lua, LuaOptions, LuaString, StdLib, Table, Value};
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::{Proto, Reply};
+
+use crate::budget::{Budget, NO_MEMORY, SCANNED};
+use crate::direct::{self, Asked};
+use crate::heard::{Answer, Heard};
+use crate::sources::{Sha, sha_of};
+use crate::{bits, convert, json, messagepack, numbers, packing, pattern};
+
+/// Bytes that a thread's interpreter holds at once; beyond it a script ends with "not enough memory".
+const MAX_MEMORY: usize = 256 << 20;
+/// An interpreter that holds more after a script gives way to a new one.
+const KEPT_MEMORY: usize = 16 << 20;
+/// A script that has begun again gets so far without a collection: further than its first attempt has on any copy.
+const FIRST_COLLECTION: usize = 4 * KEPT_MEMORY;
+/// Compiled scripts kept; then all go, and are compiled again when they come again.
+const MAX_COMPILED: usize = 500;
+/// Bytes that most replies to a script fit in.
+const SHORT_REPLY: usize = 128;
+/// Bytes by which the names, flags and descriptions of a library's functions may be longer than its text; beyond it is refused.
+const MAX_REGISTERED: usize = 1 << 20;
+/// Bytes of a line that a script logs; the rest is left out.
+const MAX_LOGGED: usize = 1024;
+/// What the first line of a script may ask for.
+const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+/// What is to be run.
+#[derive(Clone, Copy)]
+pub struct Program<'a> {
+    /// The SHA1 of its text.
+    pub sha: &'a Sha,
+    /// All of it.
+    pub text: &'a [u8],
+    /// It is a library, of which this function is to be called.
+    pub function: Option<&'a str>,
+}
+
+/// A function that a library registers.
+pub struct Function {
+    /// Its name.
+    pub name: String,
+    /// What it asks for: `no-writes`, …
+    pub flags: Vec<String>,
+    /// What it says of itself.
+    pub description: Option<String>,
+}
+
+/// What a script gets from outside.
+pub struct Call<'a> {
+    /// KEYS.
+    pub keys: &'a [&'a [u8]],
+    /// ARGV.
+    pub arguments: &'a [&'a [u8]],
+    /// Where its random numbers begin.
+    pub seed: u64,
+    /// The moment it runs at, in milliseconds.
+    pub now: u64,
+    /// Bytes of its result, at most.
+    pub limit: usize,
+    /// Other copies run the same script, and have to come to the same end.
+    pub has_copies: bool,
+}
+
+/// Runs a program on this thread's interpreter and writes its result. `Err`: the error that it ended with.
+pub fn run(
+    program: Program<'_>,
+    call: &Call<'_>,
+    answer: &mut Answer<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), String> {
+    let (mark, mut heard) = (reply.mark(), Heard::default());
+    let ended = with(|interpreter| {
+        interpreter.defer_collections(call.has_copies);
+        if !call.has_copies {
+            return (interpreter.run(program, call, MAX_MEMORY, answer, reply), false);
+        }
+        let budget = interpreter.budget.clone();
+        let answer = &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
+            heard.note(answer, (request, proto), out).unwrap_or_else(|| {
+                budget.lack_memory();
+                Err(NO_MEMORY.to_owned())
+            })
+        };
+        let ended = interpreter.run(program, call, 2 * KEPT_MEMORY, answer, reply);
+        (ended, budget.lacks_memory())
+    });
+    match ended {
+        Some((_, true)) => {
+            reply.truncate(mark);
+            Interpreter::repeatable()?.run(program, call, MAX_MEMORY, &mut heard.again(answer), reply)
+        }
+        Some((ended, false)) => ended,
+        None => Err("ERR no interpreter for scripts".to_owned()),
+    }
+}
+
+/// Compiles a script. `Err`: what is wrong with it; the same on every copy, as that is asked of a new interpreter.
+pub fn check(sha: &Sha, text: &[u8]) -> Result<(), String> {
+    is_harmless(text)?;
+    Interpreter::repeatable()?.compile(Program { sha, text, function: None }).map(drop)
+}
+
+/// What a library registers; `Err`: as above.
+pub fn functions_of(sha: &Sha, text: &[u8]) -> Result<Vec<Function>, String> {
+    Interpreter::repeatable()?.functions_of(Program { sha, text, function: Some("") })
+}
+
+/// See the module's documentation.
+pub struct Interpreter {
+    lua: Lua,
+    budget: Budget,
+    environment: Table,
+    run: LuaFunction,
+    functions_of: LuaFunction,
+    compiled: HashMap<Sha, LuaFunction>,
+    random: Rc<Cell<u64>>,
+    now: Rc<Cell<u64>>,
+    proto: Rc<Cell<Proto>>,
+    /// With so many bytes in use garbage is collected after a script; `None`: whenever Lua wants.
+    collects_at: Option<usize>,
+}
+
+/// Does something with this thread's interpreter. `None`: a script is running on it, or it cannot be made.
+fn with<R>(f: impl FnOnce(&mut Interpreter) -> R) -> Option<R> {
+    thread_local! {
+        static INTERPRETER: RefCell<Option<Interpreter>> = const { RefCell::new(None) };
+    }
+    INTERPRETER.with(|interpreter| {
+        let mut interpreter = interpreter.try_borrow_mut().ok()?;
+        if interpreter.is_none() {
+            match Interpreter::new() {
+                Ok(new) => *interpreter = Some(new),
+                Err(error) => tracing::error!(%error, "no interpreter for scripts"),
+            }
+        }
+        let done = interpreter.as_mut().map(f);
+        interpreter.take_if(|interpreter| !interpreter.tidy_up());
+        done
+    })
+}
+
+impl Interpreter {
+    fn new() -> mlua::Result<Interpreter> {
+        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::default())?;
+        lua.set_memory_limit(MAX_MEMORY)?;
+        direct::check_functions(&lua)?;
+        direct::disable_weak_tables(&lua)?;
+        let budget = Budget::default();
+        budget.begin(false);
+        budget.watch(&lua)?;
+        let (random, now): (Rc<Cell<u64>>, Rc<Cell<u64>>) = Default::default();
+        let proto = Rc::new(Cell::new(Proto::Resp2));
+        let host = lua.create_table()?;
+        let left = budget.clone();
+        host.raw_set("is_spent", lua.create_function(move |_, ()| Ok(left.is_spent()))?)?;
+        let left = budget.clone();
+        let spend = move |_: &Lua, steps: f64| left.spend(steps as u64).map_err(mlua::Error::runtime);
+        host.raw_set("spend", lua.create_function(spend)?)?;
+        let left = budget.clone();
+        let spend = move |_: &Lua, ()| left.spend_coroutine().map_err(mlua::Error::runtime);
+        host.raw_set("spend_coroutine", lua.create_function(spend)?)?;
+        let left = budget.clone();
+        host.raw_set("plain", lua.create_function(move |lua, problem| plain(lua, &left, problem))?)?;
+        let left = budget.clone();
+        host.raw_set("handled", lua.create_function(move |lua, problem| handled(lua, &left, problem))?)?;
+        let clock = now.clone();
+        host.raw_set("clock", lua.create_function(move |_, ()| Ok(clock.get() as f64 / 1000.0))?)?;
+        let left = budget.clone();
+        host.raw_set("load", lua.create_function(move |lua, text| load(lua, &left, text))?)?;
+        host.raw_set("call", direct::function(&lua)?)?;
+        host.raw_set("pattern", pattern::library(&lua, &budget)?)?;
+        host.raw_set("math", numbers::library(&lua, &random)?)?;
+        host.raw_set("redis", redis(&lua, &proto, budget.clone())?)?;
+        host.raw_set("cjson", json::library(&lua, &budget)?)?;
+        host.raw_set("cmsgpack", messagepack::library(&lua, &budget)?)?;
+        host.raw_set("struct", packing::library(&lua)?)?;
+        host.raw_set("bit", bits::library(&lua)?)?;
+        let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
+        let (environment, run, functions_of) = sandbox.call((host,))?;
+        let compiled = HashMap::default();
+        Ok(Interpreter {
+            lua,
+            budget,
+            environment,
+            run,
+            functions_of,
+            compiled,
+            random,
+            now,
+            proto,
+            collects_at: None,
+        })
+    }
+
+    /// A new one, whose memory is used and collected in the same way on every copy.
+    fn repeatable() -> Result<Interpreter, String> {
+        let made = Interpreter::new()
+            .and_then(|new| direct::count_garbage(&new.lua, FIRST_COLLECTION).map(|()| new));
+        made.map_err(|error| format!("ERR {error}"))
+    }
+
+    fn defer_collections(&mut self, defers: bool) {
+        if defers != self.collects_at.is_some() {
+            self.collects_at = defers.then_some(0);
+            if defers { self.lua.gc_stop() } else { self.lua.gc_restart() }
+        }
+    }
+
+    /// After a script; whether it can run another one.
+    fn tidy_up(&mut self) -> bool {
+        // A script that was ended may have left its arguments behind.
+        if self.budget.is_spent() || self.budget.has_overflowed() {
+            return false;
+        }
+        if self.collects_at.is_some_and(|bytes| self.lua.used_memory() > bytes) {
+            if self.lua.gc_collect().is_err() {
+                return false;
+            }
+            self.lua.gc_stop();
+            self.collects_at = Some(2 * self.lua.used_memory());
+        }
+        self.lua.used_memory() <= KEPT_MEMORY
+    }
+
+    /// A program's text, compiled if it isn't yet. `Err`: what is wrong with it.
+    fn compile(&mut self, program: Program<'_>) -> Result<LuaFunction, String> {
+        if let Some(compiled) = self.compiled.get(program.sha) {
+            return Ok(compiled.clone());
+        }
+        let (name, problem) = match program.function {
+            None => ("@user_script", "script (new function)"),
+            Some(_) => ("@user_function", "function"),
+        };
+        // Without the first line, but lines are counted with it.
+        let text = program.text;
+        let start = if text.starts_with(b"#!") { text.iter().position(|byte| *byte == b'\n') } else { None };
+        let chunk = self.lua.load(&text[start.unwrap_or(0)..]).set_name(name).set_mode(ChunkMode::Text);
+        let function = chunk.set_environment(self.environment.clone()).into_function();
+        let function = function.map_err(|error| match error {
+            mlua::Error::SyntaxError { message, .. } => format!("ERR Error compiling {problem}: {message}"),
+            other => {
+                self.budget.lack_memory();
+                format!("ERR Error compiling {problem}: {other}")
+            }
+        })?;
+        if self.compiled.len() >= MAX_COMPILED {
+            self.compiled.clear();
+        }
+        self.compiled.insert(program.sha.clone(), function.clone());
+        Ok(function)
+    }
+
+    fn functions_of(&mut self, library: Program<'_>) -> Result<Vec<Function>, String> {
+        let compiled = self.compile(library)?;
+        self.budget.begin(false);
+        let ended =
+            self.functions_of.call::<(bool, Value)>(compiled).map_err(|error| format!("ERR {error}"))?;
+        let registered = match ended {
+            (true, Value::Table(functions)) => functions,
+            (_, problem) => {
+                return Err(format!("ERR Error registering functions: {}", self.explain(&problem).0));
+            }
+        };
+        // Lua holds a text once, however often it is named; here each is a copy.
+        let mut room = library.text.len() + MAX_REGISTERED;
+        let mut kept = |text: String| {
+            room = room.checked_sub(text.len()).ok_or_else(|| mlua::Error::runtime(NO_MEMORY))?;
+            Ok(text)
+        };
+        let functions = registered.sequence_values::<Table>().map(|about| {
+            let about = about?;
+            Ok(Function {
+                name: kept(about.raw_get("function_name")?)?,
+                flags: about
+                    .raw_get::<Table>("flags")?
+                    .sequence_values()
+                    .map(|flag| kept(flag?))
+                    .collect::<mlua::Result<_>>()?,
+                description: about.raw_get::<Option<String>>("description")?.map(&mut kept).transpose()?,
+            })
+        });
+        let functions: Vec<Function> =
+            functions.collect::<mlua::Result<_>>().map_err(|error| format!("ERR {error}"))?;
+        if functions.is_empty() { Err("ERR No functions registered".to_owned()) } else { Ok(functions) }
+    }
+
+    /// Runs a program that may take so much memory and writes its result. `Err`: the error that it ended with.
+    fn run(
+        &mut self,
+        program: Program<'_>,
+        call: &Call<'_>,
+        memory: usize,
+        answer: &mut Answer<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), String> {
+        self.lua.set_memory_limit(memory).map_err(|error| format!("ERR {error}"))?;
+        self.budget.begin(!call.has_copies);
+        let compiled = self.compile(program)?;
+        self.random.set(call.seed);
+        self.now.set(call.now);
+        self.proto.set(Proto::Resp2);
+        let asked =
+            Asked { answer, budget: &self.budget, proto: &self.proto, out: Vec::with_capacity(SHORT_REPLY) };
+        let arguments = (&self.run, &compiled, program.function, call.has_copies);
+        let ended = direct::enter(&self.lua, arguments, [call.keys, call.arguments], asked);
+        let name = program.function.unwrap_or(program.sha);
+        match ended {
+            Ok((true, result)) => convert::write(&result, &self.budget, call.limit, reply),
+            Ok((false, problem)) => {
+                let (text, place) = self.explain(&problem);
+                Err(format!("{text} script: {name}{place}."))
+            }
+            Err(error) => {
+                let _ = plain(&self.lua, &self.budget, Value::Error(error.clone().into()));
+                Err(format!("ERR {} script: {name}", one_line(&error.to_string())))
+            }
+        }
+    }
+
+    /// What a client is told of an error that a script didn't catch, and where it happened.
+    fn explain(&self, problem: &Value) -> (String, String) {
+        let field = |name: &str| problem.as_table().and_then(|table| table.raw_get::<Value>(name).ok());
+        let text_of = |name: &str| match field(name) {
+            Some(Value::String(text)) => Some(text.to_string_lossy()),
+            _ => None,
+        };
+        let place = text_of("line");
+        let text = match (text_of("err"), field("text").as_ref().or(Some(problem))) {
+            _ if self.budget.is_spent() => format!("ERR {}", self.budget.why()),
+            (Some(error), _) => error,
+            (_, Some(Value::String(text))) => {
+                let text = text.to_string_lossy();
+                self.budget.note_error(&text);
+                match (placeless(&text), &place) {
+                    (Some(rest), Some(place)) => format!("ERR {place}: {rest}"),
+                    (rest, _) => format!("ERR {}", rest.unwrap_or(&text)),
+                }
+            }
+            (_, Some(Value::Error(error))) => {
+                let text = innermost(error);
+                self.budget.note_error(&text);
+                format!("ERR {text}")
+            }
+            _ => "ERR unknown error".to_owned(),
+        };
+        (one_line(&text), place.map(|place| format!(", on @{place}")).unwrap_or_default())
+    }
+}
+
+/// Whether a script says of itself, in its first line (`#!lua flags=no-writes`), that it changes nothing; `None` without such
+/// a line.
+pub fn is_harmless(text: &[u8]) -> Result<Option<bool>, String> {
+    if !text.starts_with(b"#!") {
+        return Ok(None);
+    }
+    let end = text.iter().position(|byte| *byte == b'\n').ok_or("ERR Invalid script shebang")?;
+    let line = String::from_utf8_lossy(&text[2..end]);
+    let mut words = line.split_whitespace();
+    if words.next() != Some("lua") {
+        return Err("ERR Unexpected engine in script shebang".to_owned());
+    }
+    let mut no_writes = false;
+    for word in words {
+        let flags =
+            word.strip_prefix("flags=").ok_or_else(|| format!("ERR Unknown lua shebang option: {word}"))?;
+        for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
+            if !FLAGS.contains(&flag) {
+                return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
+            }
+            no_writes |= flag == "no-writes";
+        }
+    }
+    Ok(Some(no_writes))
+}
+
+fn one_line(text: &str) -> String {
+    text.replace(['\r', '\n'], " ")
+}
+
+/// An error of a host function without what was wrapped around it.
+fn innermost(error: &mlua::Error) -> String {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => innermost(cause),
+        mlua::Error::BadArgument { cause, pos, .. } => format!("bad argument #{pos} ({})", innermost(cause)),
+        other => other.to_string(),
+    }
+}
+
+/// An error as a script sees it that has caught it.
+fn plain(lua: &Lua, budget: &Budget, problem: Value) -> mlua::Result<Value> {
+    let text = match &problem {
+        Value::String(text) => text.to_string_lossy(),
+        Value::Error(error) => innermost(error),
+        _ => return Ok(problem),
+    };
+    budget.note_error(&text);
+    match (placeless(&text), &problem) {
+        (None, Value::String(_)) => Ok(problem),
+        (rest, _) => lua.create_string(rest.unwrap_or(&text)).map(Value::String),
+    }
+}
+
+/// The same for the function that `xpcall` was given. A stack overflow ends the script instead: the garbage collector may have
+/// met it, within which no instructions are counted.
+fn handled(lua: &Lua, budget: &Budget, problem: Value) -> mlua::Result<Value> {
+    if problem.as_string().is_some_and(|text| text.as_bytes().ends_with(b"stack overflow")) {
+        budget.spend(u64::MAX).map_err(mlua::Error::runtime)?;
+    }
+    plain(lua, budget, problem)
+}
+
+/// What one of Lua's functions complains of, without the place in the sandbox that has called it.
+fn placeless(text: &str) -> Option<&str> {
+    text.strip_prefix("sandbox:").and_then(|text| text.split_once(": ")).map(|(_, rest)| rest)
+}
+
+/// `load`: text only, with the environment that scripts have.
+fn load(
+    lua: &Lua,
+    budget: &Budget,
+    (text, name, environment): (LuaString, Option<String>, Table),
+) -> mlua::Result<(Option<LuaFunction>, Option<String>)> {
+    let text = text.as_bytes();
+    budget.spend(text.len() as u64).map_err(mlua::Error::runtime)?;
+    let chunk = lua.load(&text[..]).set_mode(ChunkMode::Text).set_name(name.unwrap_or("=(load)".to_owned()));
+    Ok(match chunk.set_environment(environment).into_function() {
+        Ok(function) => (Some(function), None),
+        Err(mlua::Error::MemoryError(_)) => {
+            budget.lack_memory();
+            return Err(mlua::Error::runtime(NO_MEMORY));
+        }
+        Err(error) => (None, Some(error.to_string())),
+    })
+}
+
+/// What `redis` has besides `call`, `pcall` and the two makers of replies.
+fn redis(lua: &Lua, proto: &Rc<Cell<Proto>>, budget: Budget) -> mlua::Result<Table> {
+    let table = lua.create_table()?;
+    let sha1hex = move |_: &Lua, text: LuaString| {
+        budget.spend_bytes(SCANNED * text.as_bytes().len());
+        Ok((Value::Nil, sha_of(&text.as_bytes())))
+    };
+    table.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
+    let proto = proto.clone();
+    let setresp = move |_: &Lua, version: i64| match convert::proto(version) {
+        Some(chosen) => {
+            proto.set(chosen);
+            Ok(None)
+        }
+        None => Ok(Some("RESP version must be 2 or 3.")),
+    };
+    table.raw_set("setresp", lua.create_function(setresp)?)?;
+    let log = |_: &Lua, (level, text): (i64, LuaString)| {
+        let text = text.as_bytes();
+        let text = one_line(&String::from_utf8_lossy(&text[..text.len().min(MAX_LOGGED)]));
+        match level {
+            0 | 1 => tracing::debug!("a script: {text}"),
+            2 => tracing::info!("a script: {text}"),
+            3 => tracing::warn!("a script: {text}"),
+            _ => return Ok(Some("Invalid debug level.")),
+        }
+        Ok(None)
+    };
+    table.raw_set("log", lua.create_function(log)?)?;
+    let yes = |_: &Lua, ()| Ok((Value::Nil, true));
+    table.raw_set("replicate_commands", lua.create_function(yes)?)?;
+    table.raw_set("set_repl", lua.create_function(|_, _: i64| Ok(Value::Nil))?)?;
+    let numbers = [
+        ("LOG_DEBUG", 0),
+        ("LOG_VERBOSE", 1),
+        ("LOG_NOTICE", 2),
+        ("LOG_WARNING", 3),
+        ("REPL_NONE", 0),
+        ("REPL_AOF", 1),
+        ("REPL_SLAVE", 2),
+        ("REPL_REPLICA", 2),
+        ("REPL_ALL", 3),
+        ("REDIS_VERSION_NUM", 0x0007_000f),
+    ];
+    for (name, number) in numbers {
+        table.raw_set(name, number)?;
+    }
+    table.raw_set("REDIS_VERSION", "7.0.15")?;
+    Ok(table)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::STACK;
+    use crate::budget::SPENT;
+
+    /// What a script without keys answers; `redis.call` echoes its first argument.
+    fn run(text: &str) -> String {
+        run_as(text, false)
+    }
+
+    /// Again, if the machine was so busy that the time was over first.
+    fn run_calmly(text: &str) -> String {
+        (0..5).map(|_| run(text)).find(|ended| !ended.contains(SPENT)).expect("it has time")
+    }
+
+    fn run_as(text: &str, has_copies: bool) -> String {
+        let (sha, mut out) = (Sha::from(sha_of(text.as_bytes())), Vec::new());
+        let call = Call { keys: &[], arguments: &[], seed: 1, now: 5_000, limit: 1 << 20, has_copies };
+        let answer = &mut |arguments: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
+            Reply::new(out, proto).bulk(arguments.at(0));
+            Ok(0)
+        };
+        let program = Program { sha: &sha, text: text.as_bytes(), function: None };
+        match super::run(program, &call, answer, &mut Reply::new(&mut out, Proto::Resp2)) {
+            Ok(()) => String::from_utf8_lossy(&out).into_owned(),
+            Err(error) => error,
+        }
+    }
+
+    #[test]
+    fn a_function_that_is_ended_at_any_instruction_leaves_nothing_for_the_next_script() {
+        for steps in 0..1000 {
+            let text = format!("for i = 1, {steps} do end string.rep('x', 1e12)");
+            let sha = Sha::from(sha_of(text.as_bytes()));
+            let call = Call { keys: &[], arguments: &[], seed: 1, now: 0, limit: 100, has_copies: true };
+            let program = Program { sha: &sha, text: text.as_bytes(), function: Some("any") };
+            super::run(program, &call, &mut |_, _, _| Ok(0), &mut Reply::new(&mut Vec::new(), Proto::Resp2))
+                .unwrap_err();
+            assert_eq!(run_as("return redis.call('a')", true), "$1\r\na\r\n", "{steps}");
+        }
+    }
+
+    #[test]
+    fn long_sets_and_maps_are_answered_whole() {
+        for (kind, count) in [("set", 9000), ("map", 18000)] {
+            let text =
+                format!("local t = {{}} for i = 1, 9000 do t['k' .. i] = 'k' end return {{{kind} = t}}");
+            let answer = run_as(&text, true);
+            assert!(
+                answer.starts_with(&format!("*{count}\r")) && answer.matches('k').count() == count,
+                "{kind}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_host_holds_little_for_a_script() {
+        let library = b"local s = ('x'):rep(1e6)
+            for i = 1, 9 do redis.register_function{function_name = 'f' .. i, callback = type, description = s} end";
+        assert!(functions_of(&sha_of(library).into(), library).is_err_and(|error| error.contains(NO_MEMORY)));
+        for call in ["struct.unpack(('b'):rep(1e5), ('a'):rep(1e5))", "cmsgpack.unpack(('a'):rep(1e5))"] {
+            assert!(run_as(call, true).contains("too many results"), "{call}");
+        }
+    }
+
+    #[test]
+    fn a_script_ends_whatever_it_catches_and_the_next_one_runs() {
+        for endless in [
+            "while true do end",
+            "while true do pcall(function() while true do end end) end",
+            "local function again() pcall(again) return again() end again()",
+            "local f = function() while true do end end while true do coroutine.resume(coroutine.create(f)) end",
+            "while true do coroutine.wrap(function() for i = 1, 200 do end end)() end",
+            "while true do xpcall(function() while true do end end, function() while true do end end) end",
+            "xpcall(error, function() while true do end end)",
+            "local function f(n) if n > 0 then return pcall(f, n - 1) end
+                xpcall(function() for i = 1, 5e4 do local t = {} end end, function() while true do end end) end
+            for d = 199, 185, -1 do for i = 1, 50 do pcall(bit.bnot) end f(d) end while true do end",
+            "local t = setmetatable({}, {__index = function(t, k) return t[k + 1] end}) while true do pcall(function() return t[1] end) end",
+            "while true do redis.call('x') end",
+            "while true do pcall(redis.call) end",
+        ] {
+            assert!(run(endless).contains(SPENT), "{endless}: {}", run(endless));
+        }
+        assert_eq!(run("return redis.call('x')"), "$1\r\nx\r\n");
+    }
+
+    #[test]
+    fn no_single_instruction_takes_for_ever() {
+        for long in [
+            "return string.rep('a', 30):find(string.rep('a?', 30) .. string.rep('a', 30))",
+            "return string.rep('a', 100000):match('.-.-.-b')",
+            "return string.rep('', 2000000000)",
+            "return string.rep('ab', 1e9)",
+            "table.insert({}, -2000000000, 1)",
+            "local t = {} for i = 1, 1e5 do t[i] = i end while true do table.insert(t, 1, 1) end",
+            "local t = {} for i = 1, 1e5 do t[i] = i end while true do table.sort(t) end",
+            "local t = {} for i = 1, 60 do t = {t, t} end return t",
+            "local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)",
+            "local t = {1} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end return cmsgpack.pack(t)",
+            "local s = 'return ' .. string.rep(' ', 1e5) while true do loadstring(s) end",
+            "local a = string.rep('x', 1e7) local b, c = a .. 'b', a .. 'c' while true do local _ = b < c end",
+        ] {
+            let begun = std::time::Instant::now();
+            let ended = run(long);
+            let is_bounded = ended.contains(SPENT) || ended.contains(NO_MEMORY) || ended == "$0\r\n\r\n";
+            assert!(
+                is_bounded && begun.elapsed().as_secs() < 30,
+                "{long}: {ended:.99} {:?}",
+                begun.elapsed()
+            );
+        }
+    }
+
+    #[test]
+    fn loops_over_long_texts_end_without_a_clock() {
+        for step in [
+            "s = s .. 'x'",
+            "s:upper()",
+            "s:sub(2)",
+            "table.concat({s})",
+            "cjson.encode(s)",
+            "redis.sha1hex(s)",
+        ] {
+            let ended =
+                run_as(&format!("local s = ('x'):rep(1e6) for i = 1, 9000 do {step} end return 1"), true);
+            assert!(ended.contains(SPENT), "{step}: {ended}");
+        }
+    }
+
+    #[test]
+    fn a_script_that_is_ended_has_made_the_same_calls_on_every_copy() {
+        for step in ["s = s .. 'x'", "t[{}] = s .. i local _ = {s .. -i, {}}"] {
+            let text =
+                format!("local s, t = ('x'):rep(4e5), {{}} for i = 1, 1e9 do {step} redis.call('a') end");
+            let program =
+                Program { sha: &sha_of(text.as_bytes()).into(), text: text.as_bytes(), function: None };
+            let call = Call { keys: &[], arguments: &[], seed: 1, now: 0, limit: 100, has_copies: true };
+            let calls = [0, 1_000, 50_000].map(|garbage| {
+                run_as(&format!("for i = 1, {garbage} do local _ = {{}} end"), true);
+                let mut calls = 0;
+                let answer = &mut |_: Args<'_>, _: Proto, _: &mut Vec<u8>| {
+                    calls += 1;
+                    Ok(0)
+                };
+                super::run(program, &call, answer, &mut Reply::new(&mut Vec::new(), Proto::Resp2))
+                    .unwrap_err();
+                calls
+            });
+            assert!(calls[0] > 100 && calls == [calls[0]; 3], "{step}: {calls:?}");
+        }
+    }
+
+    #[test]
+    fn order_and_depth_do_not_depend_on_the_scripts_before() {
+        let order = "local t = {} for i = 1, 30 do t['k' .. i] = i end
+            for i = 1, 30 do t['k' .. i] = nil for j = 1, 300 do local _ = {} end t['k' .. i] = i end
+            return cjson.encode(t)";
+        let depth = "local n = 0 local function f() n = n + 1 f() end pcall(f) return n";
+        for text in [order, depth] {
+            let first = run_as(text, true);
+            for garbage in [0, 700, 2_000, 9_000, 100_000] {
+                run_as(&format!("for i = 1, {garbage} do local _ = {{}} end"), true);
+                assert_eq!(run_as(text, true), first);
+            }
+        }
+    }
+
+    #[test]
+    fn no_table_is_weak() {
+        let text =
+            "local kind = {} local t = setmetatable({{}, {}}, kind) kind.__mode, kind['^_mode'] = 'v', 'v'
+            local s = ('x'):rep(1e6) for i = 1, 200 do local _ = s .. i end return #t";
+        assert_eq!(run_as(text, true), ":2\r\n");
+    }
+
+    #[test]
+    fn memory_and_depth_are_bounded() {
+        let thread = std::thread::Builder::new().stack_size(STACK).spawn(expect_bounds);
+        thread.unwrap().join().unwrap();
+    }
+
+    fn expect_bounds() {
+        for greedy in [
+            "local s = 'x' while true do s = s .. s end",
+            "while true do pcall(function() local s = 'x' while true do s = s .. s end end) end",
+            "local s = string.rep('x', 1e7) local t = {} for i = 1, 100 do t[i] = s end return cjson.encode(t)",
+            "return (string.rep('x', 1e4):gsub('x', string.rep('y', 1e5)))",
+        ] {
+            // On a busy machine its time may be over first.
+            let ended = run(greedy);
+            assert!(ended.contains(NO_MEMORY) || ended.contains(SPENT), "{greedy}: {ended:.99}");
+        }
+        let deep = [
+            ("local t = {} t[1] = t return t", "stack limit"),
+            ("return string.rep('x', 2000000)", "exceeds"),
+            ("return string.rep('a', 300):find(string.rep('a?', 100000))", "too complex"),
+            ("return ('x'):find(string.rep('(', 100))", "too many captures"),
+            ("local function f() return f() + 1 end return f()", "stack overflow"),
+            ("local function f() coroutine.wrap(f)() end f()", "C stack overflow"),
+            ("local function f() local ok = pcall(f) return ok end f() return 'ended'", "ended"),
+            ("return loadstring('return ' .. string.rep('(', 1e5))", "$-1"),
+            ("return loadstring('return ' .. string.rep('{', 1e5))", "$-1"),
+            ("return cjson.decode(string.rep('[', 1e5))", "too many nested"),
+            ("local t = {} for i = 1, 1100 do t = {t} end return cjson.encode(t)", "excessive depth"),
+            ("local t = {} for i = 1, 1000 do t = {a = {t}} end return cjson.encode(t)", "excessive depth"),
+            ("local t = {} for i = 1, 999 do t = {a = t} end return #cjson.encode(t)", ":"),
+            ("return #cmsgpack.unpack(string.rep('\\145', 1e5))", "Bad data"),
+            ("local t = {} for i = 1, 1e5 do t[i] = i end return unpack(t)", "too many results"),
+            ("return setmetatable({}, {__index = function(t, k) return t[k] end}).x", "stack overflow"),
+        ];
+        for (script, end) in deep {
+            let ended = run_calmly(script);
+            assert!(ended.contains(end), "{script}: {ended:.200}");
+        }
+        assert_eq!(run("return 1"), ":1\r\n");
+    }
+
+    #[test]
+    fn patterns_mean_what_they_mean_in_lua() {
+        // Lua's own functions, in an interpreter of their own, say what is right.
+        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE, LuaOptions::default()).unwrap();
+        let texts = ["", "hello world", "a=1, bb=22,c=", "f(a(b)c)d", "THE (quick) fox", "x\\0y", "  trim  "];
+        let patterns = [
+            "",
+            "o",
+            "l+",
+            "l-",
+            "(%w+)=(%w*)",
+            "^%s*(.-)%s*$",
+            "%b()",
+            "%f[%a]%a+",
+            "()o()",
+            "(a*(.)%w(%s*))",
+            "[^%s,]+",
+            "[a-f]?",
+            "[]]",
+            "[^]]",
+            "%z",
+            ".-",
+            "$",
+            "^h",
+            "x$",
+            "(h)(e)%2?",
+            "%",
+            "[a",
+            ")",
+            "%1",
+            "[%a-]",
+            "l*$",
+            "%u%U",
+            ".",
+            "%.",
+            "[a-]",
+            "((a))",
+            "%bxy",
+            "a^",
+            "$a",
+        ];
+        let each = "local s, p = ... local r = {}
+            local function add(...) for i = 1, select('#', ...) do r[#r + 1] = tostring((select(i, ...))) end end
+            local function try(f, ...) local ok, e = pcall(function(...) add(f(...)) end, ...) if not ok then add((e:gsub('^.-: ', ''))) end end
+            try(string.find, s, p) try(string.find, s, p, 3) try(string.find, s, p, -2) try(string.find, s, p, 1, true)
+            try(string.match, s, p) try(string.match, s, p, 4) try(string.match, s, p, 99)
+            try(function() local n = 0 for a, b in string.gmatch(s, p) do add(a, b) n = n + 1 if n > 50 then break end end end)
+            try(string.gsub, s, p, '<%0>') try(string.gsub, s, p, '%1%%', 2) try(string.gsub, s, p, {o = 1, a = false})
+            try(string.gsub, s, p, function(a, b) return b end) try(string.gsub, s, p, '-', 0)
+            return table.concat(r, '|')";
+        let right: LuaFunction = lua.load(each).set_name("@user_script").into_function().unwrap();
+        for text in texts {
+            for pattern in patterns {
+                let expected: LuaString = right.call((lua.create_string(text).unwrap(), pattern)).unwrap();
+                let expected = expected.to_string_lossy();
+                let script = format!("return (function(...) {each} end)({text:?}, {pattern:?})");
+                assert_eq!(
+                    run_calmly(&script),
+                    format!("${}\r\n{expected}\r\n", expected.len()),
+                    "{text} {pattern}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn what_differs_between_copies_is_refused_or_made_equal() {
+        assert!(run_as("for k in pairs({[{}] = 1}) do end", true).contains("no order"));
+        assert!(run_as("return next({[print or tostring] = 1})", true).contains("nonexistent"));
+        assert!(run_as("return next({[tostring] = 1})", true).contains("no order"));
+        assert_eq!(
+            run_as("local n = 0 for k, v in pairs({1, 2, x = 3}) do n = n + v end return n", true),
+            ":6\r\n"
+        );
+        let named = "local a, b = {}, {} return tostring(b) .. tostring(a) .. tostring(b)";
+        assert_eq!(run(named), run(named));
+        assert!(run("return tostring({})").contains("table: 0x00000000000001"));
+        assert_eq!(run("return math.random(1, 1000)"), run("return math.random(1, 1000)"));
+    }
+
+    #[test]
+    fn nothing_reaches_the_machine_or_the_next_script() {
+        for name in ["os.execute", "os.exit"] {
+            assert_eq!(run(&format!("return {name}")), "$-1\r\n", "{name}");
+        }
+        for name in [
+            "io", "require", "dofile", "loadfile", "debug", "package", "getfenv", "setfenv", "newproxy",
+            "module",
+        ] {
+            assert!(run(&format!("return {name}")).contains("nonexistent global"), "{name}");
+        }
+        assert!(run("return loadstring(string.char(27) .. 'Lua')").starts_with("$-1"), "no bytecode");
+        run("KEYS.mine = 1 table.insert(ARGV, 1)");
+        assert_eq!(run("return {KEYS.mine, #ARGV}"), "*0\r\n");
+        assert_eq!(run("return os.clock()"), ":5\r\n");
+    }
+}

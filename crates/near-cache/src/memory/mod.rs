@@ -1,0 +1,7 @@
+//! The entries in this process, and the rules for serving and keeping them.
+
+pub(crate) mod coarse;
+pub mod content;
+pub mod l1;
+mod stripe;
+pub mod told;

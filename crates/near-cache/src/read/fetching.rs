@@ -1,0 +1,456 @@
+//! Reads of what isn't here: from the cluster, each key once at a time, and into the cache if the rules allow it.
+//!
+//! While the cluster is away, what is here may be served though nobody vouches for it ([`Policy::stale_for`]): who comes
+//! first waits for a moment, the others, as the breaker is open, not at all.
+//!
+//! [`Policy::stale_for`]: crate::policy::Policy::stale_for
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use slotcast_wire::frame::Frame;
+use slotcast_wire::position::Position;
+use slotcast_wire::slot::slot_of;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::error::Error;
+use crate::memory::coarse::CoarseClock;
+use crate::memory::content::Content;
+use crate::memory::l1::{Found, L1, Value};
+use crate::net::breaker::{Breaker, SOMEWHERE};
+use crate::net::cluster::{Cluster, Kind};
+use crate::net::connection::{Answer, request};
+use crate::policy::Policy;
+use crate::read::flights::{Flights, Join, Place};
+use crate::read::lease::Awaited;
+use crate::write::recovery::Recovery;
+
+/// What the cluster has answered.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    /// What it has, or what this process wants to write: the newer of the two.
+    found: Found,
+    /// What this process wants to write, if nobody can tell which is newer.
+    own: Option<Found>,
+}
+
+/// What a read brings.
+pub type Outcome = Result<Fetched, Error>;
+
+/// What reads need, and their counts.
+#[derive(Debug)]
+pub struct Fetching {
+    /// What is here.
+    pub l1: Arc<L1>,
+    /// Where the rest is.
+    pub cluster: Arc<Cluster>,
+    /// Which of its shards don't answer.
+    pub breaker: Breaker,
+    /// What is to be written when they do.
+    pub recovery: Arc<Mutex<Recovery>>,
+    /// Changes that loads wait for.
+    pub awaited: Arc<Awaited>,
+    /// What is on its way.
+    pub flights: Flights<Outcome>,
+    /// For what no other is given.
+    pub policy: Policy,
+    /// How long ago a quorum must have vouched for what is served.
+    pub max_staleness: Duration,
+    /// What durations are counted from.
+    pub origin: Instant,
+    /// Counts from no later than that.
+    pub coarse: CoarseClock,
+    /// How long anybody waits.
+    pub timeout: Duration,
+    /// Shards that a reply came from and nobody follows.
+    pub unheard: mpsc::Sender<u32>,
+    /// Reads.
+    pub counts: Counts,
+}
+
+/// Reads since the cache was made.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Served from here, beside [`L1::hits`].
+    pub hits: AtomicU64,
+    /// Of what wasn't here.
+    pub misses: AtomicU64,
+    /// Of what was here and couldn't be vouched for.
+    pub bypassed: AtomicU64,
+    /// Of both: reads that waited for another's.
+    pub coalesced: AtomicU64,
+    /// Served from here past their time, or with nobody to vouch for them.
+    pub stale: AtomicU64,
+}
+
+/// Adds one.
+pub fn count(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Why a value isn't served from here as one that is known to be fresh.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missed {
+    /// It isn't here.
+    Absent,
+    /// Nobody vouches for it.
+    Unverified,
+    /// Nobody vouches for it, and it is served all the same: the cluster doesn't answer.
+    Away,
+}
+
+/// A value, and why it isn't from here; none: it is.
+pub type Read = (Option<Bytes>, Option<Missed>);
+
+/// What is to come of a key.
+enum Coming {
+    Here(Read),
+    /// With what there is if nobody answers.
+    Away(Place<Outcome>, Missed, Option<Found>),
+}
+
+impl Fetching {
+    /// The time, since the cache was made.
+    pub fn now(&self) -> Duration {
+        self.origin.elapsed()
+    }
+
+    /// A value that is here and known to be fresh; none: it has to be [read](Fetching::read). No future is made for it, which would
+    /// cost more than to look.
+    #[inline]
+    pub fn hit(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.l1.hit(key, self.coarse.at_most().unwrap_or_else(|| self.now()))
+    }
+
+    /// One key.
+    pub async fn read(self: &Arc<Self>, key: &[u8]) -> Result<Read, Error> {
+        match self.look(key) {
+            Coming::Here(read) => Ok(read),
+            Coming::Away(place, missed, None) => Ok(self.told(self.obtain(key, place).await?, missed)),
+            Coming::Away(place, missed, Some(found)) => {
+                let (fetching, owned) = (self.clone(), Bytes::copy_from_slice(key));
+                let answer = tokio::spawn(async move { fetching.obtain(&owned, place).await });
+                match self.in_time(self.shard_of(key), &self.policy, answer).await {
+                    Some(Ok(Ok(fetched))) => Ok(self.told(fetched, missed)),
+                    _ => Ok(self.without_cluster(found)),
+                }
+            }
+        }
+    }
+
+    /// Many keys: what isn't here is fetched from all nodes at once. In their order.
+    pub async fn read_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Read>, Error> {
+        let (mut reads, mut leads, mut requests) = (Vec::with_capacity(keys.len()), Vec::new(), Vec::new());
+        for (at, key) in keys.iter().enumerate() {
+            reads.push(match self.look(key.as_ref()) {
+                Coming::Here(read) => Ok(read),
+                Coming::Away(Place::Join(join), missed, fallback) => Err((join, missed, fallback)),
+                Coming::Away(Place::Lead(lead), missed, fallback) => {
+                    requests.push((slot_of(lead.key()), request(&[b"GET", &lead.key()[..]])));
+                    leads.push(Some((at, lead, missed, fallback)));
+                    Ok((None, Some(missed)))
+                }
+            });
+        }
+        let can_do_without = leads.iter().flatten().all(|(.., fallback)| fallback.is_some());
+        let mut failed = None;
+        let land = |place: usize, answer| {
+            let Some((at, lead, missed, fallback)) = leads.get_mut(place).and_then(Option::take) else {
+                return;
+            };
+            let outcome = self.take_in(lead.key(), answer);
+            lead.land(outcome.clone());
+            match (outcome, fallback, reads.get_mut(at)) {
+                (Ok(fetched), _, Some(read)) => *read = Ok(self.told(fetched, missed)),
+                (Err(_), Some(found), Some(read)) => *read = Ok(self.without_cluster(found)),
+                (outcome, ..) => failed = failed.take().or(outcome.err()),
+            }
+        };
+        let reading = self.cluster.read_all(&requests, land);
+        match can_do_without {
+            true => drop(timeout(self.policy.soft_timeout, reading).await),
+            false => reading.await,
+        }
+        if let Some(error) = failed {
+            return Err(error);
+        }
+        for (at, lead, _, fallback) in leads.into_iter().flatten() {
+            self.breaker.failed(self.shard_of(lead.key()), self.now());
+            if let (Some(found), Some(read)) = (fallback, reads.get_mut(at)) {
+                *read = Ok(self.without_cluster(found));
+            }
+        }
+        // Only now: of a key that is named twice, one waits for the other.
+        let mut all = Vec::with_capacity(reads.len());
+        for (key, read) in keys.iter().zip(reads) {
+            all.push(match read {
+                Ok(read) => read,
+                Err((join, missed, fallback)) => self.joined(key.as_ref(), (join, missed), fallback).await?,
+            });
+        }
+        Ok(all)
+    }
+
+    /// What another's read brings, or in time what there is without it.
+    async fn joined(
+        &self,
+        key: &[u8],
+        (join, missed): (Join<Outcome>, Missed),
+        fallback: Option<Found>,
+    ) -> Result<Read, Error> {
+        let obtained = self.obtain(key, Place::Join(join));
+        let Some(found) = fallback else { return Ok(self.told(obtained.await?, missed)) };
+        match self.in_time(self.shard_of(key), &self.policy, obtained).await {
+            Some(Ok(fetched)) => Ok(self.told(fetched, missed)),
+            _ => Ok(self.without_cluster(found)),
+        }
+    }
+
+    /// What is here, or how it is to be had; counted.
+    fn look(&self, key: &[u8]) -> Coming {
+        let now = self.now();
+        let (missed, found) = match self.l1.find(key, now) {
+            Some(found) if self.l1.is_vouched_for(&found, now) => {
+                count(&self.counts.hits);
+                return Coming::Here((bytes(found), None));
+            }
+            Some(found) => (Missed::Unverified, Some(found)),
+            None => (Missed::Absent, None),
+        };
+        let may_be_served = |found: &Found| self.policy.age(found, self.max_staleness, now).is_stale();
+        let fallback = found.filter(may_be_served);
+        if let Some(found) = &fallback
+            && !self.breaker.admits(self.shard_of(key), now)
+        {
+            return Coming::Here(self.without_cluster(found.clone()));
+        }
+        match missed {
+            Missed::Absent => count(&self.counts.misses),
+            _ => count(&self.counts.bypassed),
+        };
+        let place = self.flights.place(key, now, 0);
+        if matches!(place, Place::Join(_)) {
+            count(&self.counts.coalesced);
+        }
+        Coming::Away(place, missed, fallback)
+    }
+
+    /// What a shard brings within the time that is worth waiting for something newer: none, if it has just failed to.
+    pub async fn in_time<T>(&self, shard: u32, policy: &Policy, work: impl Future<Output = T>) -> Option<T> {
+        let is_open = self.breaker.is_open(shard);
+        let patience = if is_open { Duration::ZERO } else { policy.soft_timeout };
+        let done = timeout(patience, work).await.ok();
+        if done.is_none() && !is_open {
+            self.breaker.failed(shard, self.now());
+        }
+        done
+    }
+
+    /// What is read where the cluster has answered: what this process wants to write only marked, and if it may be stale.
+    fn told(&self, Fetched { found, own }: Fetched, missed: Missed) -> Read {
+        match own.filter(|own| self.policy.age(own, self.max_staleness, self.now()).is_stale()) {
+            Some(own) => self.without_cluster(own),
+            None => (bytes(found), Some(missed)),
+        }
+    }
+
+    fn without_cluster(&self, found: Found) -> Read {
+        count(&self.counts.stale);
+        (bytes(found), Some(Missed::Away))
+    }
+
+    /// The shard that has a key, as far as is known.
+    pub fn shard_of(&self, key: &[u8]) -> u32 {
+        self.l1.position_of(key).map_or(SOMEWHERE, |position| position.shard)
+    }
+
+    /// Fetches a key, or waits for who does; who gives up is followed by another.
+    async fn obtain(&self, key: &[u8], mut place: Place<Outcome>) -> Outcome {
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            match place {
+                Place::Lead(lead) => {
+                    let outcome = self.ask(lead.key()).await;
+                    lead.land(outcome.clone());
+                    return outcome;
+                }
+                Place::Join(join) => match timeout_at(deadline, join.outcome()).await {
+                    Ok(Some(outcome)) => return outcome,
+                    Ok(None) => place = self.flights.place(key, self.now(), 0),
+                    Err(_) => return Err(Error::Unserved("no reply in time".into())),
+                },
+            }
+        }
+    }
+
+    /// What is known of a key once the cluster has answered. Kept if it may be.
+    pub async fn fetch(&self, key: &Bytes) -> Result<Found, Error> {
+        let Fetched { found, own } = self.ask(key).await?;
+        Ok(own.unwrap_or(found))
+    }
+
+    async fn ask(&self, key: &Bytes) -> Outcome {
+        let words = [b"GET".as_slice(), key];
+        let answer = self.cluster.request(slot_of(key), Kind::Read, &words).await;
+        self.take_in(key, answer)
+    }
+
+    fn take_in(&self, key: &Bytes, answer: Result<(Answer, Instant), Error>) -> Outcome {
+        let shard = self.shard_of(key);
+        let (answer, asked) = self.noted(shard, answer)?;
+        let there = match answer.frame {
+            Frame::Bulk(bytes) => Some(Content::from(Bytes::from(bytes))),
+            Frame::Null => None,
+            other => return Err(Error::Refused(format!("GET was answered with {other}"))),
+        };
+        let taken_at = asked.saturating_duration_since(self.origin);
+        let found = |content, expires_at| Found {
+            content,
+            expires_at,
+            taken_at,
+            spared_until: Duration::ZERO,
+            verified_at: Some(taken_at),
+        };
+        // What this process wants to write is newer than what the cluster has, unless others may have changed the key since:
+        // then only the source knows, and this is as good as something that nobody vouches for.
+        if let Some((content, is_overtaken)) = self.recovery.lock().waiting(key, self.now()) {
+            let own = found(content, None);
+            let heard = Found { verified_at: self.l1.verified_at(shard), ..own.clone() };
+            if !is_overtaken && self.l1.is_vouched_for(&heard, self.now()) {
+                return Ok(Fetched { found: own, own: None });
+            }
+            let unheard = taken_at.saturating_sub(self.max_staleness + Duration::from_micros(1));
+            let own = Found { verified_at: Some(unheard), ..own };
+            return Ok(Fetched { found: found(there, None), own: Some(own) });
+        }
+        let value = self.value(there.clone(), answer.stamp, asked);
+        let expires_at = value.as_ref().and_then(|value| value.expires_at);
+        if let Some(value) = value {
+            self.l1.fill(key, value);
+        }
+        Ok(Fetched { found: found(there, expires_at), own: None })
+    }
+
+    /// Tells the breaker whether a shard has answered.
+    pub fn noted<T>(&self, shard: u32, outcome: Result<T, Error>) -> Result<T, Error> {
+        match outcome {
+            Err(Error::Unserved(_) | Error::Uncertain(_)) => self.breaker.failed(shard, self.now()),
+            _ => self.breaker.answered(shard),
+        }
+        outcome
+    }
+
+    /// A write is acknowledged: it is what this cache reads from now on.
+    pub fn wrote(&self, key: &[u8], content: Option<Content>, (answer, asked): (&Answer, Instant)) {
+        match self.value(content, answer.stamp, asked) {
+            Some(value) => self.l1.written(key, value),
+            None => self.l1.forget(key),
+        }
+        self.flights.part(key);
+    }
+
+    /// What is here of a key may be overtaken: a write of it has an unknown outcome.
+    pub fn doubt(&self, key: &[u8]) {
+        self.l1.forget(key);
+        self.flights.part(key);
+    }
+
+    /// A value as the cache takes it; none if the reply says nothing of when it was true.
+    fn value(
+        &self,
+        content: Option<Content>,
+        stamp: Option<(Position, i64)>,
+        asked: Instant,
+    ) -> Option<Value> {
+        let (stamp, pttl) = stamp?;
+        if self.l1.cursor(stamp.shard).is_none() {
+            let _ = self.unheard.try_send(stamp.shard); // when it is full, they are busy with others
+        }
+        // Counted from before the request was sent: rather too early than too late.
+        let taken_at = asked.saturating_duration_since(self.origin);
+        let left = u64::try_from(pttl).ok().map(Duration::from_millis);
+        Some(Value { content, stamp, expires_at: left.map(|left| taken_at + left), taken_at })
+    }
+}
+
+fn bytes(found: Found) -> Option<Bytes> {
+    found.content.map(|content| content.bytes().clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_wire::invalidation::Push;
+
+    use super::*;
+    use crate::memory::told::{Start, Subscribed};
+    use crate::options::Options;
+    use crate::write::recovery::Attempt;
+
+    const AT: Position = Position { shard: 1, lineage: 7, index: 100 };
+
+    /// This process wants to write "own", and the stream hasn't been heard of for long.
+    fn fetching(stale_for: Duration) -> Fetching {
+        let options = Options { max_staleness: Duration::from_millis(1), ..Options::new(["a:1"]) };
+        let l1 = Arc::new(L1::new(options.limits()));
+        l1.subscribed(&Subscribed { start: Start::Fresh, position: AT, epoch: 1, slots: vec![(0, 16383)] });
+        let (mut recovery, key) = (Recovery::new(options.recovery), Bytes::from_static(b"k"));
+        let (own, until) = (Content::from(Bytes::from_static(b"own")), Duration::from_secs(3600));
+        let number = recovery.intend(&l1, &key, Some(own), (until, None), Duration::ZERO).unwrap();
+        recovery.tried(&l1, &key, number, Attempt::Failed, false);
+        Fetching {
+            l1,
+            cluster: Arc::new(Cluster::new(options.clone())),
+            breaker: Breaker::default(),
+            recovery: Arc::new(Mutex::new(recovery)),
+            awaited: Arc::default(),
+            flights: Flights::new(options.max_staleness),
+            policy: Policy { stale_for, ..options.policy },
+            max_staleness: options.max_staleness,
+            origin: Instant::now() - Duration::from_secs(1),
+            coarse: CoarseClock::start(),
+            timeout: options.timeout,
+            unheard: mpsc::channel(1).0,
+            counts: Counts::default(),
+        }
+    }
+
+    fn read(fetching: &Fetching) -> Read {
+        let answer = Answer { frame: Frame::Bulk(b"theirs".to_vec()), stamp: Some((AT, -1)) };
+        let fetched = fetching.take_in(&Bytes::from_static(b"k"), Ok((answer, Instant::now())));
+        fetching.told(fetched.unwrap(), Missed::Unverified)
+    }
+
+    #[test]
+    fn the_coarse_clock_makes_no_hit_of_what_is_past_the_bound() {
+        let (coarse, origin) = (CoarseClock::start(), Instant::now());
+        let fetching = Fetching { coarse, origin, ..fetching(Duration::ZERO) };
+        let vouch = |at| fetching.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(at)).unwrap();
+        let answer = Answer { frame: Frame::Bulk(b"v".to_vec()), stamp: Some((AT, -1)) };
+        fetching.take_in(&Bytes::from_static(b"read"), Ok((answer, Instant::now()))).unwrap();
+        // The bound is shorter than a tick of that clock, so most rounds lie within one.
+        for _ in 0..20 {
+            let at = fetching.now();
+            vouch(at);
+            while fetching.now() <= at + fetching.max_staleness {
+                std::hint::spin_loop();
+            }
+            assert_eq!(fetching.hit(b"read"), None);
+        }
+        vouch(fetching.now() + Duration::from_secs(3600));
+        assert_eq!(fetching.hit(b"read"), Some(Some("v".into())), "it was kept");
+    }
+
+    #[test]
+    fn ones_own_waiting_value_is_marked_unless_it_is_known_to_be_the_newest() {
+        let (strict, lenient) = (fetching(Duration::ZERO), fetching(Duration::from_secs(60)));
+        assert_eq!(read(&strict), (Some("theirs".into()), Some(Missed::Unverified)));
+        assert_eq!(read(&lenient), (Some("own".into()), Some(Missed::Away)));
+        let soon = strict.now() + Duration::from_secs(3600);
+        strict.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(soon)).unwrap();
+        assert_eq!(read(&strict), (Some("own".into()), Some(Missed::Unverified)));
+    }
+}

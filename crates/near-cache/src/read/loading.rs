@@ -1,0 +1,388 @@
+//! What neither this process nor the cluster has is loaded by the application: each key once at a time, however many want
+//! it.
+//!
+//! A load is a task of its own. It asks the cluster first, then the loader, and writes what that brings to the cluster. Who
+//! wants the key waits for it, as long as the [`Policy`] says, and is given what was here before if that may still be
+//! served. So a slow source, or a caller that gives up, ends no load.
+//!
+//! **Nothing old comes back.** A load may take long, and the key may be changed meanwhile. So its version is asked for first,
+//! and the value is written only if it is still the same.
+//!
+//! Without the cluster values are loaded all the same, and brought there later ([`Recovery`](crate::write::recovery::Recovery)).
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rand::Rng;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::error::Error;
+use crate::events::{Event, Events};
+use crate::memory::content::{Content, Stored};
+use crate::policy::{Age, Policy};
+use crate::read::fetching::{Fetching, count};
+use crate::read::flights::{Flights, Lead, Place};
+use crate::read::lease::{Lease, Turn};
+use crate::write::recovering::{Begun, Recovering, Write};
+
+/// A loader that takes longer is given up.
+const LONGEST_LOAD: Duration = Duration::from_secs(60);
+/// Loads under way at once. Beyond that who has something stale gets that, and others an error.
+const MAX_LOADS: usize = 16_384;
+/// A key whose loader has failed is served as it is for so long, before it is tried again.
+const TRY_AGAIN: Duration = Duration::from_secs(1);
+
+/// Where a loaded value came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum From {
+    /// This process.
+    Here,
+    /// The same, past its time.
+    Stale,
+    /// The cluster.
+    Cluster,
+    /// The loader.
+    Source,
+}
+
+/// A value, none if the source has none, and where it came from.
+pub type Loaded = Result<(Option<Content>, From), Error>;
+/// What the application does to load a value.
+pub type Work = Pin<Box<dyn Future<Output = Result<Option<Content>, Error>> + Send>>;
+
+/// Whether a value is of the type that is wanted. What isn't is loaded anew: another version of the application wrote it.
+pub type Readable = fn(&Content) -> bool;
+
+/// What a loader knows, and what it may say about the value it brings.
+#[derive(Clone, Debug, Default)]
+pub struct Load(Arc<Mutex<Said>>);
+
+#[derive(Debug, Default)]
+struct Said {
+    before: Option<Content>,
+    ttl: Option<Duration>,
+    is_unchanged: bool,
+    is_made_up: bool,
+}
+
+impl Load {
+    /// What there is until now, here or in the cluster, also past its time: as long as the policy's `stale_for` keeps it.
+    /// For a source that can say that nothing has changed.
+    ///
+    /// ```no_run
+    /// # use slotcast_near_cache::{cache::NearCache, content::Json, loading::Load};
+    /// # type Page = Json<(String, String)>;
+    /// # async fn fetch(_: Option<&str>) -> Result<Option<Page>, std::io::Error> { Ok(None) }
+    /// # async fn example(cache: NearCache) -> Result<(), slotcast_near_cache::error::Error> {
+    /// let load = async |load: Load| {
+    ///     let before = load.before::<Page>();
+    ///     let tag = before.as_ref().map(|page| page.0.0.as_str()); // say, an ETag kept with the text
+    ///     match fetch(tag).await? {
+    ///         None => Ok::<_, std::io::Error>(load.unchanged()), // 304 Not Modified
+    ///         page => Ok(page),
+    ///     }
+    /// };
+    /// let page = cache.get_or_load("page:7", load).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn before<V: Stored>(&self) -> Option<Arc<V>> {
+        let before = self.0.lock().before.clone().and_then(present);
+        before?.decoded().ok()
+    }
+
+    /// For a loader to return: what there was [before](Load::before) is still right, and stays for another time to live.
+    pub fn unchanged<V>(&self) -> Option<V> {
+        self.0.lock().is_unchanged = true;
+        None
+    }
+
+    /// What a loader has brought, in view of what it has said.
+    fn outcome(&self, brought: Option<Content>) -> Result<Option<Content>, Error> {
+        let said = self.0.lock();
+        match &said.before {
+            _ if !said.is_unchanged => Ok(brought),
+            Some(before) => Ok(present(before.clone())),
+            None => {
+                Err(Error::unloaded("nothing has changed, the loader says, but nothing was there".into()))
+            }
+        }
+    }
+
+    /// This value is fresh for so long, whatever the policy says. 0: it isn't kept at all.
+    pub fn set_ttl(&self, ttl: Duration) {
+        self.0.lock().ttl = Some(ttl);
+    }
+
+    /// It comes from no source: if the cluster can't take it now, another one will do.
+    pub(crate) fn set_made_up(&self) {
+        self.0.lock().is_made_up = true;
+    }
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Loading {
+    /// What is here, and the cluster.
+    pub fetching: Arc<Fetching>,
+    /// The way to write there.
+    pub recovering: Arc<Recovering>,
+    /// Loads under way.
+    pub flights: Flights<Loaded>,
+    /// Loaders called.
+    pub loads: AtomicU64,
+    /// For loads that may still begin.
+    room: Arc<Semaphore>,
+    events: Events,
+}
+
+/// What is here of a key.
+#[derive(Clone, Debug)]
+struct Here {
+    content: Option<Content>,
+    /// What it is good for.
+    age: Age,
+    /// The cluster has the same.
+    vouched_for: bool,
+}
+
+impl Here {
+    fn loaded(&self, from: From) -> Loaded {
+        Ok((self.content.clone().and_then(present), from))
+    }
+
+    /// What there is in place of something newer.
+    fn unless_gone(&self, error: Error) -> Loaded {
+        if self.age == Age::Gone { Err(error) } else { self.loaded(From::Stale) }
+    }
+}
+
+/// One key's load.
+struct Task {
+    loading: Arc<Loading>,
+    policy: Policy,
+    load: Load,
+    here: Here,
+    readable: Readable,
+    shard: u32,
+    /// It is worth asking.
+    asks: bool,
+}
+
+impl Loading {
+    /// None is under way.
+    pub fn new(recovering: Arc<Recovering>, events: Events) -> Self {
+        // What began before a change is found out by the change.
+        let fetching = recovering.fetching.clone();
+        let (flights, room) = (Flights::new(LONGEST_LOAD), Arc::new(Semaphore::new(MAX_LOADS)));
+        Self { fetching, recovering, flights, loads: AtomicU64::new(0), room, events }
+    }
+
+    /// What is here; that the cluster has no such key says nothing of the source.
+    fn look(&self, key: &[u8], policy: &Policy, readable: Readable, now: Duration) -> Here {
+        let Fetching { l1, max_staleness, .. } = &*self.fetching;
+        let Some(found) = l1.find(key, now) else {
+            return Here { content: None, age: Age::Gone, vouched_for: false };
+        };
+        let (age, vouched_for) = (policy.age(&found, *max_staleness, now), l1.is_vouched_for(&found, now));
+        let content = found.content.filter(readable);
+        let age = if content.is_none() { Age::Gone } else { age };
+        Here { content, age, vouched_for }
+    }
+
+    /// A key's value: from here, the cluster or the loader. `work` is called only if this is who loads.
+    pub async fn obtain(
+        self: &Arc<Self>,
+        key: &[u8],
+        policy: &Policy,
+        readable: Readable,
+        work: impl FnOnce(Load) -> Work,
+    ) -> Loaded {
+        let Fetching { l1, counts, breaker, .. } = &*self.fetching;
+        let now = self.fetching.now();
+        let here = self.look(key, policy, readable, now);
+        if here.age == Age::Fresh {
+            count(&counts.hits);
+            return here.loaded(From::Here);
+        }
+        let shard = self.fetching.shard_of(key);
+        let asks = breaker.admits(shard, now);
+        if here.age == Age::Tried || (here.age == Age::Unheard && !asks) {
+            count(&counts.stale);
+            return here.loaded(From::Stale);
+        }
+        let joined = match self.flights.place(key, now, l1.changed(key)) {
+            Place::Join(join) => {
+                count(&counts.coalesced);
+                join
+            }
+            Place::Lead(lead) => {
+                let Ok(room) = self.room.clone().try_acquire_owned() else {
+                    return here.unless_gone(Error::Unserved("too much is being loaded".into()));
+                };
+                let (join, load) = (lead.join(), Load::default());
+                load.0.lock().before = here.content.clone();
+                let work = work(load.clone());
+                let (loading, policy, here) = (self.clone(), policy.clone(), here.clone());
+                let task = Task { loading, policy, load, here, readable, shard, asks };
+                tokio::spawn(async move {
+                    task.run(lead, work).await;
+                    drop(room);
+                });
+                join
+            }
+        };
+        let patience = match here.age {
+            Age::Due => {
+                count(&counts.hits);
+                return here.loaded(From::Here);
+            }
+            Age::Unheard if breaker.is_open(shard) => Duration::ZERO,
+            Age::Unheard | Age::Over => policy.soft_timeout,
+            _ => policy.hard_timeout,
+        };
+        count(&counts.misses);
+        let outcome = match timeout(patience, joined.outcome()).await {
+            Ok(Some(outcome)) => outcome,
+            Ok(None) => Err(Error::unloaded("the loader has panicked".into())),
+            Err(_) => Err(Error::Unserved("the loader takes longer; it goes on".into())),
+        };
+        if outcome.is_err() && here.age.is_stale() {
+            count(&counts.stale);
+            return here.loaded(From::Stale);
+        }
+        outcome
+    }
+}
+
+impl Task {
+    async fn run(mut self, lead: Lead<Loaded>, work: Work) {
+        let key = lead.key().clone();
+        let lease = match self.turn(&key).await {
+            Ok(lease) => lease,
+            Err(loaded) => return lead.land(loaded),
+        };
+        let begun = self.begin(&key).await;
+        count(&self.loading.loads);
+        let outcome = match timeout(LONGEST_LOAD, work).await {
+            Ok(outcome) => outcome.and_then(|brought| self.load.outcome(brought)),
+            Err(_) => Err(Error::unloaded("the loader has taken too long".into())),
+        };
+        let (is_refresh, error) = (self.here.content.is_some(), outcome.as_ref().err().cloned());
+        match outcome {
+            Ok(content) => {
+                lead.tell(Ok((content.clone(), From::Source)));
+                self.keep(&key, content, begun).await;
+                drop(lead); // who hears of it and reads the key is not to join this load
+            }
+            Err(error) => {
+                let Fetching { l1, .. } = &*self.loading.fetching;
+                l1.spare(&key, self.loading.fetching.now() + TRY_AGAIN);
+                lead.land(self.here.unless_gone(error));
+            }
+        }
+        self.loading.events.tell(|| Event::Loaded { key, is_refresh, error });
+        if let Some(lease) = lease {
+            lease.end(&self.loading.fetching.cluster).await;
+        }
+    }
+
+    /// Waits until it is this process's turn to load the key, if the policy wants turns. An error: what there is already.
+    async fn turn(&mut self, key: &Bytes) -> Result<Option<Lease>, Loaded> {
+        let fetching = self.loading.fetching.clone();
+        let found = self.without_source(key).await;
+        // What is due has been seen here; each process has it renewed when it comes to that.
+        let takes_turns = !self.policy.lease.is_zero() && self.asks && self.here.age != Age::Due;
+        if found.is_some() || !takes_turns {
+            return found.map_or(Ok(None), Err);
+        }
+        let lease = Lease::on(key, self.policy.lease, &fetching.awaited);
+        self.here.vouched_for = false;
+        while !fetching.breaker.is_open(self.shard) {
+            let turn = lease.turn(&fetching.cluster).await;
+            // Whoever had it before may have brought the value.
+            let found = self.without_source(key).await;
+            match (turn, found) {
+                (Turn::Ours, None) => return Ok(Some(lease)),
+                (Turn::Ours, Some(found)) => {
+                    lease.end(&fetching.cluster).await;
+                    return Err(found);
+                }
+                (_, Some(found)) => return Err(found),
+                (Turn::Theirs, None) => {}
+                (Turn::Unknown, None) => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// What the cluster has, if it is fresh. What is past its time is remembered. If the cluster doesn't answer, what is
+    /// here will do while its own time lasts.
+    async fn without_source(&mut self, key: &Bytes) -> Option<Loaded> {
+        if self.here.vouched_for {
+            return None;
+        }
+        let fetching = self.loading.fetching.clone();
+        let fetched = match self.asks {
+            true => self.in_time(fetching.fetch(key)).await,
+            false => None,
+        };
+        let Some(found) = fetched else {
+            return (self.here.age == Age::Unheard).then(|| self.here.loaded(From::Stale));
+        };
+        let age = self.policy.age(&found, fetching.max_staleness, fetching.now());
+        let content = found.content.filter(self.readable);
+        self.here.age = if content.is_some() { age } else { Age::Gone };
+        self.here.content = content.clone();
+        self.load.0.lock().before = content;
+        matches!(self.here.age, Age::Fresh | Age::Due).then(|| self.here.loaded(From::Cluster))
+    }
+
+    /// What the cluster answers before it is quicker to do without; if it doesn't, the breaker opens.
+    async fn in_time<T>(&self, answer: impl Future<Output = Result<T, Error>>) -> Option<T> {
+        let fetching = &self.loading.fetching;
+        let Ok(answer) = timeout(self.policy.soft_timeout, answer).await else {
+            fetching.breaker.failed(self.shard, fetching.now());
+            return None;
+        };
+        answer.ok()
+    }
+
+    /// What is known of the key before it is loaded.
+    async fn begin(&self, key: &Bytes) -> Begun {
+        let Loading { fetching, recovering, .. } = &*self.loading;
+        let at = fetching.l1.position_of(key);
+        let has_answered = self.here.vouched_for || !fetching.breaker.is_open(self.shard);
+        let version = match self.asks && has_answered {
+            true => self.in_time(recovering.version(key)).await,
+            false => None,
+        };
+        Begun { version: version.map(|(version, _)| version), at }
+    }
+
+    /// Brings a loaded value to the cluster, and keeps it here.
+    async fn keep(&self, key: &Bytes, content: Option<Content>, begun: Begun) {
+        let Task { loading, policy, load, .. } = self;
+        let Said { ttl, is_made_up, .. } = *load.0.lock();
+        let usual = if content.is_some() { policy.ttl } else { policy.absent_ttl };
+        let ttl = ttl.unwrap_or(usual);
+        if ttl.is_zero() {
+            return;
+        }
+        let content = Some(content.unwrap_or_else(|| Content::from(Bytes::new())));
+        let lifetime = policy.lifetime(ttl, rand::rng().random());
+        let begun = Begun { at: begun.at.filter(|_| !is_made_up), ..begun };
+        // Who waits has the value; if it can't be kept, the next one loads it again.
+        let _ = loading.recovering.bring(key, Write { content, lifetime, begun: Some(begun) }).await;
+    }
+}
+
+/// The empty value stands for: the source has none.
+fn present(content: Content) -> Option<Content> {
+    Some(content).filter(|content| !content.bytes().is_empty())
+}

@@ -1,0 +1,346 @@
+//! Auto-recovery: what could not be brought to the cluster, until it is. At most one *intent* a key, the last one.
+//!
+//! An intent knows where the stream of changes stood when it was meant. What the stream says of the key afterwards may have
+//! happened before or after, and no clock is asked. So a value is written only if it is plain that nobody has changed the
+//! key since, and otherwise the source decides:
+//!
+//! 1. A **removal** is done: it costs one load at most.
+//! 2. A **value** is written if the key has not changed since, under the condition that this is still so when the write is
+//!    applied. For that its version is asked for first, and the stream must have come as far as that answer.
+//! 3. If the key has changed, or the log doesn't reach back so far, or the value's time is over, the key is removed: who
+//!    wants it next has it loaded anew. A single change that has made it that value is fine: most likely it is the first
+//!    attempt, which has arrived after all. (What the stream has put together counts as one.)
+//! 4. A value that was only **loaded** gives way to any change: who made that knows more.
+//! 5. If the cluster **refuses** a write that has taken the place of another, the key is removed: the other was promised,
+//!    and isn't the last value either.
+//!
+//! What is older than the longest age is given up. No I/O; times come from the caller.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use bytes::Bytes;
+use slotcast_wire::invalidation::Push;
+use slotcast_wire::position::Position;
+
+use crate::events::{End, Event, Events};
+use crate::memory::content::Content;
+use crate::memory::l1::{L1, Value};
+
+/// How much is remembered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bounds {
+    /// Keys; beyond it the oldest intents go. 0: nothing is remembered. 10,000.
+    pub max_intents: usize,
+    /// Bytes of their values, likewise. 64 MiB.
+    pub max_bytes: usize,
+    /// An intent that is older is given up. 10 min, as far back as nodes remember changes by default.
+    pub max_age: Duration,
+}
+
+impl Default for Bounds {
+    fn default() -> Self {
+        Self { max_intents: 10_000, max_bytes: 64 << 20, max_age: Duration::from_secs(600) }
+    }
+}
+
+/// Of changes that nobody can count.
+pub const UNKNOWN: u32 = u32::MAX;
+
+/// What somebody wants a key to be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Intent {
+    /// None: it is to be removed.
+    pub content: Option<Content>,
+    /// When it would expire.
+    pub expires_at: Duration,
+    /// So often the key has changed since, as far as is known: see the third rule. [`UNKNOWN`]: nobody can tell.
+    pub changes: u32,
+    is_loaded: bool,
+    /// It has taken the place of another one: see the fifth rule.
+    is_heir: bool,
+    known: Position,
+    since: Duration,
+    number: u64,
+    stage: Stage,
+}
+
+/// How far an intent has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// It is tried for the first time.
+    First,
+    /// That has failed. From now on it is what this process reads.
+    Waits,
+    /// It is tried again.
+    Again,
+}
+
+impl Intent {
+    fn bytes(&self) -> usize {
+        self.content.as_ref().map_or(0, |content| content.bytes().len())
+    }
+}
+
+/// What has become of an attempt to write an intent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    /// The cluster has it.
+    Written,
+    /// It hasn't, or nobody knows: later.
+    Failed,
+    /// The key has changed.
+    Overtaken,
+    /// The cluster doesn't want it.
+    Refused,
+}
+
+/// What has become of intents that had to wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ends {
+    /// Written.
+    pub recovered: u64,
+    /// The key had changed, so that it was removed, or left as it is.
+    pub overtaken: u64,
+    /// Too old, refused, or there was no room.
+    pub dropped: u64,
+}
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub struct Recovery {
+    bounds: Bounds,
+    intents: HashMap<Bytes, Intent, foldhash::fast::RandomState>,
+    /// Their keys, by number.
+    order: BTreeMap<u64, Bytes>,
+    /// Of their values.
+    bytes: usize,
+    last: u64,
+    /// What has become of those that aren't here any more.
+    pub ends: Ends,
+    /// Where that is told.
+    pub events: Events,
+}
+
+impl Recovery {
+    /// Of nothing yet.
+    pub fn new(bounds: Bounds) -> Self {
+        Self { bounds, ..Self::default() }
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.intents.len()
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.intents.is_empty()
+    }
+
+    /// Takes note of what a key is to be, before anybody tries to write it: so no change is missed that comes after. Gives
+    /// the intent's number; none: it can't be remembered. A value that was loaded is as of when the load began: if anything
+    /// of its slot has changed since, it isn't remembered. Nor is a key that the stream doesn't tell of.
+    pub fn intend(
+        &mut self,
+        l1: &L1,
+        key: &Bytes,
+        content: Option<Content>,
+        (expires_at, loaded_at): (Duration, Option<Position>),
+        now: Duration,
+    ) -> Option<u64> {
+        let here = l1.position_of(key).filter(|_| self.bounds.max_intents > 0 && l1.covers(key))?;
+        // What this process has written or read before is older, also where the stream has yet to tell of it.
+        let known = loaded_at.unwrap_or(Position { index: here.index.max(l1.changed(key)), ..here });
+        let is_too_large =
+            content.as_ref().is_some_and(|content| content.bytes().len() > self.bounds.max_bytes);
+        let is_known = l1.is_told_since(key, known) && l1.changed(key) <= known.index;
+        if loaded_at.is_some() && (is_too_large || !is_known) {
+            return None;
+        }
+        // A key whose value there is no room for is to be removed instead: what waited for it until now is older.
+        let content = content.filter(|_| !is_too_large);
+        let is_heir = self.remove(key).is_some();
+        let intent = Intent {
+            content,
+            expires_at,
+            changes: 0,
+            is_loaded: loaded_at.is_some(),
+            is_heir,
+            known,
+            since: now,
+            number: 0,
+            stage: Stage::First,
+        };
+        let room = self.bounds.max_bytes - intent.bytes();
+        while (self.len() >= self.bounds.max_intents || self.bytes > room)
+            && let Some((_, oldest)) = self.order.first_key_value()
+        {
+            self.give_up(l1, &oldest.clone());
+        }
+        Some(self.insert(key, intent))
+    }
+
+    /// Behind the others: one that can't be written is in nobody's way.
+    fn insert(&mut self, key: &Bytes, intent: Intent) -> u64 {
+        self.last += 1;
+        self.bytes += intent.bytes();
+        self.order.insert(self.last, key.clone());
+        self.intents.insert(key.clone(), Intent { number: self.last, ..intent });
+        self.last
+    }
+
+    fn remove(&mut self, key: &Bytes) -> Option<Intent> {
+        let intent = self.intents.remove(key)?;
+        self.order.remove(&intent.number);
+        self.bytes -= intent.bytes();
+        Some(intent)
+    }
+
+    fn give_up(&mut self, l1: &L1, key: &Bytes) {
+        if self.remove(key).is_some() {
+            self.end(key, End::Dropped);
+            // Others have never seen it.
+            l1.forget(key);
+        }
+    }
+
+    /// To be called with each push that the cache has taken in, before an intent is made or judged.
+    pub fn heard(&mut self, push: &Push) {
+        let Push::Keys { to, keys, .. } = push else { return };
+        if self.is_empty() {
+            return;
+        }
+        for (key, index) in keys {
+            let Some(intent) = self.intents.get_mut(&key[..]) else { continue };
+            let known = &mut intent.known;
+            if (known.shard, known.lineage) != (to.shard, to.lineage) || known.index >= *index {
+                continue;
+            }
+            known.index = *index;
+            intent.changes = intent.changes.saturating_add(1);
+            if intent.is_loaded {
+                let (key, waits) = (Bytes::copy_from_slice(key), intent.stage == Stage::Waits);
+                self.remove(&key);
+                // Of one that is being written it may be the echo: the answer will tell.
+                if waits {
+                    self.end(&key, End::Overtaken);
+                }
+            }
+        }
+    }
+
+    /// Those to be tried now, the oldest first: of shards that are worth asking. Each with its number.
+    pub fn due(
+        &mut self,
+        l1: &L1,
+        now: Duration,
+        most: usize,
+        admits: impl Fn(u32) -> bool,
+    ) -> Vec<(Bytes, u64)> {
+        let is_over = |intent: &Intent| {
+            now.saturating_sub(intent.since) > self.bounds.max_age
+                || intent.is_loaded && now >= intent.expires_at
+        };
+        let over: Vec<Bytes> =
+            self.intents.iter().filter(|(_, intent)| is_over(intent)).map(|(key, _)| key.clone()).collect();
+        over.iter().for_each(|key| self.give_up(l1, key));
+        let waits = |(_, key): &(&u64, &Bytes)| {
+            self.intents
+                .get(*key)
+                .is_some_and(|intent| intent.stage == Stage::Waits && admits(intent.known.shard))
+        };
+        let due: Vec<_> =
+            self.order.iter().filter(waits).take(most).map(|(number, key)| (key.clone(), *number)).collect();
+        for (key, _) in &due {
+            self.intents.entry(key.clone()).and_modify(|intent| intent.stage = Stage::Again);
+        }
+        due
+    }
+
+    /// What to do, now that the key's version as of `at` is known; none: nothing, or not yet.
+    pub fn judge(&self, l1: &L1, key: &Bytes, number: u64, at: Position, now: Duration) -> Option<Intent> {
+        let mut intent = self.intents.get(key).filter(|intent| intent.number == number)?.clone();
+        if intent.content.is_none() || intent.changes > 1 {
+            return Some(intent);
+        }
+        let here = l1.position_of(key)?;
+        let has_come = (here.shard, here.lineage) == (at.shard, at.lineage) && here.index >= at.index;
+        if now >= intent.expires_at || !l1.is_told_since(key, intent.known) {
+            intent.changes = UNKNOWN;
+        }
+        has_come.then_some(intent)
+    }
+
+    /// It has been tried, for the first time or `again`. What has to wait is what this process reads meanwhile.
+    pub fn tried(&mut self, l1: &L1, key: &Bytes, number: u64, attempt: Attempt, again: bool) {
+        // If it isn't here another change was heard of, or the echo of this one.
+        let intent = self.intents.get(key).filter(|intent| intent.number == number).cloned();
+        let has_to_wait = |intent: &Intent| match attempt {
+            Attempt::Failed => true,
+            Attempt::Refused => intent.is_heir && !again,
+            _ => false,
+        };
+        if let Some(mut intent) = intent.clone().filter(has_to_wait) {
+            self.remove(key);
+            if attempt == Attempt::Refused {
+                intent.content = None;
+            }
+            intent.stage = Stage::Waits;
+            l1.forget(key);
+            // Once somebody else has changed the key, nobody knows whether this is newer.
+            if intent.changes == 0 {
+                let (content, expires_at) = (intent.content.clone(), Some(intent.expires_at));
+                let (stamp, taken_at) = (intent.known, intent.since);
+                l1.fill(key, Value { content, stamp, expires_at, taken_at });
+            }
+            self.insert(key, intent);
+            return;
+        }
+        if intent.is_some() {
+            self.remove(key);
+            if attempt != Attempt::Written {
+                l1.forget(key);
+            }
+        }
+        if again {
+            self.end(
+                key,
+                match attempt {
+                    Attempt::Written => End::Recovered,
+                    Attempt::Failed | Attempt::Overtaken => End::Overtaken,
+                    Attempt::Refused => End::Dropped,
+                },
+            );
+        }
+    }
+
+    fn end(&mut self, key: &Bytes, end: End) {
+        let count = match end {
+            End::Recovered => &mut self.ends.recovered,
+            End::Overtaken => &mut self.ends.overtaken,
+            End::Dropped => &mut self.ends.dropped,
+        };
+        *count += 1;
+        self.events.tell(|| Event::Ended { key: key.clone(), end });
+    }
+
+    /// What this process wanted a key to be before `since` is past: it has written something else.
+    pub fn supersede(&mut self, key: &[u8], since: Duration) {
+        if self.intents.get(key).is_some_and(|intent| intent.since <= since) {
+            self.remove(&Bytes::copy_from_slice(key));
+        }
+    }
+
+    /// What this process wants a key to be that the cluster hasn't taken yet, and whether somebody else has had a say since;
+    /// none: nothing.
+    pub fn waiting(&self, key: &[u8], now: Duration) -> Option<(Option<Content>, bool)> {
+        let intent = self.intents.get(key).filter(|intent| intent.stage != Stage::First)?;
+        Some((intent.content.clone().filter(|_| now < intent.expires_at), intent.changes > 0))
+    }
+
+    /// Whether somebody has a newer value for a key than what is being loaded.
+    pub fn holds(&self, key: &[u8]) -> bool {
+        self.intents.contains_key(key)
+    }
+}

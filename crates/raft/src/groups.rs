@@ -1,0 +1,292 @@
+//! The directory of all groups with a member on this node: starts members and delivers what the bus brings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+
+use bytes::Bytes;
+use openraft::{Config, Raft, SnapshotPolicy};
+use parking_lot::Mutex;
+use slotcast_base::id::{GroupId, MemberId, NodeId};
+use slotcast_net::bus::Bus;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep_until};
+
+use crate::format::wire::{self, Answer, RAFT_SERVICE};
+use crate::group::Group;
+use crate::machine::Machine;
+use crate::member::driver;
+use crate::member::inside::{Inside, Members};
+use crate::member::queue::Queue;
+use crate::reads::lease::Lease;
+use crate::recovery::doubt::Doubt;
+use crate::recovery::era::Descent;
+use crate::recovery::recovering::resolve_doubt;
+use crate::recovery::restore::{RestoreError, restore};
+use crate::rpc::client::Outside;
+use crate::rpc::inbox::Inbox;
+use crate::rpc::network::{Factory, SNAPSHOTS_AT_ONCE};
+use crate::runtime;
+use crate::runtime::types::Entry;
+use crate::state::{GroupError, GroupOptions, GroupState, Timing};
+use crate::storage::kept::Kept;
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot_file::{self, SnapshotDir};
+use crate::storage::state_machine::Adapter;
+use crate::wal::Key;
+use crate::wal::disk::Disk;
+use crate::wal::log::Wal;
+use crate::wal::scan::Found;
+
+/// Entries of one append request, at most (their bytes are bounded by the log store).
+const MAX_ENTRIES: u64 = 512;
+
+/// All groups with a member on this node. A cheap handle.
+#[derive(Clone)]
+pub struct Groups {
+    bus: Bus,
+    members: Arc<Members>,
+    sending: Arc<Semaphore>,
+    saving: Arc<Semaphore>,
+    durable: Option<Arc<Durable>>,
+}
+
+/// What outlasts the process, and did.
+struct Durable {
+    wal: Wal,
+    past: Mutex<BTreeMap<Key, Found>>,
+}
+
+impl Groups {
+    /// An empty directory that serves Raft's calls on `bus`; its members' logs are in memory.
+    pub fn new(bus: Bus) -> Groups {
+        Groups::with(bus, None)
+    }
+
+    /// The same with members whose logs are kept in `wal`; one that is started under the id it had in `past` goes on
+    /// where it stopped, in doubt if its log may lack its end (`raft/recovery/doubt`).
+    pub fn durable(bus: Bus, wal: Wal, past: BTreeMap<Key, Found>) -> Groups {
+        Groups::with(bus, Some(Arc::new(Durable { wal, past: Mutex::new(past) })))
+    }
+
+    fn with(bus: Bus, durable: Option<Arc<Durable>>) -> Groups {
+        let members = Arc::<Members>::default();
+        let directory = members.clone();
+        bus.serve(RAFT_SERVICE, Arc::new(move |from, body| Box::pin(answer(directory.clone(), from, body))));
+        let sending = Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE));
+        let saving = Arc::new(Semaphore::new(1));
+        Groups { bus, members, sending, saving, durable }
+    }
+
+    /// Starts a member. Its tasks run on the calling runtime; a member that is new to its group does nothing
+    /// until it is named in [`Group::initialize`] or added by the leader. `Stopped`: it has been here before, but
+    /// cannot go on; it must be replaced by a new one, unless the disk has failed. `Outdated`: it must not be started again by this process.
+    pub async fn start(&self, options: GroupOptions, machine: Box<dyn Machine>) -> Result<Group, GroupError> {
+        let refused = |why: String| GroupError::Refused(why);
+        if self.group(options.group).is_some() {
+            return Err(refused(format!("a member of {} runs here already", options.group)));
+        }
+        let config = config(&options)
+            .validate()
+            .map_err(|error| refused(format!("these timings do not go together: {error}")))?;
+        let reached = Arc::new(AtomicU64::new(0));
+        let dir = options.snapshots.clone().map(|disk| SnapshotDir::new(disk, options.group, options.member));
+        let kept = Arc::new(Kept::new(dir, self.wal(), self.sending.clone()));
+        let outside = Arc::new(Outside {
+            bus: self.bus.clone(),
+            group: options.group,
+            member: options.member,
+            floor: AtomicU64::new(0),
+            cuts: Mutex::default(),
+            kept: kept.clone(),
+            transfers: AtomicU64::new(0),
+            lease: Lease::new(Instant::now()),
+            answered: Mutex::default(),
+            reached: reached.clone(),
+            echoes: Mutex::default(),
+        });
+        let network = Factory(outside.clone());
+        let inbox = Inbox::new(machine.stager(), kept.clone());
+        let outdated = Arc::default();
+        if let Some(later) = self.later_member(&options) {
+            let why =
+                format!("member {later} of {} was here since: this topology is an old one", options.group);
+            return Err(refused(why));
+        }
+        let (there, told, stopping) = (kept.clone(), reached, Arc::clone(&outdated));
+        let opening = move || Adapter::open(machine, there, told, stopping).map_err(RestoreError::from);
+        let (adapter, log, is_doubted) = self.restored(&options, opening).await?;
+        let doubt = is_doubted.then(|| Doubt::new(log.term()));
+        let raft = Raft::new(options.member, Arc::new(config), network, log.clone(), adapter).await;
+        let raft = raft.map_err(|error| GroupError::Stopped(error.to_string()))?;
+        kept.run();
+        let inside = Arc::new(Inside {
+            raft,
+            log,
+            log_limit: AtomicUsize::new(usize::MAX),
+            lease: outside.lease.clone(),
+            outside,
+            state: watch::Sender::new(GroupState::default()),
+            lease_ends: Mutex::default(),
+            queue: Mutex::new(Queue::default()),
+            wake: Notify::new(),
+            stopped: AtomicBool::new(false),
+            rests: AtomicBool::new(false),
+            doubt: Mutex::new(doubt),
+            descent: Descent::default(),
+            outdated,
+            inbox,
+            kept,
+            saving: self.saving.clone(),
+            runtime: Handle::current(),
+            members: self.members.clone(),
+            options,
+        });
+        self.members.write().insert(inside.options.group, inside.clone());
+        tokio::spawn(driver::drive(inside.clone()));
+        if is_doubted {
+            tokio::spawn(resolve_doubt(inside.clone()));
+        }
+        Ok(Group(inside))
+    }
+
+    /// A member's state and log: as they were when it stopped, or empty; and whether the log may lack its end.
+    async fn restored(
+        &self,
+        options: &GroupOptions,
+        open: impl FnOnce() -> Result<(Adapter, Vec<Entry>), RestoreError> + Send + 'static,
+    ) -> Result<(Adapter, LogStore, bool), RestoreError> {
+        let Some(durable) = &self.durable else { return Ok((open()?.0, LogStore::default(), false)) };
+        let (wal, key) = (durable.wal.clone(), (options.group, options.member));
+        wal.succeed(key);
+        let found = durable.past.lock().remove(&key);
+        let was_here = found.is_some();
+        let was_doubted = found.as_ref().is_some_and(|found| found.doubted);
+        let blocks = wal.blocks();
+        let work = move || {
+            let (mut adapter, rest) = open()?;
+            let log = restore((&mut adapter, rest), (wal, key), &found.unwrap_or_default())?;
+            Ok((adapter, log))
+        };
+        let restored: Result<_, RestoreError> = match blocks {
+            true => {
+                spawn_blocking(work).await.unwrap_or_else(|error| Err(RestoreError::Unreadable(error.into())))
+            }
+            false => work(),
+        };
+        if let Some(error) = restored.as_ref().err().filter(|error| error.is_disk_error()) {
+            durable.wal.fail(error);
+        }
+        if was_here {
+            // It may have promised a leader not to vote for another within the lease, and has forgotten when.
+            sleep_until(self.bus.begun() + options.timing.election_max).await;
+        }
+        let (adapter, log) = restored?;
+        // All that the metadata group has acknowledged was on the disk.
+        let is_doubted = was_doubted && options.group != GroupId::META;
+        if was_doubted && !is_doubted {
+            log.believe();
+        }
+        Ok((adapter, log, is_doubted))
+    }
+
+    /// Member ids are handed out in ascending order: one that is lower than one that was here is over and forgotten.
+    fn later_member(&self, options: &GroupOptions) -> Option<MemberId> {
+        let durable = self.durable.as_ref()?;
+        let others = durable.wal.others_of((options.group, options.member));
+        others.into_iter().map(|(_, member)| member).find(|other| *other > options.member)
+    }
+
+    /// Lets go of what a member has on the disk that belongs to its group no more and doesn't run.
+    pub async fn discard(&self, options: &GroupOptions) {
+        let Some(durable) = &self.durable else { return };
+        let key = (options.group, options.member);
+        let dir = options.snapshots.clone().map(|disk| SnapshotDir::new(disk, options.group, options.member));
+        if let Some(dir) = dir
+            && let Err(error) = dir.clear().await
+        {
+            tracing::warn!(
+                "{}: a snapshot of this node's former copy stays on the disk: {error}",
+                options.group
+            );
+        }
+        if let Err(error) = durable.wal.retire(key).await {
+            tracing::warn!("{}: what this node's copy had stays on the disk: {error}", options.group);
+        }
+    }
+
+    /// The members of which there are entries or snapshots on the disk.
+    pub fn remains(&self, snapshots: Option<&Arc<dyn Disk>>) -> BTreeSet<Key> {
+        let Some(durable) = &self.durable else { return BTreeSet::new() };
+        let files = snapshots.and_then(|disk| snapshot_file::members(&**disk).ok());
+        durable.wal.members().into_iter().chain(files.into_iter().flatten()).collect()
+    }
+
+    /// The write-ahead log, if there is one.
+    pub fn wal(&self) -> Option<Wal> {
+        self.durable.as_ref().map(|durable| durable.wal.clone())
+    }
+
+    /// Whether the disk has failed. Members that stop then are not to be replaced: the next process goes on with what they have.
+    pub fn has_disk_failed(&self) -> bool {
+        self.durable.as_ref().is_some_and(|durable| durable.wal.has_failed())
+    }
+
+    /// This node's member of a group.
+    pub fn group(&self, group: GroupId) -> Option<Group> {
+        self.members.read().get(&group).cloned().map(Group)
+    }
+
+    /// All members on this node.
+    pub fn all(&self) -> Vec<Group> {
+        self.members.read().values().cloned().map(Group).collect()
+    }
+}
+
+/// Makes the election jitter of groups on this thread a function of `seed`, so that a simulation replays.
+pub fn seed_elections(seed: u64) {
+    runtime::seed(seed);
+}
+
+async fn answer(members: Arc<Members>, from: NodeId, body: Bytes) -> Bytes {
+    let refused = |why: String| wire::encode_answer(&Answer::Refused(why));
+    let (to, message) = match wire::decode(body) {
+        Ok(decoded) => decoded,
+        Err(error) => return refused(error.to_string()),
+    };
+    let member = members.read().get(&to.group).cloned();
+    match member.filter(|there| there.options.member == to.member) {
+        Some(there) => there.answer(from, message).await,
+        None => refused(format!("no member {} of {} lives here", to.member, to.group)),
+    }
+}
+
+fn config(options: &GroupOptions) -> Config {
+    let Timing { heartbeat, election_min, election_max, .. } = options.timing;
+    let (heartbeat, election_min) = (heartbeat.as_millis() as u64, election_min.as_millis() as u64);
+    // A busy leader needs no heartbeats of their own, as long as three of them fit an election timeout.
+    let quiet = heartbeat / 2;
+    let suppress = election_min > quiet + heartbeat + heartbeat / 4;
+    Config {
+        cluster_name: options.group.to_string(),
+        heartbeat_interval: heartbeat,
+        heartbeat_min_interval: Some(if suppress { quiet } else { 0 }),
+        election_timeout_min: election_min,
+        election_timeout_max: election_max.as_millis() as u64,
+        // The driver does what openraft's ticks would.
+        enable_tick: false,
+        enable_pre_vote: Some(true),
+        // A member that comes back is never a leader without an election: it may lack what it wrote last.
+        enable_leader_restore: Some(false),
+        // A member whose machine died may lack what it had acknowledged; it is fed again.
+        allow_log_reversion: Some(true),
+        // Snapshots are cut when a follower needs one, and the log is purged by bytes (the driver).
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        max_payload_entries: MAX_ENTRIES,
+        install_snapshot_timeout: 60_000,
+        ..Config::default()
+    }
+}

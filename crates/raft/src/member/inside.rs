@@ -1,0 +1,218 @@
+//! One member's inside: what its handle, its driver and its inbox share.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Raft, RaftMetrics, ServerState};
+use parking_lot::{Mutex, RwLock};
+use slotcast_base::id::{GroupId, NodeId};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::Instant;
+
+use crate::format::wire::{self, Answer, Message};
+use crate::machine::{Cut, CutLost, TooNew};
+use crate::member::queue::Queue;
+use crate::reads::lease::Lease;
+use crate::recovery::doubt::{Doubt, asks_for_end};
+use crate::recovery::era::Descent;
+use crate::rpc::client::Outside;
+use crate::rpc::inbox::Inbox;
+use crate::runtime::types::{SnapshotMeta, TypeConfig};
+use crate::state::{GroupError, GroupOptions, GroupState};
+use crate::storage::kept::Kept;
+use crate::storage::log_store::LogStore;
+use crate::storage::snapshot_file::SnapshotError;
+use crate::storage::state_machine::Adapter;
+
+/// Between two attempts to have a cut while another is being pulled.
+const ANOTHER_CUT: Duration = Duration::from_millis(50);
+
+/// Why a file is begun again.
+const GAVE_WAY: CutLost = CutLost("a follower needs one");
+
+/// The members on this node, by group.
+pub type Members = RwLock<BTreeMap<GroupId, Arc<Inside>>>;
+
+/// What the handles, the driver and the inbox of one member share.
+pub struct Inside {
+    pub options: GroupOptions,
+    pub raft: Raft<TypeConfig, Adapter>,
+    pub log: LogStore,
+    /// Its part of the node's memory for logs.
+    pub log_limit: AtomicUsize,
+    pub outside: Arc<Outside>,
+    pub state: watch::Sender<GroupState>,
+    pub lease: Lease,
+    /// The term in which the lease must not be extended any more: its leadership is being handed over, or (the
+    /// last term there is) the member stops. Locked while the lease is changed.
+    pub lease_ends: Mutex<Option<u64>>,
+    pub queue: Mutex<Queue>,
+    /// Wakes the driver.
+    pub wake: Notify,
+    pub stopped: AtomicBool,
+    /// Whether nothing has come since the driver looked last.
+    pub rests: AtomicBool,
+    /// Whether its log may lack its end.
+    pub doubt: Mutex<Option<Doubt>>,
+    pub descent: Descent,
+    /// What its machine has not understood, if that is why it has stopped.
+    pub outdated: Arc<OnceLock<TooNew>>,
+    pub inbox: Inbox,
+    pub kept: Arc<Kept>,
+    /// Leave to write a snapshot because the log has grown; the node's: one at a time.
+    pub saving: Arc<Semaphore>,
+    /// The runtime whose thread carries the group.
+    pub runtime: Handle,
+    /// The directory this member is in.
+    pub members: Arc<Members>,
+}
+
+impl Inside {
+    /// Takes this member out of the directory.
+    pub fn leave(&self) {
+        let mut members = self.members.write();
+        if members.get(&self.options.group).is_some_and(|there| there.options.member == self.options.member) {
+            members.remove(&self.options.group);
+        }
+    }
+
+    /// Answers another member's message.
+    pub async fn answer(self: &Arc<Self>, from: NodeId, message: Message) -> Bytes {
+        if !message.is_heartbeat() {
+            self.stir();
+        }
+        // First, since it may wait.
+        let is_admitted = self.admits(&message, from).await;
+        let answer = match self.is_stopped() {
+            true => Answer::Refused("the member has stopped".into()),
+            // Its core is about to stop, and openraft does not bear calls to a core that stops.
+            false if self.log.has_failed() => Answer::Refused("this node's disk has failed".into()),
+            false if matches!(message, Message::Transfer(_)) && !self.log.takes_entries() => {
+                Answer::Refused("this node cannot lead: its disk takes nothing".into())
+            }
+            false if !is_admitted => {
+                Answer::Refused("this member's log may lack its end: it does not vote for that".into())
+            }
+            false if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {
+                Answer::Refused("it is not known yet whether this leader has what is committed here".into())
+            }
+            false
+                if let Message::Vote(request) | Message::PreVote(request) = &message
+                    && asks_for_end(request) =>
+            {
+                self.tell_end(message).await
+            }
+            false if let Message::Continues(id) = message => {
+                match self.leads().then(|| self.log.continues(id)).flatten() {
+                    Some(continues) => Answer::Continues(continues),
+                    None => Answer::Refused("this member does not lead, or cannot read that entry".into()),
+                }
+            }
+            false if matches!(message, Message::LastChange) => {
+                Answer::LastChange(*self.raft.metrics().borrow_watched().membership_config.log_id())
+            }
+            false if let Message::Flush(index) = message => match self.log.is_on_disk(index).await {
+                true => Answer::Accepted,
+                false => Answer::Refused("that is not on this disk".into()),
+            },
+            false if let Message::Leave(member) = message => match self.spares(member).await {
+                true => Answer::Accepted,
+                false => Answer::Refused("the others lack some of the log".into()),
+            },
+            // Without tokio's budget: a message must reach openraft's queue at the first poll, so that those of
+            // one stream keep their order.
+            false => tokio::task::unconstrained(self.inbox.answer(&self.raft, message)).await,
+        };
+        wire::encode_answer(&answer)
+    }
+
+    /// Something comes: the driver shall look often.
+    pub fn stir(&self) {
+        if self.rests.load(Ordering::Relaxed) && self.rests.swap(false, Ordering::Relaxed) {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Whether it has been told to stop.
+    pub fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
+    }
+
+    fn leads(&self) -> bool {
+        self.raft.metrics().borrow_watched().state == ServerState::Leader
+    }
+
+    /// Writes a cut of the machine, made as soon as it can be had, to disk; the last index in it. Begins again if a
+    /// follower needs one meanwhile: there is one cut at a time. But only once, since a follower that cannot take a snapshot asks
+    /// again and again, and the log's files stay until this one is written.
+    pub async fn save_snapshot(&self) -> Result<u64, GroupError> {
+        let Some((dir, _turn)) = self.kept.turn_to_save().await else {
+            return Err(GroupError::Refused("this node keeps nothing on disk".into()));
+        };
+        let mut gives_way = true;
+        loop {
+            let (meta, cut) = self.cut().await?;
+            match dir.save(&meta, if gives_way { self.giving_way(cut) } else { cut }).await {
+                Ok(()) => {
+                    let index = meta.last_log_id.map_or(0, |id| id.index);
+                    self.kept.note(index);
+                    return Ok(index);
+                }
+                Err(SnapshotError::Lost(GAVE_WAY)) => gives_way = false,
+                Err(error) => return Err(GroupError::Unavailable(error.to_string())),
+            }
+        }
+    }
+
+    /// A cut for a file, as soon as it can be had.
+    pub async fn cut(&self) -> Result<(SnapshotMeta, Cut), GroupError> {
+        loop {
+            if !self.kept.is_follower_waiting() {
+                let cut = self.raft.with_state_machine(|adapter| Box::pin(ready(adapter.cut()))).await;
+                if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
+                    return Ok(cut);
+                }
+            }
+            tokio::time::sleep(ANOTHER_CUT).await;
+        }
+    }
+
+    /// A cut that ends as soon as a follower needs one.
+    fn giving_way(&self, cut: Cut) -> Cut {
+        let kept = self.kept.clone();
+        Box::new(cut.map(move |chunk| if kept.is_follower_waiting() { Err(GAVE_WAY) } else { chunk }))
+    }
+
+    /// The last moment as of which a majority is known to have stood behind this member, if it leads.
+    pub fn backed_at(&self, metrics: &RaftMetrics<TypeConfig>, now: Instant) -> Option<Instant> {
+        let quorums = metrics.membership_config.membership().get_joint_config();
+        self.outside.answered.lock().as_of(metrics.current_term, self.options.member, quorums, now)
+    }
+
+    /// Ends the lease, for good in `term` (and, if that is the last term there is, in all).
+    pub fn end_lease(&self, term: u64) {
+        let mut ends = self.lease_ends.lock();
+        *ends = (*ends).max(Some(term));
+        self.lease.revoke();
+    }
+
+    /// Lets the lease of `term` go on after all.
+    pub fn resume_lease(&self, term: u64) {
+        self.lease_ends.lock().take_if(|ends| *ends == term);
+    }
+
+    /// Lets the lease of `term` end at `until`, or now (`None`).
+    pub fn set_lease(&self, term: u64, until: Option<Instant>) {
+        let ends = self.lease_ends.lock();
+        match until {
+            Some(until) if ends.is_none_or(|ends| ends < term) => self.lease.extend(until),
+            _ => self.lease.revoke(),
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! One member of a group at work: its task, its proposals, elections and changes of membership.
+
+pub(crate) mod driver;
+pub(crate) mod inside;
+mod leaving;
+pub mod membership;
+mod propose;
+pub(crate) mod queue;
+mod succession;

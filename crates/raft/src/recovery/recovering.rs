@@ -1,0 +1,206 @@
+//! What a member does to be trusted again, and to trust: asks for a bar when it is in doubt (`raft/recovery/doubt`), says where its
+//! own log ends when others are, asks the first leader of another era whether it goes on from here (`raft/recovery/era`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::VoteResponse;
+use slotcast_base::id::{MemberId, NodeId};
+use slotcast_net::bus::call::{Lane, Peer};
+use tokio::time::{Instant, sleep};
+
+use crate::format::wire::{Answer, Message};
+use crate::member::inside::Inside;
+use crate::recovery::doubt::{Doubt, Finding, Round, question};
+use crate::recovery::era::{era_of, term_of};
+use crate::rpc::client::Client;
+use crate::runtime::types::{Membership, TypeConfig, Vote};
+use crate::state::Member;
+
+/// Between two looks at the log, and two rounds of questions.
+const ROUND: Duration = Duration::from_millis(100);
+/// For one answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
+/// Whoever has a bar and no leader asks for another one after this: nobody there may have a log that reaches it.
+const ANOTHER_BAR: Duration = Duration::from_secs(3);
+/// What is waited for is logged when it changes, and again after this.
+const REMIND: Duration = Duration::from_secs(10);
+
+impl Inside {
+    /// Whether a leader, which lives on `node`, may be heard. If that is not known yet it is asked, and will try again.
+    pub fn descends(self: &Arc<Self>, leader: &Vote, node: NodeId) -> bool {
+        let (descent, term) = (&self.descent, leader.leader_id.term);
+        let heard = descent.heard.load(Ordering::Acquire);
+        if term == heard && term == descent.followed.load(Ordering::Acquire) {
+            return true;
+        }
+        if descent.heard.fetch_max(term, Ordering::AcqRel) > term {
+            return false; // What it commits might not be in the log of a later one that is being asked.
+        }
+        match self.log.committed().filter(|id| era_of(term_of(id)) != era_of(term)) {
+            None => descent.followed.store(term, Ordering::Release),
+            Some(_) if !descent.asking.swap(true, Ordering::AcqRel) => {
+                tokio::spawn(self.clone().ask_for_committed(*leader, node));
+                return false;
+            }
+            Some(_) => return false,
+        }
+        true
+    }
+
+    /// Asks a leader of a later era whether it holds the last entry committed here.
+    async fn ask_for_committed(self: Arc<Self>, leader: Vote, node: NodeId) {
+        let (member, term) = (leader.leader_id.voted_for, leader.leader_id.term);
+        // Asked there, behind whatever an earlier leader has sent.
+        let known = self.raft.with_raft_state(move |state| {
+            let members = state.membership_state.effective().membership();
+            (state.local_committed().copied(), members.get_node(&member).cloned())
+        });
+        let answer = match known.await {
+            Ok((Some(committed), there)) => {
+                let addr = there.map(|there| there.addr);
+                self.ask(member, (node, addr), &Message::Continues(committed)).await
+            }
+            Ok((None, _)) => Some(Answer::Continues(true)),
+            Err(_) => None,
+        };
+        match answer {
+            Some(Answer::Continues(true)) => self.descent.followed.store(term, Ordering::Release),
+            Some(Answer::Continues(false)) => self.descent.over.store(true, Ordering::Release),
+            _ => {}
+        }
+        self.descent.asking.store(false, Ordering::Release);
+        self.wake.notify_one();
+    }
+
+    /// Whether this member may hear a message from `node`. In doubt it first looks for a bar at a candidate (`raft/recovery/doubt`).
+    pub async fn admits(&self, message: &Message, node: NodeId) -> bool {
+        let Some(doubt) = *self.doubt.lock() else { return true };
+        if let Message::Vote(request) | Message::PreVote(request) = message
+            && !doubt.admits(message)
+            && request.last_log_id > self.log.last()
+            && let Some(Answer::LastChange(change)) =
+                self.ask(request.vote.leader_id.voted_for, (node, None), &Message::LastChange).await
+            && doubt.is_bar(change, self.log.last())
+        {
+            self.doubt.lock().iter_mut().for_each(|doubt| doubt.bar = Some(change));
+        }
+        self.doubt.lock().is_none_or(|doubt| doubt.admits(message))
+    }
+
+    /// Asks another member. One that has joined while this one was away has no address in its log: it is asked once the
+    /// metadata group has told this node where it is.
+    async fn ask(
+        &self,
+        member: MemberId,
+        (node, addr): (NodeId, Option<SocketAddr>),
+        message: &Message,
+    ) -> Option<Answer> {
+        let peer = Peer { node: Some(node), addr: addr.or_else(|| self.outside.bus.find(node).ok())? };
+        let client = Client { outside: self.outside.clone(), target: member, peer, lane: Lane::Control };
+        client.call(Lane::Control, message, ANSWER_TIMEOUT).await.ok()
+    }
+
+    /// Answers a request for a vote for nobody (`raft/recovery/doubt`).
+    pub async fn tell_end(&self, message: Message) -> Answer {
+        let me = self.options.member;
+        let votes = self.raft.with_raft_state(move |state| {
+            let known = [state.membership_state.effective(), state.membership_state.committed()];
+            known.iter().any(|members| members.voter_ids().any(|id| id == me))
+        });
+        let votes = votes.await.unwrap_or(false);
+        match self.inbox.answer(&self.raft, message).await {
+            // What a copy has that is out of the group nobody may ever reach.
+            Answer::Vote(response) if !votes => Answer::Vote(VoteResponse { last_log_id: None, ..response }),
+            answer => answer,
+        }
+    }
+}
+
+/// Until this member is in no doubt any more, or has stopped.
+pub async fn resolve_doubt(inside: Arc<Inside>) {
+    let mut asked: Option<Instant> = None;
+    let mut said: Option<(BTreeSet<MemberId>, Instant)> = None;
+    loop {
+        sleep(ROUND).await;
+        let Some(doubt) = *inside.doubt.lock() else { return };
+        if inside.is_stopped() {
+            return;
+        }
+        if doubt.is_over(inside.log.last()) {
+            inside.log.believe();
+            *inside.doubt.lock() = None;
+            inside.wake.notify_one();
+            return tracing::info!("{}: this node's copy is whole again", inside.options.group);
+        }
+        let alone = inside.inbox.heard().elapsed();
+        let tried = asked.is_some_and(|asked| asked.elapsed() < ANOTHER_BAR);
+        if doubt.bar.is_some() && (tried || alone < ANOTHER_BAR) {
+            continue;
+        }
+        let membership = inside.raft.metrics().borrow_watched().membership_config.membership().clone();
+        let voters = membership.get_joint_config();
+        let most_do = alone >= inside.options.timing.missing_copies;
+        let mut round = Round { term: doubt.term, voters, promised: false, most_do };
+        let mut finding = round.judge(&ask_all(&inside, &membership, None).await);
+        if let Finding::Promise(term) = finding {
+            round.promised = true;
+            finding = round.judge(&ask_all(&inside, &membership, Some(term)).await);
+        }
+        match finding {
+            Finding::Bar(bar) => {
+                asked = Some(Instant::now());
+                *inside.doubt.lock() = Some(Doubt { bar: Some(bar), ..doubt });
+            }
+            Finding::Missing(missing) => {
+                let is_new =
+                    |(last, at): &(BTreeSet<MemberId>, Instant)| *last != missing || at.elapsed() > REMIND;
+                if said.as_ref().is_none_or(is_new) {
+                    tell(&inside, &membership, &missing);
+                    said = Some((missing, Instant::now()));
+                }
+            }
+            Finding::Promise(_) | Finding::Wait => {}
+        }
+    }
+}
+
+fn tell(inside: &Inside, membership: &Membership, missing: &BTreeSet<MemberId>) {
+    let node = |id: &MemberId| membership.get_node(id).map(|member| member.node.short());
+    let nodes: Vec<String> = missing.iter().filter_map(node).collect();
+    tracing::info!(
+        "{}: waiting for the copies of {}, which may have writes that others lost with their power; most copies go on \
+         without them {:?} after the last leader (cluster-wait-for-copies)",
+        inside.options.group,
+        nodes.join(", "),
+        inside.options.timing.missing_copies
+    );
+}
+
+/// Asks all voters where their logs end; if there is a term, for a promise to hear no leader of an earlier one.
+async fn ask_all(
+    inside: &Inside,
+    membership: &Membership,
+    promise: Option<u64>,
+) -> BTreeMap<MemberId, VoteResponse<TypeConfig>> {
+    let message = || match promise {
+        Some(term) => Message::Vote(question(term)),
+        None => Message::PreVote(question(u64::MAX)),
+    };
+    let ask = async |id: MemberId| {
+        if id == inside.options.member {
+            return Some((id, inside.tell_end(message()).await));
+        }
+        let Member { node, addr } = membership.get_node(&id)?.clone();
+        Some((id, inside.ask(id, (node, Some(addr)), &message()).await?))
+    };
+    let answers = join_all(membership.voter_ids().map(ask)).await.into_iter().flatten();
+    let answered =
+        |(id, answer)| if let Answer::Vote(response) = answer { Some((id, response)) } else { None };
+    answers.filter_map(answered).collect()
+}

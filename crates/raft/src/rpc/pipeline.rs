@@ -1,0 +1,206 @@
+//! Log entries on their way to one follower, pipelined.
+//!
+//! openraft itself puts no limit of time on such a stream, and a follower that is hung (or too far behind) would
+//! keep the leader from ever purging its log; so a stream whose answers stop coming, or whose follower needs
+//! entries the log wants to get rid of, ends here as "unreachable". openraft then purges and sends a snapshot.
+//!
+//! openraft tells of each commit in a request of its own. While entries follow each other that doubles the messages, so
+//! such a request is held back for a moment: the next one with entries says the same.
+//!
+//! A write waits for a quorum only. A follower whose last answer came when its entries were applied already is not part of
+//! that quorum, so it gets what has gathered in the same moment, in one request. As soon as an answer of its own comes in time,
+//! because another follower is slow or gone, it gets each entry at once again.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::Stream;
+use openraft::AnyError;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use slotcast_base::time::Alarm;
+use slotcast_net::bus::call::{Lane, PendingAnswer};
+use tokio::time::Instant;
+
+use crate::rpc::client::{Client, RpcResult, understood, unreachable};
+use crate::runtime::types::{LogId, TypeConfig};
+
+/// Append requests under way to one follower.
+const WINDOW: usize = 8;
+/// Their bytes; one more request is sent while below.
+const WINDOW_BYTES: usize = 4 << 20;
+/// A follower that leaves an append unanswered for so long is taken for unreachable.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// A follower learns of a commit at most so much later than it could, and so do those who read or track keys there.
+/// The timer rounds up to the next millisecond.
+const HOLD: Duration = Duration::from_millis(1);
+
+/// Append requests on their way and their answers, in order.
+pub struct Pipeline<'s, S> {
+    client: &'s Client,
+    /// `None` once it has ended.
+    input: Option<S>,
+    sent: VecDeque<Sent>,
+    bytes: usize,
+    /// Where the last request sent ends.
+    last: Option<LogId>,
+    /// A request that only tells of a commit, and when it must go.
+    held: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+    /// The group did not need the follower's last answer: nothing is sent before this.
+    paused_until: Option<Instant>,
+    hold: Alarm,
+    idle: Alarm,
+}
+
+struct Sent {
+    answer: PendingAnswer,
+    prev: Option<LogId>,
+    last: Option<LogId>,
+    bytes: usize,
+    term: u64,
+    at: Instant,
+}
+
+impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s, S> {
+    /// Sends what comes out of `input`.
+    pub fn new(client: &'s Client, input: S) -> Pipeline<'s, S> {
+        Pipeline {
+            client,
+            input: Some(input),
+            sent: VecDeque::new(),
+            bytes: 0,
+            last: None,
+            held: None,
+            paused_until: None,
+            hold: Alarm::default(),
+            idle: Alarm::default(),
+        }
+    }
+
+    /// Sends what may be sent now; an error ends the stream.
+    fn fill(&mut self, context: &mut Context<'_>) -> RpcResult<()> {
+        if self.paused_until.is_some_and(|until| self.hold.poll(until, context).is_pending()) {
+            return Ok(());
+        }
+        // What has waited for the end of a pause does not wait again.
+        let may_hold = self.paused_until.take().is_none();
+        while self.sent.len() < WINDOW
+            && self.bytes < WINDOW_BYTES
+            && let Some(input) = &mut self.input
+        {
+            match Pin::new(input).poll_next(context) {
+                Poll::Pending => break,
+                Poll::Ready(None) => self.input = None,
+                Poll::Ready(Some(request)) if may_hold && self.tells_only_of_a_commit(&request) => {
+                    self.held = Some((request, self.end_of_wait()));
+                }
+                Poll::Ready(Some(request)) => {
+                    self.held = None;
+                    self.send(request)?;
+                }
+            }
+        }
+        if let Some((_, until)) = self.held
+            && (self.input.is_none() || self.hold.poll(until, context).is_ready())
+            && let Some((request, _)) = self.held.take()
+        {
+            self.send(request)?;
+        }
+        Ok(())
+    }
+
+    /// Until when something may be held back. A wait that has begun is not made longer.
+    fn end_of_wait(&self) -> Instant {
+        let begun = self.paused_until.or(self.held.as_ref().map(|(_, until)| *until));
+        begun.unwrap_or_else(|| Instant::now() + HOLD)
+    }
+
+    fn tells_only_of_a_commit(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        request.entries.is_empty() && self.last.is_some() && request.prev_log_id == self.last
+    }
+
+    fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> RpcResult<()> {
+        let prev = request.prev_log_id;
+        let next_needed = prev.map_or(0, |id| id.index + 1);
+        if self.client.lane == Lane::Bulk && next_needed < self.client.outside.floor.load(Ordering::Relaxed) {
+            return Err(unreachable(AnyError::error(
+                "too far behind for the log kept; it shall get a snapshot",
+            )));
+        }
+        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let (term, at) = (request.vote.leader_id.term, Instant::now());
+        let (answer, bytes) = self.client.submit(self.client.lane, &self.client.append(request));
+        self.bytes += bytes;
+        self.last = last;
+        self.sent.push_back(Sent { answer, prev, last, bytes, term, at });
+        Ok(())
+    }
+
+    /// The oldest request's answer; `None`: nothing is under way.
+    fn answer(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<RpcResult<StreamAppendResult<TypeConfig>>>> {
+        let Some(front) = self.sent.front_mut() else {
+            return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
+        };
+        let Poll::Ready(answered) = Pin::new(&mut front.answer).poll(context) else {
+            let deadline = front.at + APPEND_TIMEOUT;
+            return self.idle.poll(deadline, context).map(|()| {
+                Some(Err(unreachable(AnyError::error(format!(
+                    "no answer to an append for {APPEND_TIMEOUT:?}"
+                )))))
+            });
+        };
+        let (prev, last, asked) = (front.prev, front.last, (front.term, front.at));
+        self.bytes -= front.bytes;
+        self.sent.pop_front();
+        if last != prev {
+            let reached = self.client.outside.reached.load(Ordering::Acquire);
+            let is_spare = last.is_some_and(|last| last.index <= reached);
+            self.paused_until = is_spare.then(|| self.end_of_wait());
+        }
+        let answer = answered.map_err(|error| AnyError::new(&error)).and_then(understood);
+        let answer = answer.and_then(|answer| self.client.appended(answer, asked));
+        Poll::Ready(Some(match answer {
+            Ok(response) => stream_result(response, prev, last),
+            Err(error) => Err(unreachable(error)),
+        }))
+    }
+}
+
+fn stream_result(
+    response: AppendEntriesResponse<TypeConfig>,
+    prev: Option<LogId>,
+    last: Option<LogId>,
+) -> RpcResult<StreamAppendResult<TypeConfig>> {
+    Ok(match (response, prev) {
+        (AppendEntriesResponse::Success, _) => Ok(last),
+        (AppendEntriesResponse::PartialSuccess(upto), _) => Ok(upto),
+        (AppendEntriesResponse::HigherVote(vote), _) => Err(StreamAppendError::HigherVote(vote)),
+        (AppendEntriesResponse::Conflict, Some(prev)) => Err(StreamAppendError::Conflict(prev)),
+        (AppendEntriesResponse::Conflict, None) => {
+            return Err(unreachable(AnyError::error("a conflict at the very beginning of the log")));
+        }
+    })
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Stream for Pipeline<'_, S> {
+    type Item = RpcResult<StreamAppendResult<TypeConfig>>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = &mut *self;
+        let polled = match this.fill(context) {
+            Ok(()) => this.answer(context),
+            Err(error) => Poll::Ready(Some(Err(error))),
+        };
+        if let Poll::Ready(Some(Err(_) | Ok(Err(_)))) = polled {
+            this.input = None;
+            this.held = None;
+            this.sent.clear();
+        }
+        polled
+    }
+}

@@ -1,0 +1,209 @@
+//! The runtime openraft runs on: tokio, with three differences.
+//!
+//! It can be made to do the same again, for simulations: randomness can be seeded ([`seed`]) and watch channels wake
+//! in order. A sleep far below tokio's
+//! millisecond yields once instead of waiting for the next tick of the timer: openraft's completion forwarder
+//! sleeps one microsecond to gather completions, which on the timer is a thousand. And a call may take longer than openraft
+//! wants to wait for it ([`allow`]).
+
+pub(crate) mod types;
+mod watch;
+
+use std::cell::Cell;
+use std::fmt;
+use std::future::Future;
+use std::hash::{BuildHasher, RandomState};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::Either;
+use openraft::async_runtime::AsyncRuntime;
+use openraft::{OptionalSend, TokioRuntime};
+use rand_for_openraft::rngs::SmallRng;
+use rand_for_openraft::{RngExt, SeedableRng};
+
+use crate::runtime::watch::OrderedWatch;
+
+/// Sleeps shorter than this only yield.
+const YIELD_BELOW: Duration = Duration::from_micros(100);
+
+thread_local! {
+    /// The next seed on this thread; random to begin with.
+    static SEED: Cell<u64> = Cell::new(RandomState::new().hash_one(0));
+    /// What the call that is being polled has asked for.
+    static ALLOWED: Cell<Option<Duration>> = const { Cell::new(None) };
+}
+
+/// See [`crate::groups::seed_elections`].
+pub fn seed(seed: u64) {
+    SEED.set(seed);
+}
+
+/// A random time, not shorter than `least` and shorter than `most`.
+pub fn draw(least: Duration, most: Duration) -> Duration {
+    least + most.saturating_sub(least).mul_f64(Runtime::thread_rng().random::<f64>())
+}
+
+/// Lets the call that asks take so long from now on, whatever openraft has given it.
+pub fn allow(time: Duration) {
+    ALLOWED.set(Some(time));
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct Runtime(TokioRuntime);
+
+impl AsyncRuntime for Runtime {
+    type JoinError = tokio::task::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
+    type Sleep = Either<tokio::time::Sleep, Yield>;
+    type Instant = openraft::TokioInstant;
+    type TimeoutError = Late;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
+    type ThreadLocalRng = SmallRng;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = OrderedWatch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        tokio::spawn(future)
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        match duration < YIELD_BELOW {
+            true => Either::Right(Yield(false)),
+            false => Either::Left(tokio::time::sleep(duration)),
+        }
+    }
+
+    /// Never early: whoever wakes before its deadline would only come back, again and again, until it is there.
+    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
+        let now = <Self::Instant as openraft::Instant>::now();
+        match deadline <= now {
+            true => Either::Right(Yield(false)),
+            false => Either::Left(tokio::time::sleep(deadline - now)),
+        }
+    }
+
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        Timeout { call: Box::pin(future), end: Box::pin(tokio::time::sleep(duration)) }
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
+        let now = <Self::Instant as openraft::Instant>::now();
+        let left = if deadline <= now { Duration::ZERO } else { deadline - now };
+        Self::timeout(left, future)
+    }
+
+    fn is_panic(join_error: &Self::JoinError) -> bool {
+        join_error.is_panic()
+    }
+
+    fn thread_rng() -> Self::ThreadLocalRng {
+        let seed = SEED.get();
+        SEED.set(seed.wrapping_add(1));
+        SmallRng::seed_from_u64(seed)
+    }
+
+    fn new(threads: usize) -> Self {
+        Runtime(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F, T>(&mut self, future: F) -> T
+    where
+        F: Future<Output = T>,
+    {
+        self.0.block_on(future)
+    }
+}
+
+/// A call and when it is given up.
+pub struct Timeout<F> {
+    call: Pin<Box<F>>,
+    end: Pin<Box<tokio::time::Sleep>>,
+}
+
+impl<F: Future> Future for Timeout<F> {
+    type Output = Result<F::Output, Late>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let answer = self.call.as_mut().poll(context);
+        if let Some(time) = ALLOWED.take() {
+            self.end.as_mut().reset(tokio::time::Instant::now() + time);
+        }
+        match answer {
+            Poll::Ready(answer) => Poll::Ready(Ok(answer)),
+            Poll::Pending => self.end.as_mut().poll(context).map(|()| Err(Late)),
+        }
+    }
+}
+
+/// No answer in time.
+#[derive(Debug)]
+pub struct Late;
+
+impl fmt::Display for Late {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("no answer in time")
+    }
+}
+
+/// Lets the other tasks run once.
+pub struct Yield(bool);
+
+impl Future for Yield {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        if std::mem::replace(&mut self.0, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_a_runtime_as_openraft_wants_one() {
+        // It measures real sleeps: on a busy machine it has further tries.
+        let passes = || std::panic::catch_unwind(openraft_rt::testing::Suite::<Runtime>::test_all).is_ok();
+        assert!((0..5).any(|_| passes()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_has_the_time_it_asks_for_and_others_what_they_are_given() {
+        let second = Duration::from_secs(1);
+        let slow = async || tokio::time::sleep(3 * second).await;
+        assert!(Runtime::timeout(second, slow()).await.is_err());
+        let asking = async || {
+            allow(4 * second);
+            slow().await;
+        };
+        assert!(Runtime::timeout(second, asking()).await.is_ok());
+        assert!(Runtime::timeout(second, slow()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sleep_until_a_moment_close_by_does_not_end_before_it() {
+        let now = <<Runtime as AsyncRuntime>::Instant as openraft::Instant>::now;
+        let deadline = now() + YIELD_BELOW / 2;
+        Runtime::sleep_until(deadline).await;
+        assert!(now() >= deadline);
+    }
+}

@@ -1,0 +1,679 @@
+//! The log of one group member: its newest entries in memory, with the write-ahead log behind them.
+//!
+//! Entries that are applied may leave memory and stay in the log: they are read back from the files for a follower that lags
+//! (`raft/storage/retention`). Without a write-ahead log a member
+//! that stops has lost its vote and its log, so it must never come back under its id (the caller starts a new member
+//! instead).
+
+use std::collections::VecDeque;
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{Stream, stream};
+use openraft::alias::LogIdOf;
+use openraft::entry::RaftEntry;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend};
+use parking_lot::Mutex;
+use slotcast_base::id::GroupId;
+use smallvec::SmallVec;
+use tokio::task::spawn_blocking;
+
+use crate::format::stored::{decode_payload, encode_payload};
+use crate::format::wire::{MEMBERSHIP, NORMAL};
+use crate::proposal::VITAL;
+use crate::runtime::types::{Entry, LogId, TypeConfig, Vote};
+use crate::storage::retention::{Extent, MAX_FINDABLE};
+use crate::wal::Key;
+use crate::wal::flush::Condition;
+use crate::wal::log::Wal;
+use crate::wal::places::PLACE_BYTES;
+use crate::wal::record::{Kind, Record};
+
+/// Bytes of entries read for one append request, about; one entry may be longer.
+pub const READ_BYTES: usize = 1 << 20;
+/// What an entry costs beside its payload, about.
+const ENTRY_OVERHEAD: usize = 128;
+
+/// A member's log and vote. A cheap handle.
+#[derive(Clone, Default)]
+pub struct LogStore {
+    log: Arc<Mutex<Log>>,
+    /// Behind it, under which name; `None`: nothing outlasts the process.
+    durable: Option<(Wal, Key)>,
+}
+
+/// What is in memory of a log.
+#[derive(Default)]
+pub struct Log {
+    vote: Option<Vote>,
+    /// The last entry known to be committed.
+    pub committed: Option<LogId>,
+    /// Whether `committed` is new to the write-ahead log; it gets there with the next entries.
+    committed_moved: bool,
+    /// Appends that wait for the disk.
+    vital: usize,
+    /// Who is to hear of later ones, which are written: openraft takes all before an append for done with it.
+    behind: Vec<IOFlushed<TypeConfig>>,
+    /// The last entry purged.
+    purged: Option<LogId>,
+    /// The last entry that is not in memory: purged, or only in the files.
+    dropped: Option<LogId>,
+    /// All after it, without a gap.
+    entries: VecDeque<Entry>,
+    bytes: usize,
+}
+
+/// What an entry costs in memory.
+pub fn entry_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.bytes.len() + ENTRY_OVERHEAD,
+        EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_OVERHEAD,
+    }
+}
+
+impl Log {
+    /// The index of the first entry in memory.
+    fn first(&self) -> u64 {
+        self.entries
+            .front()
+            .map_or_else(|| self.dropped.map_or(0, |id| id.index + 1), |entry| entry.log_id.index)
+    }
+
+    /// An empty one whose entries up to `purged` are elsewhere.
+    pub fn after(vote: Option<Vote>, purged: Option<LogId>) -> Log {
+        Log { vote, purged, dropped: purged, ..Log::default() }
+    }
+
+    /// Goes on behind this entry; it and all before it are in the files only.
+    pub fn skip_to(&mut self, last: Option<LogId>) {
+        (self.dropped, self.entries, self.bytes) = (last, VecDeque::new(), 0);
+    }
+
+    /// The last entry's id, purged or not.
+    pub fn last(&self) -> Option<LogId> {
+        self.entries.back().map(|entry| entry.log_id).or(self.dropped)
+    }
+
+    /// Appends an entry, which must be the next one.
+    pub fn push(&mut self, entry: Entry) -> Result<(), io::Error> {
+        let (next, index) = (self.first() + self.entries.len() as u64, entry.index());
+        if index != next {
+            let why = format!("entry {index} does not follow a log that ends before {next}");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+        }
+        self.bytes += entry_bytes(&entry);
+        self.entries.push_back(entry);
+        Ok(())
+    }
+
+    /// The index up to which entries have to go so that at most `keep` bytes stay, never beyond `applied`. `None`: none has to.
+    fn excess(&self, keep: usize, applied: u64) -> Option<u64> {
+        let mut left = self.bytes;
+        let too_many = self.entries.iter().take_while(|entry| {
+            let is_over = left > keep && entry.log_id.index <= applied;
+            left -= entry_bytes(entry);
+            is_over
+        });
+        too_many.last().map(|entry| entry.log_id.index)
+    }
+
+    /// Leaves the oldest entries to the files until at most `keep` bytes stay, or what is not in the state (up to `applied`).
+    pub fn shrink(&mut self, keep: usize, applied: u64) {
+        self.excess(keep, applied).into_iter().for_each(|upto| self.drop_front(upto));
+    }
+
+    fn drop_back(&mut self, unwanted: impl Fn(&Entry) -> bool) {
+        while let Some(entry) = self.entries.pop_back() {
+            if !unwanted(&entry) {
+                return self.entries.push_back(entry);
+            }
+            self.bytes -= entry_bytes(&entry);
+        }
+    }
+
+    fn drop_front(&mut self, upto: u64) {
+        let count = self.positions(..=upto).end;
+        for entry in self.entries.drain(..count) {
+            self.bytes -= entry_bytes(&entry);
+            self.dropped = Some(entry.log_id);
+        }
+    }
+
+    /// Of a range of indexes, those that are in the files only.
+    fn spilled(&self, range: impl RangeBounds<u64>) -> Range<u64> {
+        let Range { start, end } = bounded(range);
+        start.max(self.purged.map_or(0, |id| id.index + 1))..end.min(self.first())
+    }
+
+    /// The positions in `entries` of a range of indexes, as far as they are in memory.
+    fn positions(&self, range: impl RangeBounds<u64>) -> Range<usize> {
+        let (first, Range { start, end }) = (self.first(), bounded(range));
+        let position = |index: u64| (index.saturating_sub(first)).min(self.entries.len() as u64) as usize;
+        position(start)..position(end).max(position(start))
+    }
+}
+
+fn bounded(range: impl RangeBounds<u64>) -> Range<u64> {
+    let start = match range.start_bound() {
+        Bound::Included(index) => *index,
+        Bound::Excluded(index) => index.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(index) => index.saturating_add(1),
+        Bound::Excluded(index) => *index,
+        Bound::Unbounded => u64::MAX,
+    };
+    start..end
+}
+
+impl LogStore {
+    /// That goes on after `log`, and is kept in the write-ahead log under a name.
+    pub fn durable(log: Log, wal: Wal, key: Key) -> LogStore {
+        LogStore { log: Arc::new(Mutex::new(log)), durable: Some((wal, key)) }
+    }
+
+    /// The last entry's id.
+    pub fn last(&self) -> Option<LogId> {
+        self.log.lock().last()
+    }
+
+    /// The greatest term known here.
+    pub fn term(&self) -> u64 {
+        let log = self.log.lock();
+        let (vote, last) = (log.vote.map(|vote| vote.leader_id.term), log.last());
+        vote.max(last.map(|id| id.committed_leader_id().term)).unwrap_or(0)
+    }
+
+    /// Whether what is appended gets to the write-ahead log, and not only into the queue before it.
+    pub fn takes_entries(&self) -> bool {
+        self.durable.as_ref().is_none_or(|(wal, _)| *wal.condition().borrow() == Condition::Good)
+    }
+
+    /// Whether nothing will ever get there again.
+    pub fn has_failed(&self) -> bool {
+        self.durable.as_ref().is_some_and(|(wal, _)| wal.has_failed())
+    }
+
+    /// The write-ahead log behind it, and its name there.
+    pub fn behind_it(&self) -> Option<(&Wal, Key)> {
+        self.durable.as_ref().map(|(wal, key)| (wal, *key))
+    }
+
+    /// Waits until the disk has all there is of this log now; whether that reaches up to `index`.
+    pub async fn is_on_disk(&self, index: u64) -> bool {
+        let Some((wal, _)) = &self.durable else { return false };
+        let reaches = self.last().is_some_and(|last| last.index >= index);
+        reaches && wal.flush().await.is_ok()
+    }
+
+    /// The last entry known to be committed.
+    pub fn committed(&self) -> Option<LogId> {
+        self.log.lock().committed
+    }
+
+    /// Whether a member can go on with this log that has committed this entry in another era, and none after it. What was
+    /// purged after that entry was committed in the same era, and then so was the entry; or the member gets a snapshot,
+    /// which has another state take the place of all there was. `None`: the entry cannot be read just now.
+    pub fn continues(&self, id: LogId) -> Option<bool> {
+        let spilled = self.log.lock().spilled(id.index..=id.index);
+        if !spilled.is_empty() {
+            // Asked once in an era, by a member that comes back.
+            return self.read_back(spilled).first().map(|entry| entry.log_id == id);
+        }
+        let log = self.log.lock();
+        let entry = log.entries.get(log.positions(id.index..=id.index).start).map(|entry| entry.log_id);
+        Some(
+            log.purged.is_some_and(|purged| purged.index > id.index)
+                || log.purged == Some(id)
+                || entry == Some(id),
+        )
+    }
+
+    /// Notes that nothing is missing from it.
+    pub fn believe(&self) {
+        if let Some((wal, key)) = &self.durable {
+            wal.append([Record::new(Kind::Doubt, *key, 0, 0)], Box::new(drop));
+        }
+    }
+
+    /// Bytes of the entries in memory.
+    pub fn bytes(&self) -> usize {
+        self.log.lock().bytes
+    }
+
+    /// The same with what it takes to find the others.
+    pub fn memory(&self) -> usize {
+        self.bytes() + self.in_files().count() * PLACE_BYTES
+    }
+
+    /// The entries that can be read from the files.
+    pub fn in_files(&self) -> Range<u64> {
+        self.durable.as_ref().map_or(0..0, |(wal, key)| wal.readable(*key))
+    }
+
+    /// How it stands if it may take `limit` bytes of memory, half of them at most to find entries in the files; more only for those
+    /// that are `needed`. Entries up to `applied` are in the state.
+    pub fn fit(&self, limit: usize, applied: u64, needed: impl Iterator<Item = u64>) -> Extent {
+        let found = self.in_files();
+        let needed = needed.filter(|index| found.contains(index) && found.end - index <= MAX_FINDABLE);
+        let first = needed.fold(found.end.saturating_sub((limit / 2 / PLACE_BYTES) as u64), u64::min);
+        if let Some(((wal, key), upto)) = self.durable.as_ref().zip(first.checked_sub(1)) {
+            wal.overlook(*key, upto.min(applied));
+        }
+        let mut in_files = self.in_files();
+        let keep = limit - (in_files.clone().count() * PLACE_BYTES).min(limit / 2);
+        if !self.takes_entries() {
+            // A truncation may wait for room with the entries behind it: the files still have those that it takes back.
+            in_files.end = in_files.end.min(self.log.lock().first());
+        }
+        let log = self.log.lock();
+        Extent {
+            first: log.spilled(..).start,
+            in_memory: log.first(),
+            in_files,
+            excess: log.excess(keep, applied),
+        }
+    }
+
+    /// Leaves the entries up to this one to the files.
+    pub fn spill(&self, upto: u64) {
+        self.log.lock().drop_front(upto);
+    }
+
+    /// The first of these entries out of the files, about [`READ_BYTES`]. None if they have gone or cannot be read: then they are
+    /// purged soon, and whoever needs them gets a snapshot. Blocking.
+    fn read_back(&self, indexes: Range<u64>) -> Vec<Entry> {
+        let Some((wal, key)) = &self.durable else { return Vec::new() };
+        let decode = |((term, body), index)| {
+            decode_payload(term, index, body).map_err(|error| io::Error::other(error.to_string()))
+        };
+        let read = wal.read(*key, indexes.clone(), READ_BYTES);
+        read.and_then(|read| read.into_iter().zip(indexes.clone()).map(decode).collect()).unwrap_or_else(
+            |error| {
+                if wal.readable(*key).contains(&indexes.start) {
+                    tracing::warn!(
+                        "{}: entries cannot be read back, so a follower gets a snapshot: {error}",
+                        key.0
+                    );
+                    wal.overlook(*key, indexes.end - 1);
+                }
+                Vec::new()
+            },
+        )
+    }
+
+    /// The same on a thread that may wait for the disk.
+    async fn read_aside(&self, indexes: Range<u64>) -> Result<Vec<Entry>, io::Error> {
+        let this = self.clone();
+        match self.durable.as_ref().is_some_and(|(wal, _)| wal.blocks()) {
+            true => Ok(spawn_blocking(move || this.read_back(indexes)).await?),
+            false => Ok(this.read_back(indexes)),
+        }
+    }
+
+    /// The entries after this one, which must not be before the last that is applied.
+    pub fn after(&self, id: Option<LogId>) -> Vec<Entry> {
+        self.entries(id.map_or(0, |id| id.index + 1)..)
+    }
+
+    fn entries(&self, range: impl RangeBounds<u64>) -> Vec<Entry> {
+        let log = self.log.lock();
+        let positions = log.positions(range);
+        log.entries.range(positions).cloned().collect()
+    }
+}
+
+impl RaftLogReader<TypeConfig> for LogStore {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<Entry>, io::Error> {
+        let (mut entries, mut rest) = (Vec::new(), bounded(range));
+        loop {
+            let spilled = self.log.lock().spilled(rest.clone());
+            if spilled.is_empty() {
+                entries.extend(self.entries(rest));
+                return Ok(entries);
+            }
+            let read = self.read_aside(spilled).await?;
+            let Some(last) = read.last() else {
+                // Asked when the member starts. A disk's error must not have it replaced.
+                let why = "entries of the log cannot be read back";
+                self.durable.iter().for_each(|(wal, _)| wal.fail(&why));
+                return Err(io::Error::other(why));
+            };
+            rest.start = last.log_id.index + 1;
+            entries.extend(read);
+        }
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
+        Ok(self.log.lock().vote)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+        let spilled = self.log.lock().spilled(start..end);
+        if !spilled.is_empty() {
+            return if spilled.start == start { self.read_aside(spilled).await } else { Ok(Vec::new()) };
+        }
+        let log = self.log.lock();
+        let mut bytes = 0;
+        let within = |entry: &&Entry| {
+            let before = bytes;
+            bytes += entry_bytes(entry);
+            before == 0 || bytes <= READ_BYTES
+        };
+        Ok(log.entries.range(log.positions(start..end)).take_while(within).cloned().collect())
+    }
+
+    /// The apply path: hands the proposals' local parts over instead of sharing them, so that a log kept for
+    /// followers doesn't keep the connections of requests long answered.
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let mut log = self.log.lock();
+        let positions = log.positions(range);
+        let hand_over = |entry: &mut Entry| {
+            let mut handed = entry.clone();
+            if let (EntryPayload::Normal(kept), EntryPayload::Normal(handed)) =
+                (&mut entry.payload, &mut handed.payload)
+            {
+                handed.local = kept.local.take();
+            }
+            Ok(handed)
+        };
+        let entries: Vec<_> = log.entries.range_mut(positions).map(hand_over).collect();
+        stream::iter(entries)
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = LogStore;
+
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
+        let log = self.log.lock();
+        Ok(LogState { last_purged_log_id: log.purged, last_log_id: log.last() })
+    }
+
+    async fn get_log_reader(&mut self) -> LogStore {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        self.log.lock().vote = Some(*vote);
+        let Some((wal, key)) = &self.durable else { return Ok(()) };
+        #[cfg(feature = "broken")]
+        if slotcast_base::broken::breaks(slotcast_base::broken::Rule::VoteForgotten) {
+            return Ok(());
+        }
+        let won = [vote.committed as u8];
+        let record = Record::new(Kind::Vote, *key, vote.leader_id.term, vote.leader_id.voted_for);
+        wal.save(Record { body: [&[], &won], ..record }).await
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogIdOf<TypeConfig>>) -> Result<(), io::Error> {
+        let mut log = self.log.lock();
+        log.committed_moved |= log.committed != committed;
+        log.committed = committed;
+        drop(log);
+        // What a node does follows from the topology: it must not come back with an older one than it has acted on.
+        match &self.durable {
+            Some((wal, key)) if key.0 == GroupId::META => {
+                self.log.lock().committed_moved = false;
+                let known = committed.map(|id| record(Kind::Committed, *key, id));
+                wal.append(known, Box::new(drop));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogIdOf<TypeConfig>>, io::Error> {
+        Ok(self.log.lock().committed)
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut log = self.log.lock();
+        let Some((wal, key)) = &self.durable else {
+            entries.into_iter().try_for_each(|entry| log.push(entry))?;
+            drop(log);
+            callback.io_completed(Ok(()));
+            return Ok(());
+        };
+        let mut written: SmallVec<[(LogId, [u8; 1], Bytes); 8]> = SmallVec::new();
+        for entry in entries {
+            let (head, rest) = encode_payload(&entry);
+            written.push((entry.log_id, head, rest));
+            log.push(entry)?;
+        }
+        let committed = std::mem::take(&mut log.committed_moved).then_some(log.committed).flatten();
+        // Nodes and members that forgot those would not know whom to ask what they have forgotten.
+        let says_so = |head: &[u8; 1], rest: &Bytes| {
+            *head == [NORMAL] && rest.first().is_some_and(|form| VITAL.contains(form))
+        };
+        let is_vital = key.0 == GroupId::META
+            || written.iter().any(|(_, head, rest)| *head == [MEMBERSHIP] || says_so(head, rest));
+        let is_behind = log.vital > 0;
+        log.vital += usize::from(is_vital);
+        drop(log);
+        let committed = committed.map(|id| record(Kind::Committed, *key, id));
+        let appended = written
+            .iter()
+            .map(|(id, head, rest)| Record { body: [head, rest], ..record(Kind::Append, *key, *id) });
+        let records = committed.into_iter().chain(appended);
+        let log = self.log.clone();
+        match (is_vital, is_behind) {
+            (true, _) => wal.append_durably(records, Box::new(move |result| on_disk(&log, callback, result))),
+            (false, true) => {
+                wal.append(records, Box::new(move |result| written_behind(&log, callback, result)))
+            }
+            (false, false) => {
+                wal.append_with_others(records, Box::new(move |result| callback.io_completed(result)))
+            }
+        }
+        Ok(())
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> Result<(), io::Error> {
+        let mut log = self.log.lock();
+        log.drop_back(|entry| last.is_none_or(|last| entry.log_id.index > last.index));
+        if log.dropped.map(|id| id.index) > last.map(|id| id.index) {
+            log.dropped = last.max(log.purged);
+        }
+        drop(log);
+        if let Some((wal, key)) = &self.durable {
+            let first_gone = last.map_or(0, |last| last.index + 1);
+            wal.append([Record::new(Kind::Truncate, *key, 0, first_gone)], Box::new(drop));
+        }
+        Ok(())
+    }
+
+    async fn purge(&mut self, upto: LogIdOf<TypeConfig>) -> Result<(), io::Error> {
+        let mut log = self.log.lock();
+        // Beyond the log's end: a snapshot was installed. (Otherwise the files keep what goes from memory.)
+        let jump = log.last().is_none_or(|last| last.index < upto.index);
+        log.drop_front(upto.index);
+        log.purged = log.purged.max(Some(upto));
+        if log.dropped.is_none_or(|dropped| dropped.index <= upto.index) {
+            log.dropped = log.purged;
+        }
+        drop(log);
+        if let Some((wal, key)) = self.durable.as_ref().filter(|_| jump) {
+            wal.append([record(Kind::Purge, *key, upto)], Box::new(drop));
+        }
+        Ok(())
+    }
+}
+
+/// An append that had to wait for the disk has done so, and with the last of them all that came after it.
+fn on_disk(log: &Mutex<Log>, callback: IOFlushed<TypeConfig>, result: io::Result<()>) {
+    callback.io_completed(result);
+    let mut log = log.lock();
+    log.vital -= 1;
+    let behind = if log.vital == 0 { std::mem::take(&mut log.behind) } else { Vec::new() };
+    drop(log);
+    behind.into_iter().for_each(|callback| callback.io_completed(Ok(())));
+}
+
+/// An append is written that came after one that had to wait for the disk, and may still do so.
+fn written_behind(log: &Mutex<Log>, callback: IOFlushed<TypeConfig>, result: io::Result<()>) {
+    let mut log = log.lock();
+    if log.vital > 0 && result.is_ok() {
+        return log.behind.push(callback);
+    }
+    drop(log);
+    callback.io_completed(result);
+}
+
+fn record(kind: Kind, key: Key, id: LogId) -> Record<'static> {
+    Record::new(kind, key, id.committed_leader_id().term, id.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proposal::Proposal;
+    use crate::wal::disk::Disk;
+    use crate::wal::recovery::{WalOptions, open};
+    use crate::wal::segment::name;
+    use crate::wal::simulated::SimulatedDisk;
+    use crate::wal::trust::Sync;
+    use crate::wal::writer::Sizes;
+    use bytes::Bytes;
+    use futures::StreamExt;
+    use openraft::alias::CommittedLeaderIdOf;
+
+    fn id(index: u64) -> LogId {
+        LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(1), index)
+    }
+
+    fn entry(index: u64, length: usize) -> Entry {
+        let proposal = Proposal { bytes: Bytes::from(vec![0; length]), local: Some(Arc::new(index)) };
+        Entry { log_id: id(index), payload: EntryPayload::Normal(proposal) }
+    }
+
+    /// Entries 0 to 9, a thousand bytes each, of which the first three are purged.
+    async fn seven() -> LogStore {
+        let mut log = LogStore::default();
+        log.append((0..10).map(|index| entry(index, 1000)), IOFlushed::noop()).await.unwrap();
+        log.purge(id(2)).await.unwrap();
+        log
+    }
+
+    async fn indexes(log: &mut LogStore, range: impl RangeBounds<u64> + Clone + Debug + Send) -> Vec<u64> {
+        log.try_get_log_entries(range).await.unwrap().iter().map(|entry| entry.log_id.index).collect()
+    }
+
+    #[tokio::test]
+    async fn it_continues_what_it_holds_or_has_purged() {
+        let log = seven().await;
+        assert!([1, 2, 3, 9].into_iter().all(|index| log.continues(id(index)).unwrap()));
+        let other = LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 5);
+        assert!(!log.continues(other).unwrap() && !log.continues(id(10)).unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_range_gives_what_of_it_is_kept() {
+        let log = &mut seven().await;
+        assert_eq!(indexes(log, 0..5).await, [3, 4]);
+        assert_eq!(indexes(log, 8..=20).await, [8, 9]);
+        assert_eq!(indexes(log, ..).await, [3, 4, 5, 6, 7, 8, 9]);
+        assert!(indexes(log, 0..2).await.is_empty());
+        assert!(indexes(log, 30..40).await.is_empty());
+        let state = log.get_log_state().await.unwrap();
+        assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(id(2)), Some(id(9))));
+    }
+
+    #[tokio::test]
+    async fn truncating_and_purging_leave_no_hole_and_count_bytes() {
+        let log = &mut seven().await;
+        log.truncate_after(Some(id(7))).await.unwrap();
+        assert_eq!(indexes(log, ..).await, [3, 4, 5, 6, 7]);
+        assert_eq!(log.bytes(), 5 * entry_bytes(&entry(0, 1000)));
+        assert!(log.append([entry(9, 1)], IOFlushed::noop()).await.is_err(), "a hole");
+        log.append([entry(8, 1)], IOFlushed::noop()).await.unwrap();
+        log.purge(id(20)).await.unwrap();
+        assert_eq!(log.bytes(), 0);
+        assert_eq!(log.get_log_state().await.unwrap().last_log_id, Some(id(20)));
+        log.append([entry(21, 1)], IOFlushed::noop()).await.unwrap();
+        assert_eq!(indexes(log, ..).await, [21]);
+        log.truncate_after(None).await.unwrap();
+        assert!(indexes(log, ..).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_read_for_replication_is_bounded_by_bytes_but_never_empty() {
+        let mut log = LogStore::default();
+        let lengths = [READ_BYTES * 3, READ_BYTES / 2, READ_BYTES / 4, READ_BYTES / 2];
+        let entries = (0..).zip(lengths).map(|(index, length)| entry(index, length));
+        log.append(entries.collect::<Vec<_>>(), IOFlushed::noop()).await.unwrap();
+        assert_eq!(log.limited_get_log_entries(0, 4).await.unwrap().len(), 1);
+        assert_eq!(log.limited_get_log_entries(1, 4).await.unwrap().len(), 2);
+    }
+
+    #[tokio::test]
+    async fn the_excess_leaves_what_it_shall_and_all_that_is_not_applied() {
+        let log = seven().await;
+        let one = entry_bytes(&entry(0, 1000));
+        assert_eq!(log.fit(7 * one, 9, [].into_iter()).excess, None);
+        assert_eq!(log.fit(3 * one, 9, [].into_iter()).excess, Some(6));
+        assert_eq!(log.fit(3 * one, 4, [].into_iter()).excess, Some(4));
+        assert_eq!(log.fit(3 * one, 2, [].into_iter()).excess, None);
+    }
+
+    #[tokio::test]
+    async fn entries_that_have_left_memory_are_read_back_unless_they_are_damaged() {
+        let (disk, key) = (SimulatedDisk::default(), (GroupId(1), 11));
+        let sizes = Sizes { first: 3000, longest: 3000, room: 100 };
+        let options =
+            WalOptions { disk: Arc::new(disk.clone()), sync: Sync::Background, boot: None, draw: 1, sizes };
+        let (wal, ..) = open(options).unwrap();
+        let log = &mut LogStore::durable(Log::default(), wal.clone(), key);
+        for index in 0..10 {
+            log.append([entry(index, 1000 + index as usize)], IOFlushed::noop()).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+        log.spill(6);
+        assert_eq!(log.bytes(), (7..10).map(|index| entry_bytes(&entry(0, 1000 + index))).sum::<usize>());
+        assert_eq!(indexes(log, ..).await, Vec::from_iter(0..10));
+        let read = log.limited_get_log_entries(2, 9).await.unwrap();
+        assert_eq!(
+            Vec::from_iter(read.iter().map(|entry| entry_bytes(entry) - ENTRY_OVERHEAD)),
+            [1002, 1003, 1004, 1005, 1006]
+        );
+        assert!(
+            log.continues(id(4)).unwrap()
+                && !log.continues(LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 4)).unwrap()
+        );
+        disk.open(&name(1)).unwrap().write_at(500, b"damage").unwrap();
+        assert!(log.limited_get_log_entries(0, 2).await.unwrap().is_empty());
+        assert_eq!(log.fit(1 << 20, 9, [].into_iter()).trim().purge, Some(1));
+    }
+
+    #[tokio::test]
+    async fn applying_takes_the_local_part_and_replication_later_gets_the_bytes() {
+        let log = &mut seven().await;
+        let local = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => (proposal.local.is_some(), proposal.bytes.len()),
+            _ => (false, 0),
+        };
+        let applied: Vec<_> =
+            log.entries_stream(3..4).await.map(|entry| local(&entry.unwrap())).collect().await;
+        assert_eq!(applied, [(true, 1000)]);
+        assert_eq!(local(&log.try_get_log_entries(3..4).await.unwrap()[0]), (false, 1000));
+        assert_eq!(local(&log.try_get_log_entries(4..5).await.unwrap()[0]), (true, 1000));
+    }
+}

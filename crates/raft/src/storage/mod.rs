@@ -1,0 +1,8 @@
+//! A member's log and snapshots, as openraft sees them and as they are kept.
+
+pub(crate) mod kept;
+pub(crate) mod log_store;
+pub(crate) mod retention;
+pub(crate) mod saving;
+pub(crate) mod snapshot_file;
+pub(crate) mod state_machine;

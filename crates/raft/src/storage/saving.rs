@@ -1,0 +1,144 @@
+//! When a member's snapshot is written to disk: once the log since the last one has grown so long that a restart would
+//! take longer by it than by the snapshot. The log up to there may then go.
+//!
+//! Counted is the log of all members together, because that is what the files hold: a member with a single entry in the
+//! oldest file keeps all files. So all members are saved in turn, and the log is compared with all their snapshots together:
+//! however many there are, snapshots write half as much as the log does, or less: a small cache that turns over in seconds would
+//! be writing snapshots all the time, so where the disk has room to spare the log may grow longer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::member::inside::Inside;
+use crate::storage::retention::{Lacking, spare};
+use crate::wal::Key;
+use crate::wal::log::Wal;
+
+/// Before the first snapshot. When a node starts, other members still read their logs, and nobody is served by theirs meanwhile.
+const START: Duration = Duration::from_secs(5);
+/// The log grows to so many times the snapshots of all members.
+const GROWTH: u64 = 2;
+/// Or to so many times, where there is room to spare.
+const SPARE_GROWTH: u64 = 8;
+/// But not beyond so many entries: a restart takes the longer the more they are.
+const SPARE_ENTRIES: u64 = 1 << 19;
+/// Between two looks.
+const LOOK: Duration = Duration::from_millis(500);
+/// After a snapshot that could not be written.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// What is known of one member's snapshots. Belongs to its driver.
+pub struct Saving {
+    /// How much had been written to the log when the last snapshot was cut.
+    since: Option<u64>,
+    /// The index it covers.
+    covered: Option<u64>,
+    /// The index up to which the files may go.
+    released: Option<u64>,
+    next_look: Option<Instant>,
+    /// No snapshot is written before this.
+    begins: Instant,
+    task: Option<tokio::task::JoinHandle<bool>>,
+    /// Where the log stood when the one being written was cut.
+    cut_at: u64,
+}
+
+impl Saving {
+    /// Of a member that starts `now`.
+    pub fn new(now: Instant) -> Saving {
+        let (since, covered, released, next_look, task) = Default::default();
+        Saving { since, covered, released, next_look, begins: now + START, task, cut_at: 0 }
+    }
+
+    /// Looks whether a snapshot has come to the disk, and whether one should.
+    pub async fn look(&mut self, inside: &Arc<Inside>, lacking: &Lacking, now: Instant) {
+        let Some((wal, key)) = inside.log.behind_it() else { return };
+        if self.next_look.is_some_and(|at| now < at) {
+            return;
+        }
+        self.next_look = Some(now + LOOK);
+        let mut cut_at = None;
+        if let Some(task) = self.task.take_if(|task| task.is_finished()) {
+            match task.await {
+                Ok(true) => cut_at = Some(self.cut_at),
+                _ => self.next_look = Some(now + PAUSE),
+            }
+        }
+        self.cover(inside, wal, cut_at);
+        self.release(inside, (wal, key), lacking);
+        let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
+        let grown = wal.written().saturating_sub(since);
+        let (least, snapshots) = (inside.options.log_bytes, snapshot_bytes(inside));
+        let roomy = (SPARE_GROWTH * snapshots).min(spare(least, wal.free()));
+        let roomy = if uncovered_entries(inside) < SPARE_ENTRIES { roomy } else { 0 };
+        let is_long = grown > (least as u64).max(GROWTH * snapshots).max(roomy);
+        // Not what is still there: a follower may hold files back that the newest snapshot covers already.
+        let has_news = wal.since(key, self.covered.map_or(0, |covered| covered + 1)) > 0;
+        if self.task.is_none() && now >= self.begins && is_long && has_news {
+            self.cut_at = wal.written();
+            self.task = Some(tokio::spawn(save(inside.clone(), grown)));
+        }
+    }
+
+    /// Takes note of the newest snapshot, whether written here or received.
+    fn cover(&mut self, inside: &Inside, wal: &Wal, cut_at: Option<u64>) {
+        let newest = inside.kept.newest();
+        if newest > self.covered || cut_at.is_some() {
+            self.covered = newest;
+            // The log behind one that was found at the start counts, or it would grow with every restart.
+            self.since = self.since.map(|_| cut_at.unwrap_or_else(|| wal.written()));
+        }
+    }
+
+    /// Lets the files go that the newest snapshot covers, but for those from which a follower can still catch up.
+    fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), lacking: &Lacking) {
+        let Some(covered) = self.covered.filter(|_| self.covered > self.released) else { return };
+        let (readable, most) = (wal.readable(key), spare(inside.options.log_bytes, wal.free()));
+        let has_room = inside.log.takes_entries();
+        let is_held = |index: &u64| has_room && readable.contains(index) && wal.since(key, *index) <= most;
+        let kept = lacking.all().filter(is_held).fold(covered + 1, u64::min);
+        if let Some(upto) = kept.checked_sub(1).filter(|upto| Some(*upto) > self.released) {
+            self.released = Some(upto);
+            wal.release(key, upto);
+        }
+    }
+}
+
+/// Bytes of the newest snapshots of all members on this node.
+fn snapshot_bytes(inside: &Inside) -> u64 {
+    inside.members.read().values().map(|member| member.kept.newest_bytes()).sum()
+}
+
+/// Entries of all members on this node behind their newest snapshots.
+fn uncovered_entries(inside: &Inside) -> u64 {
+    let last = |member: &Inside| member.log.last().map_or(0, |id| id.index);
+    inside
+        .members
+        .read()
+        .values()
+        .map(|member| last(member).saturating_sub(member.kept.newest().unwrap_or(0)))
+        .sum()
+}
+
+/// Whether it is on the disk.
+async fn save(inside: Arc<Inside>, grown: u64) -> bool {
+    let group = inside.options.group;
+    let Ok(_turn) = inside.saving.acquire().await else { return false };
+    let begun = Instant::now();
+    match inside.save_snapshot().await {
+        Ok(index) => {
+            let seconds = begun.elapsed().as_secs_f32();
+            tracing::info!(
+                "{group}: a snapshot up to entry {index} is on disk after {seconds:.1} s ({} MB of log since the last)",
+                grown >> 20
+            );
+            true
+        }
+        Err(error) => {
+            tracing::warn!("{group}: no snapshot could be written, so the log stays: {error}");
+            false
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! CLUSTER ARRANGE, FORGET and RESET: how many shards and copies there are to be, and which nodes.
+//!
+//! Somebody says how the cluster is to be; how it gets there it works out and does by itself
+//! ([`planning`](slotcast_topology::planning)), however long that takes. With DRYRUN it only says what it would do; without any
+//! wish, what it is doing.
+
+use slotcast_base::id::NodeId;
+use slotcast_command::error::CommandError;
+use slotcast_topology::Topology;
+use slotcast_topology::arrangement::{MAX_COPIES, MAX_SHARDS, SINCE, Wish};
+use slotcast_topology::change::Change;
+use slotcast_topology::planning::plan;
+use slotcast_topology::view::View;
+use slotcast_wire::args::Args;
+use slotcast_wire::number::parse_i64;
+use slotcast_wire::reply::Reply;
+
+use crate::Session;
+use crate::cluster::lookup::{known_node, view};
+use crate::context::Context;
+use crate::verdict::Verdict;
+
+/// ARRANGE [SHARDS count] [COPIES count] [WITHOUT id ...] [WITH id ...] \[DRYRUN\]
+pub fn arrange(
+    _: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let (mut wish, mut is_dry) = (Wish::default(), args.len() == 2);
+    let mut words = args.from(2).iter();
+    while let Some(word) = words.next() {
+        let word = word.to_ascii_lowercase();
+        if word == b"dryrun" {
+            is_dry = true;
+            continue;
+        }
+        let value = words.next().ok_or(CommandError::SYNTAX)?;
+        match &word[..] {
+            b"shards" => wish.shards = Some(count(value, 0, MAX_SHARDS, "shards")?),
+            b"copies" => wish.copies = Some(count(value, 1, MAX_COPIES, "copies")?),
+            b"without" => wish.without.push(known_node(&view, value)?),
+            b"with" => wish.with.push(had_left(&view, value)?),
+            _ => return Err(CommandError::SYNTAX),
+        }
+    }
+    if !is_dry {
+        return wanted(&view, wish, "cluster|arrange");
+    }
+    let mut topology = Topology::clone(&view.topology);
+    if wish != Wish::default() {
+        check(&view, &wish, "cluster|arrange")?;
+        topology.apply(topology.epoch + 1, &Change::Reshape(wish));
+    }
+    let steps = plan(&topology, &view.unreachable);
+    reply.array(steps.len());
+    steps.iter().for_each(|step| reply.bulk(step.as_bytes()));
+    Ok(Verdict::Replied)
+}
+
+fn count(word: &[u8], least: usize, most: usize, of: &str) -> Result<usize, CommandError> {
+    let count = parse_i64(word).and_then(|count| usize::try_from(count).ok());
+    let count = count.filter(|count| (least..=most).contains(count));
+    count.ok_or_else(|| {
+        CommandError(format!("ERR The number of {of} must be between {least} and {most}").into())
+    })
+}
+
+/// A node that is to leave, or has left.
+fn had_left(view: &View, id: &[u8]) -> Result<NodeId, CommandError> {
+    let text = String::from_utf8_lossy(id);
+    let known = text.parse().ok().filter(|id| view.topology.removed.contains(id));
+    known.ok_or_else(|| CommandError(format!("ERR Nobody wants node {text} to leave").into()))
+}
+
+fn check(view: &View, wish: &Wish, command: &'static str) -> Result<(), CommandError> {
+    if view.topology.version < SINCE {
+        return Err(CommandError::too_new(command));
+    }
+    let stays = |id: &NodeId| !wish.without.contains(id);
+    match view.topology.at_home().any(|id| stays(&id)) || wish.with.iter().any(stays) {
+        true => Ok(()),
+        false => {
+            Err(CommandError::text("ERR A cluster needs a node that leads: this is the last one that stays"))
+        }
+    }
+}
+
+fn wanted(view: &View, wish: Wish, command: &'static str) -> Result<Verdict, CommandError> {
+    check(view, &wish, command)?;
+    Ok(Verdict::ChangeTopology(Box::new(Change::Reshape(wish))))
+}
+
+/// FORGET id: the node leaves once others have all that it has. Said to it as to a replica, it is said to another node.
+pub fn forget(
+    session: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    // It is said to one node after the other.
+    if had_left(&view, args.at(2)).is_ok() {
+        reply.ok();
+        return Ok(Verdict::Replied);
+    }
+    let id = known_node(&view, args.at(2))?;
+    if id == view.me && !session.port.replica {
+        return Err(CommandError::text("ERR I tried hard but I can't forget myself..."));
+    }
+    wanted(&view, Wish { without: vec![id], ..Wish::default() }, "cluster|forget")
+}
+
+/// RESET [HARD | SOFT]: what `redis-cli --cluster del-node` says to the node behind FORGET. By itself it leaves no cluster.
+pub fn reset(
+    _: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let is_known = |word: &[u8]| word.eq_ignore_ascii_case(b"hard") || word.eq_ignore_ascii_case(b"soft");
+    if args.len() > 3 || args.get(2).is_some_and(|word| !is_known(word)) {
+        return Err(CommandError::SYNTAX);
+    }
+    // That it is to leave it may not have heard yet.
+    let ranges = view.topology.slots.ranges();
+    if ranges.iter().any(|range| view.master(range.shard) == Some(view.me)) {
+        return Err(CommandError::text(
+            "ERR This node serves slots: say CLUSTER FORGET with its id to another node, and it leaves in order",
+        ));
+    }
+    reply.ok();
+    Ok(Verdict::Replied)
+}

@@ -1,0 +1,138 @@
+//! CLUSTER SLOTS, SHARDS and NODES: three prints of the same masters and replicas. A client is told the ports where it is
+//! understood: with TLS (`tls`) or without; SHARDS names both.
+
+use slotcast_base::id::NodeId;
+use slotcast_topology::PortKind;
+use slotcast_topology::view::View;
+use slotcast_wire::reply::Reply;
+
+use crate::cluster::masters::{Endpoint, Master, followers, masters, ranges};
+
+/// CLUSTER SLOTS: a range an entry, ascending: `[first, last, [host, port, id, metadata], ...]`, its master first, then the
+/// replicas that answer.
+pub fn slots(view: &View, port: PortKind, reply: &mut Reply<'_>) {
+    let ranges = ranges(view);
+    reply.array(ranges.len());
+    for range in ranges {
+        let replica = |id: &NodeId| Endpoint::replica(view, *id);
+        let replicas = range.replicas.iter().filter_map(replica);
+        let replicas = replicas.filter(|replica| replica.answers && replica.ports.of(port.tls) != 0);
+        let endpoints: Vec<Endpoint<'_>> =
+            Endpoint::master(view, range.master).into_iter().chain(replicas).collect();
+        reply.array(2 + endpoints.len());
+        reply.integer(range.first.into());
+        reply.integer(range.last.into());
+        endpoints.iter().for_each(|endpoint| slots_node(endpoint, port.tls, reply));
+    }
+}
+
+fn slots_node(endpoint: &Endpoint<'_>, tls: bool, reply: &mut Reply<'_>) {
+    reply.array(4);
+    reply.bulk(endpoint.node.host.as_bytes());
+    reply.integer(endpoint.ports.of(tls).into());
+    reply.bulk(endpoint.id.to_string().as_bytes());
+    // The address a host name stands for, for clients that cannot resolve it.
+    match endpoint.hostname() {
+        Some(_) => {
+            reply.map(1);
+            reply.bulk(b"ip");
+            reply.bulk(endpoint.ip().as_bytes());
+        }
+        None => reply.map(0),
+    }
+}
+
+/// CLUSTER SHARDS: one entry a master with all its ranges (a client keeps one entry an address).
+pub fn shards(view: &View, reply: &mut Reply<'_>) {
+    let masters = masters(view);
+    reply.array(masters.len());
+    for master in masters {
+        reply.map(2);
+        reply.bulk(b"slots");
+        reply.array(2 * master.ranges.len());
+        for (first, last) in &master.ranges {
+            reply.integer((*first).into());
+            reply.integer((*last).into());
+        }
+        reply.bulk(b"nodes");
+        reply.array(1 + master.replicas.len());
+        shard_node(&master.endpoint, "master", reply);
+        master.replicas.iter().for_each(|replica| shard_node(replica, "replica", reply));
+    }
+}
+
+fn shard_node(endpoint: &Endpoint<'_>, role: &str, reply: &mut Reply<'_>) {
+    let hostname = endpoint.hostname();
+    let ports = [("port", endpoint.ports.plain), ("tls-port", endpoint.ports.tls)];
+    let ports = ports.iter().filter(|(_, port)| *port != 0);
+    reply.map(6 + ports.clone().count() + usize::from(hostname.is_some()));
+    let text = |reply: &mut Reply<'_>, field: &str, value: &str| {
+        reply.bulk(field.as_bytes());
+        reply.bulk(value.as_bytes());
+    };
+    text(reply, "id", &endpoint.id.to_string());
+    for (field, port) in ports {
+        reply.bulk(field.as_bytes());
+        reply.integer((*port).into());
+    }
+    text(reply, "ip", &endpoint.ip());
+    text(reply, "endpoint", &endpoint.node.host);
+    if let Some(hostname) = hostname {
+        text(reply, "hostname", hostname);
+    }
+    text(reply, "role", role);
+    reply.bulk(b"replication-offset");
+    reply.integer(0);
+    text(reply, "health", if endpoint.answers { "online" } else { "fail" });
+}
+
+/// CLUSTER NODES: `id ip:port@bus-port[,hostname] flags master ping pong epoch link ranges`, a line a node: first all
+/// masters, then the replicas. Nodes here exchange no pings of their own, so both times are 0; the epoch is the topology's,
+/// the same for all.
+pub fn nodes(view: &View, port: PortKind) -> String {
+    let masters = masters(view);
+    let replicas = followers(view, &masters);
+    let replicas = replicas.iter().filter(|(replica, _)| replica.ports.of(port.tls) != 0);
+    let replicas = replicas.map(|(replica, master)| line(replica, Some(*master), port, view.topology.epoch));
+    let replicas: Vec<String> = replicas.collect();
+    let master = |master: &Master<'_>| {
+        let range = |(first, last): &(u16, u16)| match first == last {
+            true => format!(" {first}"),
+            false => format!(" {first}-{last}"),
+        };
+        let ranges: String = master.ranges.iter().map(range).collect();
+        line(&master.endpoint, None, port, view.topology.epoch) + &ranges
+    };
+    masters.iter().map(master).chain(replicas).map(|line| line + "\n").collect()
+}
+
+/// CLUSTER REPLICAS: a line each, as in CLUSTER NODES.
+pub fn replicas(view: &View, master: NodeId, port: PortKind, reply: &mut Reply<'_>) {
+    let masters = masters(view);
+    let replicas =
+        masters.iter().filter(|known| known.endpoint.id == master).flat_map(|known| &known.replicas);
+    let replicas = replicas.filter(|replica| replica.ports.of(port.tls) != 0);
+    let lines: Vec<String> =
+        replicas.map(|replica| line(replica, Some(master), port, view.topology.epoch)).collect();
+    reply.array(lines.len());
+    lines.iter().for_each(|line| reply.bulk(line.as_bytes()));
+}
+
+/// `master`: whose replica it is; none: it is one itself. `port`: where the client has come to that asks.
+fn line(endpoint: &Endpoint<'_>, master: Option<NodeId>, port: PortKind, epoch: u64) -> String {
+    let hostname = endpoint.hostname().map(|name| format!(",{name}")).unwrap_or_default();
+    let myself = if endpoint.myself && port.replica == master.is_some() { "myself," } else { "" };
+    let (ip, port, bus_port) = (endpoint.ip(), endpoint.ports.of(port.tls), endpoint.node.bus.port());
+    let role = if master.is_none() { "master" } else { "slave" };
+    let (fails, link) = if endpoint.answers { ("", "connected") } else { (",fail", "disconnected") };
+    let master = master.map_or_else(|| "-".to_owned(), |master| master.to_string());
+    format!(
+        "{} {ip}:{port}@{bus_port}{hostname} {myself}{role}{fails} {master} 0 0 {epoch} {link}",
+        endpoint.id
+    )
+}
+
+/// The line of this node while it belongs to no cluster yet.
+pub fn stranger(id: NodeId, host: &str, port: u16, bus_port: u16) -> String {
+    format!("{id} {host}:{port}@{bus_port} myself,master - 0 0 0 connected\n")
+}

@@ -1,0 +1,265 @@
+//! CLUSTER: the cluster as clients and tools are told to see it.
+//!
+//! Every node leads some shards and follows others, but at its port it is shown only as master of the slots it leads:
+//! several clients lose whole shards, silently, when one address stands in two roles. Where it is a replica too it has
+//! another address and another id (`replica-port`). So [`masters`] turns the view into one master a process, and its
+//! replicas, and SLOTS, SHARDS and NODES ([`listing`]) only print that. All nodes print the same, apart from `myself`:
+//! tools compare. Nothing here decides about redirects, and nothing but FAILOVER,
+//! [`arrangement`], [`promotion`] and [`migrations`] changes the topology.
+
+mod arrangement;
+mod failover;
+mod forming;
+mod keys;
+mod listing;
+mod lookup;
+pub(crate) mod masters;
+mod migrations;
+mod promotion;
+mod status;
+
+use slotcast_base::id::NodeId;
+use slotcast_command::error::CommandError;
+use slotcast_command::spec::Flags;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+
+use crate::Session;
+use crate::cluster::failover::replicated_here;
+use crate::cluster::lookup::{known_node, view};
+use crate::context::Context;
+use crate::row::{Refused, Row};
+use crate::verdict::Verdict;
+
+/// The rows of this room.
+pub const ROWS: &[Row] = &[Row::container("cluster", SUBCOMMANDS).refuses(REFUSED).docs(
+    "cluster",
+    "3.0.0",
+    "Depends on subcommand.",
+    "A container for commands about the cluster.",
+)];
+
+const REFUSED: &[Refused] = &[
+    Refused { names: &["bumpepoch", "saveconfig"], why: "the cluster manages its membership itself" },
+    Refused {
+        names: &["delslots", "delslotsrange", "flushslots"],
+        why: "the cluster assigns its slots itself",
+    },
+];
+
+const PUBLIC: Flags = Flags::STALE;
+const ADMIN: Flags = Flags::ADMIN.or(Flags::STALE);
+const FORMS: Flags = ADMIN.or(Flags::NO_ASYNC_LOADING);
+const VARIES: &[&str] = &["nondeterministic_output"];
+
+#[rustfmt::skip] // a row reads as a row
+const SUBCOMMANDS: &[Row] = &[
+    Row::new("slots", 2, slots).flags(PUBLIC).tips(VARIES)
+        .docs("cluster", "3.0.0", "O(N) where N is the total number of Cluster nodes", "Returns which node serves which slots."),
+    Row::new("shards", 2, shards).flags(PUBLIC).tips(VARIES)
+        .docs("cluster", "7.0.0", "O(N) where N is the total number of cluster nodes", "Returns the masters, each with its slots and replicas."),
+    Row::new("nodes", 2, nodes).flags(PUBLIC).tips(VARIES)
+        .docs("cluster", "3.0.0", "O(N) where N is the total number of Cluster nodes", "Returns all nodes, one a line."),
+    Row::new("info", 2, info).flags(PUBLIC).tips(VARIES)
+        .docs("cluster", "3.0.0", "O(1)", "Returns whether the cluster serves all slots, and some figures."),
+    Row::new("health", 2, health).flags(PUBLIC).tips(VARIES)
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "Returns good, degraded or down, and sentences that say what is wrong and what to do."),
+    Row::new("myid", 2, my_id).flags(PUBLIC)
+        .docs("cluster", "3.0.0", "O(1)", "Returns this node's id."),
+    Row::new("myshardid", 2, my_shard_id).flags(PUBLIC.or(Flags::LOADING)).tips(VARIES)
+        .docs("cluster", "7.2.0", "O(1)", "Returns the master's id: each is shown as a shard of its own."),
+    Row::new("keyslot", 3, keys::slot).flags(PUBLIC)
+        .docs("cluster", "3.0.0", "O(N) where N is the number of bytes in the key", "Returns a key's slot."),
+    Row::new("countkeysinslot", 3, keys::count).flags(PUBLIC)
+        .docs("cluster", "3.0.0", "O(1)", "Returns how many keys of a slot this node has a copy of."),
+    Row::new("getkeysinslot", 4, keys::some).flags(PUBLIC).tips(VARIES)
+        .docs("cluster", "3.0.0", "O(N) where N is the number of requested keys", "Returns some keys of a slot this node has a copy of."),
+    Row::new("count-failure-reports", 3, failure_reports).flags(ADMIN).tips(VARIES)
+        .docs("cluster", "3.0.0", "O(1)", "Returns 1 if this node cannot reach the node, else 0."),
+    Row::new("failover", -2, failover).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))
+        .docs("cluster", "3.0.0", "O(1)", "Makes this node the home, and so the master, of shards that other nodes lead."),
+    Row::new("meet", -4, forming::meet).flags(FORMS)
+        .docs("cluster", "3.0.0", "O(1)", "Brings two nodes into one cluster, if one of them has none yet."),
+    Row::new("addslots", -3, forming::add_slots).flags(FORMS)
+        .docs("cluster", "3.0.0", "O(N) where N is the total number of hash slot arguments", "Gives slots to a node that has no cluster yet; one is formed once all slots are given."),
+    Row::new("addslotsrange", -4, forming::add_slot_ranges).flags(FORMS)
+        .docs("cluster", "7.0.0", "O(N) where N is the total number of the slots between the start slot and end slot arguments.", "The same with ranges."),
+    Row::new("arrange", -2, arrangement::arrange).flags(FORMS)
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of shards and nodes", "Says how many shards and copies there are to be, and which nodes leave; the cluster does the rest. With DRYRUN or without arguments it returns the steps."),
+    Row::new("forget", 3, arrangement::forget).flags(FORMS)
+        .docs("cluster", "3.0.0", "O(1)", "Has a node leave the cluster, once others have all that it has."),
+    Row::new("promote", -3, promotion::promote).flags(FORMS)
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "Has all shards led in another region from now on; the copies that vote go there, while clients go on. With FORCE it does without the others, which are gone."),
+    Row::new("reset", -2, arrangement::reset).flags(ADMIN.or(Flags::NOSCRIPT))
+        .docs("cluster", "3.0.0", "O(1)", "Does nothing on a node that serves no slots; others refuse."),
+    Row::new("set-config-epoch", 3, forming::set_epoch).flags(FORMS)
+        .docs("cluster", "3.0.0", "O(1)", "Does nothing on a node without a cluster: a cluster has one epoch."),
+    Row::new("replicate", 3, forming::replicate).flags(FORMS)
+        .docs("cluster", "3.0.0", "O(1)", "Does nothing: the cluster chooses the nodes with copies itself."),
+    Row::new("migrateslots", -4, migrations::migrate).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))
+        .docs("cluster", "9.0.0", "O(N) where N is the number of slots", "Moves slots of this node to other nodes, while clients go on."),
+    Row::new("getslotmigrations", 2, migrations::list).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))
+        .docs("cluster", "9.0.0", "O(N) where N is the number of migrations", "Returns the migrations of slots from or to this node, and how they stand."),
+    Row::new("cancelslotmigrations", 2, migrations::cancel).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))
+        .docs("cluster", "9.0.0", "O(N) where N is the number of migrations", "Ends the migrations of slots from this node; those that have gone have gone."),
+    Row::new("setslot", -4, migrations::set_slot).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))
+        .docs("cluster", "3.0.0", "O(1)", "Moves a slot to another node, in the steps that redis-cli takes."),
+    Row::new("links", 2, links).flags(PUBLIC).tips(VARIES)
+        .docs("cluster", "7.0.0", "O(N) where N is the total number of Cluster nodes", "Returns the peers this node reaches."),
+    Row::new("replicas", 3, replicas).flags(ADMIN).tips(VARIES)
+        .docs("cluster", "5.0.0", "O(1)", "Returns a master's replicas: the nodes with copies of its slots, if they have a replica-port."),
+    Row::new("slaves", 3, replicas).flags(ADMIN).tips(VARIES)
+        .docs("cluster", "3.0.0", "O(1)", "The older name of REPLICAS."),
+];
+
+fn slots(
+    session: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    listing::slots(&*view(context)?, session.port, reply);
+    Ok(Verdict::Replied)
+}
+
+fn shards(
+    _: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    listing::shards(&*view(context)?, reply);
+    Ok(Verdict::Replied)
+}
+
+fn nodes(
+    session: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let mut text = listing::nodes(&view, session.port);
+    if !view.topology.nodes.contains_key(&view.me) {
+        let (startup, port) = (&context.config.startup, session.client.local_addr.port());
+        text += &listing::stranger(view.me, &startup.announce_host(), port, startup.bus_port());
+    }
+    reply.verbatim("txt", text.as_bytes());
+    Ok(Verdict::Replied)
+}
+
+fn info(
+    _: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let status = status::Status::of(&*view(context)?);
+    reply.verbatim("txt", status.text(&context.metrics).as_bytes());
+    Ok(Verdict::Replied)
+}
+
+fn health(
+    _: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    _: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    view(context)?;
+    Ok(Verdict::Examine)
+}
+
+fn my_id(
+    session: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let me = view(context)?.me;
+    let id = if session.port.replica { me.as_replica() } else { me };
+    reply.bulk(id.to_string().as_bytes());
+    Ok(Verdict::Replied)
+}
+
+fn my_shard_id(
+    session: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let followed = masters::followed(&view).filter(|_| session.port.replica);
+    reply.bulk(followed.map_or(view.me, |master| master.id).to_string().as_bytes());
+    Ok(Verdict::Replied)
+}
+
+fn failure_reports(
+    _: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let node = known_node(&view, args.at(2))?;
+    reply.integer(i64::from(view.unreachable.contains(&node)));
+    Ok(Verdict::Replied)
+}
+
+fn failover(
+    _: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let mut words = args.from(2).iter().peekable();
+    words.next_if(|word| word.eq_ignore_ascii_case(b"force") || word.eq_ignore_ascii_case(b"takeover"));
+    let from = words.next().map(|id| known_node(&view, id)).transpose()?;
+    if words.next().is_some() {
+        return Err(CommandError::SYNTAX);
+    }
+    let shards = replicated_here(&view, from);
+    if shards.is_empty() {
+        return Err(CommandError::text("ERR You should send CLUSTER FAILOVER to a replica"));
+    }
+    for shard in shards {
+        let asked = context.homes.as_ref().is_some_and(|homes| homes.try_send(shard).is_ok());
+        if !asked {
+            return Err(CommandError::text("ERR Too many failovers are asked for already, try again later"));
+        }
+    }
+    reply.ok();
+    Ok(Verdict::Replied)
+}
+
+/// Redis tells more of a link; what it tells beyond that is not known here.
+fn links(
+    _: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let peers = view.topology.nodes.keys().filter(|id| **id != view.me && !view.unreachable.contains(id));
+    let peers: Vec<&NodeId> = peers.collect();
+    reply.array(peers.len());
+    for id in peers {
+        reply.map(2);
+        reply.bulk(b"direction");
+        reply.bulk(b"to");
+        reply.bulk(b"node");
+        reply.bulk(id.to_string().as_bytes());
+    }
+    Ok(Verdict::Replied)
+}
+
+fn replicas(
+    session: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    listing::replicas(&view, known_node(&view, args.at(2))?, session.port, reply);
+    Ok(Verdict::Replied)
+}

@@ -1,0 +1,75 @@
+//! CLUSTER PROMOTE: another region is home from now on ([`regions`](slotcast_topology::regions)).
+//!
+//! It only says so. The planner then has the shards' copies and votes move there, one step after the other, while clients
+//! go on. With FORCE the region goes on alone (`meta/alone`), for when home is gone.
+
+use slotcast_command::error::CommandError;
+use slotcast_topology::change::Change;
+use slotcast_topology::regions::SINCE;
+use slotcast_topology::view::View;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+
+use crate::Session;
+use crate::cluster::lookup::view;
+use crate::context::Context;
+use crate::verdict::Verdict;
+
+/// PROMOTE region \[FORCE\]
+pub fn promote(
+    _: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    _: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let view = view(context)?;
+    let region = String::from_utf8_lossy(args.at(2)).into_owned();
+    let is_forced = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"force"));
+    if args.len() > 3 + usize::from(is_forced) {
+        return Err(CommandError::SYNTAX);
+    }
+    check(&view, &region)?;
+    if is_forced {
+        return Ok(Verdict::TakeOver(region));
+    }
+    check_home(&view, &region)?;
+    Ok(Verdict::ChangeTopology(Box::new(Change::Promote { region })))
+}
+
+fn check(view: &View, region: &str) -> Result<(), CommandError> {
+    let error = |why: String| Err(CommandError(format!("ERR {why}").into()));
+    let topology = &view.topology;
+    if topology.version < SINCE {
+        return Err(CommandError::too_new("cluster|promote"));
+    }
+    let mut there = topology.nodes.iter().filter(|(_, node)| node.region == region).peekable();
+    if region.is_empty() || there.peek().is_none() {
+        return error(format!("No node is in region {region}"));
+    }
+    match there.any(|(id, _)| !view.unreachable.contains(id)) {
+        true => Ok(()),
+        false => error(format!("No node of region {region} answers")),
+    }
+}
+
+/// Whether it can go in order.
+fn check_home(view: &View, region: &str) -> Result<(), CommandError> {
+    let error = |why: String| Err(CommandError(format!("ERR {why}").into()));
+    let topology = &view.topology;
+    if !topology.at_home().any(|id| !view.unreachable.contains(&id)) {
+        return error(format!(
+            "Home does not answer. If it is gone for good, CLUSTER PROMOTE {region} FORCE, said to a node there, has that region go \
+             on alone"
+        ));
+    }
+    // They would be at home there as well.
+    let mut nowhere = topology.nodes.values().filter(|node| node.region.is_empty());
+    match nowhere.next() {
+        Some(node) => error(format!(
+            "{}:{} has no cluster-region yet: start it again with one first",
+            node.host,
+            node.client_port()
+        )),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,177 @@
+//! The invalidation logs as streams that ordinary clients can read: XREAD, XRANGE and XINFO STREAM on `__inval__:{tag}`.
+//!
+//! The key's slot says which shard's; nothing is stored under it. Any node with a copy of the shard answers, whoever leads
+//! it, so a client that has lost its connection goes on at another node with the last id it has seen. An id is
+//! `index-number`, the change's place in its log entry. An entry is `lineage n key k` or `lineage n flush reason slots
+//! a-b,...`; what the log does not reach back to is such a flush too. Under all other names the same commands read streams
+//! (`command::stream`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_base::id::{GroupId, StreamId};
+use slotcast_command::error::CommandError;
+use slotcast_command::spec::Flags;
+use slotcast_command::stream::{UNBALANCED, id, interval, timeout};
+use slotcast_topology::view::View;
+use slotcast_tracking::excerpt::Excerpt;
+use slotcast_tracking::ring::Ring;
+use slotcast_wire::args::Args;
+use slotcast_wire::invalidation::LOG_PREFIX;
+use slotcast_wire::number::parse_i64;
+use slotcast_wire::redirect::Redirect;
+use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::slot_of;
+
+use crate::Session;
+use crate::context::Context;
+use crate::row::Row;
+use crate::state::following::ShardSlots;
+use crate::state::reading::{Reading, write};
+use crate::verdict::Verdict;
+
+/// The rows of this file, by the whole names of the commands that also read ordinary streams.
+pub const ROWS: &[Row] = &[
+    Row::new("xread", -4, read).flags(Flags::READONLY.or(Flags::BLOCKING).or(Flags::NO_MULTI)),
+    Row::new("xrange", -4, range).flags(Flags::READONLY),
+    Row::new("xinfo|stream", -3, describe).flags(Flags::READONLY),
+];
+
+/// Whoever reads a log learns of all keys.
+pub const NO_PREFIX: &[&[u8]] = &[];
+/// Changes in a reply, at most.
+const MAX_COUNT: usize = 10_000;
+/// Logs read at once.
+const MAX_STREAMS: usize = 1024;
+
+const NO_STREAM: CommandError =
+    CommandError::text("ERR Invalidation logs and other streams cannot be read at once");
+/// XREAD [COUNT n] [BLOCK ms] STREAMS key... id...
+fn read(
+    session: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    session.check_hearing(context, NO_PREFIX)?;
+    // First of all: from here on no change is left out.
+    context.rings.want();
+    let reading = parse(args, session, context)?;
+    let mut frames = Vec::new();
+    if reading.read(context, &mut frames) {
+        reply.raw(&frames);
+    } else if reading.block.is_some() {
+        return Ok(Verdict::Read(Box::new(reading)));
+    } else {
+        reply.null_array();
+    }
+    Ok(Verdict::Replied)
+}
+
+fn parse(args: Args<'_>, session: &Session, context: &Context) -> Result<Reading, CommandError> {
+    let mut reading = Reading { streams: Vec::new(), count: MAX_COUNT, block: None, proto: session.proto };
+    let mut at = 1;
+    loop {
+        let word = args.get(at).ok_or(CommandError::SYNTAX)?.to_ascii_uppercase();
+        at += 1;
+        match word.as_slice() {
+            b"STREAMS" => break,
+            b"COUNT" => reading.count = count(args.get(at))?,
+            b"BLOCK" => {
+                let wait = timeout(args.get(at).unwrap_or_default())?;
+                reading.block = Some(Duration::from_millis(wait));
+            }
+            _ => return Err(CommandError::SYNTAX),
+        }
+        at += 1;
+    }
+    let rest = args.len() - at;
+    if rest == 0 || !rest.is_multiple_of(2) || rest / 2 > MAX_STREAMS {
+        return Err(UNBALANCED);
+    }
+    for n in 0..rest / 2 {
+        let (key, after) = (args.at(at + n), args.at(at + rest / 2 + n));
+        let (shard, ring) = log_of(key, session, context)?;
+        let after = match after {
+            b"$" => StreamId { ms: ring.extent().head, seq: u64::MAX },
+            after => id(after, 0)?,
+        };
+        reading.streams.push((key.into(), shard, after));
+    }
+    Ok(reading)
+}
+
+/// XRANGE key start end [COUNT n]
+fn range(
+    session: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    session.check_hearing(context, NO_PREFIX)?;
+    context.rings.want();
+    let (shard, ring) = log_of(args.at(1), session, context)?;
+    let (start, end) = interval(args.at(2), args.at(3))?;
+    let count = match args.get(4) {
+        None => MAX_COUNT,
+        Some(word) if word.eq_ignore_ascii_case(b"count") && args.len() == 6 => count(args.get(5))?,
+        Some(_) => return Err(CommandError::SYNTAX),
+    };
+    let excerpt = match start.previous() {
+        Some(after) => Excerpt::after(&ring, after, end, count),
+        None => Excerpt::from_floor(&ring, end, count),
+    };
+    write(&excerpt, &ShardSlots(context.view()), shard, reply);
+    Ok(Verdict::Replied)
+}
+
+/// XINFO STREAM key
+fn describe(
+    session: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let (_, ring) = log_of(args.at(2), session, context)?;
+    let extent = ring.extent();
+    reply.map(5);
+    for (name, index) in [("last-generated-id", extent.head), ("max-deleted-entry-id", extent.floor)] {
+        reply.bulk(name.as_bytes());
+        reply.bulk(StreamId { ms: index, seq: u64::MAX }.to_string().as_bytes());
+    }
+    for (name, value) in [("lineage", extent.lineage), ("bytes", extent.bytes as u64), ("groups", 0)] {
+        reply.bulk(name.as_bytes());
+        reply.integer(value as i64);
+    }
+    Ok(Verdict::Replied)
+}
+
+fn count(word: Option<&[u8]>) -> Result<usize, CommandError> {
+    let count = word.and_then(parse_i64).ok_or(CommandError::NOT_INTEGER)?;
+    // As in Redis: none, or less, is no limit; here there is always one.
+    Ok(usize::try_from(count).ok().filter(|count| *count > 0).unwrap_or(MAX_COUNT).min(MAX_COUNT))
+}
+
+/// The log a key stands for. A node without a copy of the shard names its leader.
+fn log_of(key: &[u8], session: &Session, context: &Context) -> Result<(GroupId, Arc<Ring>), CommandError> {
+    if !key.starts_with(LOG_PREFIX) {
+        return Err(NO_STREAM);
+    }
+    let (slot, view) = (slot_of(key), context.view());
+    let here = context.keyspaces.load();
+    let shard = match &view {
+        Some(view) => view.topology.slots.owner(slot),
+        None => here.keys().next().copied(),
+    };
+    let ring = shard.filter(|shard| here.contains_key(shard)).and_then(|shard| context.rings.ring(shard));
+    if let (Some(shard), Some(ring)) = (shard, ring) {
+        return Ok((shard, ring));
+    }
+    let leader = |view: &View| {
+        let node = view.topology.nodes.get(&view.master(shard?)?)?;
+        let port = node.ports().of(session.port.tls);
+        let moved = Redirect::Moved { slot, host: node.host.clone(), port };
+        Some(CommandError(moved.to_string().into()))
+    };
+    Err(view.as_deref().and_then(leader).unwrap_or(CommandError::text("CLUSTERDOWN Hash slot not served")))
+}

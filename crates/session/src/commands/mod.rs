@@ -1,0 +1,16 @@
+//! The commands about a connection or the node, one family a file.
+
+pub(crate) mod acl;
+pub(crate) mod client;
+mod client_tracking;
+pub(crate) mod config;
+pub mod connection;
+pub(crate) mod debug;
+pub(crate) mod invalidations;
+pub(crate) mod latency;
+pub mod log_stream;
+pub(crate) mod multi;
+pub(crate) mod persistence;
+pub mod pubsub;
+pub(crate) mod server;
+pub(crate) mod slowlog;

@@ -1,0 +1,97 @@
+//! What session commands may look at: the node around the session. Shared by all its connections.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::metrics::Metrics;
+use slotcast_base::time::{Clock, Millis};
+use slotcast_config::Config;
+use slotcast_config::setting::Durability;
+use slotcast_keyspace::Keyspace;
+use slotcast_raft::group::Group;
+use slotcast_topology::gathering::Gathering;
+use slotcast_topology::view::View;
+use slotcast_tracking::rings::Rings;
+use slotcast_tracking::table::Table;
+use tokio::sync::mpsc;
+
+use crate::pubsub::registry::Registry;
+use crate::shared::clients::Clients;
+use crate::shared::proposed::{Proposed, Takeover};
+use crate::shared::saves::Saves;
+use crate::users::Users;
+
+/// The node around a session.
+pub struct Context {
+    /// This node.
+    pub me: NodeId,
+    /// Where time comes from.
+    pub clock: Clock,
+    /// When the node started.
+    pub started: Millis,
+    /// Drawn at start (INFO's run_id).
+    pub run_id: NodeId,
+    /// The configuration, with what CONFIG SET changes.
+    pub config: Arc<Config>,
+    /// Who may log in, and what each may do.
+    pub users: Arc<Users>,
+    /// The connections.
+    pub clients: Clients,
+    /// Counters.
+    pub metrics: Arc<Metrics>,
+    /// Who subscribes to what.
+    pub subscribers: Arc<Registry>,
+    /// The keys that caching clients may hold.
+    pub tracked: Arc<Table>,
+    /// Saving at clients' request.
+    pub saves: Saves,
+    /// The keyspaces of the shards with a copy here; in single-node mode one, of shard 1, with
+    /// its databases.
+    pub keyspaces: Arc<ArcSwap<BTreeMap<GroupId, Arc<Keyspace>>>>,
+    /// This node's members of the same shards' groups; none in single-node mode.
+    pub groups: Arc<ArcSwap<BTreeMap<GroupId, Group>>>,
+    /// The invalidation logs of the same shards.
+    pub rings: Arc<Rings>,
+    /// Takes the shards that this node is to become the home of; `None` in single-node mode.
+    pub homes: Option<mpsc::Sender<GroupId>>,
+    /// What tools say to a node that belongs to no cluster yet.
+    pub gathering: Arc<Gathering>,
+    /// Takes changes of the topology that clients ask for; `None` in single-node mode.
+    pub changes: Option<mpsc::Sender<Proposed>>,
+    /// Takes a region that is to go on alone; `None` in single-node mode.
+    pub takeovers: Option<mpsc::Sender<Takeover>>,
+    /// The cluster as this node sees it; `None` in single-node mode.
+    pub cluster: Option<Arc<ArcSwap<View>>>,
+}
+
+impl Context {
+    /// The view a request goes by.
+    pub fn view(&self) -> Option<Arc<View>> {
+        self.cluster.as_ref().map(|cluster| cluster.load_full())
+    }
+
+    /// `cluster` or `standalone`, as HELLO and INFO name it.
+    pub fn mode(&self) -> &'static str {
+        if self.cluster.is_some() { "cluster" } else { "standalone" }
+    }
+
+    /// Bytes of all keyspaces together.
+    pub fn used_memory(&self) -> u64 {
+        let keyspaces = self.keyspaces.load();
+        let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
+        databases.map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum()
+    }
+
+    /// Why this node keeps no keys on disk; `None`: it does.
+    pub fn keeps_nothing(&self) -> Option<&'static str> {
+        let is_memory = self.cluster.is_some() && self.config.startup.durability == Durability::Memory;
+        is_memory.then_some("durability is memory, this node keeps no keys on disk")
+    }
+
+    /// Whether the node serves this shard as its leader (always, in single-node mode).
+    pub fn leads(&self, shard: GroupId) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| cluster.load().serves(shard))
+    }
+}

@@ -1,0 +1,222 @@
+//! The text of /metrics: INFO's figures, and those of a cluster, as Prometheus reads them.
+//!
+//! Names have a unit in them, counters only grow (until CONFIG RESETSTAT), and each family is named even while it has no
+//! figure, so that a dashboard can be checked against any node. Nothing is counted for this page alone.
+
+use std::fmt;
+use std::time::Duration;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::prometheus_text::encode;
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::exemplar::Exemplar;
+use prometheus_client::registry::Registry;
+use slotcast_base::metrics::calls::Sums;
+use slotcast_command::spec::Flags;
+use slotcast_topology::PortKind;
+use slotcast_topology::copies::Led;
+use slotcast_topology::view::View;
+use tokio::time::Instant;
+
+use crate::VERSION;
+use crate::context::Context;
+use crate::entry::names;
+use crate::info::facts::Facts;
+use crate::table::find_full;
+
+/// Durations are told apart by powers of two nanoseconds: from 1 µs ...
+const SHORTEST: u32 = 10;
+/// ... to 4 s.
+const LONGEST: u32 = 32;
+/// What commands do, by their rows.
+const CLASSES: [&str; 3] = ["read", "write", "other"];
+
+/// The page, as it is now.
+pub fn page(context: &Context) -> String {
+    let (facts, durations) = (Facts::gather(context, 0, PortKind::default()), durations(context));
+    let log = context.rings.all().values().map(|ring| ring.extent().bytes as f64).sum();
+    let mut families = node(&facts);
+    families.extend(connections(&facts));
+    families.extend(keys(&facts, log));
+    families.extend(cluster(context));
+    let mut registry = Registry::with_prefix("slotcast");
+    registry.register_collector(Box::new(Page { families, durations }));
+    let mut text = String::new();
+    // A string takes all.
+    let _ = encode(&mut text, &registry);
+    text
+}
+
+/// Figures of one name. A counter gets `_total` behind it.
+#[derive(Debug)]
+struct Family {
+    name: &'static str,
+    help: &'static str,
+    kind: MetricType,
+    figures: Vec<(Vec<Label>, f64)>,
+}
+
+type Label = (&'static str, String);
+
+fn gauge(name: &'static str, help: &'static str, figure: f64) -> Family {
+    gauges(name, help, vec![(Vec::new(), figure)])
+}
+
+fn gauges(name: &'static str, help: &'static str, figures: Vec<(Vec<Label>, f64)>) -> Family {
+    Family { name, help, kind: MetricType::Gauge, figures }
+}
+
+fn counter(name: &'static str, help: &'static str, figure: u64) -> Family {
+    counters(name, help, vec![(Vec::new(), figure as f64)])
+}
+
+fn counters(name: &'static str, help: &'static str, figures: Vec<(Vec<Label>, f64)>) -> Family {
+    Family { name, help, kind: MetricType::Counter, figures }
+}
+
+#[rustfmt::skip] // a row reads as a row
+fn node(facts: &Facts) -> Vec<Family> {
+    let (vitals, mode) = (&facts.vitals, |mode: &str| vec![("mode", mode.to_owned())]);
+    let parts = facts.memory_parts.iter().map(|part| (vec![("part", part.label.to_owned())], part.bytes as f64));
+    vec![
+        gauges("build_info", "Which slotcast this is.", vec![(vec![("version", VERSION.to_owned())], 1.0)]),
+        gauge("uptime_seconds", "Since the node started.", facts.uptime_seconds as f64),
+        counters("cpu_seconds", "Processor time of the process.",
+            vec![(mode("user"), vitals.cpu_user), (mode("system"), vitals.cpu_system)]),
+        gauge("resident_memory_bytes", "Memory of the process.", vitals.resident as f64),
+        gauges("accounted_memory_bytes", "What it is taken by.", parts.collect()),
+    ]
+}
+
+#[rustfmt::skip]
+fn connections(facts: &Facts) -> Vec<Family> {
+    let closed = |why: &str, count: u64| (vec![("reason", why.to_owned())], count as f64);
+    let errors = facts.errors.iter().map(|(code, count)| (vec![("code", code.to_string())], *count as f64));
+    vec![
+        gauge("connections", "Clients that are connected.", facts.clients as f64),
+        gauge("connections_limit", "How many may be (maxclients).", facts.max_clients as f64),
+        gauge("blocked_connections", "Clients that wait for an element.", facts.blocked_clients as f64),
+        gauge("tracking_connections", "Clients that cache what they read.", facts.tracking_clients as f64),
+        gauge("connections_memory_bytes", "Memory of their buffers.", facts.client_memory as f64),
+        counter("connections_received", "Clients that have connected.", facts.connections),
+        counter("connections_rejected", "Clients refused at maxclients.", facts.rejected_connections),
+        counters("connections_closed", "Clients that were closed, by the limit they had reached.", vec![
+            closed("client-output-buffer-limit", facts.output_limit_disconnections),
+            closed("maxmemory-clients", facts.evicted_clients),
+        ]),
+        counter("received_bytes", "Bytes from clients.", facts.input),
+        counter("sent_bytes", "Bytes to clients.", facts.output),
+        counter("commands", "Requests executed.", facts.commands),
+        counters("errors", "Error replies, by their first word.", errors.collect()),
+        counter("dropped_messages", "Published messages that did not reach another node.", facts.dropped_messages),
+    ]
+}
+
+#[rustfmt::skip]
+fn keys(facts: &Facts, invalidation_log: f64) -> Vec<Family> {
+    let (keys, expiring) = facts.keys.values().fold((0, 0), |sum, (keys, volatile)| (sum.0 + keys, sum.1 + volatile));
+    vec![
+        gauge("keys", "Keys that this node serves: summed over the nodes each counts once.", keys as f64),
+        gauge("expiring_keys", "Those of them that expire.", expiring as f64),
+        gauge("memory_bytes", "Memory of all keys with a copy on this node.", facts.memory as f64),
+        gauge("memory_limit_bytes", "How much it may be (maxmemory); 0: no limit.", facts.max_memory as f64),
+        counter("hits", "Keys that reads looked up and found.", facts.hits),
+        counter("misses", "Keys that reads looked up in vain.", facts.misses),
+        counter("expired_keys", "Keys whose time has come.", facts.expired),
+        counter("evicted_keys", "Keys that went since memory was short.", facts.evicted),
+        gauge("tracked_keys", "Keys remembered for clients that cache.", facts.tracked_keys as f64),
+        gauge("invalidation_log_bytes", "Memory of the changes that caches can be told later.", invalidation_log),
+    ]
+}
+
+/// What only a cluster has; the names alone on a single node.
+#[rustfmt::skip]
+fn cluster(context: &Context) -> Vec<Family> {
+    let (view, led) = (context.view(), context.led());
+    let count = |count: &dyn Fn(&View) -> usize| view.iter().map(|view| (Vec::new(), count(view) as f64)).collect();
+    let behind = view.iter().flat_map(|view| led.iter().flat_map(|(shard, led)| {
+        led.copies.iter().map(|copy| {
+            let node = view.topology.nodes.get(&copy.node);
+            let replica = node.map_or_else(|| copy.node.short(), |node| format!("{}:{}", node.host, node.client_port()));
+            (vec![("shard", shard.0.to_string()), ("replica", replica)], copy.behind as f64)
+        })
+    }));
+    let (groups, now) = (context.groups.load(), Instant::now());
+    let ages = groups.iter().filter_map(|(shard, group)| {
+        let age = now.saturating_duration_since(group.as_of()?);
+        Some((vec![("shard", shard.0.to_string())], age.as_secs_f64()))
+    });
+    let leaderless = context.metrics.leaderless_millis.count() as f64 / 1000.0;
+    vec![
+        gauges("nodes", "Nodes of the cluster.", count(&|view| view.topology.nodes.len())),
+        gauges("silent_nodes", "Nodes that do not answer this one.", count(&|view| view.unreachable.len())),
+        gauges("shards", "Shards of the cluster.", count(&|view| view.topology.shards.len())),
+        gauges("led_shards", "Shards that this node leads.", count(&|_| led.len())),
+        gauges("leaderless_shards", "Shards that nobody leads, as far as this node knows.",
+            count(&|view| view.topology.shards.keys().filter(|shard| view.leader(**shard).is_none()).count())),
+        counters("leaderless_seconds", "How long shards were without a leader, added up.",
+            view.iter().map(|_| (Vec::new(), leaderless)).collect()),
+        gauges("under_replicated_shards", "Shards led here that lack a copy which answers and votes.",
+            count(&|view| led.iter().filter(|(shard, led)| lacks_copies(view, shard, led)).count())),
+        gauges("moving_slots", "Slots on their way to another shard.", 
+            count(&|view| view.topology.migrations.left(&view.topology.slots))),
+        gauges("moving_copies", "Copies that others are to take the place of.",
+            count(&|view| view.topology.shards.values().map(|shard| shard.leaving.len()).sum())),
+        gauges("replica_behind_entries", "Entries that another node's copy of a shard led here lacks.", behind.collect()),
+        gauges("copy_age_seconds", "How old this node's copy of a shard may be.", ages.collect()),
+    ]
+}
+
+fn lacks_copies(view: &View, shard: &slotcast_base::id::GroupId, led: &Led) -> bool {
+    let wanted = view.topology.shards.get(shard).map_or(0, |shard| shard.voting().count());
+    let good = led.copies.iter().filter(|copy| copy.votes && !view.unreachable.contains(&copy.node));
+    good.count() + 1 < wanted
+}
+
+fn durations(context: &Context) -> [Sums; CLASSES.len()] {
+    let mut classes: [Sums; CLASSES.len()] = Default::default();
+    for (number, name) in (0..).zip(names()) {
+        let flags = find_full(name.as_bytes()).map_or(Flags::NONE, |entry| entry.command.flags);
+        let class = match (flags.has(Flags::READONLY), flags.has(Flags::WRITE)) {
+            (true, _) => 0,
+            (_, true) => 1,
+            _ => 2,
+        };
+        classes[class].take_in(&context.metrics.calls.sums(number));
+    }
+    classes
+}
+
+#[derive(Debug)]
+struct Page {
+    families: Vec<Family>,
+    durations: [Sums; CLASSES.len()],
+}
+
+impl Collector for Page {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for Family { name, help, kind, figures } in &self.families {
+            let mut family = encoder.encode_descriptor(name, help, None, *kind)?;
+            for (labels, figure) in figures {
+                let mut one = family.encode_family(labels)?;
+                match kind {
+                    MetricType::Counter => one.encode_counter(figure, None::<&Exemplar<NoLabelSet, f64>>)?,
+                    _ => one.encode_gauge(figure)?,
+                }
+            }
+        }
+        let help = "How long commands took to execute, without the time they waited.";
+        let mut family = encoder.encode_descriptor("command_seconds", help, None, MetricType::Histogram)?;
+        let mut classes = CLASSES.iter().zip(&self.durations);
+        classes.try_for_each(|(class, sums)| histogram(family.encode_family(&[("class", *class)])?, sums))
+    }
+}
+
+fn histogram(mut family: MetricEncoder<'_>, sums: &Sums) -> fmt::Result {
+    let seconds = |bound: Option<Duration>| bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64());
+    let buckets = sums.by_powers(SHORTEST, LONGEST).into_iter();
+    let buckets: Vec<(f64, u64)> = buckets.map(|(bound, count)| (seconds(bound), count)).collect();
+    let count = buckets.iter().map(|(_, count)| count).sum();
+    family.encode_histogram::<NoLabelSet>(sums.timed.as_secs_f64(), count, &buckets, None)
+}

@@ -1,0 +1,175 @@
+//! The figures INFO prints, collected at one go. They are read one after another, so together they are no one moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use slotcast_base::metrics::calls::Sums;
+use slotcast_config::setting::{Choice, Live};
+use slotcast_topology::PortKind;
+
+use crate::context::Context;
+use crate::entry::names;
+use crate::info::memory::{Part, parts};
+use crate::info::vitals::Vitals;
+use crate::pubsub::registry::Kind;
+use crate::shared::clients::Client;
+use crate::shared::copies::{Followed, Replicas};
+use crate::shared::saves::Status;
+use crate::state::tracking::Tracking;
+
+/// See the module. Sizes in bytes.
+#[derive(Clone, Debug, Default)]
+#[allow(missing_docs)] // INFO's names, in `sections`, explain them
+pub struct Facts {
+    pub clustered: bool,
+    pub region: String,
+    pub waits: Option<String>,
+    pub vitals: Vitals,
+    pub run_id: String,
+    pub port: u16,
+    pub now_micros: u64,
+    pub uptime_seconds: u64,
+    pub hz: u32,
+    pub clients: usize,
+    pub blocked_clients: usize,
+    pub tracking_clients: usize,
+    pub pubsub_clients: usize,
+    pub channels: usize,
+    pub patterns: usize,
+    pub shard_channels: usize,
+    pub tracked_keys: usize,
+    pub tracked_items: usize,
+    pub tracked_prefixes: usize,
+    pub max_clients: usize,
+    pub memory: u64,
+    pub memory_peak: u64,
+    pub memory_parts: Vec<Part>,
+    /// Requests, bytes read and bytes written a second.
+    pub rates: [f64; 3],
+    pub client_memory: u64,
+    pub evicted_clients: u64,
+    pub max_memory: u64,
+    pub policy: &'static str,
+    /// Of each database that has any: keys, and how many of them expire.
+    pub keys: BTreeMap<u32, (u64, u64)>,
+    pub replicas: Replicas,
+    /// Of a replica: its master.
+    pub followed: Option<Followed>,
+    pub connections: u64,
+    pub rejected_connections: u64,
+    pub commands: u64,
+    pub hits: u64,
+    pub misses: u64,
+    pub input: u64,
+    pub output: u64,
+    pub expired: u64,
+    pub evicted: u64,
+    pub error_replies: u64,
+    pub output_limit_disconnections: u64,
+    pub dropped_messages: u64,
+    pub saves: Status,
+    pub errors: Vec<(Box<str>, u64)>,
+    /// Commands that were called, if they are asked for.
+    pub calls: Vec<(&'static str, Sums)>,
+}
+
+impl Facts {
+    /// Collects them; `port` is the one the asking connection came in by, and `kind` says which that is.
+    pub fn gather(context: &Context, port: u16, kind: PortKind) -> Self {
+        let live = context.config.live();
+        let clients = context.clients.list();
+        let now_micros = context.clock.now_micros();
+        Self {
+            clustered: context.cluster.is_some(),
+            region: context.config.startup.cluster_region.clone(),
+            waits: context.view().and_then(|view| view.waits.clone()),
+            vitals: Vitals::read(),
+            run_id: context.run_id.to_string(),
+            port,
+            now_micros,
+            uptime_seconds: (now_micros / 1000).saturating_sub(context.started) / 1000,
+            clients: clients.len(),
+            pubsub_clients: clients.iter().filter(|client| client.profile.lock().is_subscriber()).count(),
+            blocked_clients: clients.iter().filter(|client| client.profile.lock().blocked).count(),
+            channels: context.subscribers.count(Kind::Channel),
+            patterns: context.subscribers.count(Kind::Pattern),
+            shard_channels: context.subscribers.count(Kind::Shard),
+            replicas: context.replicas(),
+            followed: context.followed(kind),
+            saves: context.saves.status(),
+            errors: context.metrics.errors.counts(),
+            ..Self::default()
+        }
+        .with_settings(&live)
+        .with_keys(context, kind)
+        .with_counters(context)
+        .with_tracking(context, &clients)
+    }
+
+    /// With what is known of each command.
+    pub fn with_calls(mut self, context: &Context) -> Self {
+        let sums = |(number, name)| (name, context.metrics.calls.sums(number));
+        let mut calls: Vec<_> = (0..).zip(names()).map(sums).filter(|(_, sums)| sums.calls > 0).collect();
+        calls.sort_by_key(|(name, _)| *name);
+        self.calls = calls;
+        self
+    }
+
+    fn with_tracking(mut self, context: &Context, clients: &[Arc<Client>]) -> Self {
+        let modes = clients.iter().map(|client| client.profile.lock().tracking.clone());
+        let modes: Vec<Tracking> = modes.filter(|tracking| tracking.on).collect();
+        self.tracking_clients = modes.len();
+        let prefixes: BTreeSet<_> = modes.iter().flat_map(|tracking| &tracking.prefixes).collect();
+        self.tracked_prefixes = prefixes.len();
+        (self.tracked_keys, self.tracked_items) = (context.tracked.len(), context.tracked.items());
+        self
+    }
+
+    fn with_settings(mut self, live: &Live) -> Self {
+        self.hz = live.hz;
+        self.max_clients = live.maxclients;
+        self.max_memory = live.maxmemory;
+        self.policy = live.maxmemory_policy.word();
+        self
+    }
+
+    /// Memory counts all copies, keys only those that this node leads: summed over the nodes, each is counted once. Where it is
+    /// a replica it shows the others.
+    fn with_keys(mut self, context: &Context, kind: PortKind) -> Self {
+        self.memory = context.used_memory();
+        self.memory_parts = parts(context, &self.vitals);
+        self.client_memory = context.clients.held();
+        let keyspaces = context.keyspaces.load();
+        let shown = keyspaces.iter().filter(|(shard, _)| context.leads(**shard) != kind.replica);
+        for keyspace in shown.flat_map(|(_, keyspace)| keyspace.databases()) {
+            let usage = keyspace.usage();
+            if usage.keys > 0 {
+                let (keys, volatile) = self.keys.entry(keyspace.number).or_default();
+                *keys += usage.keys as u64;
+                *volatile += usage.volatile.max(0) as u64;
+            }
+        }
+        self
+    }
+
+    fn with_counters(mut self, context: &Context) -> Self {
+        let metrics = &context.metrics;
+        self.connections = metrics.connections_received.count();
+        self.rejected_connections = metrics.connections_rejected.count();
+        self.commands = metrics.commands_processed.count();
+        self.hits = metrics.keyspace_hits.count();
+        self.misses = metrics.keyspace_misses.count();
+        self.input = metrics.input_bytes.count();
+        self.output = metrics.output_bytes.count();
+        self.rates = metrics.rates.a_second();
+        self.memory_peak = metrics.memory_peak.load(Relaxed).max(self.memory);
+        self.expired = metrics.expired_keys.count();
+        self.evicted = metrics.evicted_keys.count();
+        self.evicted_clients = metrics.evicted_clients.count();
+        self.error_replies = metrics.error_replies.count();
+        self.dropped_messages = metrics.messages_dropped.count();
+        self.output_limit_disconnections = metrics.output_limit_disconnections.count();
+        self
+    }
+}

@@ -1,0 +1,239 @@
+//! INFO's sections: names as Redis has them, because dashboards and clients read them.
+
+use slotcast_base::metrics::calls::Sums;
+
+use crate::info::facts::Facts;
+use crate::shared::copies::{Followed, Replica};
+use crate::{REDIS_VERSION, VERSION};
+
+/// A section's lines.
+pub type Lines = fn(&Facts) -> Vec<(String, String)>;
+
+/// The sections, in the order they are printed.
+pub const SECTIONS: &[(&str, Lines)] = &[
+    ("Server", server),
+    ("Clients", clients),
+    ("Memory", memory),
+    ("Persistence", persistence),
+    ("Stats", stats),
+    ("Replication", replication),
+    ("CPU", cpu),
+    ("Commandstats", command_stats),
+    ("Errorstats", error_stats),
+    ("Latencystats", latency_stats),
+    ("Cluster", cluster),
+    ("Keyspace", keyspace),
+];
+
+/// Those with a line a command, which are shown only if they are asked for.
+pub const BY_COMMAND: &[&str] = &["Commandstats", "Latencystats"];
+
+macro_rules! lines {
+    ($($name:literal: $value:expr),* $(,)?) => { vec![$(($name.to_owned(), $value.to_string())),*] };
+}
+
+fn server(facts: &Facts) -> Vec<(String, String)> {
+    let executable = std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default();
+    let mut server = lines! {
+        "redis_version": REDIS_VERSION,
+        "slotcast_version": VERSION,
+        "redis_mode": if facts.clustered { "cluster" } else { "standalone" },
+        "os": facts.vitals.os,
+        "arch_bits": usize::BITS,
+        "multiplexing_api": "epoll",
+        "process_id": std::process::id(),
+        "run_id": facts.run_id,
+        "tcp_port": facts.port,
+        "server_time_usec": facts.now_micros,
+        "uptime_in_seconds": facts.uptime_seconds,
+        "uptime_in_days": facts.uptime_seconds / 86_400,
+        "hz": facts.hz,
+        "configured_hz": facts.hz,
+        "executable": executable,
+    };
+    // By Valkey's name: its clients find the replicas near to them by it.
+    if !facts.region.is_empty() {
+        server.push(("availability_zone".to_owned(), facts.region.clone()));
+    }
+    server
+}
+
+fn clients(facts: &Facts) -> Vec<(String, String)> {
+    lines! {
+        "connected_clients": facts.clients,
+        "maxclients": facts.max_clients,
+        "blocked_clients": facts.blocked_clients,
+        "tracking_clients": facts.tracking_clients,
+        "pubsub_clients": facts.pubsub_clients,
+    }
+}
+
+fn memory(facts: &Facts) -> Vec<(String, String)> {
+    let (used, resident) = (facts.memory, facts.vitals.resident);
+    let mut lines = lines! {
+        "used_memory": used,
+        "used_memory_human": human(used),
+        "used_memory_peak": facts.memory_peak,
+        "used_memory_peak_human": human(facts.memory_peak),
+        "used_memory_peak_perc": format!("{:.2}%", used as f64 * 100.0 / facts.memory_peak.max(1) as f64),
+        "used_memory_accounted": facts.memory_parts.iter().map(|part| part.bytes).sum::<u64>(),
+        "used_memory_rss": resident,
+        "used_memory_rss_human": human(resident),
+        "used_memory_rss_peak": facts.vitals.resident_peak,
+        "total_system_memory": facts.vitals.machine_memory,
+        "total_system_memory_human": human(facts.vitals.machine_memory),
+        "maxmemory": facts.max_memory,
+        "maxmemory_human": human(facts.max_memory),
+        "maxmemory_policy": facts.policy,
+        "mem_fragmentation_ratio": format!("{:.2}", resident as f64 / used.max(1) as f64),
+        "mem_fragmentation_bytes": resident.saturating_sub(used),
+        "mem_allocator": "jemalloc",
+    };
+    lines.extend(facts.memory_parts.iter().map(|part| (part.field.to_owned(), part.bytes.to_string())));
+    lines
+}
+
+/// A cluster's log is no AOF and has no lines here.
+fn persistence(facts: &Facts) -> Vec<(String, String)> {
+    let saves = &facts.saves;
+    let seconds = |millis: Option<u64>| millis.map_or(-1, |millis| (millis / 1000) as i64);
+    let running = saves.since.map(|since| (facts.now_micros / 1000).saturating_sub(since));
+    lines! {
+        "loading": 0,
+        "async_loading": 0,
+        "rdb_changes_since_last_save": saves.changes(),
+        "rdb_bgsave_in_progress": u8::from(running.is_some()),
+        "rdb_last_save_time": saves.succeeded / 1000,
+        "rdb_last_bgsave_status": if saves.failed.is_some() { "err" } else { "ok" },
+        "rdb_last_bgsave_time_sec": seconds(saves.took),
+        "rdb_current_bgsave_time_sec": seconds(running),
+        "aof_enabled": 0,
+        "aof_rewrite_in_progress": 0,
+    }
+}
+
+fn stats(facts: &Facts) -> Vec<(String, String)> {
+    lines! {
+        "total_connections_received": facts.connections,
+        "total_commands_processed": facts.commands,
+        "instantaneous_ops_per_sec": format!("{:.0}", facts.rates[0]),
+        "total_net_input_bytes": facts.input,
+        "total_net_output_bytes": facts.output,
+        "instantaneous_input_kbps": format!("{:.2}", facts.rates[1] / 1024.0),
+        "instantaneous_output_kbps": format!("{:.2}", facts.rates[2] / 1024.0),
+        "rejected_connections": facts.rejected_connections,
+        "expired_keys": facts.expired,
+        "evicted_keys": facts.evicted,
+        "evicted_clients": facts.evicted_clients,
+        "keyspace_hits": facts.hits,
+        "keyspace_misses": facts.misses,
+        "pubsub_channels": facts.channels,
+        "pubsub_patterns": facts.patterns,
+        "pubsubshard_channels": facts.shard_channels,
+        "pubsub_dropped_messages": facts.dropped_messages,
+        "tracking_total_keys": facts.tracked_keys,
+        "tracking_total_items": facts.tracked_items,
+        "tracking_total_prefixes": facts.tracked_prefixes,
+        "client_output_buffer_limit_disconnections": facts.output_limit_disconnections,
+        "total_error_replies": facts.error_replies,
+    }
+}
+
+/// Redis's form of what a leader knows of its followers. Their addresses are other masters' addresses, which is why CLUSTER
+/// NODES and its kin don't say the same (see `session::cluster`); who reads this looks for how far replicas are behind.
+fn replication(facts: &Facts) -> Vec<(String, String)> {
+    let replica = |(at, replica): (usize, &Replica)| {
+        let Replica { host, port, offset, silent, .. } = replica;
+        let state = if replica.votes { "online" } else { "send_bulk" };
+        (format!("slave{at}"), format!("ip={host},port={port},state={state},offset={offset},lag={silent}"))
+    };
+    if let Some(Followed { host, port, answers, offset }) = &facts.followed {
+        return lines! {
+            "role": "slave",
+            "master_host": host,
+            "master_port": port,
+            "master_link_status": if *answers { "up" } else { "down" },
+            "slave_repl_offset": offset,
+            "slave_read_only": 1,
+            "connected_slaves": 0,
+        };
+    }
+    let mut lines = lines! { "role": "master", "connected_slaves": facts.replicas.nodes.len() };
+    lines.extend(facts.replicas.nodes.iter().enumerate().map(replica));
+    lines.extend(lines! {
+        "master_failover_state": "no-failover",
+        "master_replid": facts.run_id,
+        "master_repl_offset": facts.replicas.written,
+    });
+    lines
+}
+
+fn cpu(facts: &Facts) -> Vec<(String, String)> {
+    lines! {
+        "used_cpu_sys": format!("{:.6}", facts.vitals.cpu_system),
+        "used_cpu_user": format!("{:.6}", facts.vitals.cpu_user),
+    }
+}
+
+fn command_stats(facts: &Facts) -> Vec<(String, String)> {
+    let line = |(name, sums): &(&str, Sums)| {
+        let (calls, micros) = (sums.calls, sums.time().as_nanos() as f64 / 1000.0);
+        let figures = format!(
+            "calls={calls},usec={micros:.0},usec_per_call={:.2},rejected_calls=0,failed_calls={}",
+            micros / calls as f64,
+            sums.failures
+        );
+        (format!("cmdstat_{name}"), figures)
+    };
+    facts.calls.iter().map(line).collect()
+}
+
+fn latency_stats(facts: &Facts) -> Vec<(String, String)> {
+    let line = |(name, sums): &(&str, Sums)| {
+        let micros = |percent| Some(sums.percentile(percent)?.as_nanos() as f64 / 1000.0);
+        let (half, most, nearly_all) = (micros(50.0)?, micros(99.0)?, micros(99.9)?);
+        let figures = format!("p50={half:.3},p99={most:.3},p99.9={nearly_all:.3}");
+        Some((format!("latency_percentiles_usec_{name}"), figures))
+    };
+    facts.calls.iter().filter_map(line).collect()
+}
+
+fn error_stats(facts: &Facts) -> Vec<(String, String)> {
+    facts.errors.iter().map(|(code, count)| (format!("errorstat_{code}"), format!("count={count}"))).collect()
+}
+
+fn cluster(facts: &Facts) -> Vec<(String, String)> {
+    let waits = facts.waits.iter().map(|waits| ("cluster_waits_for".to_owned(), waits.clone()));
+    let enabled = lines! { "cluster_enabled": u8::from(facts.clustered) };
+    enabled.into_iter().chain(waits).collect()
+}
+
+/// An empty database has no line: `redis-cli --cluster` takes any line for data.
+fn keyspace(facts: &Facts) -> Vec<(String, String)> {
+    let line = |(number, (keys, volatile)): (&u32, &(u64, u64))| {
+        (format!("db{number}"), format!("keys={keys},expires={volatile},avg_ttl=0"))
+    };
+    facts.keys.iter().map(line).collect()
+}
+
+/// Bytes for people: `1.50M`.
+fn human(bytes: u64) -> String {
+    const UNITS: [(u64, &str); 4] = [(1 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
+    match UNITS.iter().find(|(unit, _)| bytes >= *unit) {
+        Some((unit, letter)) => format!("{:.2}{letter}", bytes as f64 / *unit as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_for_people() {
+        let cases = [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1_600_000, "1.53M"), (3 << 30, "3.00G")];
+        for (bytes, text) in cases {
+            assert_eq!(human(bytes), text);
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! What one session remembers from request to request.
+
+pub mod following;
+pub mod migration;
+pub mod reading;
+pub mod tracking;
+pub mod transaction;

@@ -1,0 +1,122 @@
+//! Executing requests on several databases of a single node as one: MOVE, SWAPDB, FLUSHALL, and transactions that select
+//! another database on their way.
+//!
+//! Each database is a shard of its own beside the first: the same time, history and observer, other keys, other waiters.
+//! Their slots are locked in the order of the databases, so requests cannot deadlock here either.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use slotcast_command::execute::{execute_across, note_misses};
+use slotcast_command::needs::{needs, union};
+use slotcast_keyspace::databases::Databases;
+use slotcast_keyspace::locked::{Execution, Locked, Needs};
+use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::slot_of;
+
+use crate::Shard;
+use crate::asker::Occasion;
+use crate::blocking::waiters::Waiters;
+use crate::migration::ownership::Ownership;
+use crate::unit::Resolved;
+
+/// A request and the databases that it is about, the selected one first.
+pub struct Placed<'a> {
+    /// The request.
+    pub request: Resolved<'a>,
+    /// Their numbers, each once.
+    pub databases: Vec<u32>,
+}
+
+impl Shard {
+    /// A database of a single node, of which this is the first.
+    #[inline]
+    pub fn database(self: &Arc<Self>, number: u32) -> &Arc<Self> {
+        if number == 0 { self } else { self.databases.open(number, || self.beside(number)) }
+    }
+
+    /// This one, the first, and all others that were used.
+    pub fn databases(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Self>> {
+        self.keyspace.databases().map(|keyspace| self.database(keyspace.number))
+    }
+
+    #[cold]
+    fn beside(&self, number: u32) -> Self {
+        Self {
+            id: self.id,
+            keyspace: self.keyspace.database(number).clone(),
+            observer: self.observer.clone(),
+            history: self.history.clone(),
+            ownership: Ownership::default(),
+            departure: Default::default(),
+            stamp: self.stamp.clone(),
+            proposer: Default::default(),
+            arrived: Default::default(),
+            waiters: Waiters::default(),
+            databases: Databases::default(),
+        }
+    }
+
+    /// Executes requests on this, the first database, and others as one, unless a watched key has changed. Answers as
+    /// [`Shard::transaction`] does.
+    pub fn across(
+        self: &Arc<Self>,
+        watched: &[(u32, &[u8], KeyVersion)],
+        requests: &[Placed<'_>],
+        occasion: Occasion,
+        reply: &mut Reply<'_>,
+    ) -> Option<Vec<usize>> {
+        let needed = needed(watched, requests);
+        let mut held: BTreeMap<u32, Locked<'_>> = needed
+            .iter()
+            .map(|(number, needs)| (*number, self.database(*number).lock_for(needs, occasion)))
+            .collect();
+        held.values_mut().for_each(|locked| locked.execution = Execution::Alone);
+        let is_same = |(number, key, stamp): &(u32, &[u8], KeyVersion)| {
+            held.get(number).is_some_and(|locked| locked.stamp(key) == *stamp)
+        };
+        if !watched.iter().all(is_same) {
+            return None;
+        }
+        let start = reply.mark();
+        let mut ends = Vec::with_capacity(requests.len());
+        for Placed { request: (command, args), databases } in requests {
+            if !command.is_write() {
+                self.remember((command, *args), occasion);
+            }
+            let mut about: Vec<Locked<'_>> =
+                databases.iter().filter_map(|number| held.remove(number)).collect();
+            execute_across(command, &mut about, *args, reply);
+            about.first_mut().into_iter().for_each(|selected| note_misses(command, selected, *args));
+            held.extend(databases.iter().copied().zip(about));
+            ends.push(reply.mark() - start);
+        }
+        held.iter_mut().for_each(|(number, locked)| _ = self.database(*number).conclude(locked, occasion));
+        drop(held);
+        needed.keys().for_each(|number| self.database(*number).attend());
+        Some(ends)
+    }
+}
+
+/// The slots that are needed of each database.
+fn needed(watched: &[(u32, &[u8], KeyVersion)], requests: &[Placed<'_>]) -> BTreeMap<u32, Needs> {
+    let watched = watched.iter().map(|(number, key, _)| (*number, Needs::Slot(slot_of(key))));
+    let requests = requests.iter().flat_map(|Placed { request: (command, args), databases }| {
+        let needs = match needs(command, *args) {
+            // With slots of several databases held, a script must not lock further ones as it goes.
+            Ok(Needs::AtLeast(_)) => Needs::Everything,
+            needs => needs.unwrap_or(Needs::Nothing),
+        };
+        databases.iter().map(move |number| (*number, needs.clone()))
+    });
+    let mut needed = BTreeMap::new();
+    for (number, needs) in watched.chain(requests) {
+        let together = match needed.remove(&number) {
+            Some(others) => union(others, needs),
+            None => needs,
+        };
+        needed.insert(number, together);
+    }
+    needed
+}

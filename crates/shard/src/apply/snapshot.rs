@@ -1,0 +1,157 @@
+//! Snapshots of a shard: what its machine writes for others and for the next start, and takes in again.
+//!
+//! A snapshot is the log's clock, the entry that is not whole yet, what the shard knows of its slots, and the keyspace: cut
+//! between two entries and written while later ones are applied. Which entries those are is the machine's affair.
+
+use std::iter::once;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use slotcast_base::codec::take;
+use slotcast_base::time::Millis;
+use slotcast_keyspace::memory::discard::discard;
+use slotcast_keyspace::snapshot::Reader;
+use slotcast_keyspace::snapshot::ahead::Lost;
+use slotcast_keyspace::snapshot::cut::{MAX_CHUNK, cut};
+use slotcast_raft::machine::{Cut, CutLost, InstallError, MAX_SNAPSHOT_CHUNK, Staged, Stager};
+
+use crate::Shard;
+use crate::log::parts::Unfinished;
+use crate::migration::ownership::Ownership;
+
+/// What a snapshot's first chunk begins with: the form of all that follows.
+const FORMAT: u8 = 2;
+/// The same with an unfinished entry in front of the keys.
+const FORMAT_UNFINISHED: u8 = 3;
+/// The same with an unfinished entry, which may be none, and what the shard knows of its slots.
+const FORMAT_PARTIAL: u8 = 4;
+
+const _: () = assert!(MAX_CHUNK <= MAX_SNAPSHOT_CHUNK);
+
+/// Begins one; none: another is being written.
+pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
+    let cut = cut(&shard.keyspace)?.map(|chunk| chunk.map_err(|Lost(why)| CutLost(why)));
+    let Shard { stamp, history, ownership, .. } = shard;
+    let format = match (ownership.is_whole(), unfinished.bytes().is_empty()) {
+        (true, true) => FORMAT,
+        (true, false) => FORMAT_UNFINISHED,
+        (false, _) => FORMAT_PARTIAL,
+    };
+    let mut head = vec![format];
+    for part in [stamp.advance(0), history.lineage(), history.applied()] {
+        head.extend_from_slice(&part.to_le_bytes());
+    }
+    if format != FORMAT {
+        unfinished.put(&mut head);
+    }
+    if format == FORMAT_PARTIAL {
+        ownership.put(&mut head);
+    }
+    let begun = Bytes::copy_from_slice(unfinished.bytes());
+    let begun = (0..begun.len())
+        .step_by(MAX_CHUNK)
+        .map(move |at| Ok(begun.slice(at..begun.len().min(at + MAX_CHUNK))));
+    Some(Box::new(once(Ok(head.into())).chain(begun).chain(cut)))
+}
+
+/// Takes one in beside what the shard holds; `there`: where its machine has its unfinished entry.
+pub fn stager(shard: Arc<Shard>, there: Arc<Mutex<Unfinished>>) -> Stager {
+    Arc::new(move || {
+        let reader = Some(Reader::new(shard.keyspace.successor()));
+        let (shard, there, unfinished) = (shard.clone(), there.clone(), Unfinished::default());
+        let ownership = Ownership::default();
+        Box::new(StagedShard { shard, head: None, there, unfinished, missing: 0, ownership, reader })
+    })
+}
+
+/// What a snapshot begins with.
+#[derive(Clone, Copy)]
+struct Head {
+    /// The log's clock at the cut.
+    time: Millis,
+    /// The history it is a state of.
+    lineage: u64,
+    /// The last entry in it.
+    index: u64,
+}
+
+/// A snapshot of the shard on its way in.
+struct StagedShard {
+    shard: Arc<Shard>,
+    /// The first chunk.
+    head: Option<Head>,
+    /// Where the machine has its unfinished entry.
+    there: Arc<Mutex<Unfinished>>,
+    /// The snapshot's: the next chunks.
+    unfinished: Unfinished,
+    /// Bytes of it that are still to come.
+    missing: usize,
+    /// Which slots it serves.
+    ownership: Ownership,
+    /// The keys: the other chunks. Gone when it is installed.
+    reader: Option<Reader>,
+}
+
+impl StagedShard {
+    fn read(&mut self, chunk: &[u8]) -> Option<()> {
+        if self.missing > 0 {
+            self.missing = self.missing.checked_sub(chunk.len())?;
+            self.unfinished.restore(chunk);
+            return Some(());
+        }
+        if self.head.is_some() {
+            return self.reader.as_mut()?.take(chunk).ok();
+        }
+        let mut chunk = chunk;
+        let [format] = take(&mut chunk).ok()?;
+        if ![FORMAT, FORMAT_UNFINISHED, FORMAT_PARTIAL].contains(&format) {
+            return None;
+        }
+        let mut next = || take(&mut chunk).map(u64::from_le_bytes).ok();
+        self.head = Some(Head { time: next()?, lineage: next()?, index: next()? });
+        if format != FORMAT {
+            (self.unfinished, self.missing) = Unfinished::read(&mut chunk).ok()?;
+        }
+        if format == FORMAT_PARTIAL {
+            self.ownership = Ownership::read(&mut chunk).ok()?;
+        }
+        chunk.is_empty().then_some(())
+    }
+}
+
+impl Staged for StagedShard {
+    fn take(&mut self, chunk: &Bytes) -> Result<(), InstallError> {
+        self.read(chunk).ok_or_else(unfit)
+    }
+
+    fn install(mut self: Box<Self>) -> Result<(), InstallError> {
+        let Head { time, lineage, index } = self.head.ok_or_else(unfit)?;
+        let keyspace = self.reader.take().and_then(|reader| reader.finish().ok()).ok_or_else(unfit)?;
+        *self.there.lock() = std::mem::take(&mut self.unfinished);
+        self.shard.stamp.advance(time);
+        // What was noted of slots that leave doesn't go on here.
+        *self.shard.departure.lock() = None;
+        // Whoever reads asks before whether what has come is here, and behind it whether what has gone was.
+        self.shard.ownership.prepare(&self.ownership);
+        self.shard.keyspace.succeed_by(keyspace);
+        self.shard.ownership.restore(&self.ownership);
+        self.shard.history.begin(lineage);
+        self.shard.history.advance(index);
+        // Whoever remembers a key of the replaced state cannot know whether it changed.
+        self.shard.observer.replaced(lineage, index);
+        Ok(())
+    }
+}
+
+impl Drop for StagedShard {
+    fn drop(&mut self) {
+        if let Some(reader) = self.reader.take() {
+            discard(reader);
+        }
+    }
+}
+
+fn unfit() -> InstallError {
+    InstallError("it is no snapshot of a keyspace of this version".into())
+}

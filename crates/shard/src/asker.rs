@@ -1,0 +1,67 @@
+//! Who asks a shard for something, when, and what it is told.
+
+use slotcast_base::time::Millis;
+use slotcast_base::version::NEWEST;
+
+/// On whose behalf something executes. By default nobody's: upkeep, or a connection of another node.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Asker {
+    /// The connection, if it is one of this node's.
+    pub author: Option<u64>,
+    /// It wants to hear of changes of the keys that it reads here.
+    pub tracking: bool,
+    /// Its replies are to say as of when they are true (CLIENT STAMP).
+    pub stamped: bool,
+    /// Its reads don't count as uses of keys (CLIENT NO-TOUCH).
+    pub no_touch: bool,
+}
+
+/// When and for whom a unit executes.
+#[derive(Clone, Copy, Debug)]
+pub struct Occasion<'a> {
+    /// The log's time.
+    pub now: Millis,
+    /// Start of the unit's random sequence.
+    pub seed: u64,
+    /// Who asked.
+    pub asker: Asker,
+    /// What its scripts may call ([`permit`](slotcast_command::access::permit)).
+    pub permit: &'a [u8],
+    /// The log entry it is part of; none: it is a read, or runs without a log.
+    pub index: Option<u64>,
+    /// By the rules of which [version](slotcast_base::version): those that this entry's leader knew all nodes to know.
+    pub rules: u16,
+    /// Whether this node proposed the unit, or serves the read: no other announces the same.
+    pub here: bool,
+    /// A shard of this lineage has executed it, whose slot is on its way here: it changes the keys, and nobody hears of it
+    /// again.
+    pub repeated: Option<u64>,
+}
+
+impl Occasion<'_> {
+    /// Of what this node executes by itself, outside of any log.
+    #[inline]
+    pub fn local(now: Millis, seed: u64, asker: Asker) -> Self {
+        Self { now, seed, asker, permit: &[], index: None, rules: NEWEST, here: true, repeated: None }
+    }
+}
+
+/// What became of a piece.
+#[derive(Debug, PartialEq, Eq)]
+pub enum PieceReply {
+    /// Committed and applied.
+    Applied {
+        /// The replies, as bytes.
+        bytes: Vec<u8>,
+        /// Where each of a transaction's replies ends in `bytes` (empty for requests; `None`: aborted by WATCH).
+        transaction: Option<Option<Vec<usize>>>,
+        /// The entry's log index.
+        index: u64,
+        /// Requests that were refused since their slots had gone: where in `bytes` their replies belong, and the slot.
+        refused: Vec<(usize, u16)>,
+    },
+    /// It had waited for an element, and there was none for it: it goes on waiting.
+    Nothing,
+    /// Certainly not: this node doesn't lead the shard, or the slots have gone. It can be routed again.
+    NotLeader,
+}

@@ -1,0 +1,132 @@
+//! Asking those who wait for an element, when their turn has come ([`waiters`](crate::blocking::waiters) says whose it is).
+//!
+//! In a cluster their requests go into the log, ahead of the writes that wait; without one the thread that has brought the
+//! element executes them, before it goes on to its next request.
+
+use std::sync::Arc;
+
+use slotcast_command::error::CommandError;
+use slotcast_command::execute::execute;
+use slotcast_command::needs::needs;
+use slotcast_command::table;
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::reply::{Proto, Reply};
+use tokio::sync::oneshot;
+
+use crate::Shard;
+use crate::asker::{Asker, Occasion, PieceReply};
+use crate::blocking::waiters::Waiter;
+use crate::log::mailbox::ReturnAddress;
+use crate::log::piece::{Piece, PieceStep};
+use crate::log::proposal::put_request;
+
+impl Shard {
+    /// Joins the queues of the keys that a request waits for, and is asked at once if it is the first and there is
+    /// something. An error if one of them holds something else.
+    pub fn join(self: &Arc<Self>, waiter: &Arc<Waiter>) -> Result<(), CommandError> {
+        let (command, args) = waiter.request();
+        let needs = needs(command, args).map_err(|_| CommandError::text("ERR Invalid command specified"))?;
+        let locked = self.lock(&needs, self.stamp.now());
+        waiter.awaited.check(&locked)?;
+        self.waiters.enter(waiter);
+        waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
+        drop(locked);
+        self.attend();
+        Ok(())
+    }
+
+    /// Looks again whether there is something for a waiter, since the shard's leadership may have moved meanwhile.
+    pub fn look_for(&self, waiter: &Arc<Waiter>) {
+        let (command, args) = waiter.request();
+        if let Ok(needs) = needs(command, args) {
+            let locked = self.lock(&needs, self.stamp.now());
+            waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
+            drop(locked);
+            self.attend();
+        }
+    }
+
+    /// Asks those whose turn has come. Called with no slot locked.
+    #[inline]
+    pub fn attend(&self) {
+        if self.waiters.has_due() {
+            self.ask();
+        }
+    }
+
+    #[cold]
+    fn ask(&self) {
+        let Some(proposer) = self.proposer() else {
+            while let Some(waiter) = self.waiters.next() {
+                self.ask_here(&waiter);
+            }
+            return;
+        };
+        let (writes, reads): (Vec<_>, Vec<_>) =
+            std::iter::from_fn(|| self.waiters.next()).partition(|waiter| waiter.request().0.is_write());
+        reads.iter().for_each(|waiter| self.ask_here(waiter));
+        let asked = writes.into_iter().map(|waiter| {
+            let (reply, answer) = ReturnAddress::here();
+            waiter.ask(answer);
+            let mut units = Vec::new();
+            put_request(waiter.encoded(), &mut units);
+            let (asker, proto) = (waiter.asker, waiter.proto);
+            (Piece { asker, proto, steps: vec![PieceStep::Awaited(waiter)], reply }, units)
+        });
+        proposer.submit_first(asked.collect());
+    }
+
+    /// Without a log, or for a read: on the thread that has brought the element.
+    fn ask_here(&self, waiter: &Arc<Waiter>) {
+        let (now, seed) = (self.stamp.now(), self.stamp.seed());
+        let occasion = Occasion::local(now, seed, waiter.asker);
+        let mut bytes = Vec::new();
+        let is_served = self.serve(waiter, occasion, &mut Reply::new(&mut bytes, waiter.proto));
+        let (reply, answer) = oneshot::channel();
+        let (command, args) = waiter.request();
+        let has_gone = needs(command, args).is_ok_and(|needs| self.ownership.missing(&needs).is_some());
+        let _ = reply.send(match is_served {
+            _ if has_gone => PieceReply::NotLeader,
+            true => PieceReply::Applied { bytes, transaction: None, index: 0, refused: Vec::new() },
+            false => PieceReply::Nothing,
+        });
+        waiter.ask(answer);
+    }
+
+    /// Puts back what was taken out for somebody who has gone, ahead of all writes that wait unless it is long.
+    pub fn put_back(&self, request: &OwnedArgs) {
+        if let Some(proposer) = self.proposer() {
+            let mut units = Vec::new();
+            put_request(request.encoded(), &mut units);
+            return proposer.submit_upkeep(units);
+        }
+        let args = request.as_args();
+        if let Some(command) = table::row_of(args)
+            && let Ok(needs) = needs(command, args)
+        {
+            let (now, seed) = (self.stamp.now(), self.stamp.seed());
+            let occasion = Occasion::local(now, seed, Asker::default());
+            self.write((command, args), &needs, occasion, &mut Reply::new(&mut Vec::new(), Proto::Resp2));
+        }
+    }
+
+    /// Executes a waiter's request; false: there was nothing for it, and nothing is written.
+    pub fn serve(&self, waiter: &Arc<Waiter>, occasion: Occasion, reply: &mut Reply<'_>) -> bool {
+        let (command, args) = waiter.request();
+        let Ok(needs) = needs(command, args) else { return false };
+        let mut locked = self.lock_for(&needs, occasion);
+        let finds = waiter.finds(&locked);
+        self.waiters.answered(waiter, finds);
+        let mark = reply.mark();
+        if finds && !command.is_write() {
+            self.remember((command, args), occasion);
+        }
+        // Executed in any case, as on the other copies, which don't know who waits.
+        execute(command, &mut locked, args, reply);
+        if !finds {
+            reply.truncate(mark);
+        }
+        self.conclude(&mut locked, occasion);
+        finds
+    }
+}

@@ -1,0 +1,247 @@
+//! Requests that wait for an element: BLPOP and its kin, first come, first served.
+//!
+//! A key that is waited for has a queue, kept by the copy that leads and not replicated. When it gets elements, as many
+//! of its first waiters are *asked*: their requests are executed like anybody's, which in a cluster means through the log,
+//! ahead of what else waits there. They find an element or nothing, and never wait themselves; who finds nothing, since
+//! somebody was faster, keeps its place. Keys are looked at when somebody joins and whenever they change, which being
+//! served is too.
+//!
+//! Joining and changes happen under the locks of the keys' slots, so nobody joins unseen behind an element that has just
+//! come. It doesn't know connections: whoever waits leaves the queue by itself.
+
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+use slotcast_command::blocking::awaited::Awaited;
+use slotcast_command::spec::Command;
+use slotcast_keyspace::effect::Effect;
+use slotcast_keyspace::locked::Locked;
+use slotcast_tracking::filter::Filter;
+use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::reply::Proto;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::asker::{Asker, PieceReply};
+
+/// Of the filter, in bytes.
+const PLACES: usize = 4 << 10;
+
+/// About the bytes that a key takes of somebody who waits for it, without its name: its entry in the map, and its queues.
+const KEY_COST: usize = 200;
+
+/// Brings a waiter the answer to its request, each time it is asked.
+pub type Asks = mpsc::Receiver<oneshot::Receiver<PieceReply>>;
+
+/// A request that waits.
+pub struct Waiter {
+    command: &'static Command,
+    request: OwnedArgs,
+    /// Who waits.
+    pub asker: Asker,
+    /// How it is answered.
+    pub proto: Proto,
+    /// For what.
+    pub awaited: Awaited,
+    /// Changed with the queues locked.
+    is_asked: AtomicBool,
+    asks: mpsc::Sender<oneshot::Receiver<PieceReply>>,
+}
+
+impl std::fmt::Debug for Waiter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?}", self.request.as_args())
+    }
+}
+
+impl Waiter {
+    /// One that has not joined yet, and where its answers come.
+    pub fn new(
+        (command, args): (&'static Command, Args<'_>),
+        awaited: Awaited,
+        asker: Asker,
+        proto: Proto,
+    ) -> (Arc<Self>, Asks) {
+        let (asks, answers) = mpsc::channel(1);
+        let (request, is_asked) = (OwnedArgs::from(args), AtomicBool::new(false));
+        (Arc::new(Self { command, request, asker, proto, awaited, is_asked, asks }), answers)
+    }
+
+    /// Its request.
+    pub fn request(&self) -> (&'static Command, Args<'_>) {
+        (self.command, self.request.as_args())
+    }
+
+    /// Its request, encoded.
+    pub fn encoded(&self) -> &[u8] {
+        self.request.encoded()
+    }
+
+    /// About the memory that it takes, in the queues too. The names of its keys are there twice more.
+    pub fn memory(&self) -> usize {
+        self.request.heap_bytes() + 2 * self.encoded().len() + self.awaited.keys.len() * KEY_COST
+    }
+
+    /// Tells it where the answer to its request will come. There is room: it is asked once at a time.
+    pub fn ask(&self, answer: oneshot::Receiver<PieceReply>) {
+        let _ = self.asks.try_send(answer);
+    }
+
+    /// It has its answer: there is nothing left to wait for.
+    pub fn end(&self) {
+        self.is_asked.store(false, Relaxed);
+    }
+
+    /// Whether there is something for it.
+    pub fn finds(&self, locked: &Locked<'_>) -> bool {
+        self.awaited.keys.iter().any(|key| self.awaited.served_by(locked, key) > 0)
+    }
+}
+
+/// By key, and by what competes there: who wants a list's elements doesn't stand in the way of others.
+type Queues = HashMap<Box<[u8]>, Vec<VecDeque<Arc<Waiter>>>>;
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Waiters {
+    /// Who waits, once for each key.
+    count: AtomicUsize,
+    /// The keys.
+    filter: Filter<PLACES>,
+    hasher: foldhash::fast::RandomState,
+    queues: Mutex<Queues>,
+    /// Those whose turn has come.
+    due: Mutex<VecDeque<Arc<Waiter>>>,
+    has_due: AtomicBool,
+}
+
+impl Waiters {
+    /// Whether somebody may wait for this key. Takes no lock; asked with the key's slot locked.
+    #[inline]
+    pub fn may_want(&self, key: &[u8]) -> bool {
+        self.count.load(Relaxed) > 0 && self.filter.may_hold(self.hasher.hash_one(key))
+    }
+
+    /// Somebody joins the queues of its keys.
+    pub fn enter(&self, waiter: &Arc<Waiter>) {
+        let mut queues = self.queues.lock();
+        for key in &waiter.awaited.keys {
+            let queues = queues.entry_ref(&**key).or_default();
+            let same = |queue: &VecDeque<Arc<Waiter>>| {
+                queue.front().is_some_and(|first| first.awaited.queue == waiter.awaited.queue)
+            };
+            match queues.iter_mut().find(|queue| same(queue)) {
+                Some(queue) => queue.push_back(waiter.clone()),
+                None => queues.push(VecDeque::from([waiter.clone()])),
+            }
+            self.filter.enter(self.hasher.hash_one(&**key));
+            self.count.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Takes a waiter out of all queues, if it is there.
+    fn remove(&self, queues: &mut Queues, waiter: &Arc<Waiter>) {
+        for key in &waiter.awaited.keys {
+            let Some(of_key) = queues.get_mut(key) else { continue };
+            let place = of_key.iter().enumerate().find_map(|(at, queue)| {
+                Some((at, queue.iter().position(|other| Arc::ptr_eq(other, waiter))?))
+            });
+            let Some((at, place)) = place else { continue };
+            of_key[at].remove(place);
+            if of_key[at].is_empty() {
+                of_key.swap_remove(at);
+            }
+            if of_key.is_empty() {
+                queues.remove(key);
+            }
+            self.filter.leave(self.hasher.hash_one(&**key));
+            self.count.fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// A waiter gives up; false: it was asked just now, and its answer is on its way.
+    pub fn leave(&self, waiter: &Arc<Waiter>) -> bool {
+        let mut queues = self.queues.lock();
+        let leaves = !waiter.is_asked.load(Relaxed);
+        if leaves {
+            self.remove(&mut queues, waiter);
+        }
+        leaves
+    }
+
+    /// Nobody will take its answer any more.
+    pub fn forget(&self, waiter: &Arc<Waiter>) {
+        self.remove(&mut self.queues.lock(), waiter);
+    }
+
+    /// Its request is executed: it has what it wanted, or goes on waiting.
+    pub fn answered(&self, waiter: &Arc<Waiter>, is_served: bool) {
+        let mut queues = self.queues.lock();
+        if is_served {
+            // Until it has its answer it counts as asked: who gives up now must still take the element, and put it back.
+            self.remove(&mut queues, waiter);
+        } else {
+            waiter.is_asked.store(false, Relaxed);
+        }
+    }
+
+    /// A key has changed, or somebody has joined a queue there: as many of the first as it can serve are to be asked.
+    pub fn look(&self, locked: &Locked<'_>, key: &[u8]) {
+        let queues = self.queues.lock();
+        let mut asked = Vec::new();
+        for queue in queues.get(key).into_iter().flatten() {
+            // Each reads behind an id of its own, or all want the same.
+            let served = |waiter: &&Arc<Waiter>| waiter.awaited.served_by(locked, key);
+            let count = if queue.front().is_some_and(|first| first.awaited.queue.is_empty()) {
+                usize::MAX
+            } else {
+                queue.front().as_ref().map_or(0, served)
+            };
+            let first = queue.iter().take(count).filter(|waiter| count < usize::MAX || served(waiter) > 0);
+            // One that has not taken its last answer looks again when it does.
+            let first = first.filter(|waiter| waiter.asks.capacity() > 0);
+            asked.extend(first.filter(|waiter| !waiter.is_asked.swap(true, Relaxed)).cloned());
+        }
+        if !asked.is_empty() {
+            self.due.lock().extend(asked);
+            self.has_due.store(true, Relaxed);
+        }
+    }
+
+    /// What has changed, under the locks of the slots concerned.
+    #[inline]
+    pub fn observe(&self, locked: &Locked<'_>, effects: &[Effect]) {
+        if self.count.load(Relaxed) == 0 {
+            return;
+        }
+        for effect in effects {
+            match effect {
+                Effect::Key { key, .. } => self.look(locked, key),
+                // SWAPDB may have brought keys.
+                Effect::Flushed => self.keys().iter().for_each(|key| self.look(locked, key)),
+            }
+        }
+    }
+
+    /// The keys that are waited for.
+    fn keys(&self) -> Vec<Box<[u8]>> {
+        self.queues.lock().keys().cloned().collect()
+    }
+
+    /// Whether somebody's turn has come.
+    #[inline]
+    pub fn has_due(&self) -> bool {
+        self.has_due.load(Relaxed)
+    }
+
+    /// Takes out the next whose turn has come.
+    pub fn next(&self) -> Option<Arc<Waiter>> {
+        let mut due = self.due.lock();
+        let next = due.pop_front();
+        self.has_due.store(!due.is_empty(), Relaxed);
+        next
+    }
+}

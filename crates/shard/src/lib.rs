@@ -1,0 +1,125 @@
+//! A shard on this node: its keyspace, and how requests reach it.
+//!
+//! Reads run at once, on the thread that asks, under their slot's lock. Writes either run at once too (single-node
+//! mode) or become a [`log::proposal`] that the group's log orders and [`apply::machine`] applies, here and on every other
+//! copy, replying where the request came from. [`log::proposer`] gathers the writes of all connections into few entries;
+//! [`removal`] takes out what has expired or is evicted.
+//!
+//! A shard doesn't know connections, sessions, routing or tracking. Whoever wants to hear of effects gives it an
+//! [`observer::Observer`].
+//!
+//! A part of the slotcast server, without a stable API.
+
+pub mod across;
+pub mod apply;
+pub mod asker;
+pub mod blocking;
+mod history;
+pub mod log;
+pub mod migration;
+pub mod observer;
+mod removal;
+pub mod stamp;
+pub mod unit;
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwapOption, Guard};
+use parking_lot::Mutex;
+use slotcast_base::id::{GroupId, TransferId};
+use slotcast_base::time::{Clock, Millis};
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::databases::Databases;
+use slotcast_keyspace::effect::{Audience, Nobody};
+use slotcast_keyspace::locked::{Locked, Needs};
+use tokio::time::Instant;
+
+use crate::blocking::waiters::Waiters;
+use crate::history::History;
+use crate::log::proposer::Proposer;
+use crate::migration::departure::Departure;
+use crate::migration::ownership::Ownership;
+use crate::observer::Observer;
+use crate::stamp::Stamper;
+
+/// A shard's copy on this node.
+pub struct Shard {
+    /// Its group.
+    pub id: GroupId,
+    /// Its keys.
+    pub keyspace: Arc<Keyspace>,
+    /// Who hears of effects.
+    pub observer: Arc<dyn Observer>,
+    /// Where it stands.
+    pub history: Arc<History>,
+    /// Which slots it serves.
+    pub ownership: Ownership,
+    /// What is still to be brought over of slots that are about to leave it. Held while an entry is applied.
+    pub departure: Mutex<Option<Departure>>,
+    /// Its time and its seeds.
+    pub stamp: Arc<Stamper>,
+    /// How writes go through the group's log; none in single-node mode, and none yet while the group is starting.
+    proposer: ArcSwapOption<Proposer>,
+    /// The last transfer that has brought slots, and how many bytes.
+    pub arrived: Mutex<(TransferId, i64)>,
+    /// Who waits for elements of its keys.
+    pub waiters: Waiters,
+    /// A single node's further databases.
+    databases: Databases<Shard>,
+}
+
+impl Audience for Shard {
+    fn cares_for(&self, key: &[u8]) -> bool {
+        self.waiters.may_want(key) || self.observer.cares_for(key)
+    }
+}
+
+impl Shard {
+    /// A shard with an empty keyspace. `seed` starts its random choices.
+    pub fn new(id: GroupId, observer: Arc<dyn Observer>, clock: Clock, seed: u64) -> Self {
+        let keyspace = Arc::new(Keyspace::new());
+        Self {
+            id,
+            observer,
+            history: Arc::new(History::of(keyspace.lineage.clone())),
+            keyspace,
+            ownership: Ownership::default(),
+            departure: Mutex::default(),
+            stamp: Arc::new(Stamper::new(clock, seed)),
+            proposer: ArcSwapOption::empty(),
+            arrived: Mutex::default(),
+            waiters: Waiters::default(),
+            databases: Databases::default(),
+        }
+    }
+
+    /// The way through the log, if there is one.
+    pub fn proposer(&self) -> Option<Arc<Proposer>> {
+        self.proposer.load_full()
+    }
+
+    /// The same for a moment, without touching a counter that all threads share.
+    pub fn lend_proposer(&self) -> Guard<Option<Arc<Proposer>>> {
+        self.proposer.load()
+    }
+
+    /// Whether what was read here up to `now` is current, by the lease of its group.
+    pub fn is_leased(&self, now: Instant) -> bool {
+        self.proposer.load().as_ref().is_some_and(|proposer| proposer.lease().is_valid(now))
+    }
+
+    /// Attaches the way through the log.
+    pub fn attach(&self, proposer: Arc<Proposer>) {
+        self.proposer.store(Some(proposer));
+    }
+
+    /// The copy is given up. Its group knows the shard as the shard knows its group: neither would ever be freed.
+    pub fn detach(&self) {
+        self.proposer.store(None);
+    }
+
+    /// Locks slots for a read at `now`.
+    pub fn lock(&self, needs: &Needs, now: Millis) -> Locked<'_> {
+        Locked::new(&self.keyspace, needs, now, self.stamp.seed(), &Nobody)
+    }
+}

@@ -1,0 +1,8 @@
+//! The way of writes into a shard's log, and of their replies back to the connections.
+
+pub mod mailbox;
+mod pace;
+pub mod parts;
+pub mod piece;
+pub mod proposal;
+pub mod proposer;

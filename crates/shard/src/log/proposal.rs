@@ -1,0 +1,347 @@
+//! What a log entry of a shard holds, as bytes.
+//!
+//! ```text
+//! entry   = form u8 | leader's time u64 | seed u64 | unit*
+//! form    = 1 | 3 | 5                         by the rules of which version of nodes it executes: 1, 2, 3 (later ones have those of 3)
+//! unit    = 0 | length u32 | request          one request, the RESP bytes the client sent
+//!         | 1 | length u32 | transaction      what EXEC executes, with what WATCH demands
+//!         | 2 | length u32 | key*             remove these if they are past their deadline
+//!         | 3 | length u32 | key*             remove these: memory is short
+//!         | 4 | length u32 | after u64, u64   another history begins, if the one so far is `after`
+//!         | 5 | length u32 | transfer         slots come here (see `transfer`)
+//!         | 6 | length u32 | transfer         the same, where it must be on the disks before it counts
+//!         | 7 | length u32 | permit           what the scripts of the next unit may call (see `command/access/permit`)
+//!         | 8 | length u32 | (version u32 | key)*   as 3, but only those that still have this version
+//! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
+//! key     = length u32 | bytes
+//! ```
+//! One of more than a megabyte comes in [parts](crate::log::parts). An entry with a unit of kind 6 has a form of
+//! [`VITAL`] instead of 3 or 5, which means the same otherwise.
+//!
+//! All integers little-endian. Requests stay as they came: the leader copies bytes, a follower parses them with the
+//! parser that took them in. Decoding never panics and never reads past the end; an entry that doesn't decode was
+//! not written by this version, and the machine stops rather than diverge.
+
+use slotcast_base::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
+use slotcast_base::id::TransferId;
+use slotcast_base::time::Millis;
+use slotcast_base::version::{FIRST, understood};
+use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_raft::proposal::VITAL;
+
+use crate::migration::transfer::TransferStep;
+
+/// Of entries that all nodes know; 2 and 7 are those of [parts](crate::log::parts).
+const FORM_1: u8 = 1;
+const FORM_2: u8 = 3;
+const FORM_3: u8 = 5;
+const VITAL_2: u8 = VITAL[0];
+const VITAL_3: u8 = VITAL[1];
+const REQUEST: u8 = 0;
+const TRANSACTION: u8 = 1;
+const EXPIRE: u8 = 2;
+const EVICT: u8 = 3;
+const BEGIN_HISTORY: u8 = 4;
+const TRANSFER: u8 = 5;
+const VITAL_TRANSFER: u8 = 6;
+const PERMIT: u8 = 7;
+const EVICT_UNCHANGED: u8 = 8;
+/// Nodes know [`Unit::EvictUnchanged`] since this [version](slotcast_base::version).
+pub const EVICT_UNCHANGED_SINCE: u16 = 5;
+const HEADER: usize = 1 + 8 + 8;
+/// Bytes in front of a unit: its kind and its length.
+pub const UNIT_HEAD: usize = 1 + 4;
+
+/// One indivisible piece of an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unit<'a> {
+    /// One request's RESP bytes.
+    Request(&'a [u8]),
+    /// A transaction.
+    Transaction {
+        /// Keys, and the state they must have.
+        watched: Vec<(&'a [u8], KeyVersion)>,
+        /// The requests' RESP bytes.
+        requests: Vec<&'a [u8]>,
+    },
+    /// Keys to remove if they are past their deadline, or of which to remove the elements that are.
+    Expire(Vec<&'a [u8]>),
+    /// Keys to remove.
+    Evict(Vec<&'a [u8]>),
+    /// Keys to remove if they still have these versions: a write may have overtaken the choice.
+    EvictUnchanged(Vec<(&'a [u8], u32)>),
+    /// Another history begins (see [`History`](crate::history::History)).
+    BeginHistory {
+        /// The lineage so far; another one: nothing happens, the proposal came twice.
+        after: u64,
+        /// The lineage from here on.
+        lineage: u64,
+    },
+    /// Slots come or go: a [`TransferStep`] of a transfer.
+    Transfer(&'a [u8]),
+    /// What the scripts of the next unit may call.
+    Permit(&'a [u8]),
+}
+
+/// The start of an entry. `rules`: the [version](slotcast_base::version) that all nodes know.
+pub fn begin(rules: u16, time: Millis, seed: u64, out: &mut Vec<u8>) {
+    out.push(match rules {
+        ..=FIRST => FORM_1,
+        2 => FORM_2,
+        _ => FORM_3,
+    });
+    out.extend_from_slice(&time.to_le_bytes());
+    out.extend_from_slice(&seed.to_le_bytes());
+}
+
+/// Appends a request.
+pub fn put_request(request: &[u8], out: &mut Vec<u8>) {
+    out.push(REQUEST);
+    put_bytes(out, request);
+}
+
+/// Appends what the scripts of the next unit may call, unless that is everything.
+#[inline]
+pub fn put_permit(permit: &[u8], out: &mut Vec<u8>) {
+    if !permit.is_empty() {
+        out.push(PERMIT);
+        put_bytes(out, permit);
+    }
+}
+
+/// Appends a transaction.
+pub fn put_transaction<'a>(
+    watched: impl ExactSizeIterator<Item = (&'a [u8], KeyVersion)>,
+    requests: impl ExactSizeIterator<Item = &'a [u8]>,
+    out: &mut Vec<u8>,
+) {
+    put_unit(TRANSACTION, out, |out| {
+        put_u32(out, watched.len() as u32);
+        for (key, stamp) in watched {
+            let (kind, version) = match stamp {
+                KeyVersion::Absent(version) => (0, version),
+                KeyVersion::Present(version) => (1, version),
+            };
+            out.push(kind);
+            put_u32(out, version);
+            put_bytes(out, key);
+        }
+        put_u32(out, requests.len() as u32);
+        requests.for_each(|request| put_bytes(out, request));
+    });
+}
+
+/// Appends keys to remove if they are past their deadline.
+pub fn put_expire<K: AsRef<[u8]>>(keys: &[K], out: &mut Vec<u8>) {
+    put_unit(EXPIRE, out, |out| keys.iter().for_each(|key| put_bytes(out, key.as_ref())));
+}
+
+/// Appends keys to remove.
+pub fn put_evict<K: AsRef<[u8]>>(keys: &[K], out: &mut Vec<u8>) {
+    put_unit(EVICT, out, |out| keys.iter().for_each(|key| put_bytes(out, key.as_ref())));
+}
+
+/// Appends keys to remove if they still have these versions.
+pub fn put_evict_unchanged<'a>(keys: impl Iterator<Item = (&'a [u8], u32)>, out: &mut Vec<u8>) {
+    put_unit(EVICT_UNCHANGED, out, |out| {
+        for (key, version) in keys {
+            put_u32(out, version);
+            put_bytes(out, key);
+        }
+    });
+}
+
+/// Appends a step of a transfer.
+pub fn put_transfer(id: TransferId, step: &TransferStep<'_>, out: &mut Vec<u8>) {
+    put_unit(if step.is_vital() { VITAL_TRANSFER } else { TRANSFER }, out, |out| step.put(id, out));
+}
+
+/// Appends a unit as it was read.
+pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
+    match unit {
+        Unit::Request(request) => put_request(request, out),
+        Unit::Transaction { watched, requests } => {
+            put_transaction(watched.iter().copied(), requests.iter().copied(), out);
+        }
+        Unit::Permit(permit) => put_permit(permit, out),
+        Unit::Expire(keys) => put_expire(keys, out),
+        Unit::Evict(keys) => put_evict(keys, out),
+        Unit::EvictUnchanged(keys) => put_evict_unchanged(keys.iter().copied(), out),
+        Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
+        Unit::Transfer(step) => put_unit(VITAL_TRANSFER, out, |out| out.extend_from_slice(step)),
+    }
+}
+
+/// Makes an entry one that counts only when it is on the disks of a quorum, if some units that go into it need that.
+pub fn mark(entry: &mut [u8], units: &[u8]) {
+    if let (Some(form), Some(&VITAL_TRANSFER)) = (entry.first_mut(), units.first()) {
+        *form = if matches!(*form, FORM_3 | VITAL_3) { VITAL_3 } else { VITAL_2 };
+    }
+}
+
+/// Appends the beginning of a history.
+pub fn put_begin_history(after: u64, lineage: u64, out: &mut Vec<u8>) {
+    put_unit(BEGIN_HISTORY, out, |out| {
+        [after, lineage].iter().for_each(|part| out.extend_from_slice(&part.to_le_bytes()));
+    });
+}
+
+/// The version by whose rules an entry executes, its time, seed and units.
+pub fn decode(entry: &[u8]) -> Result<(u16, Millis, u64, Units<'_>), Malformed> {
+    let mut from = entry;
+    let rules = match take(&mut from)? {
+        [FORM_1] => FIRST,
+        [FORM_2 | VITAL_2] if understood() >= 2 => 2,
+        [FORM_3 | VITAL_3] if understood() >= 3 => 3,
+        _ => return Err(Malformed),
+    };
+    let (time, seed) = (u64::from_le_bytes(take(&mut from)?), u64::from_le_bytes(take(&mut from)?));
+    Ok((rules, time, seed, Units(from)))
+}
+
+/// Bytes an entry takes before its first unit.
+pub const fn header_len() -> usize {
+    HEADER
+}
+
+/// The units of an entry, in order.
+#[derive(Default)]
+pub struct Units<'a>(&'a [u8]);
+
+impl Units<'_> {
+    /// Whether no unit is left.
+    pub fn is_done(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl<'a> Iterator for Units<'a> {
+    type Item = Result<Unit<'a>, Malformed>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        (!self.0.is_empty()).then(|| {
+            let unit = read_unit(&mut self.0);
+            if unit.is_err() {
+                self.0 = &[];
+            }
+            unit
+        })
+    }
+}
+
+fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
+    let [kind] = take(from)?;
+    let mut body = read_bytes(from)?;
+    match kind {
+        REQUEST => Ok(Unit::Request(body)),
+        TRANSACTION => {
+            let mut watched = Vec::new();
+            for _ in 0..read_u32(&mut body)? {
+                let [kind] = take(&mut body)?;
+                let version = read_u32(&mut body)?;
+                let stamp =
+                    if kind == 0 { KeyVersion::Absent(version) } else { KeyVersion::Present(version) };
+                watched.push((read_bytes(&mut body)?, stamp));
+            }
+            let mut requests = Vec::new();
+            for _ in 0..read_u32(&mut body)? {
+                requests.push(read_bytes(&mut body)?);
+            }
+            Ok(Unit::Transaction { watched, requests })
+        }
+        PERMIT => Ok(Unit::Permit(body)),
+        EXPIRE => read_keys(body).map(Unit::Expire),
+        EVICT => read_keys(body).map(Unit::Evict),
+        EVICT_UNCHANGED if understood() >= EVICT_UNCHANGED_SINCE => {
+            let mut keys = Vec::new();
+            while !body.is_empty() {
+                let version = read_u32(&mut body)?;
+                keys.push((read_bytes(&mut body)?, version));
+            }
+            Ok(Unit::EvictUnchanged(keys))
+        }
+        BEGIN_HISTORY => {
+            let mut next = || take(&mut body).map(u64::from_le_bytes);
+            Ok(Unit::BeginHistory { after: next()?, lineage: next()? })
+        }
+        TRANSFER | VITAL_TRANSFER => Ok(Unit::Transfer(body)),
+        _ => Err(Malformed),
+    }
+}
+
+fn read_keys(mut body: &[u8]) -> Result<Vec<&[u8]>, Malformed> {
+    let mut keys = Vec::new();
+    while !body.is_empty() {
+        keys.push(read_bytes(&mut body)?);
+    }
+    Ok(keys)
+}
+
+fn put_unit(kind: u8, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
+    out.push(kind);
+    let at = out.len();
+    put_u32(out, 0);
+    body(out);
+    let len = (out.len() - at - 4) as u32;
+    out[at..at + 4].copy_from_slice(&len.to_le_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn an_entry_decodes_to_what_went_in() {
+        let mut entry = Vec::new();
+        begin(2, 12, 34, &mut entry);
+        assert_eq!(entry.len(), header_len());
+        put_evict(&[Box::from(*b"old")], &mut entry);
+        put_evict_unchanged([(&b"cold"[..], 9)].into_iter(), &mut entry);
+        put_expire::<&[u8]>(&[], &mut entry);
+        put_begin_history(0, u64::MAX / 2, &mut entry);
+        put_request(b"*1\r\n$4\r\nPING\r\n", &mut entry);
+        let watched = [(&b"w"[..], KeyVersion::Absent(7))];
+        put_transaction(watched.into_iter(), [&b"a"[..], b"b"].into_iter(), &mut entry);
+        let (rules, time, seed, units) = decode(&entry).unwrap();
+        assert_eq!((rules, time, seed), (2, 12, 34));
+        let units: Vec<_> = units.collect::<Result<_, _>>().unwrap();
+        assert_eq!(
+            units,
+            [
+                Unit::Evict(vec![b"old"]),
+                Unit::EvictUnchanged(vec![(b"cold", 9)]),
+                Unit::Expire(vec![]),
+                Unit::BeginHistory { after: 0, lineage: u64::MAX / 2 },
+                Unit::Request(b"*1\r\n$4\r\nPING\r\n"),
+                Unit::Transaction {
+                    watched: vec![(b"w", KeyVersion::Absent(7))],
+                    requests: vec![b"a", b"b"]
+                },
+            ]
+        );
+    }
+
+    /// A script may call only what its entry's rules know.
+    #[test]
+    fn the_newest_form_has_rules_that_know_every_command() {
+        let mut entry = Vec::new();
+        begin(slotcast_base::version::NEWEST, 1, 1, &mut entry);
+        let (rules, ..) = decode(&entry).unwrap();
+        let mut rows = slotcast_command::table::rows().flat_map(|row| row.subcommands.iter().chain([row]));
+        assert!(rows.all(|row| row.version <= rules), "a new command needs a new form");
+    }
+
+    proptest! {
+        #[test]
+        fn nonsense_is_refused(mut bytes: Vec<u8>, versioned: bool) {
+            if versioned && !bytes.is_empty() {
+                bytes[0] = FORM_1;
+            }
+            if let Ok((.., units)) = decode(&bytes) {
+                let _ = units.collect::<Result<Vec<_>, _>>();
+            }
+        }
+    }
+}

@@ -1,0 +1,360 @@
+//! Gathers the writes of all connections into few log entries.
+//!
+//! When the next one leaves is [`crate::log::pace`]'s decision. Whoever submits, or the raft thread when an entry comes
+//! back, does the work; [`remind`] only looks after pieces that wait when neither happens.
+//!
+//! What is too long for an entry goes in parts ([`crate::log::parts`]) with others' entries between them, so that nobody
+//! waits for all of it.
+//!
+//! Every connection has at most one piece under way, so what waits here is bounded by the connections' query
+//! buffers.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use slotcast_base::time::Millis;
+use slotcast_raft::group::Group;
+use slotcast_raft::machine::Local;
+use slotcast_raft::proposal::{Outcome, Proposal};
+use slotcast_raft::reads::lease::Lease;
+use slotcast_topology::view::View;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep};
+
+use crate::asker::{Asker, PieceReply};
+use crate::history::History;
+use crate::log::mailbox::{ReturnAddress, send_all};
+use crate::log::pace::Pace;
+use crate::log::parts::{self, PART_BYTES};
+use crate::log::piece::{Piece, PieceStep, Pieces};
+use crate::log::proposal;
+use crate::stamp::Stamper;
+
+/// Parts of a long piece on their way at once.
+const PARTS_IN_FLIGHT: usize = 3;
+/// How often the reminder looks while something waits: tokio's timers know no less.
+const LOOK: Duration = Duration::from_millis(1);
+/// Bytes of an entry, unless a single piece is larger.
+pub const ENTRY_BYTES: usize = 256 << 10;
+/// Units of an entry, unless a single piece has more.
+pub const ENTRY_UNITS: usize = 4096;
+
+/// See the module's documentation.
+pub struct Proposer {
+    group: Group,
+    lease: Lease,
+    stamp: Arc<Stamper>,
+    history: Arc<History>,
+    /// Says which version all nodes know.
+    view: Arc<ArcSwap<View>>,
+    queue: Mutex<Queue>,
+    reminder: Arc<Notify>,
+}
+
+struct Queue {
+    waiting: VecDeque<(Piece, Vec<u8>)>,
+    pace: Pace,
+    /// The reminder looks after what waits.
+    is_watched: bool,
+    /// Pieces too long for an entry.
+    long: VecDeque<Long>,
+    /// Whether the last entry was a part of one.
+    was_part: bool,
+    /// Entries under way that left because of a long piece.
+    for_parts: usize,
+    /// Somebody proposes what it has taken out; it looks again afterwards. Parts must not overtake each other.
+    is_proposing: bool,
+}
+
+/// A piece that goes in parts, and those that are still to be proposed.
+struct Long {
+    piece: Piece,
+    parts: VecDeque<Vec<u8>>,
+}
+
+impl Queue {
+    /// When the next entry may leave; `None`: when one is back.
+    fn due(&self, now: Instant) -> Option<Instant> {
+        match self.waiting.len() {
+            _ if self.may_send_part() => Some(now),
+            0 => None,
+            waiting => self.pace.due(waiting),
+        }
+    }
+
+    fn may_send_part(&self) -> bool {
+        !self.long.is_empty() && self.for_parts < PARTS_IN_FLIGHT
+    }
+
+    /// The next part of a long piece; the piece itself comes with the last one. `None`: there is none, or it is the turn of
+    /// the others, who get every second entry.
+    fn next_part(&mut self) -> Option<(Vec<u8>, Option<Piece>)> {
+        self.was_part = !self.long.is_empty() && (!self.was_part || self.waiting.is_empty());
+        let long = self.long.front_mut().filter(|_| self.was_part)?;
+        let part = long.parts.pop_front()?;
+        let is_last = long.parts.is_empty();
+        Some((part, if is_last { self.long.pop_front().map(|long| long.piece) } else { None }))
+    }
+}
+
+impl Proposer {
+    /// A proposer for the shard, through its group.
+    pub fn new(
+        group: Group,
+        stamp: Arc<Stamper>,
+        history: Arc<History>,
+        view: Arc<ArcSwap<View>>,
+    ) -> Arc<Self> {
+        let queue = Mutex::new(Queue {
+            waiting: VecDeque::new(),
+            pace: Pace::new(Instant::now()),
+            is_watched: false,
+            long: VecDeque::new(),
+            was_part: false,
+            for_parts: 0,
+            is_proposing: false,
+        });
+        let reminder = Arc::new(Notify::new());
+        let this = Arc::new(Self {
+            lease: group.lease(),
+            group,
+            stamp,
+            history,
+            view,
+            queue,
+            reminder: reminder.clone(),
+        });
+        tokio::spawn(remind(Arc::downgrade(&this), reminder));
+        this
+    }
+
+    /// Until when reads of this shard are current (see `raft::reads::lease`).
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// The group.
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+
+    /// The [version](slotcast_base::version) that all nodes know.
+    pub fn version(&self) -> u16 {
+        self.view.load().topology.version
+    }
+
+    /// Takes a piece and the bytes of its logged units (see `proposal`); in parts, if it is long.
+    pub fn submit(self: &Arc<Self>, piece: Piece, units: Vec<u8>) {
+        #[cfg(feature = "broken")]
+        let piece = acknowledged_early(piece, &units);
+        match self.is_long(&units) {
+            true => self.queue_long(piece, units),
+            false => self.queue.lock().waiting.push_back((piece, units)),
+        }
+        self.propose_waiting();
+    }
+
+    /// Takes a unit that nobody waits for, as [`Proposer::submit_first`] does.
+    pub fn submit_upkeep(self: &Arc<Self>, unit: Vec<u8>) {
+        self.submit_first(vec![(unasked(), unit)]);
+    }
+
+    /// The same for so many units; the answer says when they are applied, or will not be.
+    pub fn submit_awaited(self: &Arc<Self>, count: usize, units: Vec<u8>) -> oneshot::Receiver<PieceReply> {
+        let (reply, answer) = ReturnAddress::here();
+        let steps = (0..count).map(|_| PieceStep::Logged).collect();
+        self.submit_first(vec![(Piece { steps, reply, ..unasked() }, units)]);
+        answer
+    }
+
+    /// Takes pieces with a unit each, in front of the writes that wait. Long ones go in parts, behind other long ones.
+    pub fn submit_first(self: &Arc<Self>, mut pieces: Vec<(Piece, Vec<u8>)>) {
+        let long = pieces.extract_if(.., |(_, units)| self.is_long(units));
+        long.for_each(|(piece, units)| self.queue_long(piece, units));
+        let mut queue = self.queue.lock();
+        pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
+        drop(queue);
+        self.propose_waiting();
+    }
+
+    /// Whether units go in parts. While some nodes know none they go whole, however long they are.
+    fn is_long(&self, units: &[u8]) -> bool {
+        units.len() > PART_BYTES && self.version() >= parts::SINCE
+    }
+
+    fn queue_long(&self, piece: Piece, units: Vec<u8>) {
+        if units.len() > parts::MAX_BYTES {
+            return refuse([piece]);
+        }
+        let parts = parts::cut(self.version(), &units);
+        drop(units);
+        self.queue.lock().long.push_back(Long { piece, parts });
+    }
+
+    /// Has a history begin, unless there is one when it comes to it.
+    pub fn begin_history(self: &Arc<Self>) {
+        self.submit_upkeep(self.beginning());
+    }
+
+    fn beginning(&self) -> Vec<u8> {
+        let mut units = Vec::new();
+        proposal::put_begin_history(0, self.stamp.seed() >> 1 | 1, &mut units);
+        units
+    }
+
+    fn propose_waiting(self: &Arc<Self>) {
+        loop {
+            let mut queue = self.queue.lock();
+            if queue.is_proposing {
+                return;
+            }
+            let now = Instant::now();
+            if queue.due(now).is_none_or(|due| due > now) {
+                if !queue.is_watched && !queue.waiting.is_empty() {
+                    queue.is_watched = true;
+                    self.reminder.notify_one();
+                }
+                return;
+            }
+            let part_fits = queue.may_send_part();
+            queue.for_parts += usize::from(part_fits);
+            queue.pace.leaves(now);
+            let has_history = self.history.lineage() != 0;
+            if !has_history {
+                // No write is without a place in a history; the first such entry begins it, in the others it does nothing. Long
+                // pieces wait for that.
+                queue.waiting.push_front((unasked(), self.beginning()));
+            }
+            let time = self.stamp.departs();
+            let part = if part_fits && has_history { queue.next_part() } else { None };
+            let (pieces, bytes) = match part {
+                Some((mut part, piece)) => {
+                    parts::stamp(&mut part, time, self.stamp.seed());
+                    (Vec::from_iter(piece), part)
+                }
+                // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
+                None => self.gather(&mut queue.waiting, if has_history { 1 } else { 2 }, time),
+            };
+            queue.is_proposing = true;
+            drop(queue);
+            self.propose(pieces, bytes, time, part_fits);
+            self.queue.lock().is_proposing = false;
+        }
+    }
+
+    /// Takes the pieces that fit into an entry, and `least` of them in any case.
+    fn gather(
+        &self,
+        waiting: &mut VecDeque<(Piece, Vec<u8>)>,
+        least: usize,
+        time: Millis,
+    ) -> (Vec<Piece>, Vec<u8>) {
+        let (mut units, mut len) = (0, proposal::header_len());
+        let fitting = waiting.iter().take_while(|(piece, more)| {
+            units += piece.steps.len();
+            len += more.len();
+            len <= ENTRY_BYTES && units <= ENTRY_UNITS
+        });
+        let fitting = fitting.count().max(least).min(waiting.len());
+        // Of exactly the size it needs: what is left over would be kept, and cleared by the kernel, for each entry.
+        let len = waiting.iter().take(fitting).map(|(_, units)| units.len()).sum::<usize>();
+        let mut bytes = Vec::with_capacity(proposal::header_len() + len);
+        proposal::begin(self.version(), time, self.stamp.seed(), &mut bytes);
+        let pieces = waiting.drain(..fitting).map(|(piece, units)| {
+            bytes.extend_from_slice(&units);
+            proposal::mark(&mut bytes, &units);
+            piece
+        });
+        (pieces.collect(), bytes)
+    }
+
+    fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: Millis, for_part: bool) {
+        let (more_follows, count) = (pieces.is_empty() || self.history.lineage() == 0, pieces.len());
+        let pieces: Arc<Pieces> = Arc::new(Mutex::new(pieces));
+        let local: Local = pieces.clone();
+        let this = self.clone();
+        let done = move |outcome| {
+            match outcome {
+                Outcome::NotLeader { .. } => {
+                    refuse(std::mem::take(&mut *pieces.lock()));
+                    this.refuse_long();
+                }
+                // With a part missing, or the history, nothing of a long piece is ever executed.
+                Outcome::Unknown if more_follows => this.refuse_long(),
+                // Applied: the machine has replied. Unknown: it still may; if the log drops the entry the reply's
+                // sender is dropped with it, and the connection learns that nobody knows.
+                Outcome::Applied { .. } | Outcome::Unknown => {}
+            }
+            this.stamp.arrived(time);
+            let mut queue = this.queue.lock();
+            let waiting = queue.waiting.len();
+            queue.for_parts -= usize::from(for_part);
+            queue.pace.returns(count, waiting, Instant::now());
+            drop(queue);
+            this.propose_waiting();
+        };
+        self.group.propose(Proposal { bytes: Bytes::from(bytes), local: Some(local) }, Box::new(done));
+    }
+
+    /// Nothing was done for the long pieces whose last part was not proposed: what is in the log of them is given up.
+    fn refuse_long(&self) {
+        let long = std::mem::take(&mut self.queue.lock().long);
+        refuse(long.into_iter().map(|long| long.piece));
+    }
+}
+
+/// Looks after pieces that wait while nobody submits and no entry comes back.
+async fn remind(proposer: Weak<Proposer>, reminder: Arc<Notify>) {
+    loop {
+        reminder.notified().await;
+        loop {
+            sleep(LOOK).await;
+            let Some(proposer) = proposer.upgrade() else { return };
+            proposer.propose_waiting();
+            let mut queue = proposer.queue.lock();
+            queue.is_watched = !queue.waiting.is_empty();
+            if !queue.is_watched {
+                break;
+            }
+        }
+    }
+}
+
+impl Drop for Proposer {
+    fn drop(&mut self) {
+        self.reminder.notify_one();
+    }
+}
+
+/// Tells connections that nothing was done for them here.
+pub fn refuse(pieces: impl IntoIterator<Item = Piece>) {
+    send_all(pieces.into_iter().map(|piece| (piece.reply, PieceReply::NotLeader)));
+}
+
+/// A piece of one unit that nobody has asked for.
+fn unasked() -> Piece {
+    let (reply, _) = ReturnAddress::here();
+    let steps = vec![PieceStep::Logged];
+    let proto = slotcast_wire::reply::Proto::Resp2;
+    Piece { asker: Asker::default(), proto, steps, reply }
+}
+
+/// Breaks the rule that a write is acknowledged when a quorum has it: a lone SET is answered at once.
+#[cfg(feature = "broken")]
+fn acknowledged_early(piece: Piece, units: &[u8]) -> Piece {
+    let is_set = units.windows(7).any(|bytes| bytes == b"\r\nSET\r\n");
+    if !is_set
+        || piece.steps.len() > 1
+        || !slotcast_base::broken::breaks(slotcast_base::broken::Rule::AcknowledgedEarly)
+    {
+        return piece;
+    }
+    let early =
+        PieceReply::Applied { bytes: b"+OK\r\n".to_vec(), transaction: None, index: 0, refused: Vec::new() };
+    piece.reply.send(early);
+    Piece { reply: ReturnAddress::here().0, ..piece }
+}

@@ -1,0 +1,300 @@
+//! What the machine does when its log says that slots come or go.
+
+use slotcast_base::codec::Malformed;
+use slotcast_base::id::TransferId;
+use slotcast_command::needs::needs as needs_of;
+use slotcast_keyspace::locked::Needs;
+use slotcast_raft::machine::TooNew;
+use slotcast_wire::reply::{Proto, Reply};
+
+use crate::Shard;
+use crate::apply::lookahead::Lookahead;
+use crate::apply::machine::{Entry, ShardMachine};
+use crate::asker::{Asker, Occasion};
+use crate::log::proposal;
+use crate::migration::departure::sweeps;
+use crate::migration::transfer::{Piece, TransferStep, read_step};
+use crate::unit::Resolved;
+
+impl Shard {
+    /// Whether the log's next unit is refused, and for which slot: one that it needs has gone, or is not here yet. What
+    /// removes all keys waits until it is known whose frozen slots are, and has those not come that are on their way here:
+    /// it was said to their giver too, or will be.
+    pub(crate) fn refused(&self, requests: &[Resolved<'_>], occasion: Occasion) -> Option<u16> {
+        if occasion.repeated.is_some() || !self.ownership.is_partial() {
+            return None;
+        }
+        if sweeps(requests) {
+            if self.ownership.giving().is_some() {
+                return Some(0);
+            }
+            if let Some(id) = self.ownership.taking() {
+                self.refuse_transfer(id);
+            }
+        }
+        let each = requests.iter().filter_map(|(command, args)| needs_of(command, *args).ok());
+        each.map(Needs::closed).find_map(|needs| self.ownership.missing(&needs))
+    }
+
+    /// Drops what a transfer has brought so far.
+    fn refuse_transfer(&self, id: TransferId) {
+        self.keyspace.vacate(self.ownership.refuse(id).iter());
+        let mut arrived = self.arrived.lock();
+        if arrived.0 == id {
+            arrived.1 = 0;
+        }
+    }
+}
+
+impl ShardMachine {
+    /// Does what the log says of a transfer.
+    pub(crate) fn transfer(&self, entry: &mut Entry<'_>, step: &[u8]) {
+        let Shard { ownership, keyspace, observer, stamp, .. } = &*self.shard;
+        let Ok((id, step)) = read_step(step) else {
+            return entry.stop_at("an unknown step of a transfer of slots".into());
+        };
+        match step {
+            TransferStep::Freeze(slots) => {
+                let (is_frozen, staged) = ownership.freeze(id, &slots);
+                keyspace.vacate(staged.iter());
+                if is_frozen {
+                    observer.moved(entry.index, &slots);
+                }
+            }
+            TransferStep::Thaw => ownership.thaw(id),
+            TransferStep::Release => keyspace.vacate(ownership.release(id).iter()),
+            TransferStep::Take { number, pieces } => drop(self.take(entry, (id, number), pieces)),
+            TransferStep::Adopt { number, clock, pieces } => {
+                if self.take(entry, (id, number), pieces) {
+                    stamp.advance(clock);
+                    observer.moved(entry.index, &ownership.adopt(id));
+                }
+            }
+            TransferStep::Refuse => self.shard.refuse_transfer(id),
+        }
+    }
+
+    /// Takes pieces, if they are the next of their transfer. What cannot be done as the giver did it ends the transfer.
+    fn take(&self, entry: &mut Entry<'_>, (id, number): (TransferId, u32), mut pieces: &[u8]) -> bool {
+        let Shard { ownership, keyspace, arrived, .. } = &*self.shard;
+        let Some(staged) = ownership.join(id, number) else { return false };
+        keyspace.vacate(staged.iter());
+        let before = keyspace.usage().bytes - if number == 0 { 0 } else { arrived.lock().1 };
+        while !pieces.is_empty() {
+            match self.take_one(entry.index, &mut pieces) {
+                Ok(Ok(())) => *arrived.lock() = (id, keyspace.usage().bytes - before),
+                Ok(Err(Malformed)) => {
+                    self.shard.refuse_transfer(id);
+                    return false;
+                }
+                Err(TooNew(what)) => {
+                    entry.stop_at(what);
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    fn take_one(&self, index: u64, pieces: &mut &[u8]) -> Result<Result<(), Malformed>, TooNew> {
+        let Shard { ownership, keyspace, .. } = &*self.shard;
+        match Piece::read(pieces) {
+            Ok(Piece::Slot(slot, items)) if ownership.stage(slot) => Ok(keyspace.stage(slot, items)),
+            Ok(Piece::Entry { slot, version, lineage, entry }) if ownership.is_staged(slot) => {
+                self.repeat(index, lineage, entry)?;
+                let is_same = version == 0 || keyspace.version(slot) == version;
+                Ok(is_same.then_some(()).ok_or(Malformed))
+            }
+            Ok(Piece::Function(_, name, sha)) => {
+                let library = keyspace.libraries.find(name);
+                let is_same = library.as_ref().map_or("", |(library, _)| &library.sha).as_bytes() == sha;
+                Ok(is_same.then_some(()).ok_or(Malformed))
+            }
+            _ => Ok(Err(Malformed)),
+        }
+    }
+
+    /// Executes what another shard has executed, as that did.
+    fn repeat(&self, index: u64, lineage: u64, entry: &[u8]) -> Result<(), TooNew> {
+        let Ok((rules, now, seed, units)) = proposal::decode(entry) else {
+            return Err(TooNew("an unknown form of entries".into()));
+        };
+        let units = Lookahead::new(units, Vec::new());
+        let mut entry = Entry { index, rules, now, seed, repeated: Some(lineage), ..Entry::new(units) };
+        let mut nowhere = Vec::new();
+        while !entry.units.is_done() {
+            self.unit(&mut entry, Asker::default(), &mut Reply::new(&mut nowhere, Proto::Resp2));
+        }
+        entry.unknown.map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use slotcast_base::id::GroupId;
+    use slotcast_base::time::{Clock, Millis};
+    use slotcast_base::version::NEWEST;
+    use slotcast_keyspace::effect::Nobody;
+    use slotcast_keyspace::snapshot::digest;
+    use slotcast_raft::machine::Machine;
+    use slotcast_wire::args::OwnedArgs;
+    use slotcast_wire::slot::slot_of;
+
+    use super::*;
+    use crate::migration::departure::Departure;
+    use crate::migration::ownership::TransferState;
+
+    const ID: TransferId = TransferId { migration: 1, term: 1, turn: 1 };
+
+    /// A copy of a shard.
+    struct Copy {
+        machine: ShardMachine,
+        shard: Arc<Shard>,
+        index: u64,
+    }
+
+    impl Copy {
+        fn new(group: u32) -> Copy {
+            let shard = Arc::new(Shard::new(GroupId(group), Arc::new(Nobody), Clock::System, 1));
+            Copy { machine: ShardMachine::new(shard.clone()), shard, index: 0 }
+        }
+
+        fn apply(&mut self, time: Millis, put: impl FnOnce(&mut Vec<u8>)) {
+            let mut entry = Vec::new();
+            self.index += 1;
+            proposal::begin(NEWEST, time, time * 31, &mut entry);
+            put(&mut entry);
+            self.machine.apply(self.index, 1, &entry.into(), None).unwrap();
+        }
+
+        fn execute(&mut self, time: Millis, request: &str) {
+            let request: OwnedArgs = request.split(' ').collect();
+            self.apply(time, |entry| proposal::put_request(request.encoded(), entry));
+        }
+
+        /// What EXEC executes.
+        fn transaction(&mut self, time: Millis, requests: &[&str]) {
+            let requests: Vec<OwnedArgs> =
+                requests.iter().map(|request| request.split(' ').collect()).collect();
+            let requests = requests.iter().map(|request| request.encoded());
+            self.apply(time, |entry| proposal::put_transaction(std::iter::empty(), requests, entry));
+        }
+
+        fn step(&mut self, step: &TransferStep<'_>) -> TransferState {
+            self.apply(1, |entry| proposal::put_transfer(ID, step, entry));
+            self.shard.ownership.standing(ID)
+        }
+
+        /// What its slot `a` holds, versions included.
+        fn held(&self) -> (u64, u32) {
+            let slot = slot_of(b"a");
+            (digest(&self.shard.keyspace, slot), self.shard.keyspace.version(slot))
+        }
+
+        /// A copy that begins with a snapshot of this one.
+        fn restored(&mut self) -> Copy {
+            let copy = Copy::new(self.shard.id.0);
+            let mut staged = copy.machine.stager()();
+            let chunks: Vec<Bytes> = self.machine.snapshot().unwrap().map(Result::unwrap).collect();
+            chunks.iter().for_each(|chunk| staged.take(chunk).unwrap());
+            staged.install().unwrap();
+            Copy { index: self.index, ..copy }
+        }
+
+        /// Copies slot `a`, and notes what happens there from now on.
+        fn depart(&self, lends_functions: bool) -> Arc<()> {
+            let (mut departure, puller) = Departure::new(ID);
+            departure.lends_functions = lends_functions;
+            departure.copy(&self.shard.keyspace, slot_of(b"a"));
+            *self.shard.departure.lock() = Some(departure);
+            puller
+        }
+
+        fn pull(&self) -> Result<Vec<u8>, &'static str> {
+            self.shard.departure.lock().as_mut().unwrap().pull()
+        }
+    }
+
+    #[test]
+    fn the_taker_has_what_the_giver_had_when_it_froze_the_slot() {
+        let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
+        giver.shard.history.begin(7);
+        taker.shard.history.begin(8);
+        giver.execute(1_000, "set {a}1 x px 50");
+        taker.execute(1_000, "set {a}1 leftover");
+        let _puller = giver.depart(false);
+        let first = giver.pull().unwrap();
+        giver.execute(1_010, "append {a}1 y");
+        giver.execute(1_010, "sadd {a}set a b c d e f");
+        giver.execute(1_010, "spop {a}set 2");
+        giver.execute(1_010, "set elsewhere z");
+        giver.transaction(1_010, &["set {a}2 x", "dbsize"]);
+        let version = giver.shard.lock(&Needs::Everything, 1_010).version(b"{a}2");
+        giver.execute(1_010, &format!("set {{a}}2 compared ifversion {version}"));
+        let sha = giver.shard.keyspace.scripts.add(b"return(redis.call('incr',KEYS[1]))");
+        giver.execute(1_020, &format!("evalsha {sha} 1 {{a}}count"));
+        giver.apply(1_060, |entry| proposal::put_expire(&["{a}1"], entry));
+        assert_eq!(taker.step(&TransferStep::Take { number: 0, pieces: &first }), TransferState::Open(1));
+        let frozen = TransferStep::Freeze([slot_of(b"a")].into_iter().collect());
+        assert_eq!(giver.step(&frozen), TransferState::Open(0));
+        let held = giver.held();
+        giver.execute(1_070, "set {a}late x");
+        giver.execute(1_070, "flushall");
+        assert_eq!(giver.held(), held, "it is refused");
+        let rest = giver.pull().unwrap();
+        for mut taker in [taker.restored(), taker] {
+            taker.execute(1_070, "set {a}early x");
+            let adopt = TransferStep::Adopt { number: 1, clock: 5_000, pieces: &rest };
+            assert_eq!(taker.step(&adopt), TransferState::Ended(true));
+            assert_eq!((taker.held(), taker.shard.stamp.now() >= 5_000), (held, true));
+            taker.execute(6_000, "set {a}1 x");
+            assert_ne!(taker.held(), held);
+        }
+        assert_eq!(giver.step(&TransferStep::Release), TransferState::Ended(true));
+        assert_eq!(giver.shard.keyspace.usage().keys, 1);
+        giver.execute(6_000, "set {a}1 x");
+        assert_eq!(giver.restored().shard.keyspace.usage().keys, 1);
+    }
+
+    #[test]
+    fn a_taker_that_would_not_do_the_same_refuses() {
+        let load = |copy: &Copy, call: &str| {
+            let function = format!("function(keys) return redis.call('{call}', keys[1]) end");
+            let library = format!("#!lua name=l\nredis.register_function('f', {function})");
+            copy.shard.keyspace.libraries.load(library.as_bytes(), true).unwrap();
+        };
+        for (known, lends_functions, standing) in [
+            (None, false, TransferState::Ended(false)),
+            (Some("decr"), false, TransferState::Ended(false)),
+            (Some("incr"), false, TransferState::Open(1)),
+            (None, true, TransferState::Open(1)),
+            (Some("decr"), true, TransferState::Open(1)),
+        ] {
+            let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
+            load(&giver, "incr");
+            known.iter().for_each(|call| load(&taker, call));
+            let _puller = giver.depart(lends_functions);
+            giver.execute(2, "fcall f 1 {a}count");
+            assert_ne!(giver.held().1, 0);
+            let pieces = giver.pull().unwrap();
+            assert_eq!(taker.step(&TransferStep::Take { number: 0, pieces: &pieces }), standing);
+            assert_eq!(taker.shard.keyspace.usage().keys > 0, standing == TransferState::Open(1));
+        }
+    }
+
+    #[test]
+    fn what_removes_all_keys_is_not_passed_by_slots_on_their_way() {
+        let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
+        giver.execute(1, "set {a}1 x");
+        let _puller = giver.depart(false);
+        let pieces = giver.pull().unwrap();
+        taker.step(&TransferStep::Take { number: 0, pieces: &pieces });
+        taker.execute(1, "flushall");
+        assert_eq!(taker.shard.ownership.standing(ID), TransferState::Ended(false));
+        giver.execute(1, "flushall");
+        assert!(giver.pull().is_err());
+    }
+}

@@ -1,0 +1,186 @@
+//! What is still to be brought over of slots that are about to leave a shard: kept by its leader alone.
+//!
+//! A slot is copied as it is between two entries of the log; what is executed there from then on is noted behind it, to be
+//! repeated by the taker with the same time and seed. So the copies and the entries are one sequence, in which nothing is
+//! missing. It is pulled in pieces. Should it grow too long since nobody pulls, it is lost, and another can begin.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use slotcast_base::id::TransferId;
+use slotcast_command::needs::needs;
+use slotcast_command::spec::Command;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::reclaim::eviction::Cause;
+use slotcast_topology::migrations::SINCE;
+use slotcast_tracking::slots::Slots;
+use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::slot::slot_of;
+
+use crate::asker::{Asker, Occasion};
+use crate::log::proposal::{self, Unit};
+use crate::migration::transfer::Piece;
+
+/// Bytes of entries that wait to be pulled; beyond it the transfer begins anew.
+const MAX_WAITING: usize = 64 << 20;
+
+/// A request of a unit.
+type Request<'a> = (&'static Command, Args<'a>);
+
+/// See the module's documentation.
+pub struct Departure {
+    puller: Weak<()>,
+    /// The transfer.
+    pub id: TransferId,
+    /// The slots that are copied.
+    slots: Slots,
+    pieces: Vec<u8>,
+    /// Bytes of them that are no copies.
+    noted: usize,
+    /// Scripts that the taker has been given.
+    lent: BTreeSet<Box<[u8]>>,
+    lost: Option<&'static str>,
+    /// Whether the taker is still to get the functions: it is new.
+    pub lends_functions: bool,
+}
+
+impl Departure {
+    /// Nothing is copied yet. Who pulls holds the second; when it is dropped the departure is over.
+    pub fn new(id: TransferId) -> (Self, Arc<()>) {
+        let puller = Arc::new(());
+        let departure = Self {
+            puller: Arc::downgrade(&puller),
+            id,
+            slots: Slots::default(),
+            pieces: Vec::new(),
+            noted: 0,
+            lent: BTreeSet::new(),
+            lost: None,
+            lends_functions: false,
+        };
+        (departure, puller)
+    }
+
+    /// Whether anybody still pulls.
+    pub fn is_wanted(&self) -> bool {
+        self.puller.strong_count() > 0
+    }
+
+    /// Copies a slot as it is now; how many bytes that is.
+    pub fn copy(&mut self, keyspace: &Keyspace, slot: u16) -> usize {
+        let mut items = Vec::new();
+        keyspace.write_slot(slot, &mut items);
+        Piece::Slot(slot, &items).put(&mut self.pieces);
+        self.slots.insert(slot);
+        if std::mem::take(&mut self.lends_functions) {
+            self.lend_functions(keyspace, slot);
+        }
+        items.len()
+    }
+
+    /// A library of the same name is one that an earlier attempt has brought.
+    fn lend_functions(&mut self, keyspace: &Keyspace, slot: u16) {
+        for library in keyspace.libraries.all() {
+            let words = [&b"FUNCTION"[..], b"LOAD", b"REPLACE", &library.text];
+            let request: OwnedArgs = words.into_iter().collect();
+            let executed = Occasion { rules: SINCE, ..Occasion::local(0, 0, Asker::default()) };
+            self.put(keyspace, (slot, 0), &Unit::Request(request.encoded()), executed);
+        }
+    }
+
+    /// The slots that are copied.
+    pub fn slots(&self) -> &Slots {
+        &self.slots
+    }
+
+    /// Bytes that wait.
+    pub fn waiting(&self) -> usize {
+        self.pieces.len()
+    }
+
+    /// What waits; an error if something is missing.
+    pub fn pull(&mut self) -> Result<Vec<u8>, &'static str> {
+        self.noted = 0;
+        self.lost.map_or_else(|| Ok(std::mem::take(&mut self.pieces)), Err)
+    }
+
+    fn lose(&mut self, why: &'static str) {
+        self.lost = self.lost.or(Some(why));
+        (self.pieces, self.slots) = (Vec::new(), Slots::default());
+    }
+
+    /// Notes what has just been executed, if it concerns slots that are copied.
+    pub fn note(
+        &mut self,
+        keyspace: &Keyspace,
+        unit: &Unit<'_>,
+        requests: &[Request<'_>],
+        executed: Occasion,
+    ) {
+        if sweeps(requests) {
+            return self.lose("all keys were removed meanwhile");
+        }
+        // All keys of a unit lie in one slot; some of its requests may have none.
+        let slot = |(command, args): &Request<'_>| match needs(command, *args).map(Needs::closed) {
+            Ok(Needs::Slot(slot)) => Some(slot),
+            _ => None,
+        };
+        let slot = requests.iter().find_map(slot).filter(|slot| self.slots.contains(*slot));
+        if let Some(slot) = slot {
+            requests.iter().for_each(|request| self.explain(keyspace, slot, *request, executed));
+            self.put(keyspace, (slot, keyspace.version(slot)), unit, executed);
+        }
+    }
+
+    /// Notes a key that has just been removed since its time had come, or memory was short.
+    pub fn note_removed(&mut self, keyspace: &Keyspace, key: &[u8], cause: Cause, executed: Occasion) {
+        let slot = slot_of(key);
+        if self.slots.contains(slot) {
+            let unit = match cause {
+                Cause::Expiry => Unit::Expire(vec![key]),
+                Cause::Eviction(_) => Unit::Evict(vec![key]),
+            };
+            self.put(keyspace, (slot, 0), &unit, executed);
+        }
+    }
+
+    /// The taker may not know the script that EVALSHA means, or another function by the name that FCALL says.
+    fn explain(&mut self, keyspace: &Keyspace, slot: u16, (command, args): Request<'_>, executed: Occasion) {
+        if command.name == "fcall" {
+            let library = keyspace.libraries.find(args.at(1));
+            let sha = library.as_ref().map_or("", |(library, _)| &library.sha);
+            return Piece::Function(slot, args.at(1), sha.as_bytes()).put(&mut self.pieces);
+        }
+        if command.name != "evalsha" || self.lent.contains(args.at(1)) {
+            return;
+        }
+        if let Some((_, text)) = keyspace.scripts.find(args.at(1), false) {
+            let request: OwnedArgs = [&b"SCRIPT"[..], b"LOAD", &text].into_iter().collect();
+            self.put(keyspace, (slot, 0), &Unit::Request(request.encoded()), executed);
+            self.lent.insert(args.at(1).into());
+        }
+    }
+
+    fn put(&mut self, keyspace: &Keyspace, (slot, version): (u16, u32), unit: &Unit<'_>, executed: Occasion) {
+        let (Occasion { rules, now, seed, permit, .. }, mut entry) = (executed, Vec::new());
+        // Whoever executes it counts its seed up first.
+        proposal::begin(rules, now, seed.wrapping_sub(1), &mut entry);
+        proposal::put_permit(permit, &mut entry);
+        proposal::put(unit, &mut entry);
+        let lineage = keyspace.lineage.load(Ordering::Acquire);
+        Piece::Entry { slot, version, lineage, entry: &entry }.put(&mut self.pieces);
+        self.noted += entry.len();
+        if self.noted > MAX_WAITING {
+            self.lose("changes come faster than they can be brought over");
+        }
+    }
+}
+
+/// Whether requests without keys remove all keys (FLUSHALL); others of that kind are about scripts.
+pub fn sweeps(requests: &[Request<'_>]) -> bool {
+    let sweeps =
+        |command: &Command| command.is_write() && command.keys.is_empty() && command.group != "scripting";
+    requests.iter().any(|(command, _)| sweeps(command))
+}

@@ -1,0 +1,6 @@
+//! Slot migration, as the logs of the source shard and the target shard record it.
+
+mod arrival;
+pub mod departure;
+pub mod ownership;
+pub mod transfer;

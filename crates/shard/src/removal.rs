@@ -1,0 +1,94 @@
+//! Removing keys that have expired or are evicted.
+//!
+//! The decision is the leader's (or the single node's). The removal is a write like any other, so every replica lets the same
+//! keys go, and whoever caches them hears of it.
+
+use slotcast_keyspace::effect::Change;
+use slotcast_keyspace::locked::{Execution, Needs};
+use slotcast_keyspace::reclaim::eviction::{Cause, Victim};
+use slotcast_keyspace::{FETCHED_AT_ONCE, prefetch_keys};
+use slotcast_wire::slot::slot_of;
+use smallvec::SmallVec;
+use tokio::sync::oneshot;
+
+use crate::Shard;
+use crate::asker::{Asker, Occasion, PieceReply};
+use crate::log::proposal::{EVICT_UNCHANGED_SINCE, put_evict, put_evict_unchanged, put_expire};
+
+impl Shard {
+    /// Removes keys, at once or through the log; then the answer says when that is over.
+    pub fn reclaim(
+        &self,
+        expired: &[Box<[u8]>],
+        victims: &[Victim],
+    ) -> Option<oneshot::Receiver<PieceReply>> {
+        if expired.is_empty() && victims.is_empty() {
+            return None;
+        }
+        let Some(proposer) = self.proposer() else {
+            let expired = expired.iter().map(|key| (&**key, Cause::Expiry));
+            let victims = victims.iter().map(|victim| (&*victim.key, Cause::Eviction(Some(victim.version))));
+            let occasion = Occasion::local(self.stamp.now(), 0, Asker::default());
+            self.remove(expired.chain(victims), occasion, |_, _| {});
+            return None;
+        };
+        let mut units = Vec::new();
+        if !expired.is_empty() {
+            put_expire(expired, &mut units);
+        }
+        match victims.is_empty() {
+            true => {}
+            false if proposer.version() >= EVICT_UNCHANGED_SINCE => {
+                put_evict_unchanged(victims.iter().map(|victim| (&*victim.key, victim.version)), &mut units);
+            }
+            false => put_evict(&Vec::from_iter(victims.iter().map(|victim| &victim.key)), &mut units),
+        }
+        Some(
+            proposer
+                .submit_awaited(usize::from(!expired.is_empty()) + usize::from(!victims.is_empty()), units),
+        )
+    }
+
+    /// Removes keys here. `changed` is told of each that may be different afterwards.
+    pub(super) fn remove<'k>(
+        &self,
+        mut keys: impl Iterator<Item = (&'k [u8], Cause)>,
+        occasion: Occasion,
+        mut changed: impl FnMut(&'k [u8], Cause),
+    ) {
+        let (keyspace, mut expired, mut evicted) = (&*self.keyspace, 0, 0);
+        loop {
+            let next: SmallVec<[_; FETCHED_AT_ONCE]> = keys.by_ref().take(FETCHED_AT_ONCE).collect();
+            if next.is_empty() {
+                break;
+            }
+            let places: SmallVec<[_; FETCHED_AT_ONCE]> =
+                next.iter().map(|(key, _)| (keyspace, slot_of(key), keyspace.hash(key))).collect();
+            places.iter().for_each(|(_, slot, _)| keyspace.prefetch_slot(*slot));
+            prefetch_keys(&places);
+            for ((key, cause), (_, slot, _)) in next.into_iter().zip(places) {
+                if occasion.repeated.is_none() && !self.ownership.serves(slot) {
+                    continue; // Its next owner will see to it.
+                }
+                let mut locked = self.lock_for(&Needs::Slot(slot), occasion);
+                locked.execution =
+                    if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
+                let gone = match cause {
+                    Cause::Expiry => locked.expire(key).then_some(Change::Expired),
+                    Cause::Eviction(version) => locked.evict(key, version),
+                };
+                self.conclude(&mut locked, occasion);
+                drop(locked);
+                expired += usize::from(gone == Some(Change::Expired));
+                evicted += usize::from(gone == Some(Change::Evicted));
+                if gone.is_some() || matches!(cause, Cause::Expiry) {
+                    changed(key, cause);
+                }
+            }
+        }
+        if occasion.repeated.is_none() {
+            self.observer.removed(Change::Expired, expired);
+            self.observer.removed(Change::Evicted, evicted);
+        }
+    }
+}

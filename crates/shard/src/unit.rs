@@ -1,0 +1,229 @@
+//! Executing one unit on a keyspace: the one function that runs in single-node mode, on the leader and on every
+//! follower alike.
+
+use slotcast_base::time::Millis;
+use slotcast_base::version::understood;
+use slotcast_command::execute::{execute, note_misses};
+use slotcast_command::needs::{needs, union};
+use slotcast_command::reply_limit::share_limit;
+use slotcast_command::spec::Command;
+use slotcast_command::table;
+use slotcast_keyspace::effect::{Audience, Nobody};
+use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
+use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_keyspace::territory::Territory;
+use slotcast_wire::args::Args;
+use slotcast_wire::invalidation::write_stamp;
+use slotcast_wire::position::Position;
+use slotcast_wire::reply::Reply;
+use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
+
+use crate::Shard;
+use crate::asker::Occasion;
+
+/// One request of a unit, resolved.
+pub type Resolved<'a> = (&'static Command, Args<'a>);
+
+impl Shard {
+    /// Executes one request that may change keys.
+    pub fn write(
+        &self,
+        (command, args): Resolved<'_>,
+        needs: &Needs,
+        occasion: Occasion,
+        reply: &mut Reply<'_>,
+    ) {
+        let mut locked = self.lock_for(needs, occasion);
+        locked.execution = if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
+        let mark = reply.mark();
+        execute(command, &mut locked, args, reply);
+        let remaining = occasion.asker.stamped.then(|| remaining(&locked, (command, args), occasion.now));
+        let index = self.conclude(&mut locked, occasion);
+        drop(locked);
+        if let Some(remaining) = remaining {
+            reply.insert(mark, &self.stamp_of(index, remaining));
+        }
+        self.attend_unless_logged(occasion);
+    }
+
+    /// Executes one request that only reads, remembering its keys for a tracking connection under the same lock.
+    pub fn read(
+        &self,
+        (command, args): Resolved<'_>,
+        needs: &Needs,
+        occasion: Occasion,
+        reply: &mut Reply<'_>,
+    ) -> Lookups {
+        let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, &Nobody);
+        self.remember((command, args), occasion);
+        (locked.counts_uses, locked.permit) = (!occasion.asker.no_touch, occasion.permit);
+        if occasion.asker.stamped {
+            let remaining = remaining(&locked, (command, args), occasion.now);
+            reply.raw(&self.stamp_of(self.history.applied(), remaining));
+        }
+        execute(command, &mut locked, args, reply);
+        let lookups = locked.lookups();
+        if lookups.misses > 0 && self.observer.wants_events(true) {
+            locked.events.note(true);
+            note_misses(command, &mut locked, args);
+            self.observer.announce(self.keyspace.number, true, &locked.events.take());
+        }
+        lookups
+    }
+
+    /// Executes a read that walks over the keys of several shards.
+    pub fn read_over(
+        &self,
+        territory: &dyn Territory,
+        (command, args): Resolved<'_>,
+        needs: &Needs,
+        occasion: Occasion,
+        reply: &mut Reply<'_>,
+    ) {
+        let mut locked =
+            Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, &Nobody).over(territory);
+        locked.permit = occasion.permit;
+        execute(command, &mut locked, args, reply);
+        if !locked.messages.is_empty() {
+            self.observer.publish(occasion.here, &locked.messages);
+        }
+    }
+
+    /// Executes a transaction: its requests as one, unless a watched key has changed. Writes the replies one after
+    /// the other and returns where each ends; `None` (and nothing written): aborted.
+    pub fn transaction(
+        &self,
+        watched: &[(&[u8], KeyVersion)],
+        requests: &[Resolved<'_>],
+        occasion: Occasion,
+        reply: &mut Reply<'_>,
+    ) -> Option<Vec<usize>> {
+        let execution = match occasion.index {
+            Some(_) => Execution::Replicated,
+            // In a cluster, one without a place in the log only reads.
+            None if self.proposer().is_some() => Execution::Read,
+            None => Execution::Alone,
+        };
+        let mut locked = self.lock_for(&needs_of_all(watched, requests, execution), occasion);
+        locked.execution = execution;
+        if watched.iter().any(|(key, stamp)| locked.stamp(key) != *stamp) {
+            return None;
+        }
+        let start = reply.mark();
+        let mut ends = Vec::with_capacity(requests.len());
+        for (command, args) in requests {
+            if !command.is_write() {
+                self.remember((command, *args), occasion);
+            }
+            let mark = reply.mark();
+            execute(command, &mut locked, *args, reply);
+            share_limit(reply, (start, mark), command.is_write());
+            note_misses(command, &mut locked, *args);
+            ends.push(reply.mark() - start);
+        }
+        self.conclude(&mut locked, occasion);
+        drop(locked);
+        self.attend_unless_logged(occasion);
+        Some(ends)
+    }
+
+    /// Asks those who have waited for what was brought just now. In a cluster that waits for the entry's end.
+    #[inline]
+    fn attend_unless_logged(&self, occasion: Occasion) {
+        if occasion.index.is_none() {
+            self.attend();
+        }
+    }
+
+    #[inline]
+    pub(super) fn lock_for<'a>(&'a self, needs: &Needs, occasion: Occasion<'a>) -> Locked<'a> {
+        let is_new = occasion.repeated.is_none();
+        let audience: &dyn Audience = if is_new { self } else { &Nobody };
+        let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, audience);
+        (locked.lineage, locked.rules, locked.permit) = (occasion.repeated, occasion.rules, occasion.permit);
+        locked.events.note(is_new && self.observer.wants_events(occasion.here));
+        locked
+    }
+
+    /// Hands the effects over while the locks are still held; returns the index as of which they are there.
+    pub(super) fn conclude(&self, locked: &mut Locked<'_>, occasion: Occasion) -> u64 {
+        if occasion.repeated.is_some() {
+            return occasion.index.unwrap_or_default();
+        }
+        let events = locked.events.take();
+        if !events.is_empty() {
+            self.observer.announce(self.keyspace.number, occasion.here, &events);
+        }
+        if !locked.messages.is_empty() {
+            self.observer.publish(occasion.here, &locked.messages);
+        }
+        let effects = locked.effects();
+        self.waiters.observe(locked, effects);
+        match occasion.index {
+            Some(index) if effects.is_empty() => index,
+            None if effects.is_empty() => self.history.applied(),
+            Some(index) => {
+                self.observer.observe(index, occasion.asker.author, effects);
+                index
+            }
+            None => self.history.number(|index| {
+                self.observer.observe(index, occasion.asker.author, effects);
+                self.observer.applied(index);
+            }),
+        }
+    }
+
+    /// The attribute in front of a reply that is true as of this entry.
+    pub fn stamp_of(&self, index: u64, remaining: i64) -> Vec<u8> {
+        let position = Position { shard: self.id.0, lineage: self.history.lineage(), index };
+        let mut stamp = Vec::with_capacity(64);
+        write_stamp(&mut stamp, position, remaining);
+        stamp
+    }
+
+    pub(super) fn remember(&self, (command, args): Resolved<'_>, occasion: Occasion) {
+        let (true, Some(author)) = (occasion.asker.tracking, occasion.asker.author) else { return };
+        for position in command.key_positions(args).unwrap_or_default() {
+            self.observer.remember(author, args.at(position as usize));
+        }
+    }
+}
+
+/// How long a request's keys stay as they are, as PTTL says it: until they or some of their elements expire; of several the
+/// least.
+fn remaining(locked: &Locked<'_>, (command, args): Resolved<'_>, now: Millis) -> i64 {
+    let positions = command.key_positions(args).unwrap_or_default();
+    let records = positions.iter().filter_map(|position| locked.live(args.at(*position as usize)));
+    let each =
+        records.map(|record| record.lasts_until().map_or(i64::MAX, |at| at.saturating_sub(now) as i64));
+    match each.min() {
+        None => -2,
+        Some(i64::MAX) => -1,
+        Some(remaining) => remaining,
+    }
+}
+
+/// The slots of all keys of a transaction; everything if a request of it walks the keyspace.
+fn needs_of_all(watched: &[(&[u8], KeyVersion)], requests: &[Resolved<'_>], execution: Execution) -> Needs {
+    let watched = watched.iter().map(|(key, _)| Needs::Slot(slotcast_wire::slot::slot_of(key)));
+    let requests = requests.iter().filter_map(|(command, args)| {
+        let needs = needs(command, *args).ok()?;
+        match execution {
+            Execution::Alone => Some(needs),
+            // Without keys a script comes to none.
+            _ if command.runs_scripts() => {
+                Some(needs.closed()).filter(|needs| !matches!(needs, Needs::Nothing))
+            }
+            _ => Some(needs),
+        }
+    });
+    watched.chain(requests).reduce(union).unwrap_or(Needs::Nothing)
+}
+
+/// Parses a request's RESP bytes as they stand in an entry, and finds its row; `None`: a newer version wrote it.
+pub fn parse_logged(encoded: &[u8], request: &mut Request) -> Option<&'static Command> {
+    let Ok(Parsed::Request(_)) = RequestParser::default().parse(encoded, &Limits::TRUSTED, request) else {
+        return None;
+    };
+    table::row_of(request.args(encoded)).filter(|command| command.version <= understood())
+}

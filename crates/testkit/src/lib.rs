@@ -1,0 +1,6 @@
+//! What the tests of several crates share. Not a part of the server.
+
+pub mod authority;
+pub mod client;
+pub mod golden;
+pub mod ports;

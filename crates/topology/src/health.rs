@@ -1,0 +1,509 @@
+//! What is wrong with a cluster, in sentences that say what to do. Pure: what one node sees and what all nodes say of
+//! themselves in, sentences out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_wire::slot::SLOTS;
+
+use crate::Shard;
+use crate::copies::{CopyState, Led};
+use crate::view::View;
+
+/// A copy that votes lacks fewer entries than this, unless something holds it up.
+const LAGS: u64 = 10_000;
+/// Clocks further apart than this are told of: keys expire by the clock of whoever leads their shard.
+const CLOCKS_MILLIS: u64 = 1_000;
+/// Part of `maxmemory` from which on a node that evicts nothing is nearly full.
+const NEARLY_FULL_PERCENT: u64 = 95;
+
+/// What a node says of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Its clock (Unix milliseconds).
+    pub clock: u64,
+    /// Which slotcast it runs.
+    pub software: String,
+    /// Why its disk takes nothing.
+    pub disk_trouble: Option<String>,
+    /// Bytes free on its disk, and how many it may need soon; none: it keeps nothing there.
+    pub disk: Option<(u64, u64)>,
+    /// Bytes of its fullest copy of a shard, and how many that may take; none: no limit, or keys go when it is reached.
+    pub memory: Option<(u64, u64)>,
+    /// The shards it leads.
+    pub led: BTreeMap<GroupId, Led>,
+}
+
+/// What is known of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Known {
+    /// What it says, and by how many milliseconds its clock is ahead of this node's for certain.
+    Says(Report, i64),
+    /// It answers, but not this question: an earlier version.
+    Reticent,
+    /// It has not answered for so long.
+    Silent(Duration),
+}
+
+/// How a cluster is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    /// It bears the loss of a node.
+    #[default]
+    Good,
+    /// All slots are served; something is to be done.
+    Degraded,
+    /// Some slots are not served.
+    Down,
+}
+
+impl State {
+    /// As a reply names it.
+    pub fn word(self) -> &'static str {
+        match self {
+            State::Good => "good",
+            State::Degraded => "degraded",
+            State::Down => "down",
+        }
+    }
+}
+
+/// What CLUSTER HEALTH says.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// The worst of what was found.
+    pub state: State,
+    /// The worst first.
+    pub sentences: Vec<String>,
+}
+
+/// What is found of a cluster as one node sees it; `nodes`: all that it knows, itself among them.
+pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
+    let mut found: Vec<(State, String)> = Vec::new();
+    if view.topology.shards.is_empty() {
+        let why = view.waits.as_deref().unwrap_or("it has just been started");
+        found.push((State::Down, format!("This node belongs to no cluster yet: {why}.")));
+    }
+    let case = Case { view, nodes };
+    found.extend(case.shards());
+    found.extend(case.regions());
+    found.extend(case.cut_off());
+    found.extend(nodes.iter().flat_map(|(id, known)| case.node(*id, known)));
+    let moves = case.leaving().into_iter().chain(case.migrating()).chain(case.versions());
+    found.extend(moves.map(|sentence| (State::Good, sentence)));
+    found.sort_by_key(|(state, _)| std::cmp::Reverse(*state));
+    let state = found.first().map(|(state, _)| *state).unwrap_or_default();
+    Health { state, sentences: found.into_iter().map(|(_, sentence)| sentence).collect() }
+}
+
+struct Case<'a> {
+    view: &'a View,
+    nodes: &'a BTreeMap<NodeId, Known>,
+}
+
+impl Case<'_> {
+    /// Where an operator finds a node.
+    fn name(&self, id: NodeId) -> String {
+        let node = self.view.topology.nodes.get(&id);
+        node.map_or_else(|| id.short(), |node| format!("{}:{}", node.host, node.client_port()))
+    }
+
+    fn names<'n>(&self, ids: impl IntoIterator<Item = &'n NodeId>) -> String {
+        ids.into_iter().map(|id| self.name(*id)).collect::<Vec<_>>().join(", ")
+    }
+
+    fn lives(&self, id: NodeId) -> bool {
+        !self.view.unreachable.contains(&id) && !matches!(self.nodes.get(&id), Some(Known::Silent(_)))
+    }
+
+    /// Who serves a shard. The topology still names a node that was just started again, so what nodes say themselves comes first.
+    fn leader(&self, shard: GroupId) -> Option<NodeId> {
+        let says_so = |node: &NodeId| match self.nodes.get(node) {
+            Some(Known::Says(report, _)) => Some(report.led.contains_key(&shard)),
+            _ => None,
+        };
+        let named = self.view.leader(shard)?;
+        match says_so(&named) {
+            Some(false) => self.nodes.keys().copied().find(|node| says_so(node) == Some(true)),
+            _ => Some(named),
+        }
+    }
+
+    fn shards(&self) -> Vec<(State, String)> {
+        let topology = &self.view.topology;
+        let mut found = Vec::new();
+        let mut fewer: BTreeMap<(usize, usize), Vec<String>> = BTreeMap::new();
+        for (id, shard) in &topology.shards {
+            let lost: BTreeSet<NodeId> = shard.voting().filter(|node| !self.lives(*node)).collect();
+            let wanted = shard.voting().count();
+            let living = wanted - lost.len();
+            match self.leader(*id) {
+                None => found.push((State::Down, self.leaderless(*id, shard, &lost))),
+                Some(leader) => {
+                    found.extend(self.lagging(*id, leader));
+                    if living < wanted {
+                        fewer.entry((living, wanted)).or_default().push(id.0.to_string());
+                    }
+                }
+            }
+        }
+        for ((living, wanted), shards) in fewer {
+            let more = living.saturating_sub(wanted / 2 + 1);
+            let bears = match more {
+                0 => "the loss of another node may stop them".to_owned(),
+                more => format!("they bear the loss of {more} more"),
+            };
+            let shards = shards.join(", ");
+            found.push((
+                State::Degraded,
+                format!("{living} of {wanted} copies live of these shards: {shards}. They are served, but {bears}."),
+            ));
+        }
+        let unassigned = SLOTS - topology.slots.assigned();
+        if unassigned > 0 && !topology.shards.is_empty() {
+            found.push((State::Down, format!("{unassigned} slots belong to no shard.")));
+        }
+        found
+    }
+
+    fn leaderless(&self, id: GroupId, shard: &Shard, lost: &BTreeSet<NodeId>) -> String {
+        let ranges = self.view.topology.slots.ranges().into_iter().filter(|range| range.shard == id);
+        let slots: Vec<String> = ranges.map(|range| format!("{}-{}", range.first, range.last)).collect();
+        let wanted = shard.voting().count();
+        let living = wanted - lost.len();
+        let what = format!("Shard {id} (slots {}) is not served", slots.join(", "), id = id.0);
+        let needed = wanted / 2 + 1;
+        if living < needed {
+            let lost = self.names(lost);
+            let away = self.view.topology.away();
+            let instead = away.keys().next().map(|region| {
+                format!(" If home is gone for good, CLUSTER PROMOTE {region} FORCE, said to a node there, goes on without it.")
+            });
+            return format!(
+                "{what}: {living} of its {wanted} copies live, and it takes {needed}. Start {lost} again.{}",
+                instead.unwrap_or_default()
+            );
+        }
+        format!(
+            "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
+             they wait for.",
+            self.names(&shard.voting().collect::<Vec<_>>())
+        )
+    }
+
+    /// Copies that the leader is still bringing up, or that cannot follow it.
+    fn lagging(&self, id: GroupId, leader: NodeId) -> Vec<(State, String)> {
+        let Some(Known::Says(report, _)) = self.nodes.get(&leader) else { return Vec::new() };
+        let copies = report.led.get(&id).into_iter().flat_map(|led| &led.copies);
+        let shard = self.view.topology.shards.get(&id);
+        let is_to_vote = |node| shard.is_none_or(|shard| !shard.following.contains(&node));
+        let is_brought_up = |copy: &&CopyState| !copy.votes && is_to_vote(copy.node);
+        let lags = copies.filter(|copy| self.lives(copy.node) && (is_brought_up(copy) || copy.behind > LAGS));
+        let sentence = |node, behind| {
+            format!(
+                "The copy of shard {} on {node} is being brought up: it lacks {behind} entries. Wait for it before \
+                     another node is stopped.",
+                id.0
+            )
+        };
+        lags.map(|copy| (State::Degraded, sentence(self.name(copy.node), copy.behind))).collect()
+    }
+
+    /// Regions that lack copies to read.
+    fn regions(&self) -> Vec<(State, String)> {
+        let topology = &self.view.topology;
+        let mut found = Vec::new();
+        for (region, nodes) in topology.away() {
+            let has_copy =
+                |shard: &Shard| nodes.iter().any(|id| shard.copies.contains_key(id) && self.lives(*id));
+            let lacking = topology.shards.iter().filter(|(_, shard)| !has_copy(shard));
+            let lacking: Vec<String> = lacking.map(|(id, _)| id.0.to_string()).collect();
+            if !lacking.is_empty() {
+                let what = format!(
+                    "Region {region} has no copy that answers of these shards: {}",
+                    lacking.join(", ")
+                );
+                let why = "Until its nodes answer, or others there have taken over, they are read elsewhere";
+                found.push((State::Degraded, format!("{what}. {why}.")));
+            }
+        }
+        found
+    }
+
+    fn silent(&self) -> usize {
+        self.nodes.keys().filter(|id| !self.lives(**id)).count()
+    }
+
+    /// Without a majority nobody is let in.
+    fn has_majority(&self) -> bool {
+        self.silent() * 2 < self.nodes.len()
+    }
+
+    /// Where half of the nodes are silent it may be this one that cannot be reached.
+    fn cut_off(&self) -> Option<(State, String)> {
+        let (all, silent) = (self.nodes.len(), self.silent());
+        let sentence = || {
+            format!(
+                "{silent} of {all} nodes do not answer {}: it may be this node that is cut off. Ask another one too.",
+                self.name(self.view.me)
+            )
+        };
+        (!self.has_majority()).then(|| (State::Degraded, sentence()))
+    }
+
+    fn node(&self, id: NodeId, known: &Known) -> Vec<(State, String)> {
+        let name = self.name(id);
+        let sentences = match known {
+            Known::Silent(time) => {
+                let replace = "; if it is gone for good, start an empty node anywhere with the same configuration, and it takes \
+                               this one's place";
+                let replace = if self.has_majority() { replace } else { "" };
+                vec![format!("{name} has not answered for {}. Start it again{replace}.", seconds(*time))]
+            }
+            _ if self.view.unreachable.contains(&id) => {
+                vec![format!("{name} has been started again and is on its way back. Wait for it.")]
+            }
+            Known::Reticent => Vec::new(),
+            Known::Says(report, ahead) => self.troubles(&name, report, *ahead),
+        };
+        sentences.into_iter().map(|sentence| (State::Degraded, sentence)).collect()
+    }
+
+    fn troubles(&self, name: &str, report: &Report, ahead: i64) -> Vec<String> {
+        let mut found = Vec::new();
+        if let Some(why) = &report.disk_trouble {
+            found.push(format!(
+                "The disk of {name} takes nothing: {why}. The node acknowledges nothing until it does."
+            ));
+        } else if let Some((free, needed)) = report.disk.filter(|(free, needed)| free < needed) {
+            found.push(format!(
+                "The disk of {name} is nearly full: {} free, and logs and snapshots may soon need {}. Make room below dir.",
+                megabytes(free),
+                megabytes(needed)
+            ));
+        }
+        if let Some((used, limit)) = report.memory
+            && used.saturating_mul(100) >= limit.saturating_mul(NEARLY_FULL_PERCENT)
+        {
+            found.push(format!(
+                "The keys on {name} take {} of the {} that they may, and no key is evicted: writes will be refused. Raise \
+                 maxmemory, or choose a maxmemory-policy.",
+                megabytes(used),
+                megabytes(limit)
+            ));
+        }
+        if ahead.unsigned_abs() > CLOCKS_MILLIS {
+            let (time, side) = (
+                seconds(Duration::from_millis(ahead.unsigned_abs())),
+                if ahead > 0 { "ahead of" } else { "behind" },
+            );
+            found.push(format!(
+                "The clock of {name} is {time} {side} the one of {}: keys expire early or late by that. Let both follow a time \
+                 server.",
+                self.name(self.view.me)
+            ));
+        }
+        found
+    }
+
+    /// Nodes that somebody wants to leave.
+    fn leaving(&self) -> Vec<String> {
+        let topology = &self.view.topology;
+        let leaving = topology.removed.iter().filter(|id| topology.nodes.contains_key(id));
+        let sentence = |id: &NodeId| {
+            let left = topology.shards.values().filter(|shard| shard.member_on(*id).is_some()).count();
+            format!(
+                "{} leaves the cluster: {left} copies are still there. Don't stop it before they are elsewhere.",
+                self.name(*id)
+            )
+        };
+        leaving.map(sentence).collect()
+    }
+
+    fn migrating(&self) -> Option<String> {
+        let topology = &self.view.topology;
+        let slots = topology.migrations.left(&topology.slots);
+        (slots > 0).then(|| format!("{slots} slots are on their way to other shards."))
+    }
+
+    /// Not wrong: a rolling upgrade looks like this.
+    fn versions(&self) -> Option<String> {
+        let mut by_version: BTreeMap<(u16, &str), Vec<NodeId>> = BTreeMap::new();
+        for (id, node) in &self.view.topology.nodes {
+            let software = match self.nodes.get(id) {
+                Some(Known::Says(report, _)) => report.software.as_str(),
+                Some(Known::Reticent) => "an earlier version",
+                _ => continue,
+            };
+            by_version.entry((node.version, software)).or_default().push(*id);
+        }
+        let of = |((_, software), nodes): (&(u16, &str), &Vec<NodeId>)| {
+            format!("{} ({software})", self.names(nodes))
+        };
+        let all: Vec<String> = by_version.iter().map(of).collect();
+        (all.len() > 1).then(|| {
+            format!(
+                "Nodes run different versions: {}. What is new works when all have the newest.",
+                all.join("; ")
+            )
+        })
+    }
+}
+
+fn seconds(time: Duration) -> String {
+    match time.as_secs() {
+        0 => "a moment".to_owned(),
+        seconds @ 1..120 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds / 60),
+    }
+}
+
+fn megabytes(bytes: u64) -> String {
+    format!("{} MB", bytes >> 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::change::Change;
+    use crate::{Node, Topology};
+
+    fn id(n: u8) -> NodeId {
+        NodeId::from_bytes([n; 20])
+    }
+
+    /// Three nodes with three shards, seen by node 1.
+    fn view(unreachable: &[u8], copies: usize) -> View {
+        let node = |n: u8| {
+            let (bus, port) = (([127, 0, 0, 1], 17000 + u16::from(n)).into(), 7000 + u16::from(n));
+            (
+                id(n),
+                Node {
+                    host: "h".into(),
+                    port,
+                    tls_port: 0,
+                    replica_ports: Default::default(),
+                    region: String::new(),
+                    bus,
+                    incarnation: 1,
+                    version: 1,
+                },
+            )
+        };
+        let (nodes, meta) = ((1..=3).map(node).collect(), (1..=3).map(|n| (id(n), u64::from(n))).collect());
+        let mut topology = Topology::default();
+        topology.apply(1, &Change::Form { nodes, meta, shards: 3, copies });
+        let unreachable = unreachable.iter().copied().map(id).collect();
+        View { me: id(1), topology: topology.into(), observed: BTreeMap::new(), unreachable, waits: None }
+    }
+
+    fn leading(shards: &[u32]) -> Report {
+        let led = shards.iter().map(|shard| (GroupId(*shard), Led { last: 0, copies: Vec::new() })).collect();
+        Report { software: "1".into(), led, ..Report::default() }
+    }
+
+    fn well() -> BTreeMap<NodeId, Known> {
+        (1..=3).map(|n| (id(n), Known::Says(leading(&[n.into()]), 0))).collect()
+    }
+
+    #[track_caller]
+    fn assert_says(health: &Health, state: State, parts: &[&str]) {
+        assert_eq!((health.state, health.sentences.len()), (state, parts.len()), "{health:#?}");
+        for (sentence, part) in health.sentences.iter().zip(parts) {
+            assert!(sentence.contains(part), "{part}: {health:#?}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_said_of_a_cluster_that_is_well() {
+        assert_eq!(examine(&view(&[], 3), &well()), Health::default());
+    }
+
+    #[test]
+    fn a_shard_is_not_served_by_a_node_that_only_led_it_before_its_restart() {
+        let mut nodes = well();
+        nodes.insert(id(2), Known::Says(leading(&[]), 0));
+        assert_says(&examine(&view(&[], 3), &nodes), State::Down, &["Shard 2"]);
+        nodes.insert(id(3), Known::Says(leading(&[2, 3]), 0));
+        assert_says(&examine(&view(&[], 3), &nodes), State::Good, &[]);
+    }
+
+    #[test]
+    fn a_node_that_is_silent_and_what_has_lost_a_copy_are_named() {
+        let mut nodes = well();
+        nodes.insert(id(2), Known::Silent(Duration::from_secs(12)));
+        let mut view = view(&[2], 3);
+        let health = examine(&view, &nodes);
+        let slots = "Shard 2 (slots 5462-10922) is not served: it has no leader";
+        let copies = "2 of 3 copies live of these shards: 1, 3.";
+        let silent = "h:7002 has not answered for 12 s. Start it again";
+        assert_says(&health, State::Down, &[slots, copies, silent]);
+        let lead = |shard, n| Change::Lead {
+            shard: GroupId(shard),
+            leadership: crate::Leadership { term: 9, node: id(n) },
+        };
+        std::sync::Arc::make_mut(&mut view.topology).apply(2, &lead(2, 3));
+        nodes.insert(id(3), Known::Says(leading(&[2, 3]), 0));
+        let all = "of these shards: 1, 2, 3. They are served, but the loss of another node may stop them";
+        assert_says(&examine(&view, &nodes), State::Degraded, &[all, silent]);
+        nodes.insert(id(2), well()[&id(2)].clone());
+        assert_says(&examine(&view, &nodes), State::Degraded, &["2 of 3", "is on its way back"]);
+    }
+
+    #[test]
+    fn without_a_majority_it_says_whom_to_start_and_whom_else_to_ask() {
+        let mut nodes = well();
+        [2, 3].iter().for_each(|n| drop(nodes.insert(id(*n), Known::Silent(Duration::ZERO))));
+        let mut view = view(&[2, 3], 3);
+        let topology = std::sync::Arc::make_mut(&mut view.topology);
+        topology.shards.retain(|shard, _| *shard == GroupId(2));
+        let health = examine(&view, &nodes);
+        let lost = "1 of its 3 copies live, and it takes 2. Start h:7002, h:7003 again.";
+        let silent =
+            ["h:7002", "h:7003"].map(|name| format!("{name} has not answered for a moment. Start it again."));
+        assert_says(
+            &health,
+            State::Down,
+            &[lost, "2 of 3 nodes do not answer h:7001", &silent[0], &silent[1]],
+        );
+    }
+
+    #[test]
+    fn what_nodes_say_of_themselves_is_judged() {
+        let mut nodes = well();
+        let says = |report, ahead| Known::Says(Report { software: "1".into(), ..report }, ahead);
+        let copies = vec![CopyState { node: id(3), votes: false, behind: 70, silent_millis: 0 }];
+        let led = BTreeMap::from([(GroupId(1), Led { last: 100, copies })]);
+        nodes.insert(id(1), says(Report { led, ..Report::default() }, 0));
+        let (disk, memory) = (Some((1 << 20, 9 << 20)), Some((96 << 20, 100 << 20)));
+        nodes.insert(id(2), says(Report { disk, memory, ..leading(&[2]) }, 0));
+        nodes.insert(id(3), says(Report { disk_trouble: Some("it is full".into()), ..leading(&[3]) }, -5000));
+        let expected = [
+            "The copy of shard 1 on h:7003 is being brought up: it lacks 70 entries",
+            "The disk of h:7002 is nearly full: 1 MB free, and logs and snapshots may soon need 9 MB",
+            "The keys on h:7002 take 96 MB of the 100 MB",
+            "The disk of h:7003 takes nothing: it is full",
+            "The clock of h:7003 is 5 s behind the one of h:7001",
+        ];
+        assert_says(&examine(&view(&[], 3), &nodes), State::Degraded, &expected);
+    }
+
+    #[test]
+    fn a_rolling_upgrade_is_told_of_and_is_no_trouble() {
+        let mut nodes = well();
+        nodes.insert(id(2), Known::Reticent);
+        let health = examine(&view(&[], 3), &nodes);
+        assert_says(&health, State::Good, &["h:7001, h:7003 (1); h:7002 (an earlier version)"]);
+    }
+
+    #[test]
+    fn a_node_without_a_cluster_says_what_it_waits_for() {
+        let waits = Some("missing: h:7002".to_owned());
+        let view = View { topology: Default::default(), waits, ..view(&[], 3) };
+        let nodes = BTreeMap::from([(id(1), Known::Reticent)]);
+        assert_says(&examine(&view, &nodes), State::Down, &["belongs to no cluster yet: missing: h:7002."]);
+    }
+}

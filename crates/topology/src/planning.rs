@@ -1,0 +1,689 @@
+//! Where the copies of shards are to be, and how many shards there are to be: what follows from the nodes there are.
+//!
+//! [`next`] names the change that brings a topology nearer to that; none, if all is as it should be. The metadata group's
+//! leader asks it whenever something has changed, and proposes what it says; a plan that is only shown ([`plan`]) is the same
+//! function, asked about a topology in memory. It wants this, in this order:
+//!
+//! 1. Each shard has as many copies as [`Shape`] says, on nodes that stay and answer. One that has been silent for long keeps
+//!    its copies if there is no other.
+//! 2. No node has two copies more than another. What moves brings the leadership of some shards along.
+//! 3. There are as many shards as wanted. A new one takes slots from those that have most; one too many gives all it has.
+//! 4. A node that is to leave is forgotten when it has nothing any more.
+//!
+//! All of this is about the nodes at home, where there are [regions](crate::regions): one that is elsewhere is to be
+//! without votes like one that is to leave, and has copies that follow instead.
+//!
+//! Who leads what is changed only where copies move: otherwise it is as somebody wants it (CLUSTER FAILOVER). How copies and
+//! slots get from here to there is not known here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::time::Millis;
+use slotcast_wire::slot::SLOTS;
+
+use crate::arrangement::{Arrangement, MAX_SHARDS, Placement, SINCE};
+use crate::change::Change;
+use crate::migrations::{Ranges, State, Wanted, each};
+use crate::{Shape, Topology, regions};
+
+/// Steps of a plan that is shown; a longer one is cut there.
+const MAX_STEPS: usize = 2 * MAX_SHARDS;
+
+/// The next change towards what is wanted. `silent`: nodes that have not answered for so long that others are to take over.
+pub fn next(topology: &Topology, silent: &BTreeSet<NodeId>, now: Millis) -> Option<Change> {
+    let shape = topology.shape.filter(|_| topology.version >= SINCE && !topology.shards.is_empty())?;
+    let case = Case { topology, silent, shape, staying: topology.at_home().count() };
+    if case.staying == 0 {
+        return None; // All have another region now: somebody has to promote one.
+    }
+    let (since, shards) = (topology.epoch, case.places());
+    if !shards.is_empty() {
+        return Some(Change::Arrange(Arrangement { since, shards, now, ..Arrangement::default() }));
+    }
+    let arrangement = if topology.migrations.open.is_empty() { case.divided() } else { None };
+    if let Some(arrangement) = arrangement {
+        return Some(Change::Arrange(Arrangement { since, now, ..arrangement }));
+    }
+    let has_nothing = |id: &&NodeId| {
+        topology.shards.values().all(|shard| shard.home != **id && shard.member_on(**id).is_none())
+    };
+    let gone = topology.removed.iter().filter(|id| topology.nodes.contains_key(id)).find(has_nothing)?;
+    Some(Change::Forget { id: *gone })
+}
+
+struct Case<'a> {
+    topology: &'a Topology,
+    silent: &'a BTreeSet<NodeId>,
+    shape: Shape,
+    /// Nodes at home that nobody wants to leave.
+    staying: usize,
+}
+
+/// How much each node has.
+#[derive(Default)]
+struct Load {
+    copies: BTreeMap<NodeId, usize>,
+    homes: BTreeMap<NodeId, usize>,
+}
+
+impl Load {
+    fn of(topology: &Topology) -> Load {
+        let mut load = Load::default();
+        for shard in topology.shards.values() {
+            shard.voting().for_each(|id| *load.copies.entry(id).or_default() += 1);
+            *load.homes.entry(shard.home).or_default() += 1;
+        }
+        load
+    }
+
+    fn copies(&self, id: NodeId) -> usize {
+        self.copies.get(&id).copied().unwrap_or(0)
+    }
+
+    fn homes(&self, id: NodeId) -> usize {
+        self.homes.get(&id).copied().unwrap_or(0)
+    }
+
+    /// A shard goes from one place to another.
+    fn change(&mut self, from: &Placement, to: &Placement) {
+        from.copies.iter().for_each(|id| *self.copies.entry(*id).or_default() -= 1);
+        *self.homes.entry(from.home).or_default() -= 1;
+        to.copies.iter().for_each(|id| *self.copies.entry(*id).or_default() += 1);
+        *self.homes.entry(to.home).or_default() += 1;
+    }
+}
+
+impl Case<'_> {
+    fn is_able(&self, id: NodeId) -> bool {
+        !self.silent.contains(&id) && !self.is_to_go(id)
+    }
+
+    /// Whether a node is to have no votes.
+    fn is_to_go(&self, id: NodeId) -> bool {
+        self.topology.removed.contains(&id) || !self.topology.is_at_home(id)
+    }
+
+    /// Nodes that may get something.
+    fn able(&self) -> impl Iterator<Item = NodeId> {
+        self.topology.at_home().filter(|id| !self.silent.contains(id))
+    }
+
+    /// Shards that are to be elsewhere.
+    fn places(&self) -> BTreeMap<GroupId, Placement> {
+        let now: BTreeMap<GroupId, Placement> = self
+            .topology
+            .shards
+            .iter()
+            .map(|(id, shard)| {
+                let (copies, following) = (shard.voting().collect(), shard.following.clone());
+                (*id, Placement { home: shard.home, copies, following })
+            })
+            .collect();
+        let (mut places, mut load) = (now.clone(), Load::of(self.topology));
+        for (group, place) in &mut places {
+            self.replace(*group, place, &mut load);
+        }
+        while self.even_out(&mut places, &mut load) {}
+        regions::follow(self.topology, self.silent, &mut places);
+        places.retain(|group, place| now.get(group) != Some(place));
+        places
+    }
+
+    /// Has a shard's copies where they can be, as many as are wanted.
+    fn replace(&self, group: GroupId, place: &mut Placement, load: &mut Load) {
+        let wanted = self.shape.copies.min(self.staying);
+        // Of a thousand shards nearly all are as they should be, and this is asked after each change.
+        if place.copies.len() == wanted && place.copies.iter().all(|id| self.is_able(*id)) {
+            return;
+        }
+        let mut copies: Vec<NodeId> = place.copies.iter().copied().filter(|id| self.is_able(*id)).collect();
+        // One too many goes from where most are, but never from home.
+        copies.sort_by_key(|id| (*id != place.home, load.copies(*id), *id));
+        copies.truncate(wanted);
+        let has_it =
+            |id: NodeId| self.topology.shards.get(&group).is_some_and(|shard| shard.member_on(id).is_some());
+        let mut others: Vec<NodeId> = self.able().filter(|id| !copies.contains(id)).collect();
+        // One that was to go, or only followed, has all of it already.
+        others.sort_by_key(|id| (!has_it(*id), load.copies(*id), load.homes(*id), *id));
+        copies.extend(others.into_iter().take(wanted - copies.len()));
+        // Where there are too few others, those stay that were to go; who neither stays nor answers is of no use.
+        let has_left = |id: &NodeId| self.is_to_go(*id);
+        let (silent, answering): (Vec<NodeId>, Vec<NodeId>) = place
+            .copies
+            .iter()
+            .copied()
+            .filter(|id| !copies.contains(id))
+            .partition(|id| self.silent.contains(id));
+        let silent = silent.into_iter().filter(|id| !has_left(id));
+        let lacking = wanted - copies.len();
+        copies.extend(answering.into_iter().chain(silent).take(lacking));
+        let key = |id: &NodeId| {
+            (self.silent.contains(id), has_left(id), !place.copies.contains(id), load.homes(*id), *id)
+        };
+        let Some(heir) = copies.iter().copied().min_by_key(key) else { return };
+        // If it is to leave, and there is a better one.
+        let stays = copies.contains(&place.home) && (!has_left(&place.home) || has_left(&heir));
+        let home = if stays { place.home } else { heir };
+        let changed = Placement { home, copies: copies.into_iter().collect(), ..place.clone() };
+        load.change(place, &changed);
+        *place = changed;
+    }
+
+    /// Moves one copy from a node that has most to one that has fewest, if that makes them more alike.
+    fn even_out(&self, places: &mut BTreeMap<GroupId, Placement>, load: &mut Load) -> bool {
+        let mut able: Vec<NodeId> = self.able().collect();
+        able.sort_by_key(|id| (load.copies(*id), *id));
+        for to in &able {
+            for from in able.iter().rev().filter(|from| load.copies(**from) >= load.copies(*to) + 2) {
+                let moves =
+                    |place: &&mut Placement| place.copies.contains(from) && !place.copies.contains(to);
+                let movable = places.values_mut().filter(moves);
+                let Some(place) = movable.min_by_key(|place| place.home == *from) else { continue };
+                let mut changed = place.clone();
+                changed.copies.remove(from);
+                changed.copies.insert(*to);
+                if place.home == *from || load.homes(place.home) >= load.homes(*to) + 2 {
+                    changed.home = *to;
+                }
+                load.change(place, &changed);
+                *place = changed;
+                return true;
+            }
+        }
+        false
+    }
+
+    /// One shard more, or one less, if another number is wanted; if not, what has failed of that is tried again.
+    fn divided(&self) -> Option<Arrangement> {
+        if let Some(emptied) = self.emptied() {
+            return Some(Arrangement { ended: BTreeSet::from([emptied]), ..Arrangement::default() });
+        }
+        let shards = &self.topology.shards;
+        let wanted = match self.shape.shards {
+            0 => self.staying,
+            shards => shards,
+        };
+        let wanted = wanted.clamp(1, MAX_SHARDS);
+        match shards.len() {
+            now if now < wanted => self.one_more(wanted),
+            now if now > wanted => self.one_less(wanted),
+            _ => self.failed().map(|again| Arrangement { slots: vec![again], ..Arrangement::default() }),
+        }
+    }
+
+    /// A shard that was one too many and has given all its slots away. If it is none too many by now a new one takes its place:
+    /// nothing else would give it slots again. One that somebody has emptied by hand stays as it is.
+    fn emptied(&self) -> Option<GroupId> {
+        let Topology { shards, slots, migrations, .. } = self.topology;
+        let owners: BTreeSet<GroupId> = slots.ranges().into_iter().map(|range| range.shard).collect();
+        let gave_all = |group: &&GroupId| {
+            let last = migrations.over.iter().rev().find(|over| [over.from, over.to].contains(group));
+            last.is_some_and(|over| over.from == **group && over.is_arranged && over.state == State::Done)
+        };
+        shards.keys().filter(|group| !owners.contains(group)).find(gave_all).copied()
+    }
+
+    /// Slots that were to go from a shard to another by an arrangement, and have not.
+    fn failed(&self) -> Option<Wanted> {
+        let Topology { shards, slots, migrations, .. } = self.topology;
+        let mut last = BTreeSet::new();
+        let newest =
+            migrations.over.iter().rev().filter(|over| over.is_arranged && last.insert((over.from, over.to)));
+        let mut failed =
+            newest.filter(|over| matches!(over.state, State::Failed(_)) && shards.contains_key(&over.to));
+        let again = failed.find(|over| over.left(slots) > 0)?;
+        let left: Vec<u16> =
+            each(&again.slots).filter(|slot| slots.owner(*slot) == Some(again.from)).collect();
+        Some(Wanted { slots: ranges(&left), from: again.from, to: again.to })
+    }
+
+    fn slots(&self) -> BTreeMap<GroupId, Vec<u16>> {
+        let mut slots: BTreeMap<GroupId, Vec<u16>> =
+            self.topology.shards.keys().map(|shard| (*shard, Vec::new())).collect();
+        for range in self.topology.slots.ranges() {
+            slots.entry(range.shard).or_default().extend(range.first..=range.last);
+        }
+        slots
+    }
+
+    /// A shard with an equal part of the slots, at home where fewest are.
+    fn one_more(&self, wanted: usize) -> Option<Arrangement> {
+        let load = Load::of(self.topology);
+        let mut able: Vec<NodeId> = self.able().collect();
+        able.sort_by_key(|id| (load.homes(*id), load.copies(*id), *id));
+        let home = *able.first()?;
+        able.sort_by_key(|id| (*id != home, load.copies(*id), *id));
+        let copies = able.into_iter().take(self.shape.copies).collect();
+        let group = self.topology.free_group();
+        let (part, mut slots, mut moves) = (SLOTS / wanted, self.slots(), Vec::new());
+        let mut lacks = part;
+        while lacks > 0
+            && let Some((from, richest)) = slots.iter_mut().max_by_key(|(_, slots)| slots.len())
+            && richest.len() > part
+        {
+            let given = richest.split_off(richest.len() - lacks.min(richest.len() - part));
+            lacks -= given.len();
+            moves.push(Wanted { slots: ranges(&given), from: *from, to: group });
+        }
+        let mut shards = BTreeMap::from([(group, Placement { home, copies, following: BTreeSet::new() })]);
+        regions::follow(self.topology, self.silent, &mut shards);
+        Some(Arrangement { shards, slots: moves, ..Arrangement::default() })
+    }
+
+    /// A shard that has no slots ends; if all have some, one gives its away.
+    fn one_less(&self, wanted: usize) -> Option<Arrangement> {
+        let mut slots = self.slots();
+        let is_staying = |shard: &GroupId| {
+            self.topology.shards.get(shard).is_some_and(|shard| !self.topology.removed.contains(&shard.home))
+        };
+        // Rather than the only one of its home: each node is to lead something.
+        let load = Load::of(self.topology);
+        let is_only =
+            |shard: &GroupId| self.topology.shards.get(shard).is_some_and(|shard| load.homes(shard.home) < 2);
+        let key = |(shard, slots): &(&GroupId, &Vec<u16>)| {
+            let has_slots = !slots.is_empty();
+            (has_slots, is_staying(shard), is_only(shard), slots.len(), std::cmp::Reverse(**shard))
+        };
+        let ending = *slots.iter().min_by_key(key)?.0;
+        let mut given = slots.remove(&ending)?;
+        if given.is_empty() {
+            return Some(Arrangement { ended: BTreeSet::from([ending]), ..Arrangement::default() });
+        }
+        let (part, mut moves) = (SLOTS.div_ceil(wanted), Vec::new());
+        while !given.is_empty()
+            && let Some((to, poorest)) = slots.iter_mut().min_by_key(|(_, slots)| slots.len())
+        {
+            let taken =
+                given.split_off(given.len() - part.saturating_sub(poorest.len()).clamp(1, given.len()));
+            moves.push(Wanted { slots: ranges(&taken), from: ending, to: *to });
+            poorest.extend(taken);
+        }
+        Some(Arrangement { slots: moves, ..Arrangement::default() })
+    }
+}
+
+/// Ascending slots as ranges.
+fn ranges(slots: &[u16]) -> Ranges {
+    let mut ranges = Ranges::new();
+    for slot in slots {
+        match ranges.last_mut() {
+            Some((_, last)) if *last + 1 == *slot => *last = *slot,
+            _ => ranges.push((*slot, *slot)),
+        }
+    }
+    ranges
+}
+
+/// What is still to be done, in sentences, if nothing else happens meanwhile.
+pub fn plan(topology: &Topology, silent: &BTreeSet<NodeId>) -> Vec<String> {
+    let (mut topology, mut steps) = (topology.clone(), Vec::new());
+    for shard in topology.shards.keys().copied().collect::<Vec<_>>() {
+        steps.extend(under_way(&topology, shard));
+    }
+    topology.settle();
+    while steps.len() < MAX_STEPS
+        && let Some(change) = next(&topology, silent, 0)
+    {
+        let before = topology.clone();
+        topology.apply(before.epoch + 1, &change);
+        steps.extend(described(&before, &topology, &change));
+        topology.settle();
+    }
+    steps
+}
+
+impl Topology {
+    /// A number that no shard has, nor had one that gave or took slots.
+    fn free_group(&self) -> GroupId {
+        let shards = self.shards.keys().next_back().copied();
+        GroupId(shards.max(self.migrations.last_shard()).map_or(0, |group| group.0) + 1)
+    }
+
+    /// What is under way is done.
+    fn settle(&mut self) {
+        self.shards.values_mut().for_each(|shard| shard.leaving.clear());
+        for migration in std::mem::take(&mut self.migrations.open) {
+            each(&migration.slots).for_each(|slot| self.slots.assign(slot, migration.to));
+        }
+    }
+
+    fn name(&self, id: &NodeId) -> String {
+        self.nodes.get(id).map_or_else(|| id.short(), |node| format!("{}:{}", node.host, node.client_port()))
+    }
+
+    fn names<'n>(&self, ids: impl IntoIterator<Item = &'n NodeId>) -> String {
+        ids.into_iter().map(|id| self.name(id)).collect::<Vec<_>>().join(", ")
+    }
+}
+
+fn under_way(topology: &Topology, group: GroupId) -> Vec<String> {
+    let mut steps = Vec::new();
+    if let Some(shard) = topology.shards.get(&group).filter(|shard| !shard.leaving.is_empty()) {
+        let [leaving, copies] = [&shard.leaving, &shard.copies].map(|nodes| topology.names(nodes.keys()));
+        steps.push(format!("shard {}: its copy on {leaving} goes when {copies} have all of it", group.0));
+    }
+    let going = topology.migrations.open.iter().filter(|open| open.from == group);
+    steps.extend(going.map(|open| {
+        format!("shard {}: {} slots go to shard {}", group.0, open.left(&topology.slots), open.to.0)
+    }));
+    steps
+}
+
+fn described(before: &Topology, after: &Topology, change: &Change) -> Vec<String> {
+    let arrangement = match change {
+        Change::Arrange(arrangement) => arrangement,
+        Change::Forget { id } => return vec![format!("{} leaves the cluster", before.name(id))],
+        _ => return Vec::new(),
+    };
+    let mut steps = Vec::new();
+    for (group, place) in &arrangement.shards {
+        let mut copies = after.names(&place.copies);
+        if !place.following.is_empty() {
+            copies += &format!(", followed by {}", after.names(&place.following));
+        }
+        let led = after.name(&place.home);
+        match before.shards.get(group) {
+            None => steps.push(format!("shard {}: is new, led by {led}, with copies on {copies}", group.0)),
+            Some(known) => {
+                let were = before.names(known.copies.keys());
+                steps.push(format!(
+                    "shard {}: led by {led}, with copies on {copies} (were on {were})",
+                    group.0
+                ));
+            }
+        }
+    }
+    steps.extend(arrangement.slots.iter().map(|wanted| {
+        let count = each(&wanted.slots).count();
+        format!("shard {}: {count} slots go to shard {}", wanted.from.0, wanted.to.0)
+    }));
+    steps.extend(arrangement.ended.iter().map(|group| format!("shard {}: ends", group.0)));
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng, SeedableRng};
+    use slotcast_base::id::TransferId;
+
+    use super::*;
+    use crate::Node;
+    use crate::arrangement::Wish;
+    use crate::migrations::Migration;
+
+    fn id(n: u8) -> NodeId {
+        NodeId::from_bytes([n; 20])
+    }
+
+    fn node(n: u8) -> Node {
+        let (bus, port) = (([127, 0, 0, 1], 17_000 + u16::from(n)).into(), 7000 + u16::from(n));
+        Node {
+            host: "h".into(),
+            port,
+            tls_port: 0,
+            replica_ports: Default::default(),
+            region: String::new(),
+            bus,
+            incarnation: 1,
+            version: SINCE,
+        }
+    }
+
+    fn wish(shards: usize, copies: usize) -> Wish {
+        Wish { shards: Some(shards), copies: Some(copies), ..Wish::default() }
+    }
+
+    /// A cluster of so many nodes, divided as it is to be.
+    fn formed(nodes: u8, shape: Wish) -> Topology {
+        let mut topology = Topology::default();
+        let (shards, copies) = (shape.shards.unwrap(), shape.copies.unwrap());
+        let shards = if shards == 0 { nodes.into() } else { shards };
+        let meta = (1..=nodes).map(|n| (id(n), n.into())).collect();
+        let nodes = (1..=nodes).map(|n| (id(n), node(n))).collect();
+        topology.apply(1, &Change::Form { nodes, meta, shards, copies });
+        topology.apply(2, &Change::Reshape(shape));
+        topology
+    }
+
+    fn happens(topology: &mut Topology, change: &Change) {
+        let epoch = topology.epoch + 1;
+        topology.apply(epoch, change);
+        assert_eq!(topology.epoch, epoch, "{change:?} does nothing");
+    }
+
+    /// Does all there is to do; how many changes that takes.
+    fn arranged(topology: &mut Topology, silent: &BTreeSet<NodeId>) -> usize {
+        for count in 0..200 {
+            let Some(change) = next(topology, silent, 1) else { return count };
+            happens(topology, &change);
+            topology.settle();
+        }
+        panic!("no end: {:?}", next(topology, silent, 1));
+    }
+
+    fn copies(topology: &Topology) -> Vec<usize> {
+        let load = Load::of(topology);
+        topology.nodes.keys().map(|id| load.copies(*id)).collect()
+    }
+
+    fn slots(topology: &Topology) -> Vec<usize> {
+        let count = |shard: &GroupId| {
+            let ranges = topology.slots.ranges().into_iter().filter(|range| range.shard == *shard);
+            ranges.map(|range| usize::from(range.last - range.first) + 1).sum()
+        };
+        topology.shards.keys().map(count).collect()
+    }
+
+    #[test]
+    fn as_it_is_formed_a_cluster_is_as_it_should_be() {
+        for (nodes, shards, copies) in [(1, 0, 3), (2, 0, 3), (3, 0, 3), (3, 12, 3), (5, 0, 3), (9, 45, 3)] {
+            let topology = formed(nodes, wish(shards, copies));
+            assert_eq!(next(&topology, &BTreeSet::new(), 1), None, "{nodes} nodes, {shards} shards");
+        }
+    }
+
+    #[test]
+    fn a_fourth_node_gets_copies_and_a_shard_of_its_own_and_gives_all_back() {
+        let (mut topology, nobody) = (formed(3, wish(0, 3)), BTreeSet::new());
+        happens(&mut topology, &Change::Join { id: id(4), node: node(4) });
+        let next_one = next(&topology, &nobody, 1).unwrap();
+        happens(&mut topology, &next_one);
+        let leaving: usize = topology.shards.values().map(|shard| shard.leaving.len()).sum();
+        assert_eq!((copies(&topology), leaving), (vec![3, 2, 2, 2], 2));
+        topology.settle();
+        arranged(&mut topology, &nobody);
+        assert_eq!((copies(&topology), slots(&topology)), (vec![3; 4], vec![4096; 4]));
+        assert_eq!(topology.shards[&GroupId(4)].home, id(4));
+        assert_eq!(topology.meta_voters(&nobody), BTreeSet::from([1, 2, 3]), "an odd number");
+        let replaced = topology.meta_voters(&BTreeSet::from([id(2)]));
+        assert!(replaced.len() == 3 && !replaced.contains(&2));
+        happens(&mut topology, &Change::Reshape(Wish { without: vec![id(4)], ..Wish::default() }));
+        assert!(!plan(&topology, &nobody).is_empty());
+        arranged(&mut topology, &nobody);
+        assert_eq!((copies(&topology), topology.nodes.len()), (vec![3; 3], 3));
+        let homes: BTreeSet<NodeId> = topology.shards.values().map(|shard| shard.home).collect();
+        assert_eq!(homes.len(), 3, "each leads one");
+        assert!(slots(&topology).iter().all(|count| (5460..=5462).contains(count)), "{:?}", slots(&topology));
+    }
+
+    #[test]
+    fn who_has_been_silent_is_replaced_if_there_is_another_and_leads_on_if_it_comes_back() {
+        let (mut topology, silent) = (formed(3, wish(0, 3)), BTreeSet::from([id(3)]));
+        assert_eq!(next(&topology, &silent, 1), None, "nobody else could have its copies");
+        happens(&mut topology, &Change::Join { id: id(4), node: node(4) });
+        arranged(&mut topology, &BTreeSet::new());
+        arranged(&mut topology, &silent);
+        assert_eq!(copies(&topology), [4, 4, 0, 4]);
+        let mut leaving = topology.clone();
+        happens(&mut leaving, &Change::Reshape(Wish { without: vec![id(2)], ..Wish::default() }));
+        arranged(&mut leaving, &silent);
+        assert!(copies(&leaving)[1] > 0, "its copies are needed until the silent one is back");
+        arranged(&mut leaving, &BTreeSet::new());
+        assert_eq!(copies(&leaving), [3; 3]);
+        assert!(topology.shards.values().all(|shard| shard.home != id(3)));
+        arranged(&mut topology, &BTreeSet::new());
+        assert_eq!(copies(&topology), [3; 4]);
+    }
+
+    #[test]
+    fn a_copy_stays_until_the_group_can_do_without_it_and_may_stay_after_all() {
+        let mut topology = formed(4, wish(3, 3));
+        let before = topology.shards[&GroupId(1)].clone();
+        happens(&mut topology, &Change::Reshape(Wish { without: vec![id(2)], ..Wish::default() }));
+        let change = next(&topology, &BTreeSet::new(), 1).unwrap();
+        happens(&mut topology, &change);
+        let shard = topology.shards[&GroupId(1)].clone();
+        assert_eq!(shard.leaving, BTreeMap::from([(id(2), before.copies[&id(2)])]));
+        assert_eq!(shard.member_on(id(2)), before.member_on(id(2)));
+        let spared =
+            Change::Spared { shard: GroupId(1), since: shard.arranged, copies: shard.leaving.clone() };
+        let mut other = topology.clone();
+        happens(&mut other, &spared);
+        assert_eq!(other.shards[&GroupId(1)].member_on(id(2)), None);
+        happens(&mut topology, &Change::Reshape(Wish { with: vec![id(2)], ..Wish::default() }));
+        let silent = BTreeSet::from([id(4)]);
+        let change = next(&topology, &silent, 1).unwrap();
+        happens(&mut topology, &change);
+        assert_eq!(
+            topology.shards[&GroupId(1)].copies[&id(2)],
+            before.copies[&id(2)],
+            "it is the same member"
+        );
+        topology.apply(99, &spared);
+        assert_eq!(
+            topology.shards[&GroupId(1)].member_on(id(2)),
+            before.member_on(id(2)),
+            "it comes too late"
+        );
+    }
+
+    #[test]
+    fn what_has_failed_of_an_arrangement_is_tried_again_unless_somebody_has_cancelled_it() {
+        let mut topology = formed(3, wish(4, 3));
+        let change = next(&topology, &BTreeSet::new(), 1);
+        assert_eq!(change, None);
+        happens(&mut topology, &Change::Reshape(wish(5, 3)));
+        let change = next(&topology, &BTreeSet::new(), 1).unwrap();
+        happens(&mut topology, &change);
+        let ended = |topology: &mut Topology, failed: &str| {
+            let migration = topology.migrations.open[0].clone();
+            let transfer = TransferId { migration: migration.id, term: 1, turn: 1 };
+            let failed = Some(failed.to_owned());
+            happens(topology, &Change::Migrated { transfer, slots: Vec::new(), now: 2, failed });
+            migration
+        };
+        while !topology.migrations.open.is_empty() {
+            ended(&mut topology, "no room");
+        }
+        let again = next(&topology, &BTreeSet::new(), 1).unwrap();
+        happens(&mut topology, &again);
+        let open = topology.migrations.open[0].clone();
+        assert_eq!((open.to, open.left(&topology.slots) > 0), (GroupId(5), true));
+        happens(&mut topology, &Change::CancelMigrations { of: vec![open.id], now: 3 });
+        ended(&mut topology, "");
+        let other = next(&topology, &BTreeSet::new(), 1);
+        assert!(
+            !matches!(&other, Some(Change::Arrange(more)) if more.slots[0].from == open.from),
+            "{other:?}"
+        );
+    }
+
+    #[test]
+    fn a_node_that_comes_back_before_its_shard_has_ended_leads_one_again() {
+        let (mut topology, nobody) = (formed(3, wish(0, 3)), BTreeSet::new());
+        happens(&mut topology, &Change::Reshape(Wish { without: vec![id(3)], ..Wish::default() }));
+        while topology.migrations.open.is_empty() {
+            topology.settle();
+            let change = next(&topology, &nobody, 1).unwrap();
+            happens(&mut topology, &change);
+        }
+        while let Some(Migration { id, slots, .. }) = topology.migrations.open.first().cloned() {
+            let transfer = TransferId { migration: id, term: 1, turn: 1 };
+            happens(&mut topology, &Change::Migrated { transfer, slots, now: 2, failed: None });
+        }
+        assert!(slots(&topology).contains(&0));
+        happens(&mut topology, &Change::Reshape(Wish { with: vec![id(3)], ..Wish::default() }));
+        arranged(&mut topology, &nobody);
+        let homes: BTreeSet<NodeId> = topology.shards.values().map(|shard| shard.home).collect();
+        assert_eq!((homes.len(), topology.shards.len()), (3, 3));
+        assert!(slots(&topology).iter().all(|count| (5460..=5462).contains(count)), "{:?}", slots(&topology));
+    }
+
+    #[test]
+    fn a_node_more_among_a_hundred_moves_what_it_gets_and_no_more() {
+        let mut topology = formed(100, wish(1000, 3));
+        arranged(&mut topology, &BTreeSet::new());
+        happens(&mut topology, &Change::Join { id: id(101), node: node(101) });
+        let Some(Change::Arrange(arrangement)) = next(&topology, &BTreeSet::new(), 1) else { panic!() };
+        assert_eq!(arrangement.shards.len(), 29);
+        happens(&mut topology, &Change::Arrange(arrangement));
+        topology.settle();
+        assert_eq!(next(&topology, &BTreeSet::new(), 1), None);
+        assert_eq!(copies(&topology).last(), Some(&29));
+    }
+
+    #[test]
+    fn where_only_nodes_answer_that_are_to_leave_nothing_goes_to_and_fro() {
+        let mut topology = formed(4, wish(1, 2));
+        let silent = BTreeSet::from([id(3), id(4)]);
+        happens(&mut topology, &Change::Reshape(Wish { without: vec![id(1), id(2)], ..Wish::default() }));
+        arranged(&mut topology, &silent);
+        assert_eq!(topology.nodes.len(), 4);
+        arranged(&mut topology, &BTreeSet::new());
+        assert_eq!((topology.nodes.len(), copies(&topology)), (2, vec![1, 1]));
+    }
+
+    #[test]
+    fn who_leads_stays_as_somebody_wants_it() {
+        let mut topology = formed(3, wish(0, 3));
+        happens(&mut topology, &Change::Home { shard: GroupId(1), id: id(2) });
+        assert_eq!(next(&topology, &BTreeSet::new(), 1), None);
+    }
+
+    #[test]
+    fn whatever_is_wanted_comes_to_an_end_and_is_even() {
+        for seed in 0..300 {
+            let mut random = SmallRng::seed_from_u64(seed);
+            let mut topology = formed(random.random_range(1..6), wish(random.random_range(0..9), 3));
+            let mut newest = topology.nodes.len() as u8;
+            for _ in 0..6 {
+                let some = id(random.random_range(1..=newest));
+                let wish = match random.random_range(0..5) {
+                    0 | 1 => {
+                        newest += 1;
+                        happens(&mut topology, &Change::Join { id: id(newest), node: node(newest) });
+                        Wish::default()
+                    }
+                    2 => Wish { without: vec![some], ..Wish::default() },
+                    3 => wish(random.random_range(0..12), random.random_range(1..6)),
+                    _ => Wish { with: vec![some], ..Wish::default() },
+                };
+                let epoch = topology.epoch + 1;
+                topology.apply(epoch, &Change::Reshape(wish));
+                let silent: BTreeSet<NodeId> =
+                    topology.nodes.keys().copied().filter(|_| random.random_ratio(1, 6)).collect();
+                arranged(&mut topology, &silent);
+                arranged(&mut topology, &BTreeSet::new());
+                let (nodes, shape, loads) =
+                    (topology.nodes.len(), topology.shape.unwrap(), copies(&topology));
+                let sizes: BTreeSet<usize> =
+                    topology.shards.values().map(|shard| shard.copies.len()).collect();
+                assert_eq!(sizes, BTreeSet::from([shape.copies.min(nodes)]), "seed {seed}");
+                assert!(
+                    loads.iter().max().unwrap() - loads.iter().min().unwrap() <= 1,
+                    "seed {seed}: {loads:?}"
+                );
+                let shards = if shape.shards == 0 { nodes } else { shape.shards };
+                assert_eq!(
+                    (topology.shards.len(), topology.slots.assigned()),
+                    (shards, SLOTS),
+                    "seed {seed}"
+                );
+                assert!(topology.shards.values().all(|shard| shard.copies.contains_key(&shard.home)));
+                assert!(topology.removed.iter().all(|id| !topology.nodes.contains_key(id)), "seed {seed}");
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Part of an invalidation log, as a stream's entries: for those who ask again and again instead of subscribing.
+
+use slotcast_base::id::StreamId;
+use slotcast_wire::invalidation::Reason;
+
+use crate::ring::{Cursor, Next, Ring};
+use crate::segment::Touched;
+
+/// What changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// One key.
+    Key(Box<[u8]>),
+    /// Any key of a slot.
+    Slot(u16),
+    /// Any key of the shard.
+    All(Reason),
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Excerpt {
+    /// The history the ids belong to.
+    pub lineage: u64,
+    /// In order, each under its entry's log index and its number among the entry's.
+    pub changes: Vec<(StreamId, Change)>,
+}
+
+impl Excerpt {
+    /// What comes after an id, up to another, and `count` changes at most. If the log does not reach back so far, it
+    /// begins with a change of everything.
+    pub fn after(ring: &Ring, after: StreamId, upto: StreamId, count: usize) -> Self {
+        let extent = ring.extent();
+        // Whoever has all of an entry needs only later ones; of another entry the rest must be there.
+        let seen = if after.seq == u64::MAX { after.ms } else { after.ms.saturating_sub(1) };
+        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new() };
+        if seen >= extent.floor {
+            excerpt.walk(ring, seen, (after, upto), count);
+        } else {
+            let floor = StreamId { ms: extent.floor, seq: u64::MAX };
+            excerpt.changes.push((floor, Change::All(Reason::Window)));
+            excerpt.walk(ring, extent.floor, (floor, upto), count);
+        }
+        excerpt
+    }
+
+    /// What the log holds, up to an id.
+    pub fn from_floor(ring: &Ring, upto: StreamId, count: usize) -> Self {
+        let extent = ring.extent();
+        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new() };
+        let floor = StreamId { ms: extent.floor, seq: u64::MAX };
+        excerpt.walk(ring, extent.floor, (floor, upto), count);
+        excerpt
+    }
+
+    /// Whether there is nothing.
+    pub fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    fn walk(&mut self, ring: &Ring, from: u64, (after, upto): (StreamId, StreamId), count: usize) {
+        let mut cursor = Cursor::at(self.lineage, from);
+        let mut last = StreamId { ms: from, seq: u64::MAX };
+        while self.changes.len() < count && cursor.index < upto.ms {
+            // A ring that has moved on meanwhile is read from its new floor next time.
+            let Next::Stretch(stretch) = ring.next(&cursor) else { return };
+            let changes = &mut self.changes;
+            stretch.walk(&mut cursor, |index, touched| {
+                last = if last.ms == index {
+                    StreamId { ms: index, seq: last.seq + 1 }
+                } else {
+                    StreamId { ms: index, seq: 0 }
+                };
+                if last > after && last <= upto && changes.len() < count {
+                    changes.push((last, change(touched)));
+                }
+            });
+        }
+    }
+}
+
+fn change(touched: Touched<'_>) -> Change {
+    match touched {
+        Touched::Key(_, key) => Change::Key(key.into()),
+        Touched::Slot(slot) => Change::Slot(slot),
+        Touched::All => Change::All(Reason::Flushed),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(index: u64, number: u64) -> StreamId {
+        StreamId { ms: index, seq: number }
+    }
+
+    fn ring() -> Ring {
+        let ring = Ring::new(1 << 20);
+        ring.restart(9, 10);
+        for (index, keys) in [(11, &["a", "b"][..]), (12, &["c"]), (13, &["d", "e", "f"])] {
+            ring.note(index, keys.iter().map(|key| Touched::Key(1, key.as_bytes())));
+            ring.publish(index);
+        }
+        ring
+    }
+
+    fn keys(excerpt: &Excerpt) -> Vec<(StreamId, String)> {
+        let text = |change: &Change| match change {
+            Change::Key(key) => String::from_utf8_lossy(key).into_owned(),
+            other => format!("{other:?}"),
+        };
+        excerpt.changes.iter().map(|(id, change)| (*id, text(change))).collect()
+    }
+
+    #[test]
+    fn it_goes_on_behind_any_change() {
+        let ring = ring();
+        let all = keys(&Excerpt::from_floor(&ring, StreamId::MAX, 100));
+        let names: String = all.iter().map(|(_, name)| name.as_str()).collect();
+        assert_eq!((names.as_str(), all[1].0, all[5].0), ("abcdef", id(11, 1), id(13, 2)));
+        for (seen, (after, _)) in all.iter().enumerate() {
+            assert_eq!(keys(&Excerpt::after(&ring, *after, StreamId::MAX, 100)), all[seen + 1..]);
+        }
+        assert_eq!(keys(&Excerpt::after(&ring, id(10, u64::MAX), id(12, 0), 100)), all[..3]);
+        assert_eq!(keys(&Excerpt::after(&ring, id(11, 0), StreamId::MAX, 2)), all[1..3]);
+    }
+
+    #[test]
+    fn what_the_log_has_forgotten_is_everything() {
+        let ring = ring();
+        let excerpt = Excerpt::after(&ring, id(3, 0), StreamId::MAX, 100);
+        assert_eq!(excerpt.changes[0], (id(10, u64::MAX), Change::All(Reason::Window)));
+        assert_eq!(excerpt.changes.len(), 7);
+    }
+}

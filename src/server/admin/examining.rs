@@ -1,0 +1,167 @@
+//! CLUSTER HEALTH: asks all nodes how they are, and has what they say judged ([`examine`]). Nobody asks unless somebody
+//! wants to know, so it costs nothing while nobody does.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use nix::sys::statvfs::statvfs;
+use slotcast_base::id::NodeId;
+use slotcast_config::setting::EvictionPolicy;
+use slotcast_net::bus::Bus;
+use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_raft::wal::flush::Condition;
+use slotcast_session::VERSION;
+use slotcast_session::context::Context;
+use slotcast_topology::Node;
+use slotcast_topology::health::{Health, Known, Report, examine};
+use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::time::{Instant, timeout};
+
+/// The bus's service number.
+const HEALTH_SERVICE: u8 = 4;
+/// For an answer. The bus knows within half a second that a node is silent.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// For a look at the disk, which may hang. There is one at a time: others wait for it as long.
+const DISK_PATIENCE: Duration = Duration::from_millis(500);
+/// Who asks so soon after another gets the same answer, however many ask.
+const FRESH: Duration = Duration::from_millis(250);
+/// What a log may need beside the largest snapshot, however small that is.
+const LOG_BYTES: u64 = 128 << 20;
+
+/// See the module's documentation.
+pub struct Examiner {
+    context: Arc<Context>,
+    bus: Bus,
+    /// How the log's disk is; none: nothing is kept there.
+    disk: Option<watch::Receiver<Condition>>,
+    /// Held while a thread looks at the disk.
+    look: Arc<Semaphore>,
+    /// The last answer, and when it came. Held while the next is found out.
+    last: Mutex<Option<(Instant, Health)>>,
+}
+
+impl Examiner {
+    /// Answers the other nodes from now on.
+    pub fn begin(context: Arc<Context>, bus: Bus, disk: Option<watch::Receiver<Condition>>) -> Arc<Self> {
+        let examiner =
+            Arc::new(Self { context, bus, disk, look: Arc::new(Semaphore::new(1)), last: Mutex::default() });
+        let asked = Arc::downgrade(&examiner);
+        let answer = move |_: NodeId, _: Bytes| {
+            let asked = asked.upgrade();
+            let answered = async move {
+                let report = match asked {
+                    Some(examiner) => examiner.report().await,
+                    None => Report::default(),
+                };
+                // Names and numbers only: it cannot fail.
+                serde_json::to_vec(&report).unwrap_or_default().into()
+            };
+            Box::pin(answered) as futures::future::BoxFuture<'static, Bytes>
+        };
+        examiner.bus.serve(HEALTH_SERVICE, Arc::new(answer));
+        examiner
+    }
+
+    /// What this node says of itself.
+    async fn report(&self) -> Report {
+        let context = &self.context;
+        let keyspaces = context.keyspaces.load_full();
+        let taken = keyspaces.values().map(|keyspace| keyspace.usage().bytes.max(0) as u64);
+        let largest = taken.max().unwrap_or(0);
+        let limit = context.config.live().maxmemory;
+        let refuses = limit > 0 && context.config.live().maxmemory_policy == EvictionPolicy::NoEviction;
+        let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
+        let free = match condition {
+            Some(_) => timeout(DISK_PATIENCE, self.free()).await,
+            None => Ok(None),
+        };
+        let disk_trouble = match condition {
+            Some(Condition::Full) => Some("it is full".to_owned()),
+            Some(Condition::Failed(why)) => {
+                Some(format!("it has failed ({why}); see to it and start the node again"))
+            }
+            _ => free.is_err().then(|| "it does not answer".to_owned()),
+        };
+        Report {
+            clock: context.clock.now(),
+            software: VERSION.to_owned(),
+            disk_trouble,
+            disk: free.ok().flatten().map(|free| (free, largest + LOG_BYTES)),
+            memory: refuses.then(|| (context.used_memory(), limit)),
+            led: context.led(),
+        }
+    }
+
+    /// Bytes free below `dir`.
+    async fn free(&self) -> Option<u64> {
+        let turn = self.look.clone().acquire_owned().await.ok()?;
+        let dir = self.context.config.startup.dir.clone();
+        let look = move || {
+            let _turn = turn;
+            let room = statvfs(Path::new(&dir)).ok()?;
+            Some(room.blocks_available().saturating_mul(room.fragment_size()))
+        };
+        tokio::task::spawn_blocking(look).await.ok()?
+    }
+
+    /// How the cluster is.
+    pub async fn health(&self) -> Health {
+        let mut last = self.last.lock().await;
+        if let Some((_, health)) = last.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
+            return health.clone();
+        }
+        let health = self.examine().await;
+        *last = Some((Instant::now(), health.clone()));
+        health
+    }
+
+    /// Asks everybody.
+    async fn examine(&self) -> Health {
+        let Some(view) = self.context.view() else { return Health::default() };
+        let others = view.topology.nodes.iter().filter(|(id, _)| **id != view.me);
+        let asked = join_all(others.map(async |(id, node)| (*id, self.ask(*id, node).await)));
+        let (others, report) = futures::future::join(asked, self.report()).await;
+        let mut nodes: BTreeMap<NodeId, Known> = others.into_iter().collect();
+        nodes.insert(view.me, Known::Says(report, 0));
+        // What has become known while they were asked counts.
+        examine(&self.context.view().unwrap_or(view), &nodes)
+    }
+
+    async fn ask(&self, id: NodeId, node: &Node) -> Known {
+        let asked = self.context.clock.now();
+        let peer = Peer { node: Some(id), addr: node.bus };
+        let answer = self.bus.call(peer, Lane::Control, HEALTH_SERVICE, Bytes::new(), PATIENCE).await;
+        let answered = self.context.clock.now();
+        match (answer, self.bus.find(id)) {
+            (Ok(answer), _) => match serde_json::from_slice::<Report>(&answer) {
+                Ok(report) => {
+                    let ahead = ahead(report.clock, asked, answered);
+                    Known::Says(report, ahead)
+                }
+                Err(_) => Known::Reticent,
+            },
+            (Err(_), Ok(_)) => Known::Reticent,
+            (Err(_), Err(silent)) => Known::Silent(silent),
+        }
+    }
+}
+
+/// By how much a clock is certainly ahead (or, negative, behind) that was read at some moment between two of this one.
+fn ahead(theirs: u64, asked: u64, answered: u64) -> i64 {
+    let beyond = |a: u64, b: u64| i64::try_from(a.saturating_sub(b)).unwrap_or(i64::MAX);
+    beyond(theirs, answered) - beyond(asked, theirs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clocks_differ_by_what_the_way_there_and_back_does_not_explain() {
+        assert_eq!([ahead(50, 40, 60), ahead(65, 40, 60), ahead(30, 40, 60)], [0, 5, -10]);
+    }
+}

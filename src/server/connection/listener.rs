@@ -1,0 +1,121 @@
+//! Accepting connections and giving each to a thread, in turn.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_session::Session;
+use slotcast_session::shared::clients::Client;
+use slotcast_topology::PortKind;
+use slotcast_wire::reply::{Proto, Reply};
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::Sender;
+use tracing::{debug, warn};
+
+use crate::server::Server;
+use crate::server::connection::Connection;
+use crate::server::connection::socket;
+
+/// Connections accepted but not yet taken by their thread; beyond it accepting waits.
+pub const HANDOVER: usize = 1024;
+/// Pause after accepting failed (no file descriptors left, most likely).
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Opens a listening socket.
+pub fn listen(addr: SocketAddr, backlog: u32) -> io::Result<std::net::TcpListener> {
+    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    if addr.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.bind(&addr.into())?;
+    socket.listen(backlog.min(i32::MAX as u32) as i32)?;
+    Ok(socket.into())
+}
+
+/// A client that has connected.
+pub struct Accepted {
+    stream: std::net::TcpStream,
+    port: PortKind,
+}
+
+/// Accepts for ever, giving connections to `threads` in turn.
+pub async fn accept(
+    listener: TcpListener,
+    port: PortKind,
+    server: Arc<Server>,
+    threads: Vec<Sender<Accepted>>,
+) {
+    let mut next = 0;
+    loop {
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        server.context.metrics.connections_received.add(1);
+        next = (next + 1) % threads.len();
+        if let Ok(stream) = stream.into_std()
+            && threads[next].send(Accepted { stream, port }).await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+async fn refuse(mut stream: TcpStream) {
+    let mut bytes = Vec::new();
+    Reply::new(&mut bytes, Proto::Resp2).error("ERR max number of clients reached");
+    let _ = stream.write_all(&bytes).await;
+}
+
+/// Starts serving an accepted connection on the calling thread's runtime.
+pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
+    let stream = TcpStream::from_std(accepted.stream)?;
+    stream.set_nodelay(true)?;
+    let live = server.context.config.live();
+    // Here and not when it was accepted: those before it have their places by now.
+    if !server.context.clients.has_room(live.maxclients) {
+        server.context.metrics.connections_rejected.add(1);
+        // It would have to agree on TLS first to understand a word.
+        if !accepted.port.tls {
+            tokio::spawn(refuse(stream));
+        }
+        return Ok(());
+    }
+    if !live.tcp_keepalive.is_zero() {
+        let keepalive = TcpKeepalive::new().with_time(live.tcp_keepalive);
+        SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+    }
+    let (addr, local_addr) = (stream.peer_addr()?, stream.local_addr()?);
+    let client = server.context.clients.register(addr, local_addr, server.context.clock.now());
+    if accepted.port.tls {
+        tokio::spawn(secure(server.clone(), stream, client, accepted.port));
+    } else {
+        let session = Session::new(client, accepted.port, &server.context.users);
+        tokio::spawn(Connection::new(server.clone(), socket::Socket::Plain(stream), session).run());
+    }
+    Ok(())
+}
+
+/// Agrees on TLS with a client, then serves it.
+async fn secure(server: Arc<Server>, stream: TcpStream, client: Arc<Client>, port: PortKind) {
+    let Some(handshakes) = &server.handshakes else { return server.context.clients.forget(client.id) };
+    match handshakes.shake(stream, &client).await {
+        Ok(socket) => {
+            let session = Session::new(client, port, &server.context.users);
+            Connection::new(server.clone(), socket, session).run().await;
+        }
+        Err(error) => {
+            debug!(addr = %client.addr, %error, "no TLS with a client");
+            server.context.clients.forget(client.id);
+        }
+    }
+}

@@ -1,0 +1,524 @@
+//! One connection: bytes in, requests through [`dispatch`](crate::server::dispatch), bytes out.
+//!
+//! A *turn* is what one wake-up does, without waiting: write what is left, take what has arrived, execute all whole
+//! requests in it, write the replies with one call. Idle connections hold no buffers: a turn reads into and replies
+//! from its thread's scratch buffers, and only a rest (half a request, a full socket) is kept. What a request has to
+//! wait for is a [`Pending`]; the requests behind it wait in the input.
+//!
+//! A client that does not read its replies is not served either: while its socket takes nothing, nothing more of it
+//! is executed; after [`STALL_LIMIT`], or beyond `client-output-buffer-limit`, it is closed.
+
+pub(crate) mod batch;
+pub(crate) mod handshakes;
+mod input;
+pub(crate) mod listener;
+mod refused;
+pub(crate) mod socket;
+
+use std::cell::RefCell;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context as TaskContext, Poll, ready};
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_base::time::Alarm;
+use slotcast_session::Session;
+use slotcast_session::shared::holdings::Holdings;
+use slotcast_topology::view::View;
+use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
+use tokio::io::ReadBuf;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::server::Server;
+use crate::server::connection::batch::Batch;
+use crate::server::connection::input::Input;
+use crate::server::connection::refused::hear_out;
+use crate::server::connection::socket::Socket;
+use crate::server::dispatch::piece::Gather;
+use crate::server::dispatch::{Dispatch, Step};
+use crate::server::push::feeding::Feeding;
+use crate::server::push::outbox::Outbox;
+use crate::server::wait::pending::Pending;
+
+/// Bytes read at once.
+const READ_BYTES: usize = 64 << 10;
+/// Reply bytes after which a turn writes before it executes more.
+const WRITE_BYTES: usize = 256 << 10;
+/// A client that takes none of its unsent replies for so long is closed.
+pub const STALL_LIMIT: Duration = Duration::from_secs(60);
+/// A scratch buffer that has grown beyond this is given back.
+const KEEP_BYTES: usize = 1 << 20;
+
+/// A thread's buffers, used by one turn at a time.
+struct Scratch {
+    input: Box<[u8]>,
+    output: Vec<u8>,
+    batch: Batch,
+}
+
+thread_local! {
+    static SCRATCH: RefCell<Scratch> = RefCell::new(Scratch {
+        input: vec![0; READ_BYTES].into(),
+        output: Vec::with_capacity(WRITE_BYTES),
+        batch: Batch::default(),
+    });
+}
+
+/// See the module's documentation.
+pub struct Connection {
+    pub(super) server: Arc<Server>,
+    pub(super) socket: Socket,
+    pub(super) session: Session,
+    pub(super) outbox: Arc<Outbox>,
+    pub(super) parser: RequestParser,
+    /// Its stream of invalidations, if it has subscribed.
+    pub(super) feeding: Option<Box<Feeding>>,
+    /// Received, not yet executed.
+    pub(super) input: Input,
+    /// To be sent, from `sent` on.
+    pub(super) output: Vec<u8>,
+    pub(super) sent: usize,
+    /// What the others know of its memory.
+    holdings: Holdings,
+    /// There may be whole requests in `input`.
+    pub(super) runnable: bool,
+    pub(super) closing: bool,
+    /// Its bytes are no request: whatever it still sends is ignored.
+    refused: bool,
+    /// Pushes are queued, and are to leave in the next turn.
+    pub(super) gathering: bool,
+    /// A wait to be taken up again, when the pushes that have interrupted it are sent.
+    pub(super) interrupted: Option<Pending>,
+    /// Reads of this shard were confirmed for the next turn.
+    pub(super) confirmed: Option<GroupId>,
+    /// Until when the request at hand may wait.
+    pub(super) waits_until: Option<Instant>,
+    /// Ends the wait for the log.
+    pub(super) alarm: Alarm,
+    /// What the request that waits was routed by.
+    pub(super) routed_by: Option<Arc<View>>,
+    /// The last write of this connection, for WAIT.
+    pub(super) last_write: Option<(GroupId, u64)>,
+}
+
+/// What a turn ends with.
+enum Turn {
+    Wait(Pending),
+    Close,
+}
+
+/// Why a turn stopped executing.
+enum Halt {
+    /// No whole request is left.
+    Starved,
+    /// Enough replies to write first.
+    Full,
+    Close,
+    Wait(Pending),
+}
+
+impl Connection {
+    /// A connection that was just accepted.
+    pub fn new(server: Arc<Server>, socket: Socket, session: Session) -> Self {
+        let outbox = Arc::new(Outbox::new(session.client.clone()));
+        server.publisher.connect(session.client.id, outbox.clone());
+        session.make_known(&server.context);
+        Self {
+            server,
+            socket,
+            session,
+            outbox,
+            feeding: None,
+            parser: RequestParser::default(),
+            input: Input::default(),
+            output: Vec::new(),
+            sent: 0,
+            holdings: Holdings::default(),
+            runnable: false,
+            closing: false,
+            refused: false,
+            gathering: false,
+            interrupted: None,
+            confirmed: None,
+            waits_until: None,
+            alarm: Alarm::default(),
+            routed_by: None,
+            last_write: None,
+        }
+    }
+
+    /// Serves it until it closes.
+    pub async fn run(mut self) {
+        loop {
+            match std::future::poll_fn(|task| self.poll_turn(task)).await {
+                Ok(Turn::Wait(pending)) => self.settle(pending).await,
+                Ok(Turn::Close) => break,
+                Err(error) => {
+                    debug!(client = self.session.client.id, %error, "connection ends");
+                    break;
+                }
+            }
+        }
+        if self.refused {
+            self.hear_out().await;
+        }
+        if let Some(Pending::Step(Step::Queue(mut place), _)) = self.interrupted.take() {
+            self.leave_queue(&mut place).await;
+        }
+        self.server.farewell(&mut self.session);
+        self.socket.close();
+    }
+
+    /// See [`hear_out`]. Ends when it is to close: others may need its place.
+    async fn hear_out(&mut self) {
+        let client = self.session.client.clone();
+        let all_is_said = async {
+            match &mut self.socket {
+                Socket::Plain(stream) => hear_out(stream).await,
+                Socket::Secure(stream) => hear_out(&mut **stream).await,
+            }
+        };
+        tokio::select! {
+            () = all_is_said => {}
+            () = client.until_killed() => {}
+        }
+    }
+
+    fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
+        let turn = self.poll_requests(task);
+        let pending = match &turn {
+            Poll::Ready(Ok(Turn::Wait(pending))) => Some(pending),
+            _ => self.interrupted.as_ref(),
+        };
+        self.count_memory(pending.map_or(0, Pending::memory));
+        turn
+    }
+
+    /// Lets the others know what it holds, if that has changed.
+    fn count_memory(&mut self, waiter: usize) {
+        let holdings = Holdings {
+            own: size_of::<Self>() + self.socket.bytes(),
+            input: self.input.len(),
+            input_free: self.input.free(),
+            output: self.output.capacity(),
+            transaction: self.session.transaction.bytes(),
+            waiter,
+            names: self.session.bytes_of_names(),
+        };
+        if holdings != self.holdings {
+            let grows = holdings.total() > self.holdings.total();
+            self.holdings = holdings;
+            self.session.client.hold(holdings);
+            if grows {
+                self.server.close_largest_clients();
+            }
+        }
+    }
+
+    fn poll_requests(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
+        SCRATCH.with_borrow_mut(|scratch| {
+            loop {
+                self.session.client.register(task.waker());
+                self.session.renew_rights(&self.server.context);
+                if self.session.client.is_killed() {
+                    // What is answered already leaves if the socket takes it: it may be about this.
+                    let _ = self.poll_flush(task)?;
+                    return Poll::Ready(Ok(Turn::Close));
+                }
+                // What cannot be sent yet stays in the outbox, which is bounded.
+                ready!(self.poll_flush(task))?;
+                let may_push = !self.interrupted.as_ref().is_some_and(Pending::is_backup);
+                if may_push
+                    && !self.gathers(task)
+                    && self.outbox.drain(self.session.push_form(), &mut self.output)
+                {
+                    ready!(self.poll_flush(task))?;
+                }
+                if self.closing {
+                    return Poll::Ready(Ok(Turn::Close));
+                }
+                if may_push {
+                    self.poll_feed(task);
+                }
+                ready!(self.poll_flush(task))?;
+                if let Some(pending) = self.interrupted.take() {
+                    return Poll::Ready(Ok(Turn::Wait(pending)));
+                }
+                let halt = match std::mem::take(&mut self.runnable) {
+                    true => self.serve_kept(scratch),
+                    false => ready!(self.poll_receive(task, scratch))?,
+                };
+                // A piece may be executed already, and have read what a push is about: its replies go first. And a
+                // backup has written its beginning.
+                if !matches!(halt, Halt::Wait(Pending::Piece { .. } | Pending::Step(Step::Backup(_), _))) {
+                    self.outbox.drain(self.session.push_form(), &mut scratch.output);
+                }
+                self.send(task, scratch)?;
+                match halt {
+                    Halt::Starved => {}
+                    Halt::Full => self.runnable = true,
+                    Halt::Close => self.closing = true,
+                    Halt::Wait(pending) => return Poll::Ready(Ok(Turn::Wait(pending))),
+                }
+            }
+        })
+    }
+
+    /// Whether pushes that are queued wait until the thread has looked at its sockets once more, which is at once if it
+    /// has nothing else to do: while others write, what they change in two rounds leaves in one write.
+    fn gathers(&mut self, task: &mut TaskContext<'_>) -> bool {
+        let is_idle = !self.runnable && self.interrupted.is_none();
+        self.gathering = !self.gathering && is_idle && self.outbox.is_waiting();
+        if self.gathering {
+            let _ = pin!(yield_now()).poll(task);
+        }
+        self.gathering
+    }
+
+    /// Takes what is new of the stream of invalidations, now that everything before it is sent.
+    fn poll_feed(&mut self, task: &mut TaskContext<'_>) {
+        match &mut self.session.following {
+            Some(following) => {
+                let feeding = self.feeding.get_or_insert_default();
+                feeding.poll(following, &self.server, task, &mut self.output);
+            }
+            None => self.feeding = None,
+        }
+    }
+
+    /// Takes what has arrived and executes what is whole.
+    fn poll_receive(&mut self, task: &mut TaskContext<'_>, scratch: &mut Scratch) -> Poll<io::Result<Halt>> {
+        let mut buffer = ReadBuf::new(&mut scratch.input);
+        ready!(self.socket.poll_read(task, &mut buffer))?;
+        let count = buffer.filled().len();
+        if count == 0 {
+            return Poll::Ready(Ok(Halt::Close));
+        }
+        let metrics = &self.server.context.metrics;
+        metrics.input_bytes.add(count as u64);
+        if self.gathering {
+            // What a change has queued that was acknowledged before this was sent goes before the answer.
+            self.outbox.drain(self.session.push_form(), &mut scratch.output);
+        }
+        if !self.input.is_empty() {
+            self.input.append(&scratch.input[..count], self.parser.known());
+            return Poll::Ready(Ok(self.serve_kept(scratch)));
+        }
+        let (input, out) = (&scratch.input[..count], &mut scratch.output);
+        let (consumed, halt) = self.serve(input, out, &mut scratch.batch);
+        self.input.append(&input[consumed..], self.parser.known());
+        Poll::Ready(Ok(halt))
+    }
+
+    /// Executes what is whole of the kept input.
+    fn serve_kept(&mut self, scratch: &mut Scratch) -> Halt {
+        let mut input = std::mem::take(&mut self.input);
+        let (consumed, halt) = self.serve(&input, &mut scratch.output, &mut scratch.batch);
+        input.consume(consumed);
+        self.input = input;
+        if self.input.len() as u64 > self.server.context.config.live().client_query_buffer_limit {
+            debug!(client = self.session.client.id, "closed: its request exceeds client-query-buffer-limit");
+            return Halt::Close;
+        }
+        halt
+    }
+
+    /// Executes the whole requests of `buf`; returns how many bytes they took.
+    fn serve(&mut self, buf: &[u8], out: &mut Vec<u8>, batch: &mut Batch) -> (usize, Halt) {
+        let limits = self.limits();
+        let Self { server, session, outbox, parser, confirmed, waits_until, routed_by, refused, .. } = self;
+        let server: &Server = server;
+        let shards = server.shards.load();
+        let mut dispatch = Dispatch::new(server, session, outbox, out, &shards, confirmed.take());
+        dispatch.session.client.last_active.store(dispatch.now, Relaxed);
+        let (mut at, mut count) = (0, 0);
+        let halt = 'turn: loop {
+            let error =
+                batch.parse(&buf[at..], parser, &limits, |command, slot| dispatch.keyspace_of(command, slot));
+            let tracked = server.invalidation.table();
+            batch.prefetch(
+                &buf[at..],
+                |command, slot| dispatch.keyspace_of(command, slot),
+                |key| tracked.prefetch(key),
+            );
+            for (number, prepared) in batch.requests().iter().enumerate() {
+                let rest = &buf[at..];
+                let consumed = prepared.consumed();
+                count += 1;
+                match dispatch.prepared(prepared, rest) {
+                    Step::Done if dispatch.out.len() < WRITE_BYTES => at += consumed,
+                    Step::Done => {
+                        // Enough to write first; what was parsed ahead is parsed again.
+                        *parser = RequestParser::default();
+                        at += consumed;
+                        break 'turn Halt::Full;
+                    }
+                    step => {
+                        // The parser has run ahead of what is executed: it begins anew behind it.
+                        *parser = RequestParser::default();
+                        if at > 0 {
+                            *waits_until = None;
+                        }
+                        let (taken, halt) = defer(&mut dispatch, step, rest, (batch, number), &limits);
+                        at += taken;
+                        break 'turn halt;
+                    }
+                }
+            }
+            at += batch.blank();
+            if count > 0 {
+                *waits_until = None;
+            }
+            match error {
+                Some(error) => {
+                    *refused = true;
+                    break refuse(&mut dispatch, error);
+                }
+                None if batch.is_last() => break Halt::Starved,
+                None if dispatch.out.len() >= WRITE_BYTES => break Halt::Full,
+                None => {}
+            }
+        };
+        server.context.metrics.note_turn(count, dispatch.lookups.hits, dispatch.lookups.misses);
+        dispatch.session.show();
+        *routed_by = dispatch.view.take();
+        if !dispatch.out.is_empty() && dispatch.has_outlasted_a_lease() {
+            debug!(client = dispatch.session.client.id, "closed: the lease ran out during its reads");
+            dispatch.out.clear();
+            return (at, Halt::Close);
+        }
+        (at, halt)
+    }
+
+    fn limits(&self) -> Limits {
+        let live = self.server.context.config.live();
+        let limits = Limits { max_bulk: live.proto_max_bulk_len as usize, ..Limits::DEFAULT };
+        if self.session.login.is_authenticated() { limits } else { limits.unauthenticated() }
+    }
+
+    /// Sends a turn's replies and the pushes behind them; keeps what the socket does not take. Nothing stays behind
+    /// for the next connection of this thread, whatever becomes of this one.
+    fn send(&mut self, task: &mut TaskContext<'_>, scratch: &mut Scratch) -> io::Result<()> {
+        if scratch.output.is_empty() {
+            return Ok(());
+        }
+        let sent = self.send_or_keep(task, &scratch.output);
+        scratch.output.clear();
+        if scratch.output.capacity() > KEEP_BYTES {
+            scratch.output = Vec::with_capacity(WRITE_BYTES);
+        }
+        sent
+    }
+
+    /// Runs `f` with a dispatcher that writes behind what is to be sent.
+    pub(super) fn dispatching<R>(&mut self, f: impl FnOnce(&mut Dispatch<'_>) -> R) -> R {
+        let Self { server, session, outbox, output, confirmed, routed_by, .. } = self;
+        let shards = server.shards.load();
+        let mut dispatch = Dispatch::new(server, session, outbox, output, &shards, confirmed.take());
+        *routed_by = dispatch.view.clone();
+        f(&mut dispatch)
+    }
+}
+
+/// What follows from a request that was not finished at once: the bytes that are done with, and how the turn ends.
+fn defer(
+    dispatch: &mut Dispatch<'_>,
+    step: Step,
+    rest: &[u8],
+    (batch, number): (&mut Batch, usize),
+    limits: &Limits,
+) -> (usize, Halt) {
+    let consumed = batch.requests()[number].consumed();
+    match step {
+        Step::Done => (consumed, Halt::Full),
+        Step::Close => (consumed, Halt::Close),
+        Step::Propose(shard) => {
+            (0, Halt::Wait(Gather { dispatch, limits }.submit(&shard, rest, batch, number)))
+        }
+        step @ (Step::Park(_)
+        | Step::AwaitMove
+        | Step::AwaitRoom
+        | Step::Confirm(_)
+        | Step::ProposeAll
+        | Step::Queue(_)
+        | Step::Pause) => (0, Halt::Wait(Pending::Step(step, consumed))),
+        // The request has had its effect on the session (EXEC has taken the transaction): it must not run again.
+        step => (consumed, Halt::Wait(Pending::Step(step, 0))),
+    }
+}
+
+fn refuse(dispatch: &mut Dispatch<'_>, error: ProtocolError) -> Halt {
+    dispatch.reply().error(&format!("ERR {error}"));
+    Halt::Close
+}
+
+/// Bytes that are sent stay in memory until they are more than this, and more than half of all.
+const KEEP_SENT: usize = 1 << 20;
+
+/// The sending half of a connection: what its socket takes now, what is kept for later, and when that is too much.
+impl Connection {
+    /// Sends as much of `out` as the socket takes and keeps the rest.
+    pub(super) fn send_or_keep(&mut self, task: &mut TaskContext<'_>, out: &[u8]) -> io::Result<()> {
+        let mut sent = 0;
+        if self.output.is_empty() {
+            while sent < out.len() {
+                match self.socket.poll_write(task, &out[sent..]) {
+                    Poll::Ready(written) => sent += written?,
+                    Poll::Pending => break,
+                }
+            }
+        }
+        self.output.extend_from_slice(&out[sent..]);
+        let limit = self.server.output_limit(&self.session);
+        if limit > 0 && (self.output.len() - self.sent) as u64 > limit {
+            self.server.context.metrics.output_limit_disconnections.add(1);
+            return Err(io::Error::other("its replies exceed client-output-buffer-limit"));
+        }
+        self.server.context.metrics.output_bytes.add(out.len() as u64);
+        Ok(())
+    }
+
+    /// Keeps replies for the next turn.
+    pub(super) fn send_later(&mut self, replies: Vec<u8>) {
+        match self.output.is_empty() {
+            true => self.output = replies,
+            false => self.output.extend_from_slice(&replies),
+        }
+    }
+
+    /// Sends what is left of earlier turns.
+    pub(super) fn poll_flush(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        if self.output.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        let client = &self.session.client;
+        while self.sent < self.output.len() {
+            match self.socket.poll_write(task, &self.output[self.sent..]) {
+                Poll::Ready(written) => {
+                    self.sent += written?;
+                    client.stalled_since.store(0, Relaxed);
+                    if self.sent > KEEP_SENT && self.sent > self.output.len() / 2 {
+                        self.output.drain(..self.sent);
+                        self.output.shrink_to_fit();
+                        self.sent = 0;
+                    }
+                }
+                Poll::Pending => {
+                    client.unsent.store((self.output.len() - self.sent) as u64, Relaxed);
+                    let now = self.server.context.clock.now();
+                    let _ = client.stalled_since.compare_exchange(0, now, Relaxed, Relaxed);
+                    return Poll::Pending;
+                }
+            }
+        }
+        client.unsent.store(0, Relaxed);
+        self.output = Vec::new();
+        self.sent = 0;
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,109 @@
+//! A client's socket, with TLS or without. Both are read and written alike; without, it costs one branch that is always
+//! taken the same way.
+
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Context as TaskContext, Poll, Waker};
+use std::time::Duration;
+
+use futures::FutureExt;
+use rustls::server::UnbufferedServerConnection;
+use slotcast_net::tls::stream::TlsStream;
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+
+/// A socket over which a client speaks TLS.
+pub type Secure = TlsStream<UnbufferedServerConnection, TcpStream>;
+
+/// How often a wait that may last for ever looks whether its client is still there, if that cannot be told otherwise.
+pub(crate) const ABANDONED_CHECK: Duration = Duration::from_secs(1);
+
+/// See the module's documentation.
+pub enum Socket {
+    /// Bytes as they are.
+    Plain(TcpStream),
+    /// Encrypted ones.
+    Secure(Box<Secure>),
+}
+
+impl Socket {
+    /// Takes what has arrived.
+    #[inline]
+    pub fn poll_read(
+        &mut self,
+        task: &mut TaskContext<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_read(task, buffer),
+            Self::Secure(stream) => Pin::new(&mut **stream).poll_read(task, buffer),
+        }
+    }
+
+    /// Sends as much as can be sent. After "not yet" the same bytes have to come again, or more of them (`tls::stream`).
+    #[inline]
+    pub fn poll_write(&mut self, task: &mut TaskContext<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream).poll_write(task, bytes),
+            Self::Secure(stream) => Pin::new(&mut **stream).poll_write(task, bytes),
+        }
+    }
+
+    /// Memory it takes beyond itself.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Plain(_) => 0,
+            Self::Secure(stream) => size_of::<Secure>() + stream.buffered(),
+        }
+    }
+
+    fn stream(&self) -> &TcpStream {
+        match self {
+            Self::Plain(stream) => stream,
+            Self::Secure(stream) => stream.socket(),
+        }
+    }
+
+    /// Whether the client has closed its end, as of now.
+    pub fn is_abandoned(&self) -> bool {
+        let (stream, would_block) = (self.stream(), || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
+            Ok(0) => true,
+            // It has sent more requests, and may have closed behind them.
+            Ok(_) => {
+                let ready = stream.ready(Interest::READABLE).now_or_never();
+                ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                // From here on readiness means news.
+                let _ = stream.try_io(Interest::READABLE, would_block);
+                false
+            }
+            Err(_) => true,
+        }
+    }
+
+    /// Ends when the client has closed its end.
+    pub async fn gone(&self) {
+        while !self.is_abandoned() {
+            let _ = self.stream().ready(Interest::READABLE).await;
+            if self.is_abandoned() {
+                return;
+            }
+            // More requests, which wait.
+            sleep(ABANDONED_CHECK).await;
+        }
+    }
+
+    /// Tells the client that nothing more comes, as far as the socket takes it at once: with TLS a mere end could be an
+    /// attacker's.
+    pub fn close(mut self) {
+        if let Self::Secure(stream) = &mut self {
+            let _ = Pin::new(&mut **stream).poll_shutdown(&mut TaskContext::from_waker(Waker::noop()));
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! A single node's databases: which one a connection has selected, and requests that are about several.
+
+use std::sync::Arc;
+
+use slotcast_command::keys::databases::named;
+use slotcast_command::spec::{Command, Run};
+use slotcast_session::commands::connection::selected;
+use slotcast_session::entry::Entry;
+use slotcast_session::state::transaction::Queued;
+use slotcast_shard::Shard;
+use slotcast_shard::across::Placed;
+use slotcast_shard::asker::Occasion;
+use slotcast_shard::unit::Resolved;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+
+use crate::server::SINGLE;
+use crate::server::dispatch::transaction::entries;
+use crate::server::dispatch::{Dispatch, Step};
+
+impl<'a> Dispatch<'a> {
+    /// The first database.
+    fn first(&self) -> Option<&'a Arc<Shard>> {
+        self.shards.get(&SINGLE)
+    }
+
+    /// Goes on with the database that the session has selected, which may be another one now.
+    #[inline]
+    pub(crate) fn follow_selection(&mut self) {
+        if self.single.is_some() {
+            self.single = self.first().map(|first| first.database(self.session.database));
+        }
+    }
+
+    /// Executes a request that may be about several databases.
+    pub(crate) fn on_databases(&mut self, command: &'static Command, args: Args<'_>) -> Step {
+        let Some(first) = self.first() else { return Step::Done };
+        let request = self.located((command, args), self.session.database);
+        let occasion = self.occasion(first, None);
+        let mut reply = Reply::new(self.out, self.session.proto);
+        if occasion.asker.stamped {
+            reply.raw(&first.stamp_of(first.history.applied(), -1));
+        }
+        first.across(&[], &[request], occasion, &mut reply);
+        Step::Done
+    }
+
+    /// Executes a transaction that is about several databases.
+    pub(crate) fn across(
+        &self,
+        queued: &Queued,
+        requests: &[Placed<'_>],
+        occasion: Occasion,
+        reply: &mut Reply<'_>,
+    ) -> Option<Vec<usize>> {
+        let watched = queued.watched.iter().map(|watched| (watched.database, &*watched.key, watched.stamp));
+        self.first()?.across(&watched.collect::<Vec<_>>(), requests, occasion, reply)
+    }
+
+    /// With the databases that it is about, when one is selected.
+    fn located<'r>(&self, request: Resolved<'r>, selected: u32) -> Placed<'r> {
+        let mut databases = vec![selected];
+        if let (Run::Across(about, _), Some(first)) = (request.0.run, self.first()) {
+            let count = self.server.context.config.startup.databases;
+            let others = named(about, request.1, count)
+                .unwrap_or_else(|| first.databases().map(|database| database.keyspace.number).collect());
+            for other in others {
+                if !databases.contains(&other) {
+                    databases.push(other);
+                }
+            }
+        }
+        Placed { request, databases }
+    }
+
+    /// The data requests of a transaction, where they may be about other databases than the selected one: SELECT counts
+    /// for those behind it.
+    pub(crate) fn placed<'r>(&self, queued: &'r Queued) -> Option<Vec<Placed<'r>>> {
+        let elsewhere = |database: u32| database != self.session.database;
+        let reaches = |entry: &Entry| entry.name == "select" || matches!(entry.command.run, Run::Across(..));
+        let is_needed =
+            queued.watched.iter().any(|watched| elsewhere(watched.database)) || entries(queued).any(reaches);
+        if self.single.is_none() || !is_needed {
+            return None;
+        }
+        let mut database = self.session.database;
+        let mut placed = Vec::new();
+        let requests = entries(queued).zip(&queued.requests).enumerate();
+        for (_, (entry, args)) in requests.filter(|(at, _)| !queued.denied.contains_key(at)) {
+            let args = args.as_args();
+            if entry.session.is_none() {
+                placed.push(self.located((entry.command, args), database));
+            } else if entry.name == "select" {
+                database = selected(&self.server.context, args).unwrap_or(database);
+            }
+        }
+        Some(placed)
+    }
+}

@@ -1,0 +1,657 @@
+//! The spine: one request to what becomes of it.
+//!
+//! Everything a request can meet is on this screen, in order: the row and its arity, authentication, an open
+//! transaction, the session's own commands; then, for data, its slots, the route, and who executes it. What cannot
+//! be finished at once comes back as a [`Step`] for the connection to wait on. It doesn't know sockets.
+
+mod databases;
+pub mod moving;
+pub(crate) mod piece;
+mod reads;
+mod subscribing;
+pub(crate) mod transaction;
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::Guard;
+use slotcast_base::id::GroupId;
+use slotcast_base::metrics::calls::{Calls, Figures, SAMPLED};
+use slotcast_base::metrics::latency::Event;
+use slotcast_base::metrics::slow::{Slow, shortened};
+use slotcast_base::time::Millis;
+use slotcast_base::version::NEWEST;
+use slotcast_command::access::permit;
+use slotcast_command::error::CommandError;
+use slotcast_command::execute::refusal;
+use slotcast_command::needs::needs;
+use slotcast_command::spec::{Command, Flags, Run};
+use slotcast_config::setting::EvictionPolicy;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::locked::{Lookups, Needs};
+use slotcast_session::entry::Entry;
+use slotcast_session::rights::NO_AUTH;
+use slotcast_session::state::migration::{Migration, secret_positions};
+use slotcast_session::state::reading::Reading;
+use slotcast_session::state::transaction::{Queued, Watched};
+use slotcast_session::table::entry_of;
+use slotcast_session::users::wish::Wish;
+use slotcast_session::verdict::{Copies, Verdict};
+use slotcast_session::{Replies, Session};
+use slotcast_shard::Shard;
+use slotcast_shard::asker::Occasion;
+use slotcast_shard::log::proposer::Proposer;
+use slotcast_topology::change::Change;
+use slotcast_topology::route::{Route, route};
+use slotcast_topology::view::View;
+use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::redirect::Redirect;
+use slotcast_wire::reply::Reply;
+use smallvec::SmallVec;
+
+use crate::server::admin::backup::Backup;
+use crate::server::connection::batch::Prepared;
+use crate::server::push::outbox::Outbox;
+use crate::server::wait::place::Place;
+use crate::server::{SINGLE, Server, asker};
+
+/// What a replica answers to a write without keys (FLUSHALL), for which it could not name one master. Redis's words.
+const READ_ONLY: CommandError = CommandError::text("READONLY You can't write against a read only replica.");
+
+/// What became of a request.
+pub enum Step {
+    /// Its reply is written.
+    Done,
+    /// The reply is written; close the connection.
+    Close,
+    /// It is a write for a shard that this node leads: it has to go through the log.
+    Propose(Arc<Shard>),
+    /// A write to every shard this node leads (FLUSHALL).
+    ProposeAll,
+    /// A transaction to execute.
+    Execute(Queued),
+    /// Nobody is known to lead its slot: try again when the routes change, for a while.
+    Park(u16),
+    /// CLUSTER SETSLOT and GETKEYSINSLOT wait for a slot to move: try again when the routes change, for a long while.
+    AwaitMove,
+    /// The shard's lease has run out: confirm the leadership, then try again.
+    Confirm(Arc<Shard>),
+    /// WAIT, WAITAOF.
+    Wait(Copies),
+    /// XREAD BLOCK.
+    Read(Box<Reading>),
+    /// ACL SETUSER and its kin, in a cluster; with the request, which is asked for again.
+    ChangeUsers(Box<(Wish, OwnedArgs)>),
+    /// CLUSTER HEALTH.
+    Examine,
+    /// CLUSTER MIGRATESLOTS and its kin.
+    ChangeTopology(Box<Change>),
+    /// CLUSTER PROMOTE … FORCE.
+    TakeOver(String),
+    /// A request that waits for an element.
+    Queue(Box<Place>),
+    /// Requests like this one are held back (CLIENT PAUSE): try again when they no longer are.
+    Pause,
+    /// A write finds memory short while keys are evicted: try again when there is room.
+    AwaitRoom,
+    /// DEBUG SLEEP.
+    Sleep(Duration),
+    /// MIGRATE.
+    Migrate(Box<Migration>),
+    /// SAVE: wait for its end.
+    Saved,
+    /// SYNC: send the rest of this file, then close.
+    Backup(Box<Backup>),
+    /// Stop the server.
+    Shutdown,
+}
+
+/// A lease that a turn has relied on.
+pub(super) struct Leased {
+    pub shard: GroupId,
+    pub proposer: Guard<Option<Arc<Proposer>>>,
+    /// When it was to end as the turn began.
+    pub until: tokio::time::Instant,
+}
+
+/// The requests of one turn of a connection, and what they share: one moment, one view.
+pub struct Dispatch<'a> {
+    /// The node.
+    pub server: &'a Server,
+    /// The connection's session.
+    pub session: &'a mut Session,
+    /// The connection's pushes.
+    pub outbox: &'a Arc<Outbox>,
+    /// Where replies go.
+    pub out: &'a mut Vec<u8>,
+    /// The cluster as routed by; `None` in single-node mode.
+    pub view: Option<Arc<View>>,
+    /// The shards with a copy here.
+    pub shards: &'a BTreeMap<GroupId, Arc<Shard>>,
+    /// In single-node mode the database that is selected.
+    pub single: Option<&'a Arc<Shard>>,
+    /// The turn's wall time.
+    pub now: Millis,
+    /// Where the turn's random sequence stands.
+    pub seed: u64,
+    /// Leadership of this shard was confirmed for this turn.
+    pub confirmed: Option<GroupId>,
+    /// The leases that shards were served under in this turn.
+    pub(super) leased: SmallVec<[Leased; 2]>,
+    /// The keys that the turn's reads looked up.
+    pub lookups: Lookups,
+    /// The scripts that were brought to a shard in this turn, by their SHA1.
+    pub(super) lent: Vec<(GroupId, Box<[u8]>)>,
+    /// What this thread counts of commands.
+    pub(super) calls: &'a [Figures],
+    /// Requests that take longer go into the slow log.
+    slower_than: Duration,
+    /// LATENCY notes those that take as long as this; zero: none.
+    notes_from: Duration,
+    /// `maxmemory` is set, here or on a node with which this one shares a shard.
+    pub(super) limits_memory: bool,
+    pub(super) maxmemory: u64,
+    pub(super) maxmemory_policy: EvictionPolicy,
+    /// Every request is timed.
+    times_all: bool,
+    /// Errors that were counted where they arose.
+    errors_noted: u64,
+    /// Requests are looked at before they begin: somebody looks on, or has them held back.
+    is_attended: bool,
+}
+
+impl<'a> Dispatch<'a> {
+    /// A dispatcher for what now happens.
+    pub fn new(
+        server: &'a Server,
+        session: &'a mut Session,
+        outbox: &'a Arc<Outbox>,
+        out: &'a mut Vec<u8>,
+        shards: &'a BTreeMap<GroupId, Arc<Shard>>,
+        confirmed: Option<GroupId>,
+    ) -> Self {
+        let view = server.context.view();
+        let single = if view.is_none() { shards.get(&SINGLE) } else { None };
+        let single = single.map(|first| first.database(session.database));
+        let seed = shards.values().next().map_or(0, |shard| shard.stamp.seed());
+        let clock = server.context.clock.now();
+        let live = server.context.config.live();
+        let (slower_than, notes_from) = (live.slowlog_log_slower_than, live.latency_monitor_threshold);
+        // Time goes back for nobody, whichever thread asks.
+        let now = single.map_or(clock, |shard| shard.stamp.advance(clock));
+        Self {
+            server,
+            session,
+            outbox,
+            out,
+            view,
+            shards,
+            single,
+            now,
+            seed,
+            confirmed,
+            leased: SmallVec::new(),
+            lookups: Lookups::default(),
+            lent: Vec::new(),
+            calls: server.context.metrics.calls.here(),
+            slower_than,
+            notes_from,
+            limits_memory: server.limits_memory(&live),
+            maxmemory: live.maxmemory,
+            maxmemory_policy: live.maxmemory_policy,
+            times_all: live.times_every_request(),
+            errors_noted: 0,
+            is_attended: server.monitors.look_on() || server.context.clients.pause.is_on(now),
+        }
+    }
+
+    /// One parsed request; `buf` begins where the previous one ended.
+    #[inline]
+    pub fn prepared(&mut self, prepared: &Prepared, buf: &[u8]) -> Step {
+        let args = prepared.args(buf);
+        let Some(entry) = prepared.entry else { return self.request(args) };
+        if self.is_attended && !self.lets_pass(entry, args) {
+            return Step::Pause;
+        }
+        let (mark, noted, begun) = (self.out.len(), self.errors_noted, self.begin(entry));
+        let step = if entry.session.is_none() && self.session.is_plain() {
+            self.session.last_command = entry.name;
+            self.on_keys(entry.command, args, prepared.slot)
+        } else {
+            self.request(args)
+        };
+        if begun.is_some() || self.out.get(mark) == Some(&b'-') {
+            self.end(entry, args, begun, (mark, noted));
+        }
+        step
+    }
+
+    /// One request that needs a closer look.
+    fn request(&mut self, args: Args<'_>) -> Step {
+        let mark = self.out.len();
+        let entry = entry_of(args);
+        let step = match &entry {
+            Ok(entry) => self.guarded(entry, args),
+            Err(error) => self.refuse(args, error),
+        };
+        if self.session.replies != Replies::On && matches!(step, Step::Done | Step::Close) {
+            self.mute(entry.ok(), mark);
+        }
+        step
+    }
+
+    /// A request of a session that is not plain, or for the session itself.
+    fn guarded(&mut self, entry: &Entry, args: Args<'_>) -> Step {
+        self.session.last_command = entry.name;
+        if !self.session.login.is_authenticated() && !entry.command.flags.has(Flags::NO_AUTH) {
+            self.spoil();
+            return self.error(&NO_AUTH);
+        }
+        if let Err(denied) = self.session.admit(&self.server.context, entry, args) {
+            self.spoil();
+            return self.error(&denied.error(entry.name));
+        }
+        if let Err(error) = self.allowed_while_subscribed(entry) {
+            self.spoil();
+            return self.error(&error);
+        }
+        if self.session.transaction.is_open() && !entry.at_once {
+            return self.queue(entry, args);
+        }
+        let step = match entry.session {
+            Some(_) => self.session_command(entry, args),
+            None => self.on_keys(entry.command, args, None),
+        };
+        let is_over = !matches!(step, Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::Confirm(_));
+        self.session.asking &= entry.name == "asking" || !is_over;
+        // What CLIENT CACHING says holds for the request behind it and all CLIENT commands between them, as in Redis; or
+        // for a whole transaction, which is over when it has been executed.
+        let lasts = matches!(step, Step::Execute(_)) || self.session.transaction.is_open();
+        self.session.tracking.caching &= !is_over || lasts || entry.name.starts_with("client|");
+        step
+    }
+
+    fn session_command(&mut self, entry: &Entry, args: Args<'_>) -> Step {
+        let Some(run) = entry.session else { return Step::Done };
+        if let Err(step) = self.shard_channels(entry.command, args) {
+            return step;
+        }
+        let before = self.listening();
+        let mut reply = Reply::new(self.out, self.session.proto);
+        let verdict = run(self.session, &self.server.context, args, &mut reply);
+        self.follow(&before);
+        self.session.renew_rights(&self.server.context);
+        self.follow_selection();
+        self.follow_memory_settings();
+        match verdict {
+            Ok(Verdict::Replied) | Ok(Verdict::Tracking) => Step::Done,
+            Ok(Verdict::Close) => Step::Close,
+            Ok(Verdict::Shutdown) => Step::Shutdown,
+            Ok(Verdict::Execute(queued)) => Step::Execute(self.admitted_now(queued)),
+            Ok(Verdict::Watch(keys)) => self.watch(keys.as_args()),
+            Ok(Verdict::Wait(copies)) => Step::Wait(copies),
+            Ok(Verdict::Publish { sharded }) => {
+                self.publish(sharded, args);
+                Step::Done
+            }
+            Ok(Verdict::Read(reading)) => Step::Read(reading),
+            Ok(Verdict::ChangeUsers(wish)) => Step::ChangeUsers(Box::new((*wish, args.iter().collect()))),
+            Ok(Verdict::Examine) => Step::Examine,
+            Ok(Verdict::Migrate(migration)) => match self.target(entry.command, args, None) {
+                Ok(_) => Step::Migrate(migration),
+                Err(step) => step,
+            },
+            Ok(Verdict::AwaitMove) => Step::AwaitMove,
+            Ok(Verdict::ChangeTopology(change)) => Step::ChangeTopology(change),
+            Ok(Verdict::TakeOver(region)) => Step::TakeOver(region),
+            Ok(Verdict::Monitor) => {
+                self.session.monitors = true;
+                self.server.monitors.add(self.outbox);
+                Step::Done
+            }
+            Ok(Verdict::Sleep(time)) => Step::Sleep(time),
+            Ok(Verdict::Saved) => Step::Saved,
+            Ok(Verdict::Backup) => match Backup::begin(self.server, self.out) {
+                Ok(backup) => Step::Backup(Box::new(backup)),
+                Err(error) => self.error(&error),
+            },
+            Err(error) => self.error(&error),
+        }
+    }
+
+    /// Between MULTI and EXEC: checks what can be checked now, and collects.
+    fn queue(&mut self, entry: &Entry, args: Args<'_>) -> Step {
+        if entry.command.flags.has(Flags::NO_MULTI) {
+            self.spoil();
+            return self.error(&CommandError::text("ERR Command not allowed inside a transaction"));
+        }
+        match self.shard_channels(entry.command, args) {
+            Err(step @ Step::Park(_)) => return step,
+            Err(step) => {
+                self.spoil();
+                return step;
+            }
+            Ok(()) => {}
+        }
+        if entry.session.is_none() {
+            let shard = match self.target(entry.command, args, None) {
+                Ok((shard, _)) => shard,
+                Err(step @ (Step::Park(_) | Step::Confirm(_))) => return step,
+                Err(step) => {
+                    self.spoil();
+                    return step;
+                }
+            };
+            if entry.command.flags.has(Flags::DENYOOM)
+                && let Some(shard) = shard
+                && let Err(error) = self.may_queue(shard, entry.command, args)
+            {
+                self.spoil();
+                return self.error(&error);
+            }
+        }
+        match self.session.transaction.queue(args) {
+            Ok(()) => self.reply().simple("QUEUED"),
+            Err(_) => return self.error(&CommandError::text("ERR Transaction is too large")),
+        }
+        Step::Done
+    }
+
+    /// A data command: to its shard.
+    #[inline]
+    fn on_keys(&mut self, command: &'static Command, args: Args<'_>, slot: Option<u16>) -> Step {
+        let (shard, needs) = match self.target(command, args, slot) {
+            Ok(target) => target,
+            Err(step) => return step,
+        };
+        let Some(shard) = shard else { return self.everywhere(command, args, &needs) };
+        if command.flags.has(Flags::BLOCKING)
+            && let Some(step) = self.queue_up(shard, command, args, &needs)
+        {
+            return step;
+        }
+        // On a single node a script that only reads remembers its text, and comes to further keys.
+        if !(command.may_change(args) || self.view.is_none() && command.runs_scripts()) {
+            return self.read(shard, command, args, &needs);
+        }
+        if self.may_grow(shard, command, args) {
+            if let Err(error) = self.keeps_short(shard, command, args) {
+                return self.error(&error);
+            }
+            if let Err(shortage) = self.room(shard) {
+                return self.short_of(shortage);
+            }
+        }
+        if self.view.is_some() {
+            self.lend_script(shard, command, args);
+            return Step::Propose(shard.clone());
+        }
+        if let Run::Across(..) = command.run {
+            return self.on_databases(command, args);
+        }
+        let permit = self.session.permit(command);
+        let occasion = self.occasion(shard, permit.as_deref());
+        shard.write((command, args), &needs, occasion, &mut Reply::new(self.out, self.session.proto));
+        Step::Done
+    }
+
+    /// The keyspace in which this thread would execute a command on a slot. None for what goes through a log.
+    #[inline]
+    pub fn keyspace_of(&self, command: &Command, slot: u16) -> Option<&'a Keyspace> {
+        let shard = match &self.view {
+            None => self.single,
+            Some(_) if command.is_write() => None,
+            Some(view) => self.shards.get(&view.topology.slots.owner(slot)?),
+        };
+        shard.map(|shard| &*shard.keyspace)
+    }
+
+    /// Where a data command belongs: its shard (none: it walks all this node leads) and the slots it needs there.
+    /// `slot`: that of its only key, if it is known already.
+    #[inline]
+    pub fn target(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        slot: Option<u16>,
+    ) -> Result<(Option<&'a Arc<Shard>>, Needs), Step> {
+        let Ok(needs) = slot.map_or_else(|| needs(command, args), |slot| Ok(Needs::Slot(slot))) else {
+            return Err(self.error(&refusal(command, args)));
+        };
+        if let Some(single) = self.single {
+            return Ok((Some(single), needs));
+        }
+        let needs = needs.closed();
+        if command.alone {
+            return Err(self.error(&CommandError::not_in_cluster(command.name)));
+        }
+        match &needs {
+            Needs::Slot(slot) => {
+                let readonly = self.session.reads_replicas() && !command.is_write();
+                let shard = self.shard_of(*slot, readonly)?;
+                // Asked here, since whoever leads the shard knows the topology.
+                match self.is_too_new(command, args) {
+                    true => Err(self.error(&CommandError::too_new(command.name))),
+                    false => Ok((Some(shard), needs)),
+                }
+            }
+            Needs::Slots(_) => Err(self.redirect(&Redirect::CrossSlot)),
+            // It has keys, and comes to others in any slot.
+            Needs::Everything if !command.keys.is_empty() => Err(self.error(&refusal(command, args))),
+            _ if self.session.port.replica && command.is_write() && !command.runs_scripts() => {
+                Err(self.error(&READ_ONLY))
+            }
+            // In a transaction even a script that only reads may come into the log.
+            _ if (command.is_write() || command.runs_scripts()) && self.is_too_new(command, args) => {
+                Err(self.error(&CommandError::too_new(command.name)))
+            }
+            Needs::Nothing | Needs::AtLeast(_) | Needs::Everything => Ok((None, needs)),
+        }
+    }
+
+    /// The shard that serves a slot here, or what to answer.
+    pub fn shard_of(&mut self, slot: u16, readonly: bool) -> Result<&'a Arc<Shard>, Step> {
+        let Some(view) = &self.view else { return self.single.ok_or(Step::Park(slot)) };
+        let shards = self.shards;
+        match route(view, slot, readonly, self.session.port) {
+            Route::Lead(group) => {
+                let shard = shards.get(&group).filter(|shard| shard.ownership.serves(slot));
+                self.under_lease(shard.ok_or(Step::Park(slot))?)
+            }
+            Route::Follow(group) => {
+                let has_slot = |shard: &Arc<Shard>| self.has_come(shard, slot) && self.is_fresh(shard);
+                match shards.get(&group).filter(|shard| has_slot(shard)) {
+                    Some(shard) => Ok(shard),
+                    None => self.shard_of(slot, false),
+                }
+            }
+            Route::Redirect(_) if self.is_coming(slot) => Err(Step::Park(slot)),
+            Route::Redirect(redirect) => Err(self.redirect(&redirect)),
+            Route::Park => Err(Step::Park(slot)),
+        }
+    }
+
+    #[inline]
+    fn read(&mut self, shard: &Arc<Shard>, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
+        let permit = self.session.permit(command);
+        let (occasion, mark) = (self.occasion(shard, permit.as_deref()), self.out.len());
+        let reply = &mut Reply::new(self.out, self.session.proto);
+        let Lookups { hits, misses } = shard.read((command, args), needs, occasion, reply);
+        // Asked behind the read: if the slot is still here, it was so before.
+        if let Some(slot) = shard.ownership.missing(needs) {
+            self.out.truncate(mark);
+            return Step::Park(slot);
+        }
+        if self.is_revoked(shard.id) {
+            self.out.truncate(mark);
+            return Step::Confirm(shard.clone());
+        }
+        self.lookups.hits += hits;
+        self.lookups.misses += misses;
+        Step::Done
+    }
+
+    fn watch(&mut self, args: Args<'_>) -> Step {
+        for key in args.from(1).iter() {
+            let slot = slotcast_wire::slot::slot_of(key);
+            let shard = match self.shard_of(slot, false) {
+                Ok(shard) => shard,
+                Err(step) => return step,
+            };
+            let stamp = shard.lock(&Needs::Slot(slot), shard.stamp.now()).stamp(key);
+            // Asked behind it, as for a read.
+            if !shard.ownership.serves(slot) {
+                return Step::Park(slot);
+            }
+            if self.is_revoked(shard.id) {
+                return Step::Confirm(shard.clone());
+            }
+            let watched = Watched { database: self.session.database, key: key.into(), stamp };
+            if self.session.transaction.watch(watched).is_err() {
+                return self.error(&CommandError::text("ERR Too many watched keys"));
+            }
+        }
+        self.reply().ok();
+        Step::Done
+    }
+
+    /// When and for whom a request executes here, and what its scripts may call.
+    #[inline]
+    pub fn occasion<'p>(&mut self, shard: &Shard, permit: Option<&'p [u8]>) -> Occasion<'p> {
+        self.seed = self.seed.wrapping_add(1);
+        let occasion = Occasion::local(shard.stamp.for_read(self.now), self.seed, asker(self.session));
+        Occasion { permit: permit.unwrap_or_default(), ..occasion }
+    }
+
+    /// Whether some nodes of the cluster would not understand a request in their logs.
+    pub(super) fn is_too_new(&self, command: &Command, args: Args<'_>) -> bool {
+        let Some(View { topology, .. }) = self.view.as_deref() else { return false };
+        let needed =
+            || command.version_of(args).max(self.session.permit(command).map_or(0, |_| permit::SINCE));
+        topology.version < NEWEST && needed() > topology.version && !topology.nodes.is_empty()
+    }
+
+    /// Where replies go.
+    pub fn reply(&mut self) -> Reply<'_> {
+        Reply::new(self.out, self.session.proto)
+    }
+
+    /// Answers with an error.
+    pub fn error(&mut self, error: &CommandError) -> Step {
+        self.errors_noted += 1;
+        self.server.context.metrics.note_error(&error.0);
+        self.reply().error(&error.0);
+        Step::Done
+    }
+
+    /// Answers that the request belongs elsewhere.
+    pub fn redirect(&mut self, redirect: &Redirect) -> Step {
+        let text = redirect.to_string();
+        self.errors_noted += 1;
+        self.server.context.metrics.note_error(&text);
+        self.reply().error(&text);
+        Step::Done
+    }
+}
+
+/// What is held back besides writes, as in Redis, where copies hear of it too.
+const HEARD_BY_COPIES: [&str; 3] = ["pfcount", "publish", "spublish"];
+
+/// Whether a request may change something.
+fn changes(entry: &Entry) -> bool {
+    let Command { flags, .. } = entry.command;
+    let may_write = flags.has(Flags::WRITE) || entry.command.runs_scripts() && !flags.has(Flags::READONLY);
+    may_write || HEARD_BY_COPIES.contains(&entry.name)
+}
+
+/// What comes before a request executes, while somebody has asked for it: it is held back (CLIENT PAUSE), or shown to others
+/// (MONITOR).
+impl Dispatch<'_> {
+    /// Shows a request to whoever looks on; false: it is held back.
+    #[cold]
+    fn lets_pass(&self, entry: &Entry, args: Args<'_>) -> bool {
+        let changes = match entry.name {
+            "exec" => self.session.transaction.requests().any(|args| entry_of(args).is_ok_and(changes)),
+            _ => changes(entry),
+        };
+        // Who has paused the others must be able to end it.
+        let waits =
+            !entry.name.starts_with("client|") && self.server.context.clients.pause.holds(changes, self.now);
+        if !waits {
+            self.show(entry, args);
+        }
+        !waits
+    }
+
+    /// Shows a request to those who look on. What may hold a password is not shown, and neither are administrators' commands,
+    /// as in Redis.
+    fn show(&self, entry: &Entry, args: Args<'_>) {
+        let hidden = Flags::ADMIN.or(Flags::SKIP_MONITOR).or(Flags::NO_AUTH);
+        if entry.command.flags.0 & hidden.0 != 0 || !self.session.login.is_authenticated() {
+            return;
+        }
+        let micros = self.server.context.clock.now_micros();
+        let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
+        let mut line =
+            format!("+{seconds}.{rest:06} [{} {}]", self.session.database, self.session.client.addr);
+        let secrets = if entry.name == "migrate" { secret_positions(args) } else { Vec::new() };
+        for (at, arg) in args.iter().enumerate() {
+            let arg = if secrets.binary_search(&at).is_ok() { b"(redacted)" } else { arg };
+            let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
+        }
+        line.push_str("\r\n");
+        let limit = self.server.context.config.live().client_output_buffer_limit.pubsub.hard;
+        self.server.monitors.show(line.as_bytes(), limit);
+    }
+}
+
+/// Counting and timing requests as they execute: INFO's commandstats, errorstats and latencystats, SLOWLOG and LATENCY.
+impl Dispatch<'_> {
+    /// A request begins: counts it, and looks at the clock if it is to be timed.
+    #[inline]
+    fn begin(&self, entry: &Entry) -> Option<Instant> {
+        let before = Calls::of(self.calls, entry.number).call();
+        (entry.may_be_slow || before.is_multiple_of(SAMPLED) || self.times_all).then(Instant::now)
+    }
+
+    /// It is over, and was timed or answered with an error: at `mark`, after `noted` errors were counted.
+    #[cold]
+    fn end(&mut self, entry: &Entry, args: Args<'_>, begun: Option<Instant>, (mark, noted): (usize, u64)) {
+        let figures = Calls::of(self.calls, entry.number);
+        if let Some(took) = begun.map(|begun| begun.elapsed()) {
+            figures.took(took, !entry.may_be_slow && !self.times_all);
+            if took >= self.notes_from && !self.notes_from.is_zero() {
+                let event = if entry.may_be_slow { Event::Command } else { Event::FastCommand };
+                self.server.context.metrics.latencies.note(event, took, self.notes_from, self.now / 1000);
+            }
+            // The session's own may hold passwords.
+            if took >= self.slower_than && entry.session.is_none() {
+                self.note_slow(args, took);
+            }
+        }
+        let reply = self.out.get(mark..).unwrap_or_default();
+        if let Some(error) = reply.strip_prefix(b"-") {
+            figures.fail();
+            if self.errors_noted == noted {
+                // A data command's own: those of the dispatcher are counted where they arise.
+                let line = error.split(|byte| *byte == b'\r').next().unwrap_or_default();
+                self.server.context.metrics.note_error(&String::from_utf8_lossy(line));
+            }
+        }
+    }
+
+    fn note_slow(&self, args: Args<'_>, took: Duration) {
+        let (context, client) = (&self.server.context, &self.session.client);
+        let slow = Slow {
+            id: 0,
+            at: self.now / 1000,
+            took,
+            args: shortened(args.iter()),
+            address: client.addr.to_string(),
+            name: client.profile.lock().name.clone(),
+        };
+        context.metrics.slow.note(slow, context.config.live().slowlog_max_len);
+    }
+}

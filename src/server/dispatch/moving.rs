@@ -1,0 +1,186 @@
+//! Requests for slots that are on their way from one shard to another.
+//!
+//! Ownership is the shards' own affair, and their logs know of it first; the topology follows within milliseconds. In between
+//! a request is parked, or a client would be sent to and fro. So it sees one MOVED, to a node that serves the slot.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_command::error::CommandError;
+use slotcast_session::shared::proposed::{Proposed, Takeover};
+use slotcast_shard::Shard;
+use slotcast_topology::Topology;
+use slotcast_topology::arrangement::Wish;
+use slotcast_topology::change::Change;
+use slotcast_topology::migrations::{State, Wanted, each};
+use slotcast_topology::route::{Route, route};
+use slotcast_topology::view::View;
+use slotcast_wire::redirect::{ClusterDown, Redirect};
+use slotcast_wire::reply::Reply;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::server::connection::Connection;
+use crate::server::dispatch::Dispatch;
+use crate::server::wait::pending::Deferred;
+
+/// A change of the topology reaches all nodes within milliseconds of its commit, or another one came first.
+const ARRIVAL: Duration = Duration::from_secs(1);
+
+/// Whether a copy of the shard that the topology names has the keys of a slot. It may lag behind.
+pub fn has_come(view: &View, shard: &Shard, slot: u16) -> bool {
+    shard.ownership.serves(slot) && has_all(view, shard)
+}
+
+/// Whether a copy of a shard has all slots that the shard has taken so far.
+pub fn has_all(view: &View, shard: &Shard) -> bool {
+    shard.ownership.has_come_to(view.topology.migrations.taken_by(shard.id))
+}
+
+/// Whether this node leads a shard that has just got a slot, which the topology doesn't say here yet.
+pub fn is_coming(view: &View, shards: &BTreeMap<GroupId, Arc<Shard>>, slot: u16) -> bool {
+    let Some(migration) = view.topology.migrations.of(slot) else { return false };
+    view.serves(migration.to) && shards.get(&migration.to).is_some_and(|taker| taker.ownership.has_got(slot))
+}
+
+impl Dispatch<'_> {
+    /// Whether a copy of a shard here has the keys of a slot.
+    pub(crate) fn has_come(&self, shard: &Shard, slot: u16) -> bool {
+        self.view.as_ref().is_none_or(|view| has_come(view, shard, slot))
+    }
+
+    /// Whether a slot that this node's topology gives to another has just come here.
+    pub(crate) fn is_coming(&self, slot: u16) -> bool {
+        self.view.as_ref().is_some_and(|view| is_coming(view, self.shards, slot))
+    }
+}
+
+impl Connection {
+    /// Puts redirects where the replies of those requests of a piece belong that were refused, since their slots had gone.
+    pub(crate) async fn redirected(&mut self, bytes: Vec<u8>, refused: Vec<(usize, u16)>) -> Vec<u8> {
+        if refused.is_empty() {
+            return bytes;
+        }
+        let (mut replies, mut done) = (Vec::with_capacity(bytes.len()), 0);
+        for (at, slot) in refused {
+            let redirect = self.whereabouts(slot).await.to_string();
+            replies.extend_from_slice(bytes.get(done..at).unwrap_or_default());
+            Reply::new(&mut replies, self.session.proto).error(&redirect);
+            done = at;
+        }
+        replies.extend_from_slice(bytes.get(done..).unwrap_or_default());
+        replies
+    }
+
+    /// Where a slot is that has gone. This node may lead its next owner too, and is then named itself: the request cannot be
+    /// executed again between others that have been.
+    async fn whereabouts(&mut self, slot: u16) -> Redirect {
+        loop {
+            let Some(view) = self.server.context.view() else {
+                return Redirect::ClusterDown(ClusterDown::Cluster);
+            };
+            match route(&view, slot, false, self.session.port) {
+                Route::Redirect(redirect) => return redirect,
+                Route::Lead(group)
+                    if self
+                        .server
+                        .shards
+                        .load()
+                        .get(&group)
+                        .is_some_and(|shard| shard.ownership.serves(slot)) =>
+                {
+                    let Some(me) = view.topology.nodes.get(&view.me) else {
+                        return Redirect::ClusterDown(ClusterDown::Cluster);
+                    };
+                    let port = me.ports().of(self.session.port.tls);
+                    return Redirect::Moved { slot, host: me.host.clone(), port };
+                }
+                Route::Lead(_) | Route::Follow(_) | Route::Park => {}
+            }
+            self.routed_by = Some(view);
+            if !self.park().await {
+                return Redirect::ClusterDown(ClusterDown::Cluster);
+            }
+        }
+    }
+
+    /// Changes the topology, and answers when the change holds here.
+    pub(crate) async fn change_topology(&mut self, change: &Change) -> Deferred {
+        let changed = self.changed_topology(change).await;
+        let mut reply = Reply::new(&mut self.output, self.session.proto);
+        match changed {
+            Ok(()) => reply.ok(),
+            Err(error) => {
+                self.server.context.metrics.note_error(&error.0);
+                reply.error(&error.0);
+            }
+        }
+        Deferred::Answered { consumed: 0 }
+    }
+
+    /// Has a region go on without the others, and tells what may be missing.
+    pub(crate) async fn take_over(&mut self, region: &str) -> Deferred {
+        let (done, answer) = oneshot::channel();
+        let takeover = Takeover { region: region.to_owned(), done };
+        let takeovers = self.server.context.takeovers.as_ref();
+        let taken = match takeovers.is_some_and(|takeovers| takeovers.try_send(takeover).is_ok()) {
+            true => answer.await.unwrap_or_else(|_| Err("this node stops".into())),
+            false => Err("this is being done already".into()),
+        };
+        let mut reply = Reply::new(&mut self.output, self.session.proto);
+        match taken {
+            Ok(sentences) => {
+                reply.array(sentences.len());
+                sentences.iter().for_each(|sentence| reply.bulk(sentence.as_bytes()));
+            }
+            Err(why) => {
+                let error = format!("ERR Nothing has happened: {why}");
+                self.server.context.metrics.note_error(&error);
+                reply.error(&error);
+            }
+        }
+        Deferred::Answered { consumed: 0 }
+    }
+
+    async fn changed_topology(&self, change: &Change) -> Result<(), CommandError> {
+        let context = &self.server.context;
+        let unknown =
+            |why: &str| CommandError(format!("UNCERTAIN It may or may not take effect: {why}").into());
+        let (Some(changes), Some(mut routes)) = (&context.changes, self.server.routes.clone()) else {
+            return Err(CommandError::text("ERR This node cannot change the cluster"));
+        };
+        let (done, answer) = oneshot::channel();
+        let proposed = Proposed { change: change.clone(), done };
+        changes.try_send(proposed).map_err(|_| CommandError::text("ERR Too many changes are under way"))?;
+        answer.await.map_err(|_| unknown("this node stops"))?.map_err(|why| unknown(&why))?;
+        let holds = |_: &u64| context.view().is_some_and(|now| holds(change, &now.topology));
+        match timeout(ARRIVAL, routes.wait_for(holds)).await {
+            Ok(_) => Ok(()),
+            Err(_) => Err(CommandError::text("ERR The cluster has changed meanwhile, try again")),
+        }
+    }
+}
+
+/// Whether a change that clients ask for has come true.
+fn holds(change: &Change, now: &Topology) -> bool {
+    match change {
+        Change::Migrate { wanted, .. } => wanted.iter().all(|Wanted { slots, to, .. }| {
+            let is_on_its_way = |slot| now.migrations.of(slot).is_some_and(|open| open.to == *to);
+            each(slots).all(|slot| now.slots.owner(slot) == Some(*to) || is_on_its_way(slot))
+        }),
+        Change::CancelMigrations { of, .. } => {
+            !now.migrations.open.iter().any(|open| open.state == State::Open && of.contains(&open.id))
+        }
+        Change::Reshape(Wish { shards, copies, without, with }) => {
+            let shape = now.shape.map(|shape| (shape.shards, shape.copies)).unwrap_or_default();
+            let is_shape = shards.is_none_or(|shards| shards == shape.0)
+                && copies.is_none_or(|copies| copies == shape.1);
+            let leaves = |id| now.removed.contains(id);
+            is_shape && without.iter().all(leaves) && !with.iter().any(leaves)
+        }
+        Change::Promote { region } => now.home == *region,
+        _ => true,
+    }
+}

@@ -1,0 +1,231 @@
+//! EXEC: from a batch of queued requests to one unit and one reply.
+//!
+//! The data requests are executed as one; the session's own commands among them (PING, CLIENT, …) touch no keys and
+//! run right after, and all replies are put together in the order of the requests.
+
+use std::sync::Arc;
+
+use slotcast_command::error::CommandError;
+use slotcast_command::needs::needs;
+use slotcast_keyspace::locked::Needs;
+use slotcast_session::entry::Entry;
+use slotcast_session::state::transaction::Queued;
+use slotcast_session::table::entry_of;
+use slotcast_session::verdict::Verdict;
+use slotcast_shard::Shard;
+use slotcast_shard::log::proposal::{put_permit, put_transaction};
+use slotcast_shard::unit::Resolved;
+use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::redirect::Redirect;
+use slotcast_wire::reply::Reply;
+use slotcast_wire::request::BESIDE;
+use slotcast_wire::slot::slot_of;
+
+use crate::server::dispatch::{Dispatch, Step};
+use crate::server::memory::room::Shortage;
+
+/// What is to be done with a transaction.
+pub enum Plan {
+    /// Its reply is written.
+    Done,
+    /// It has to wait (see [`Step`]); then plan again.
+    Wait(Step),
+    /// It goes through the log of this shard, as these bytes of units.
+    Propose(Arc<Shard>, Vec<u8>),
+}
+
+/// A transaction's replies are written at once.
+const WAITS: CommandError =
+    CommandError::text("ERR In a cluster this command has to wait, and cannot be part of a transaction");
+
+impl<'a> Dispatch<'a> {
+    /// Executes a transaction, or says what it takes.
+    pub fn transaction(&mut self, queued: &Queued) -> Plan {
+        let data: Vec<Resolved<'_>> =
+            on_keys(queued).map(|(entry, args)| (entry.command, args.as_args())).collect();
+        let shard = match self.shard_of_all(queued, &data) {
+            Ok(Some(shard)) => shard,
+            Ok(None) => {
+                self.put_together(queued, &[], Some(&[]));
+                return Plan::Done;
+            }
+            Err(Step::Done) => return Plan::Done,
+            Err(step) => return Plan::Wait(step),
+        };
+        if data.iter().any(|(command, args)| self.may_grow(shard, command, *args))
+            && let Err(shortage) = self.room(shard)
+        {
+            if shortage == Shortage::Passing {
+                return Plan::Wait(Step::AwaitRoom);
+            }
+            self.error(&aborted(&CommandError::OUT_OF_MEMORY));
+            return Plan::Done;
+        }
+        let permit = data.iter().find_map(|(command, _)| self.session.permit(command));
+        if self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
+            data.iter().for_each(|(command, args)| self.lend_script(shard, command, *args));
+            let mut units = Vec::new();
+            let requests: Vec<&[u8]> = on_keys(queued).map(|(_, args)| args.encoded()).collect();
+            let longest = self.server.context.config.live().proto_max_bulk_len as usize + BESIDE;
+            let keys = queued.watched.iter().map(|watched| &*watched.key);
+            if requests.iter().copied().chain(keys).map(<[u8]>::len).sum::<usize>() > longest {
+                self.error(&CommandError::TRANSACTION_TOO_LONG);
+                return Plan::Done;
+            }
+            let watched = queued.watched.iter().map(|watched| (&*watched.key, watched.stamp));
+            put_permit(permit.as_deref().unwrap_or_default(), &mut units);
+            put_transaction(watched, requests.into_iter(), &mut units);
+            return Plan::Propose(shard.clone(), units);
+        }
+        let mut bytes = Vec::new();
+        let occasion = self.occasion(shard, permit.as_deref());
+        let mut reply = Reply::new(&mut bytes, self.session.proto);
+        // Taken before: what is read may be newer, never older.
+        let stamp = occasion.asker.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));
+        let ends = match self.placed(queued) {
+            Some(placed) => self.across(queued, &placed, occasion, &mut reply),
+            None => {
+                let watched = queued.watched.iter().map(|watched| (&*watched.key, watched.stamp));
+                shard.transaction(&watched.collect::<Vec<_>>(), &data, occasion, &mut reply)
+            }
+        };
+        let needs = data.iter().filter_map(|(command, args)| needs(command, *args).ok()).map(Needs::closed);
+        if let Some(slot) = needs.into_iter().find_map(|needs| shard.ownership.missing(&needs)) {
+            return Plan::Wait(Step::Park(slot));
+        }
+        self.out.extend_from_slice(&stamp.unwrap_or_default());
+        self.put_together(queued, &bytes, ends.as_deref());
+        Plan::Done
+    }
+
+    /// Asks again for what was queued: rights may have changed since.
+    pub(crate) fn admitted_now(&mut self, mut queued: Queued) -> Queued {
+        let (session, context) = (&*self.session, &self.server.context);
+        let denied = entries(&queued).zip(&queued.requests).enumerate().filter_map(|(at, (entry, args))| {
+            session
+                .admit_queued(context, entry, args.as_args())
+                .err()
+                .map(|denied| (at, denied.later_error()))
+        });
+        queued.denied = denied.collect();
+        queued
+    }
+
+    /// A request that is no command, or has too few or too many arguments. An EXEC ends its transaction even so.
+    #[cold]
+    pub(crate) fn refuse(&mut self, args: Args<'_>, error: &CommandError) -> Step {
+        if args.name().eq_ignore_ascii_case(b"exec") && self.session.transaction.discard() {
+            return self.error(&aborted(error));
+        }
+        self.spoil();
+        self.session.tracking.caching &= self.session.transaction.is_open();
+        self.error(error)
+    }
+
+    /// A request between MULTI and EXEC could not be queued.
+    pub(crate) fn spoil(&mut self) {
+        if self.session.transaction.is_open() {
+            self.session.transaction.abort();
+        }
+    }
+
+    /// The one shard of all keys; none if there are no data requests.
+    fn shard_of_all(
+        &mut self,
+        queued: &Queued,
+        data: &[Resolved<'_>],
+    ) -> Result<Option<&'a Arc<Shard>>, Step> {
+        let mut shard: Option<&'a Arc<Shard>> = None;
+        let mut slot = None;
+        for watched in &queued.watched {
+            let of_key = slot_of(&watched.key);
+            shard = Some(self.shard_of(of_key, false)?);
+            self.same(&mut slot, of_key)?;
+        }
+        for (command, args) in data {
+            let (target, needs) = self.target(command, *args, None)?;
+            if let (Some(_), Needs::Slot(of_key)) = (&target, needs) {
+                self.same(&mut slot, of_key)?;
+            }
+            // A command without keys walks the shard of the others, or any.
+            shard = target.or(shard).or_else(|| self.any_led());
+        }
+        Ok(shard)
+    }
+
+    /// A shard that this node leads, or any if it leads none.
+    pub(crate) fn any_led(&self) -> Option<&'a Arc<Shard>> {
+        let leads = |group| self.view.as_ref().is_none_or(|view| view.serves(group));
+        let led = self.shards.iter().find(|(group, _)| leads(**group)).map(|(_, shard)| shard);
+        led.or_else(|| self.shards.values().next())
+    }
+
+    /// In a cluster all keys of a transaction share one slot.
+    fn same(&mut self, slot: &mut Option<u16>, of_key: u16) -> Result<(), Step> {
+        if self.view.is_some() && slot.replace(of_key).is_some_and(|other| other != of_key) {
+            return Err(self.redirect(&Redirect::CrossSlot));
+        }
+        Ok(())
+    }
+
+    /// Writes EXEC's reply: `bytes` holds the data requests' replies, which end at `ends`; `None`: aborted.
+    pub fn put_together(&mut self, queued: &Queued, bytes: &[u8], ends: Option<&[usize]>) {
+        let Some(ends) = ends else { return self.reply().null_array() };
+        // Invalidations of what the transaction has read may wait already: they must not go before its reply.
+        let before = self.listening().keeping_invalidations();
+        self.reply().array(queued.requests.len());
+        let mut replies = ends.iter().scan(0, |start, end| bytes.get(std::mem::replace(start, *end)..*end));
+        for (at, (entry, args)) in entries(queued).zip(&queued.requests).enumerate() {
+            match entry.session {
+                _ if queued.denied.contains_key(&at) => drop(self.error(&queued.denied[&at])),
+                None => self.out.extend_from_slice(replies.next().unwrap_or_default()),
+                Some(run) => {
+                    let mut reply = Reply::new(self.out, self.session.proto);
+                    match run(self.session, &self.server.context, args.as_args(), &mut reply) {
+                        Ok(Verdict::Publish { sharded }) => self.publish(sharded, args.as_args()),
+                        Ok(Verdict::Replied | Verdict::Tracking | Verdict::Close) => {}
+                        Ok(_) => drop(self.error(&WAITS)),
+                        Err(error) => drop(self.error(&error)),
+                    }
+                }
+            }
+        }
+        self.follow(&before);
+    }
+}
+
+/// What EXEC answers if it cannot even begin.
+fn aborted(error: &CommandError) -> CommandError {
+    let why = error.0.strip_prefix("ERR ").unwrap_or(&error.0);
+    CommandError(format!("EXECABORT Transaction discarded because of: {why}").into())
+}
+
+/// Whether CLIENT CACHING YES is among the requests. The data requests are executed before the session's, so it holds
+/// for all of them: what is remembered needlessly is told needlessly, and no more.
+pub fn opts_in(queued: &Queued) -> bool {
+    let mut requests = entries(queued).zip(&queued.requests);
+    requests.any(|(entry, args)| {
+        entry.name == "client|caching" && args.as_args().at(2).eq_ignore_ascii_case(b"yes")
+    })
+}
+
+/// The requests that are for a shard.
+fn on_keys(queued: &Queued) -> impl Iterator<Item = (&'static Entry, &OwnedArgs)> {
+    let requests = entries(queued).zip(&queued.requests).enumerate();
+    let requests =
+        requests.filter(|(at, (entry, _))| entry.session.is_none() && !queued.denied.contains_key(at));
+    requests.map(|(_, request)| request)
+}
+
+/// The requests of a batch that are writes to all keys (FLUSHALL): the log of one shard takes the transaction, the others
+/// that this node leads are to follow it.
+pub fn sweeping(queued: &Queued) -> impl Iterator<Item = &[u8]> {
+    let sweeps =
+        on_keys(queued).filter(|(entry, _)| entry.command.is_write() && entry.command.keys.is_empty());
+    sweeps.map(|(_, args)| args.encoded())
+}
+
+/// The rows of a batch's requests: they were found when the requests were queued, and rows don't change.
+pub(crate) fn entries(queued: &Queued) -> impl Iterator<Item = &'static Entry> {
+    queued.requests.iter().filter_map(|args| entry_of(args.as_args()).ok())
+}

@@ -1,0 +1,236 @@
+//! `maxmemory`: one budget for all replicas on a node, and the marks around it.
+//!
+//! A follower holds what its leader lets it hold. So nodes tell each other their limits ([`Report`]), and a shard's leader keeps to
+//! that of every node with a replica. It sees for itself how large the shards are of which it has replicas too, which as a rule
+//! are all: the reports may be slow, and the check of a write is local.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use arc_swap::ArcSwap;
+use serde::{Deserialize, Serialize};
+use slotcast_base::id::GroupId;
+use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
+use slotcast_shard::Shard;
+use slotcast_topology::view::View;
+use tokio::sync::Notify;
+
+use crate::server::memory::pressure::Pressure;
+
+/// Eviction begins this part of the limit below it, and goes as far again: writes find room while it is under way.
+const MARGIN_PART: u64 = 256;
+const MAX_MARGIN: u64 = 4 << 20;
+/// Evictions are divided among a node's shards as this coldest part of its evictable bytes is.
+const COLDEST_PART: u64 = 32;
+
+/// What a node tells those with which it shares a shard.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Report {
+    /// Its `maxmemory`; 0: it has none.
+    pub limit: u64,
+    /// Whether it keeps to the limit of another node.
+    pub obeys: bool,
+    /// Its replicas.
+    pub shards: BTreeMap<GroupId, Replica>,
+}
+
+/// One replica in a [`Report`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Replica {
+    /// What it counts for.
+    pub bytes: u64,
+    /// The part of the node's evictions that its leader is asked to make.
+    pub share: f64,
+    /// Of a shard that the node leads.
+    pub coldness: Option<Coldness>,
+}
+
+/// Another node whose limit may be reached before this one's.
+pub struct Peer {
+    /// What holds of its last report.
+    pub report: Report,
+    /// Of its limit.
+    pub pressure: Arc<Pressure>,
+}
+
+/// What the request path shares with the task that evicts.
+#[derive(Default)]
+pub struct Budget {
+    /// Of this node's limit.
+    pub pressure: Pressure,
+    /// The other limits that hold here.
+    pub peers: ArcSwap<Vec<Peer>>,
+    /// When CONFIG SET last changed something here, by the node's clock.
+    pub configured: Arc<AtomicU64>,
+    /// The task that evicts needs no wake-up.
+    pub is_watched: AtomicBool,
+    /// Wakes it.
+    pub changed: Arc<Notify>,
+    /// Wakes the writes that wait.
+    pub freed: Notify,
+}
+
+/// How full one node is.
+#[derive(Clone, Copy, Debug)]
+pub struct Fill<'a> {
+    /// Its limit, never 0.
+    pub limit: u64,
+    /// What its replicas take.
+    pub used: u64,
+    /// Its report; `None`: it is this node.
+    pub peer: Option<&'a Report>,
+    /// Where writes wait for it.
+    pub pressure: &'a Pressure,
+}
+
+impl Fill<'_> {
+    /// Bytes to evict now.
+    pub fn to_evict(self) -> u64 {
+        let margin = (self.limit / MARGIN_PART).min(MAX_MARGIN);
+        if self.used > self.limit - margin { self.used - (self.limit - 2 * margin) } else { 0 }
+    }
+
+    /// Whether that node has a replica of a shard of this one.
+    pub fn holds(self, shard: GroupId) -> bool {
+        self.peer.is_none_or(|peer| peer.shards.contains_key(&shard))
+    }
+}
+
+/// This node's replicas, at one moment.
+#[derive(Clone, Copy)]
+pub struct Replicas<'a> {
+    /// They.
+    pub shards: &'a BTreeMap<GroupId, Arc<Shard>>,
+    /// The cluster; `None` in single-node mode.
+    pub view: Option<&'a View>,
+    /// Theirs.
+    pub budget: &'a Budget,
+}
+
+impl<'a> Replicas<'a> {
+    /// How full this node is, whose limit is `limit`, unless that is 0, and each of `peers`.
+    pub fn fills(self, limit: u64, peers: &'a [Peer]) -> impl Iterator<Item = Fill<'a>> {
+        let own = (limit > 0).then(|| {
+            let used = self.shards.values().map(|shard| self.counted(shard, None)).sum();
+            Fill { limit, used, peer: None, pressure: &self.budget.pressure }
+        });
+        let of_peer = move |Peer { report: peer, pressure }: &'a Peer| {
+            let bytes = |(id, replica): (&GroupId, &Replica)| {
+                self.sizes(*id).map_or(replica.bytes, |shard| self.counted(shard, Some(peer)))
+            };
+            let used = peer.shards.iter().map(bytes).fold(0, u64::saturating_add);
+            Fill { limit: peer.limit, used, peer: Some(peer), pressure }
+        };
+        own.into_iter().chain(peers.iter().map(of_peer))
+    }
+
+    /// The replica here that tells how large a shard is. One that is still to be built does not.
+    pub fn sizes(self, shard: GroupId) -> Option<&'a Arc<Shard>> {
+        self.shards.get(&shard).filter(|shard| shard.history.lineage() != 0)
+    }
+
+    /// What a shard counts for on this node, or on a peer. Slots on their way between two replicas of one node lie in both for a
+    /// moment; nothing is evicted for that.
+    pub fn counted(self, shard: &Shard, peer: Option<&Report>) -> u64 {
+        let bytes: i64 = shard.keyspace.databases().map(|keyspace| keyspace.usage().bytes).sum();
+        let holds = |id| peer.map_or(self.shards.contains_key(id), |peer| peer.shards.contains_key(id));
+        let open = self.view.into_iter().flat_map(|view| &view.topology.migrations.open);
+        let doubled = open.filter(|migration| migration.to == shard.id && holds(&migration.from)).find_map(
+            |migration| {
+                let (transfer, bytes) = *shard.arrived.lock();
+                let source = self.shards.get(&migration.from);
+                let is_over = source.map_or(shard, |source| source).ownership.has_come_to(transfer);
+                (transfer.migration == migration.id && !is_over).then_some(bytes)
+            },
+        );
+        (bytes - doubled.unwrap_or(0)).max(0) as u64
+    }
+
+    /// Whether a node has any key that the policy lets go.
+    pub fn can_evict(self, fill: Fill<'_>, policy: Policy) -> bool {
+        let here = self.shards.values().filter(|shard| fill.holds(shard.id));
+        let mut elsewhere = fill.peer.into_iter().flat_map(|peer| &peer.shards);
+        here.flat_map(|shard| shard.keyspace.databases()).any(|keyspace| policy.allows(keyspace.usage()) > 0)
+            || elsewhere.any(|(id, replica)| !self.shards.contains_key(id) && replica.share > 0.0)
+    }
+}
+
+impl Budget {
+    /// Has the task that evicts look, unless it does anyway.
+    pub fn wake(&self) {
+        if !self.is_watched.load(Relaxed) && !self.is_watched.swap(true, Relaxed) {
+            self.changed.notify_one();
+        }
+    }
+}
+
+/// Which part of a node's evictions falls to each of its keyspaces: the coldest keys go, wherever they are.
+pub fn shares<K: Copy + Ord>(keyspaces: &[(K, &Coldness)]) -> BTreeMap<K, f64> {
+    let groups = keyspaces.iter().flat_map(|(key, coldness)| {
+        coldness.groups.iter().map(|(score, bytes)| (*score, *bytes as f64, *key))
+    });
+    let mut groups: Vec<(u64, f64, K)> = groups.collect();
+    // Nodes whose policies differ cannot tell whose keys are colder: each keyspace gives by its size.
+    let is_comparable = keyspaces.windows(2).all(|pair| pair[0].1.first == pair[1].1.first);
+    let part = if is_comparable { COLDEST_PART } else { 1 };
+    groups.sort_by_key(|(score, ..)| std::cmp::Reverse(*score));
+    let coldest = groups.iter().map(|(_, bytes, _)| bytes).sum::<f64>() / part as f64;
+    let (mut shares, mut left) = (BTreeMap::new(), coldest);
+    for (_, bytes, key) in groups {
+        let taken = bytes.min(left);
+        if taken > 0.0 {
+            *shares.entry(key).or_default() += taken / coldest;
+            left -= taken;
+        }
+    }
+    shares
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::time::Clock;
+    use slotcast_keyspace::effect::Nobody;
+    use slotcast_keyspace::locked::{Deadline, Needs};
+    use slotcast_keyspace::reclaim::eviction::First;
+
+    use super::*;
+
+    #[test]
+    fn evictions_fall_to_whoever_has_the_coldest_keys() {
+        let coldness = |first, groups: &[_]| Coldness { first, groups: groups.to_vec() };
+        let [small_and_cold, large, empty] = [&[(90, 25)][..], &[(50, 1000), (10, 2175)], &[]]
+            .map(|groups| coldness(First::LeastRecent, groups));
+        assert_eq!(shares(&[(1, &small_and_cold), (2, &large), (3, &empty)]), [(1, 0.25), (2, 0.75)].into());
+        assert!(shares(&[(1, &coldness(First::Random, &[(1, 0)]))]).is_empty());
+        let other = coldness(First::LeastFrequent, &[(1 << 60, 75)]);
+        assert_eq!(shares(&[(1, &small_and_cold), (2, &other)]), [(1, 0.25), (2, 0.75)].into());
+    }
+
+    #[test]
+    fn eviction_begins_just_below_the_limit() {
+        let pressure = &Pressure::default();
+        let to_evict = |used| Fill { limit: 25_600, used, peer: None, pressure }.to_evict();
+        assert_eq!([25_500, 25_501, 30_000].map(to_evict), [0, 101, 4_600]);
+    }
+
+    #[test]
+    fn a_peer_is_as_full_as_the_shards_are_here_and_as_it_says_of_others() {
+        let shard = |id| (GroupId(id), Arc::new(Shard::new(GroupId(id), Arc::new(Nobody), Clock::System, 1)));
+        let shards = BTreeMap::from([shard(1), shard(2), shard(4)]);
+        for shard in shards.values().take(2) {
+            shard.history.begin(7);
+            shard.lock(&Needs::Slot(0), 1).put_bytes(b"", b"v", Deadline::Never);
+        }
+        let each = shards[&GroupId(1)].keyspace.usage().bytes as u64;
+        let held = [2, 3, 4].map(|id| (GroupId(id), Replica { bytes: 7000, ..Replica::default() }));
+        let peers = [Peer {
+            report: Report { limit: 9, obeys: false, shards: held.into() },
+            pressure: Arc::default(),
+        }];
+        let budget = &Budget::default();
+        let fills = Replicas { shards: &shards, view: None, budget }.fills(5, &peers);
+        let fills: Vec<_> = fills.map(|fill| (fill.limit, fill.used, fill.holds(GroupId(1)))).collect();
+        assert_eq!(fills, [(5, 2 * each, true), (9, each + 2 * 7000, false)]);
+    }
+}

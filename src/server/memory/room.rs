@@ -1,0 +1,190 @@
+//! What a write meets when memory is short: it goes on, waits for evictions, or is refused. It never evicts itself.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use slotcast_base::time::Millis;
+use slotcast_command::error::CommandError;
+use slotcast_command::needs::needs;
+use slotcast_command::script::allows_oom;
+use slotcast_command::spec::{Command, Flags};
+use slotcast_config::setting::{EvictionPolicy, Live};
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::memory::record::Record;
+use slotcast_keyspace::reclaim::eviction::{First, Policy};
+use slotcast_keyspace::reclaim::uses::Counting;
+use slotcast_keyspace::types::value::ValueRef;
+use slotcast_shard::Shard;
+use slotcast_wire::args::Args;
+
+use crate::server::Server;
+use crate::server::dispatch::{Dispatch, Step};
+use crate::server::memory::budget::{Peer, Replicas};
+
+/// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
+/// write waits for another node's limit instead of being refused for it.
+const REPORTS_FOLLOW: Millis = 500;
+
+/// Why a write cannot go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shortage {
+    /// Keys are being evicted: it waits.
+    Passing,
+    /// None can be: it is refused.
+    Lasting,
+}
+
+impl Server {
+    /// Whether any limit of memory holds here: this node's own, or another's.
+    pub fn limits_memory(&self, live: &Live) -> bool {
+        live.maxmemory > 0 || self.context.cluster.is_some() && !self.budget.peers.load().is_empty()
+    }
+
+    /// Waits until there may be room again.
+    pub(crate) async fn room_changed(&self) {
+        let _ = tokio::time::timeout(LOOK_AGAIN, self.budget.freed.notified()).await;
+    }
+
+    /// Has keys remember of their uses what `maxmemory-policy` looks at, from now on and whenever it changes. To be called
+    /// again when there are further shards.
+    pub fn count_uses(&self) {
+        let counting = counting(&self.context.config.live());
+        let keyspaces = self.context.keyspaces.load();
+        let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
+        databases.for_each(|keyspace| keyspace.uses.count(counting));
+    }
+
+    /// Follows CONFIG SET.
+    pub fn follow_memory_settings(self: &Arc<Self>) {
+        self.count_uses();
+        let (keyspaces, changed) = (self.context.keyspaces.clone(), self.budget.changed.clone());
+        let (configured, clock) = (self.budget.configured.clone(), self.context.clock);
+        self.context.config.on_change(move |live| {
+            configured.store(clock.now(), Relaxed);
+            let keyspaces = keyspaces.load();
+            let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
+            databases.for_each(|keyspace| keyspace.uses.count(counting(live)));
+            changed.notify_one();
+        });
+    }
+}
+
+impl Dispatch<'_> {
+    /// Whether a request may take memory that isn't there.
+    pub(crate) fn may_grow(&self, shard: &Shard, command: &Command, args: Args<'_>) -> bool {
+        command.flags.has(Flags::DENYOOM)
+            || command.runs_scripts()
+                && !(self.room(shard).is_err() && allows_oom(&shard.keyspace, command, args))
+    }
+
+    /// Bytes by which a shard may grow before writes have to wait, or are refused.
+    #[inline]
+    pub(crate) fn room(&self, shard: &Shard) -> Result<u64, Shortage> {
+        match (self.limits_memory, &self.view) {
+            (false, _) => Ok(u64::MAX),
+            (true, None) => self.room_beside(shard, &[]),
+            (true, Some(_)) => self.room_beside(shard, &self.server.budget.peers.load()),
+        }
+    }
+
+    fn room_beside(&self, shard: &Shard, peers: &[Peer]) -> Result<u64, Shortage> {
+        let (budget, policy) = (&self.server.budget, policy(self.maxmemory_policy));
+        let replicas = Replicas { shards: self.shards, view: self.view.as_deref(), budget };
+        let mut room = u64::MAX;
+        for fill in replicas.fills(self.maxmemory, peers).filter(|fill| fill.holds(shard.id)) {
+            let is_full = fill.to_evict() > 0;
+            let evicts = is_full && policy.is_some_and(|policy| replicas.can_evict(fill, policy));
+            if evicts {
+                budget.wake();
+            }
+            let (limit, shortage) = match fill.pressure.hard_limit(fill.limit).filter(|_| evicts || !is_full)
+            {
+                Some(hard) if policy.is_some() => (hard, Shortage::Passing),
+                _ if fill.peer.is_some() && self.now < budget.configured.load(Relaxed) + REPORTS_FOLLOW => {
+                    (fill.limit, Shortage::Passing)
+                }
+                _ => (fill.limit, Shortage::Lasting),
+            };
+            room = room.min(limit.checked_sub(fill.used).ok_or(shortage)?);
+        }
+        Ok(room)
+    }
+
+    /// Whether a write may be queued in a transaction. Waiting for room is left to EXEC.
+    pub(crate) fn may_queue(
+        &self,
+        shard: &Shard,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Result<(), CommandError> {
+        self.keeps_short(shard, command, args)?;
+        if self.room(shard) == Err(Shortage::Lasting) { Err(CommandError::OUT_OF_MEMORY) } else { Ok(()) }
+    }
+
+    /// CONFIG SET holds for the requests right behind it.
+    pub(crate) fn follow_memory_settings(&mut self) {
+        let live = self.server.context.config.live();
+        self.limits_memory = self.server.limits_memory(&live);
+        (self.maxmemory, self.maxmemory_policy) = (live.maxmemory, live.maxmemory_policy);
+    }
+
+    /// What becomes of a write for which there is no room.
+    pub(crate) fn short_of(&mut self, shortage: Shortage) -> Step {
+        match shortage {
+            Shortage::Passing => Step::AwaitRoom,
+            Shortage::Lasting => self.error(&CommandError::OUT_OF_MEMORY),
+        }
+    }
+
+    /// Whether a string that a request makes longer in place stays within `proto-max-bulk-len`. Asked here and not where the
+    /// entry is applied: nodes may be configured differently, and their copies must be equal.
+    pub(crate) fn keeps_short(
+        &self,
+        shard: &Shard,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Result<(), CommandError> {
+        let Some(within) = command.grows else { return Ok(()) };
+        let Ok(needs) = needs(command, args) else { return Ok(()) };
+        let limit = usize::try_from(self.server.context.config.live().proto_max_bulk_len);
+        let keys = Locked::new(&shard.keyspace, &needs, self.now, 0, &Nobody);
+        let length = match keys.peek(args.at(1)).map(Record::value) {
+            None => 0,
+            Some(ValueRef::Bytes(value)) => value.len(),
+            // It is refused for that.
+            Some(ValueRef::Collection(_)) => return Ok(()),
+        };
+        within(args, length, limit.unwrap_or(usize::MAX))
+    }
+}
+
+/// What a setting of `maxmemory-policy` lets go; `None`: nothing.
+pub fn policy(configured: EvictionPolicy) -> Option<Policy> {
+    let (volatile, first) = match configured {
+        EvictionPolicy::NoEviction => return None,
+        EvictionPolicy::AllKeysAdaptive => (false, First::LeastUseful),
+        EvictionPolicy::AllKeysLru => (false, First::LeastRecent),
+        EvictionPolicy::AllKeysLfu => (false, First::LeastFrequent),
+        EvictionPolicy::AllKeysRandom => (false, First::Random),
+        EvictionPolicy::VolatileAdaptive => (true, First::LeastUseful),
+        EvictionPolicy::VolatileLru => (true, First::LeastRecent),
+        EvictionPolicy::VolatileLfu => (true, First::LeastFrequent),
+        EvictionPolicy::VolatileRandom => (true, First::Random),
+        EvictionPolicy::VolatileTtl => (true, First::Soonest),
+    };
+    Some(Policy { volatile, first })
+}
+
+fn counting(live: &Live) -> Counting {
+    match policy(live.maxmemory_policy).map(|policy| policy.first) {
+        Some(First::LeastFrequent) => {
+            Counting::Frequency { log_factor: live.lfu_log_factor, decay: live.lfu_decay_time }
+        }
+        Some(First::LeastUseful) => Counting::Adaptive,
+        _ => Counting::Recency,
+    }
+}

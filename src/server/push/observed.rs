@@ -1,0 +1,142 @@
+//! What a shard's copy tells the node: its own invalidation log, the tracking tables of all shards, and keyspace
+//! notifications.
+//!
+//! In a cluster the log is always written, since a cache may come here to catch up that nobody knew of while things
+//! changed. A single node has nobody to come from elsewhere: it begins when the first one asks.
+
+use std::sync::Arc;
+
+use slotcast_base::id::GroupId;
+use slotcast_base::metrics::Metrics;
+use slotcast_base::share;
+use slotcast_config::Config;
+use slotcast_config::setting::Live;
+use slotcast_keyspace::effect::{Audience, Change, Effect};
+use slotcast_keyspace::event::Occurrence;
+use slotcast_keyspace::locked::{Lookups, Publication};
+use slotcast_shard::observer::Observer;
+use slotcast_tracking::ring::Ring;
+use slotcast_tracking::rings::Rings;
+use slotcast_tracking::segment::Touched;
+use slotcast_tracking::slots::Slots;
+
+use crate::server::push::invalidation::Invalidation;
+use crate::server::push::notifications::Notifications;
+
+/// Bytes of each invalidation log, however many share the budget: a few segments, or even who listens all the time is too late.
+const MIN_WINDOW: usize = 256 << 10;
+
+/// See the module's documentation.
+pub struct Observed {
+    shard: GroupId,
+    notifications: Arc<Notifications>,
+    invalidation: Arc<Invalidation>,
+    rings: Arc<Rings>,
+    ring: Arc<Ring>,
+    /// In a cluster.
+    always_keeps_log: bool,
+    metrics: Arc<Metrics>,
+}
+
+impl Observed {
+    /// Of a new copy of a shard.
+    pub fn new(
+        config: Arc<Config>,
+        metrics: Arc<Metrics>,
+        invalidation: Arc<Invalidation>,
+        notifications: Arc<Notifications>,
+        rings: Arc<Rings>,
+        shard: GroupId,
+    ) -> Self {
+        let ring = rings.open(shard, window(&config.live(), &rings));
+        let always_keeps_log = config.startup.cluster_enabled;
+        Self { shard, notifications, invalidation, rings, ring, always_keeps_log, metrics }
+    }
+
+    fn keeps_log(&self) -> bool {
+        self.always_keeps_log || self.rings.are_wanted()
+    }
+}
+
+impl Drop for Observed {
+    fn drop(&mut self) {
+        self.rings.close(self.shard, &self.ring);
+    }
+}
+
+impl Audience for Observed {
+    fn cares_for(&self, key: &[u8]) -> bool {
+        self.keeps_log() || self.invalidation.cares_for(key)
+    }
+}
+
+impl Observer for Observed {
+    fn observe(&self, index: u64, author: Option<u64>, effects: &[Effect]) {
+        if self.keeps_log() {
+            self.ring.note(index, effects.iter().map(touched));
+        }
+        self.invalidation.observe(self.shard, author, effects);
+    }
+
+    fn moved(&self, index: u64, slots: &Slots) {
+        self.invalidation.note_moved(slots);
+        if self.keeps_log() {
+            self.ring.note(index, slots.iter().map(Touched::Slot));
+        }
+    }
+
+    fn wants_events(&self, here: bool) -> bool {
+        self.notifications.wants(self.shard, here)
+    }
+
+    fn announce(&self, database: u32, here: bool, events: &[Occurrence]) {
+        self.notifications.announce(self.shard, database, here, events);
+    }
+
+    fn publish(&self, here: bool, messages: &[Publication]) {
+        if here {
+            self.notifications.publish(messages);
+        }
+    }
+
+    fn applied(&self, index: u64) {
+        if self.ring.publish(index) {
+            self.rings.notify();
+        }
+    }
+
+    fn replaced(&self, lineage: u64, index: u64) {
+        self.ring.restart(lineage, index);
+        self.rings.notify();
+        self.invalidation.forget_shard(self.shard);
+    }
+
+    fn removed(&self, change: Change, keys: usize) {
+        match change {
+            Change::Expired => self.metrics.expired_keys.add(keys as u64),
+            Change::Evicted => self.metrics.evicted_keys.add(keys as u64),
+            Change::Set | Change::Removed | Change::Missed => {}
+        }
+    }
+
+    fn looked_up(&self, lookups: Lookups) {
+        self.metrics.note_turn(0, lookups.hits, lookups.misses);
+    }
+
+    fn remember(&self, reader: u64, key: &[u8]) {
+        self.invalidation.remember(self.shard, reader, key);
+    }
+}
+
+/// Bytes to which each invalidation log may grow now.
+pub fn window(live: &Live, rings: &Rings) -> usize {
+    let shared = || share::cap(live.window_memory(), rings.all().values().map(|ring| ring.extent().bytes));
+    live.invalidation_window_bytes.map_or_else(|| shared().max(MIN_WINDOW), |each| each as usize)
+}
+
+fn touched(effect: &Effect) -> Touched<'_> {
+    match effect {
+        Effect::Key { slot, key, .. } => Touched::Key(*slot, key),
+        Effect::Flushed => Touched::All,
+    }
+}

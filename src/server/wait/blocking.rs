@@ -1,0 +1,237 @@
+//! A connection that waits for an element or an entry (BLPOP and its kin, XREAD, XREADGROUP): until it is served, its time
+//! is over, somebody unblocks it, the shard has another leader, its user loses the right, or it closes.
+//!
+//! Whose turn it is, the shard knows (`shard::blocking::waiters`). Whoever is asked just now awaits the outcome first, whatever else
+//! happens: an element that its client doesn't take any more is put back.
+
+use std::sync::{Arc, LazyLock};
+use std::task::Poll;
+
+use slotcast_base::id::GroupId;
+use slotcast_command::blocking::awaited::{Awaited, longest_wait, undo, with_last_ids};
+use slotcast_command::error::CommandError;
+use slotcast_command::spec::{Command, Flags, Run};
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_session::shared::clients::Unblocked;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::PieceReply;
+use slotcast_shard::blocking::waiters::Waiter;
+use slotcast_shard::unit::Resolved;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::{Proto, Reply};
+use slotcast_wire::slot::slot_of;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::server::asker;
+use crate::server::connection::Connection;
+use crate::server::dispatch::{Dispatch, Step};
+use crate::server::wait::pending::Deferred;
+use crate::server::wait::place::{End, Place};
+use crate::server::wait::waiting::{OUTCOME_TIMEOUT, UNCERTAIN};
+
+impl Dispatch<'_> {
+    /// Takes a place in the queues of a request's keys; none: it is one that doesn't wait.
+    pub(crate) fn queue_up(
+        &mut self,
+        shard: &Arc<Shard>,
+        command: &'static Command,
+        args: Args<'_>,
+        needs: &Needs,
+    ) -> Option<Step> {
+        let fixed = with_last_ids(command, args, &shard.lock(needs, shard.stamp.now()));
+        if self.is_revoked(shard.id) {
+            return Some(Step::Confirm(shard.clone()));
+        }
+        let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
+        let place = match Awaited::by(command, args) {
+            Ok(None) => return None,
+            Ok(Some(_))
+                if command.flags.has(Flags::DENYOOM)
+                    && let Err(shortage) = self.room(shard) =>
+            {
+                return Some(self.short_of(shortage));
+            }
+            Ok(Some(awaited)) => self.place(shard, (command, args), awaited, needs),
+            Err(error) => Err(error),
+        };
+        Some(match place {
+            Ok(place) => Step::Queue(Box::new(place)),
+            Err(error) => self.error(&error),
+        })
+    }
+
+    fn place(
+        &mut self,
+        shard: &Arc<Shard>,
+        (command, args): Resolved<'_>,
+        awaited: Awaited,
+        needs: &Needs,
+    ) -> Result<Place, CommandError> {
+        check((command, args), needs)?;
+        let timeout = longest_wait(args)?;
+        let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
+        let shard = shard.clone();
+        let place = Place { shard, waiter, asks, answer: None, timeout, has_begun: false, end: None };
+        place.shard.join(&place.waiter)?;
+        Ok(place)
+    }
+}
+
+/// Whether there is anything wrong with a request's words: found by executing it where there are no keys.
+fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandError> {
+    static EMPTY: LazyLock<Keyspace> = LazyLock::new(Keyspace::new);
+    let (mut locked, mut nowhere) = (Locked::new(&EMPTY, needs, 0, 0, &Nobody), Vec::new());
+    let reply = &mut Reply::new(&mut nowhere, Proto::Resp2);
+    match command.run {
+        Run::Read(run) => run(&locked, args, reply),
+        // Where there are no keys there is no group; its words are parsed already.
+        Run::Write(run) if command.group != "stream" => run(&mut locked, args, reply),
+        _ => Ok(()),
+    }
+}
+
+impl Connection {
+    /// Waits for an element, or for the end of the wait. May be dropped, and called again.
+    pub(crate) async fn wait_in_queue(&mut self, place: &mut Place, consumed: usize) -> Deferred {
+        if !std::mem::replace(&mut place.has_begun, true) && place.timeout.is_zero() {
+            // What it has waited for a leader doesn't count.
+            self.waits_until = None;
+        }
+        let until = self.wait_until(place.timeout);
+        let reads = !place.waiter.request().0.is_write();
+        let slot = place.waiter.awaited.keys.first().map_or(0, |key| slot_of(key));
+        loop {
+            if let Some(answer) = &mut place.answer {
+                let answer = timeout(OUTCOME_TIMEOUT, answer).await;
+                place.answer = None;
+                match answer {
+                    // It can be asked again from here on, and may have been passed over.
+                    Ok(Ok(PieceReply::Nothing)) => place.shard.look_for(&place.waiter),
+                    Ok(Ok(PieceReply::NotLeader)) => return self.again_or_down(consumed, 1).await,
+                    Ok(Ok(PieceReply::Applied { bytes, index, .. })) => {
+                        place.waiter.end();
+                        return self.take_element(place, &bytes, index, consumed);
+                    }
+                    Ok(Err(_)) | Err(_) => {
+                        Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
+                        return Deferred::Answered { consumed };
+                    }
+                }
+            }
+            if place.end.is_none() {
+                tokio::select! {
+                    biased;
+                    answer = place.asks.recv() => {
+                        place.answer = answer;
+                        continue;
+                    }
+                    end = self.end_of_wait(until, (place.shard.id, slot), reads) => place.end = Some(end),
+                }
+            }
+            let stays = match place.end {
+                Some(End::Rerouted) => self.may_stay((place.shard.id, slot), reads),
+                Some(End::UsersChanged) => self.is_admitted(place),
+                _ => false,
+            };
+            if stays {
+                place.end = None;
+                place.shard.look_for(&place.waiter);
+                continue;
+            }
+            if !place.shard.waiters.leave(&place.waiter) {
+                // Asked in this moment.
+                place.answer = place.asks.recv().await;
+                continue;
+            }
+            match place.end.take().unwrap_or(End::TimeOver) {
+                End::TimeOver | End::Unblocked(Unblocked::AsTimeout) => {
+                    Reply::new(&mut self.output, self.session.proto).null_array();
+                }
+                End::Unblocked(Unblocked::WithError) => self.answer_unblocked(),
+                End::Rerouted | End::UsersChanged => return Deferred::Again,
+                End::Gone => return Deferred::Close,
+            }
+            return Deferred::Answered { consumed };
+        }
+    }
+
+    /// Whether its user may still have what is waited for.
+    fn is_admitted(&mut self, place: &Place) -> bool {
+        self.session.admit_again(&self.server.context, place.waiter.request().1).is_ok()
+    }
+
+    /// Whether this node still serves what is waited for.
+    fn may_stay(&self, (shard, slot): (GroupId, u16), reads: bool) -> bool {
+        let Some(view) = self.server.context.view() else { return true };
+        view.topology.slots.owner(slot) == Some(shard)
+            && (reads && self.session.reads_replicas() || view.serves(shard))
+    }
+
+    async fn end_of_wait(&self, until: Option<Instant>, at: (GroupId, u16), reads: bool) -> End {
+        let time_over = async {
+            match until {
+                Some(until) => sleep_until(until).await,
+                None => std::future::pending().await,
+            }
+        };
+        let rerouted = async {
+            match self.server.routes.clone() {
+                Some(mut routes) => {
+                    // Marked first, then looked at: whatever changes from here on is noticed by one of the two.
+                    routes.mark_unchanged();
+                    if self.may_stay(at, reads) {
+                        let _ = routes.changed().await;
+                    }
+                }
+                None => std::future::pending().await,
+            }
+        };
+        let users_changed = std::future::poll_fn(|task| {
+            // Whoever changes users wakes all clients.
+            self.session.client.register(task.waker());
+            let is_outdated = self.session.login.is_outdated(&self.server.context.users);
+            if is_outdated { Poll::Ready(()) } else { Poll::Pending }
+        });
+        tokio::select! {
+            biased;
+            how = self.unblocked() => End::Unblocked(how),
+            () = self.socket.gone() => End::Gone,
+            () = rerouted => End::Rerouted,
+            () = time_over => End::TimeOver,
+            () = users_changed => End::UsersChanged,
+        }
+    }
+
+    /// Answers with the element, or puts it back if the client has gone or lost the right meanwhile.
+    fn take_element(&mut self, place: &Place, bytes: &[u8], index: u64, consumed: usize) -> Deferred {
+        if !self.is_admitted(place) || self.session.client.is_killed() || self.socket.is_abandoned() {
+            if let Some(request) = undo(place.waiter.request().1, bytes) {
+                place.shard.put_back(&request);
+            }
+            return Deferred::Close;
+        }
+        if index > 0 {
+            self.last_write = Some((place.shard.id, index));
+        }
+        self.output.extend_from_slice(bytes);
+        Deferred::Answered { consumed }
+    }
+
+    /// Gives a place up for a connection that closes, and puts back what has just been taken out for it.
+    pub(crate) async fn leave_queue(&mut self, place: &mut Place) {
+        if place.answer.is_none() {
+            if place.shard.waiters.leave(&place.waiter) {
+                return;
+            }
+            place.answer = place.asks.recv().await;
+        }
+        if let Some(answer) = place.answer.take()
+            && let Ok(Ok(PieceReply::Applied { bytes, .. })) = timeout(OUTCOME_TIMEOUT, answer).await
+            && let Some(request) = undo(place.waiter.request().1, &bytes)
+        {
+            place.shard.put_back(&request);
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! MIGRATE, carried out by the connection that asks for it: each key is sent as it is, and removed if it is still the same when
+//! the other server has it; one that has changed on its way is sent again. So nobody else waits meanwhile, and no change
+//! is lost.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use slotcast_base::id::NodeId;
+use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::rdb::payload::dump;
+use slotcast_session::state::migration::Migration;
+use slotcast_session::state::transaction::{Queued, Watched};
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::frame::{Frame, FrameDecoder};
+use slotcast_wire::redirect::{ClusterDown, Redirect};
+use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::slot_of;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::server::connection::Connection;
+use crate::server::dispatch::{Dispatch, Step};
+
+/// How often a key is sent that changes each time.
+const TRIES: usize = 16;
+/// Bytes that the other server has to take, or to give, before its patience begins anew.
+const CHUNK: usize = 64 << 10;
+
+/// A key on its way.
+struct Parcel {
+    /// The key, and the state it must still have to be removed.
+    watched: Watched,
+    /// Milliseconds it has left; 0: for ever.
+    ttl: u64,
+    payload: Vec<u8>,
+}
+
+impl Dispatch<'_> {
+    fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, Step> {
+        let slot = slot_of(key);
+        let shard = self.shard_of(slot, false)?;
+        let now = shard.stamp.for_read(self.now);
+        let locked = shard.lock(&Needs::Slot(slot), now);
+        Ok(locked.live(key).map(|record| Parcel {
+            watched: Watched { database: self.session.database, key: key.into(), stamp: locked.stamp(key) },
+            ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
+            payload: dump(record.value()),
+        }))
+    }
+}
+
+impl Connection {
+    /// Moves the keys, and answers.
+    pub(crate) async fn migrate(&mut self, migration: &Migration) {
+        let moved = self.move_keys(migration).await;
+        let reply = &mut Reply::new(&mut self.output, self.session.proto);
+        match moved {
+            Ok(0) => reply.simple("NOKEY"),
+            Ok(_) => reply.ok(),
+            Err(error) => {
+                self.server.context.metrics.note_error(&error);
+                reply.error(&error);
+            }
+        }
+    }
+
+    /// How many of the keys there were. If the other server refuses one, the others go all the same.
+    async fn move_keys(&mut self, migration: &Migration) -> Result<usize, String> {
+        let (mut target, mut found, mut refused) = (None, 0, None);
+        for key in &migration.keys {
+            let Some(parcel) = self.pack(key).await? else { continue };
+            found += 1;
+            let target = match &mut target {
+                Some(target) => target,
+                None => target.insert(Target::connect(migration, self.server.context.run_id).await?),
+            };
+            let refusal = self.move_key(migration, target, parcel).await?;
+            refused = refused.or(refusal);
+        }
+        refused.map_or(Ok(found), |why| Err(refused_with(&why)))
+    }
+
+    /// Moves one key; what the other server has against it, if anything.
+    async fn move_key(
+        &mut self,
+        migration: &Migration,
+        target: &mut Target,
+        mut parcel: Parcel,
+    ) -> Result<Option<String>, String> {
+        // In a cluster the slot may be on its way to the other server, too.
+        let restore = if self.server.context.cluster.is_some() { "RESTORE-ASKING" } else { "RESTORE" };
+        for attempt in 0..TRIES {
+            let Parcel { watched, ttl, payload } = parcel;
+            let (key, ttl) = (watched.key.clone(), ttl.to_string());
+            let mut words: Vec<&[u8]> = vec![restore.as_bytes(), &key, ttl.as_bytes(), &payload];
+            // What is there is from the last attempt.
+            words.extend((migration.replaces || attempt > 0).then_some(&b"REPLACE"[..]));
+            let refusal = target.ask(&words).await?;
+            if refusal.is_some() || migration.copies || self.remove_unchanged(watched).await? {
+                return Ok(refusal);
+            }
+            match self.pack(&key).await? {
+                Some(changed) => parcel = changed,
+                // Somebody has removed it meanwhile.
+                None => return target.ask(&[b"DEL", &key]).await,
+            }
+        }
+        target.ask(&[b"DEL", &parcel.watched.key]).await?;
+        Err("ERR A key changes faster than it can be moved; it stays here".into())
+    }
+
+    /// A key as it is now, if there is one.
+    async fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, String> {
+        loop {
+            let mark = self.output.len();
+            let packed = self.dispatching(|dispatch| {
+                let packed = dispatch.pack(key);
+                if dispatch.reads_are_current() { packed } else { Err(Step::Park(0)) }
+            });
+            let goes_on = match packed {
+                Ok(parcel) => return Ok(parcel),
+                Err(Step::Done) => return Err(self.take_reply(mark)),
+                Err(Step::Confirm(shard)) => self.confirm(&shard).await,
+                Err(_) => self.park().await,
+            };
+            if !goes_on {
+                return Err(Redirect::ClusterDown(ClusterDown::Cluster).to_string());
+            }
+        }
+    }
+
+    /// Removes a key unless it has changed; whether it did.
+    async fn remove_unchanged(&mut self, watched: Watched) -> Result<bool, String> {
+        let request: OwnedArgs = [&b"DEL"[..], &watched.key].into_iter().collect();
+        let batch = Queued { requests: vec![request], watched: vec![watched], denied: BTreeMap::new() };
+        let mark = self.output.len();
+        self.execute(&batch).await;
+        // EXEC's reply: an error, nothing, or an array of one number.
+        match self.take_reply(mark) {
+            reply if reply.starts_with(':') => Ok(true),
+            reply if reply == "*-1" || reply == "_" => Ok(false),
+            error => Err(error),
+        }
+    }
+
+    /// Takes the last line of what was written since `mark` out of the output; an error without its sign.
+    fn take_reply(&mut self, mark: usize) -> String {
+        let written = self.output.split_off(mark);
+        let text = String::from_utf8_lossy(&written);
+        let line = text.trim_end().rsplit("\r\n").next().unwrap_or_default();
+        line.strip_prefix('-').unwrap_or(line).to_owned()
+    }
+}
+
+fn refused_with(why: &str) -> String {
+    format!("ERR Target instance replied with error: {why}")
+}
+
+/// The connection to the other server.
+struct Target {
+    stream: TcpStream,
+    decoder: FrameDecoder,
+    unread: Vec<u8>,
+    patience: Duration,
+}
+
+impl Target {
+    async fn connect(migration: &Migration, here: NodeId) -> Result<Self, String> {
+        let Migration { host, port, login, database, patience, .. } = migration;
+        let connected = timeout(*patience, TcpStream::connect((host.as_str(), *port))).await;
+        let Ok(Ok(stream)) = connected else {
+            return Err("IOERR error or timeout connecting to the client".into());
+        };
+        let (decoder, unread) = (FrameDecoder::default(), Vec::new());
+        let mut target = Self { stream, decoder, unread, patience: *patience };
+        let auth = [&b"AUTH"[..]].into_iter().chain(login.iter().map(Vec::as_slice)).collect::<Vec<_>>();
+        let database = database.to_string();
+        for (words, is_needed) in
+            [(&auth[..], !login.is_empty()), (&[b"SELECT", database.as_bytes()], database != "0")]
+        {
+            if is_needed && let Some(why) = target.ask(words).await? {
+                return Err(refused_with(&why));
+            }
+        }
+        // By whatever way it was reached: a key moved to where it is would be gone.
+        if let Frame::Bulk(info) = target.exchange(&[b"INFO", b"server"]).await?
+            && String::from_utf8_lossy(&info).contains(&format!("run_id:{here}"))
+        {
+            return Err("ERR MIGRATE moves keys to another server, and this is the same one".into());
+        }
+        Ok(target)
+    }
+
+    /// Sends a request; the error it is answered with, if any.
+    async fn ask(&mut self, words: &[&[u8]]) -> Result<Option<String>, String> {
+        match self.exchange(words).await? {
+            Frame::Error(why) => Ok(Some(why)),
+            _ => Ok(None),
+        }
+    }
+
+    async fn exchange(&mut self, words: &[&[u8]]) -> Result<Frame, String> {
+        let request: OwnedArgs = words.iter().collect();
+        for chunk in request.encoded().chunks(CHUNK) {
+            let sent = timeout(self.patience, self.stream.write_all(chunk)).await;
+            sent.ok().and_then(Result::ok).ok_or("IOERR error or timeout writing to target instance")?;
+        }
+        loop {
+            let decoded = self.decoder.decode(&self.unread);
+            let (used, frame) =
+                decoded.map_err(|error| format!("IOERR the target instance answers {error}"))?;
+            self.unread.drain(..used);
+            if let Some(frame) = frame {
+                return Ok(frame);
+            }
+            let read = timeout(self.patience, self.stream.read_buf(&mut self.unread)).await;
+            let count = read.ok().and_then(Result::ok).filter(|count| *count > 0);
+            count.ok_or("IOERR error or timeout reading from target instance")?;
+        }
+    }
+}
