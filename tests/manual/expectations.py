@@ -1,0 +1,155 @@
+"""The pages that are run, what their blocks must achieve, and the lines that are left out."""
+
+from typing import NamedTuple
+
+
+class Check(NamedTuple):
+    """`command` runs in the page's shell after the one block that contains `after`, and must succeed."""
+
+    after: str
+    claim: str
+    command: str
+
+
+# Every run prints these lines with their reasons.
+NOT_RUN = {
+    "README.md": {
+        "scripts/test": "would run this test again",
+        "cargo install --path .": "would install into the user's home; $SLOTCAST_BINARY stands in",
+    },
+}
+
+
+def prints(command: str, expected: str) -> str:
+    return f'diff <(echo "{expected}") <({command})'
+
+
+def printed(pattern: str) -> str:
+    """The block's own output has a line that matches."""
+    return f'grep -qE -- "{pattern}" "$OUTPUT"'
+
+
+def has_key(node: str, key: str = "hello", value: str = "world") -> str:
+    return prints(f"redis-cli -c {node} get {key}", value)
+
+
+def has_field(node: str, field: str) -> str:
+    return f"redis-cli {node} cluster info | grep -w {field}"
+
+
+def eventually(command: str) -> str:
+    """For what a page describes as going on after its block; the block's time limit applies."""
+    return f"until {command}; do sleep 0.1; done"
+
+
+def slots_of(node_id: str) -> str:
+    """Prints how many slots a node leads."""
+    count = (
+        '{ for (i = 9; i <= NF; i++) { n = split($i, ends, "-"); sum += ends[n] - ends[1] + 1 } } END { print sum + 0 }'
+    )
+    return f"redis-cli -h $N cluster nodes | grep ^{node_id} | awk '{count}'"
+
+
+def leaders_in(network: str) -> str:
+    """Succeeds if every node that leads slots has an address in `network`."""
+    leaders = "redis-cli -h 127.0.1.1 cluster nodes | awk '/master/ && NF > 8 { print $2 }'"
+    return prints(f"{leaders} | cut -d . -f 1-3 | sort -u", network)
+
+
+README = [
+    Check("scripts/cluster up", "the key is stored", has_key("-p 7003")),
+    Check("kill 2", "the key is readable without node 2", printed("^world$")),
+    Check("kill 2", "clean removes the data", "test ! -e data"),
+    Check("slotcast --port 7000", "the single node takes the write", printed("^OK$")),
+]
+
+OPERATE = [
+    Check("settle() {", "the three machines form one cluster", has_field("-h $N", "cluster_known_nodes:3")),
+    Check("settle() {", "one password opens all nodes", "\n".join(has_key(f"-h 127.0.1.{n}") for n in (1, 2, 3))),
+    Check("info replication", "health is good", printed("^good$")),
+    Check("info replication", "two followers are listed", printed("^connected_slaves:2")),
+    Check(
+        "info replication",
+        "nodes have ids",
+        "OLD2=$(redis-cli -h 127.0.1.2 cluster myid) OLD3=$(redis-cli -h 127.0.1.3 cluster myid)",
+    ),
+    Check("wait $PID2\n", "node 2 is the same node", prints("redis-cli -h 127.0.1.2 cluster myid", "$OLD2")),
+    Check(
+        "rm -r node3",
+        "three nodes have other ids than the lost one",
+        prints("redis-cli -h 127.0.1.3 cluster nodes | grep -vc $OLD3", "3"),
+    ),
+    Check("rm -r node3", "no fourth node is left", has_field("-h 127.0.1.3", "cluster_known_nodes:3")),
+    Check(
+        "rm -r node3",
+        "the new node has the key",
+        prints("printf 'readonly\\nget hello\\n' | redis-cli -h 127.0.1.3 | tail -1", "world"),
+    ),
+    Check("--dir node4", "node 4 leads a quarter", prints(slots_of("$(redis-cli -h 127.0.1.4 cluster myid)"), "4096")),
+    Check("cluster forget", "the dry run lists the removal", printed("127.0.1.4:6379 leaves the cluster")),
+    Check("cluster forget", "three nodes are left", has_field("-h $N", "cluster_known_nodes:3")),
+    Check("--cluster reshard", "B has gained slots", f"test $({slots_of('$B')}) -ge 5471"),
+    Check("--cluster rebalance", "B has its third again", f"test $({slots_of('$B')}) -le 5462"),
+    Check("migrateslots", "the migration succeeds", printed("^success$")),
+    Check("migrateslots", "the key has moved to B", prints("redis-cli -h 127.0.1.2 get hello", "world")),
+    Check(
+        "arrange shards",
+        "there are four shards",
+        prints(
+            "curl -fsS -u default:$REDISCLI_AUTH $N:9121/metrics | awk '$1 == \"slotcast_shards\" { print $2 + 0 }'",
+            "4",
+        ),
+    ),
+    Check(
+        "cluster failover",
+        "A leads B's shards too",
+        eventually(f"test $({slots_of('$A')}) -ge 8192 && test $({slots_of('$B')}) = 0"),
+    ),
+    Check("cluster failover", "the key has survived the page", has_key("-h $N")),
+    Check("--cluster create", "the cluster takes writes", prints("redis-cli -c -p 7023 set hello world", "OK")),
+]
+
+REGIONS = [
+    Check("--cluster-region us", "six nodes are members", has_field("-h 127.0.2.3", "cluster_known_nodes:6")),
+    Check("--cluster-region us", "eu leads", leaders_in("127.0.1")),
+    Check("--cluster-region us", "us has replicas", "redis-cli -h 127.0.2.3 cluster slots | grep -F 127.0.2."),
+    Check("cluster promote us", "us leads", leaders_in("127.0.2")),
+    Check("promote eu force", "the reply says what may be lost", printed("may be missing")),
+    Check("promote eu force", "eu leads", leaders_in("127.0.1")),
+    Check("promote eu force", "the key has survived", has_key("-h 127.0.1.1")),
+    Check("promote eu force", "eu takes writes", prints("redis-cli -c -h 127.0.1.1 set hello again", "OK")),
+]
+
+BACKUP = [
+    Check("--cluster backup", "there is a file per node", prints("ls $BACKUP/*.rdb | wc -l", "3")),
+    Check("flushall", "the key is restored", has_key("-p 7001")),
+    Check("tar czf", "the cluster takes a later write", prints("redis-cli -c -p 7001 set hello later", "OK")),
+    Check("tar xzf", "the archived value is back", has_key("-p 7001")),
+    Check("--load $BACKUP/redis", "the file's key is imported", has_key("-p 7001", "from-file", "1")),
+    Check("--cluster import", "the server's key is imported", has_key("-p 7001", "from-server", "2")),
+    Check("--cluster import", "the source keeps it", has_key("-p 7030", "from-server", "2")),
+    Check("mkdir $BACKUP/single", "the node starts with the file", has_key("-p 7031", "from-file", "1")),
+    Check("single.rdb", "Redis reads the backup", "redis-check-rdb $BACKUP/single.rdb | grep -w '1 keys read'"),
+]
+
+CHECKS = {
+    "README.md": README,
+    "docs/clients.md": [
+        Check("--replica-port", "replica ports are listed", printed(":7013@.*slave")),
+        Check("--replica-port", "the value is read", printed("^Ada$")),
+    ],
+    "docs/configuration.md": [
+        Check("--check-config", "the file is accepted", printed("the configuration is good")),
+        Check(
+            "--maxmemory 1gb",
+            "the flag applies",
+            prints("redis-cli -p 7000 config get maxmemory | tail -1", str(1 << 30)),
+        ),
+        Check("config set", "the limit changes", printed(f"^{2 << 30}$")),
+    ],
+    "docs/monitoring.md": [Check("/metrics", "the metrics show three nodes", printed("^slotcast_nodes 3"))],
+    "docs/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],
+    "docs/backup.md": BACKUP,
+    "docs/regions.md": REGIONS,
+    "docs/operate.md": OPERATE,
+}
