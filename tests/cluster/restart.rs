@@ -145,7 +145,7 @@ fn append_set(wal: &Wal, key: Key, (term, index): (u64, u64)) {
 }
 
 /// With a million entries, and the times that are meant for them, after `cargo build --release`:
-/// `RESTART_FIGURES=1 SLOTCAST_BINARY=target/release/slotcast cargo test --profile quick --test cluster long_logs -- --nocapture`
+/// `RESTART_FIGURES=1 SLOTCAST_BINARY=target/release/slotcast cargo test --profile ci --test cluster long_logs -- --nocapture`
 #[test]
 fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any() {
     let (entries, all_back, one_gone) = match std::env::var_os("RESTART_FIGURES") {

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -71,7 +72,12 @@ pub struct Cluster {
 impl Cluster {
     /// Starts the bus and enters the cluster, which may take for ever (the log says what it waits for); the view is
     /// empty until then.
-    pub async fn start(options: ClusterOptions, factory: Factory) -> io::Result<Cluster> {
+    pub fn start(options: ClusterOptions, factory: Factory) -> BoxFuture<'static, io::Result<Cluster>> {
+        // Boxed, so that the tasks it spawns are compiled once, here, and not again in every crate that awaits this.
+        Box::pin(Cluster::enter(options, factory))
+    }
+
+    async fn enter(options: ClusterOptions, factory: Factory) -> io::Result<Cluster> {
         let bus =
             Bus::start(options.me, options.secret.clone(), options.listen, options.transport.clone()).await?;
         let announced = match options.announce {

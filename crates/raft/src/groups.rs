@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
@@ -83,7 +84,20 @@ impl Groups {
     /// Starts a member. Its tasks run on the calling runtime; a member that is new to its group does nothing
     /// until it is named in [`Group::initialize`] or added by the leader. `Stopped`: it has been here before, but
     /// cannot go on; it must be replaced by a new one, unless the disk has failed. `Outdated`: it must not be started again by this process.
-    pub async fn start(&self, options: GroupOptions, machine: Box<dyn Machine>) -> Result<Group, GroupError> {
+    pub fn start(
+        &self,
+        options: GroupOptions,
+        machine: Box<dyn Machine>,
+    ) -> BoxFuture<'_, Result<Group, GroupError>> {
+        // Boxed, so that openraft is compiled once, here, and not again in every crate that awaits this.
+        Box::pin(self.start_member(options, machine))
+    }
+
+    async fn start_member(
+        &self,
+        options: GroupOptions,
+        machine: Box<dyn Machine>,
+    ) -> Result<Group, GroupError> {
         let refused = |why: String| GroupError::Refused(why);
         if self.group(options.group).is_some() {
             return Err(refused(format!("a member of {} runs here already", options.group)));
