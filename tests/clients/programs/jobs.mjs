@@ -10,7 +10,8 @@ const common = { connection: connect(), prefix: "{bull}" };
 /** A queue of that name with a worker, closed when `body` is over. */
 async function working(name, process, options, body) {
   const queue = new Queue(name, common);
-  const events = new QueueEvents(name, common);
+  // From the first event on: by default it misses those that come before its first XREAD has arrived.
+  const events = new QueueEvents(name, { ...common, lastEventId: "0" });
   await events.waitUntilReady();
   const worker = new Worker(name, process, { ...common, ...options });
   try {
@@ -93,14 +94,39 @@ test("jobs come again on schedule, and duplicates don't", async () => {
   });
 });
 
+// When the reply that hands a job to the worker dies with its node, ioredis asks again and gets no job or the next one. The first
+// stays active until its lock has expired and BullMQ finds it stalled, as on Redis. With the defaults that takes over a minute.
+const RECOVERING = { lockDuration: 2_000, stalledInterval: 500, maxStalledCount: 100, runRetryDelay: 500 };
+const AT_ONCE = 3;
+const FINISHED_MS = 20_000;
+
+/** Has jobs done through all faults. Each one that the queue has acknowledged must be completed in the end. */
+async function keepWorking(queue, events, worker) {
+  const added = new Map();
+  let trouble = "none";
+  worker.on("error", (error) => (trouble = error.message));
+  const double = async (n) => {
+    const job = await queue.add("double", { n }, { jobId: `job-${n}` });
+    added.set(job.id, n);
+    const result = await job.waitUntilFinished(events, FINISHED_MS).catch(async (error) => {
+      throw new Error(`${job.id} is ${await job.getState()}, the worker's last error: ${trouble}: ${error.message}`);
+    });
+    return result === n * 2 ? null : `${job.id}: ${result}`;
+  };
+  const step = async (turn) => {
+    const results = await Promise.all(Array.from({ length: AT_ONCE }, (_, n) => double(turn * AT_ONCE + n)));
+    return results.find(Boolean);
+  };
+  const lost = async () => {
+    await eventually(async () => (await queue.getJobCountByTypes("wait", "active")) === 0, "no job is left", FINISHED_MS);
+    const results = new Map((await queue.getCompleted()).map((job) => [job.id, job.returnvalue]));
+    return [...added].filter(([id, n]) => results.get(id) !== n * 2).map(([id]) => `${id} is not completed`);
+  };
+  await loop(step, lost);
+}
+
 if (process.argv[2] === "loop") {
-  await working("loop", async (job) => job.data.n * 2, {}, (queue, events) =>
-    loop(async (n) => {
-      const job = await queue.add("double", { n });
-      const result = await job.waitUntilFinished(events, 20_000);
-      return result === n * 2 ? null : `job ${n}: ${result}`;
-    }),
-  );
+  await working("loop", async (job) => job.data.n * 2, { ...RECOVERING, concurrency: AT_ONCE }, keepWorking);
 } else {
   await run();
 }

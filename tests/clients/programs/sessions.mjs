@@ -22,8 +22,13 @@ async function serve() {
     if (request.query.seconds) request.session.cookie.maxAge = request.query.seconds * 1000;
     response.json(request.session.visits);
   });
+  // By itself express-session saves while it answers, and a visitor is not told if that fails.
+  app.get("/saved-visit", (request, response, next) => {
+    request.session.visits = (request.session.visits ?? 0) + 1;
+    request.session.save((error) => (error ? next(error) : response.json(request.session.visits)));
+  });
   app.get("/leave", (request, response) => request.session.destroy(() => response.json("bye")));
-  app.use((error, request, response, next) => response.status(500).json(error.message));
+  app.use((error, request, response, next) => response.headersSent || response.status(500).json(error.message));
   const server = await new Promise((ready) => { const server = app.listen(0, "127.0.0.1", () => ready(server)); });
   return `http://127.0.0.1:${server.address().port}`;
 }
@@ -69,7 +74,7 @@ if (process.argv[2] === "loop") {
   let [seen, failed] = [0, 0];
   await loop(async () => {
     failed += 1; // until it is known to be answered
-    const visits = await visitor.ask(`${instances[0]}/visit`);
+    const visits = await visitor.ask(`${instances[0]}/saved-visit`);
     const wrong = visits <= seen || visits > seen + failed ? `visit ${visits} after ${seen}, ${failed - 1} failed` : null;
     [seen, failed] = [visits, 0];
     return wrong;

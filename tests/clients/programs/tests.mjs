@@ -28,8 +28,8 @@ const EVERY_MS = 20;
 const NOTABLE_MS = 100;
 
 /** Does a step again and again until standard input closes, whatever happens to the cluster, then prints the report that
- * ../failover.py reads. A step gives what is wrong with what it has read, if anything. */
-export async function loop(step) {
+ * ../failover.py reads. A step gives what is wrong with what it has read, if anything; `lost` lists what is missing at the end. */
+export async function loop(step, lost = async () => []) {
   const report = { calls: 0, longest_ms: 0, events: [], stale: [], lost: [] };
   let open = true;
   process.stdin.on("end", () => (open = false)).resume();
@@ -49,6 +49,7 @@ export async function loop(step) {
     if (n === 0) console.log("running");
     await sleep(EVERY_MS);
   }
+  report.lost = await lost();
   process.stdout.write(`${JSON.stringify(report)}\n`, () => process.exit(0));
 }
 
