@@ -1,6 +1,7 @@
 // Servers for tests, on ports and in folders of their own.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { connect, createServer } from "node:net";
@@ -9,7 +10,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { Redis } from "ioredis";
+import { Cluster, Redis } from "ioredis";
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const BINARY = process.env.SLOTCAST_BINARY ?? join(ROOT, "target/release/slotcast");
@@ -34,10 +35,20 @@ function isFree(port) {
   });
 }
 
+/** Claims ten ports for as long as this process lives, as `claim` in scripts/lib/clusters.py does: by UDP on the first. */
+function claim(first) {
+  return new Promise((resolve) => {
+    const socket = createSocket("udp4").unref();
+    socket.once("error", () => socket.close(() => resolve(false)));
+    socket.bind(first, "127.0.0.1", () => resolve(true));
+  });
+}
+
 /** A port such that `count` from it on are free, and those of TLS and the bus (+ 10,000). Below the ephemeral range. */
 async function freePorts(count) {
   for (;;) {
     const base = 11_000 + 10 * Math.floor(Math.random() * 900);
+    if (!(await Promise.all([base, base + TLS_OFFSET, base + 10_000].map(claim))).every(Boolean)) continue;
     const ports = Array.from({ length: count }, (_, n) => [base + n, base + n + TLS_OFFSET, base + n + 10_000]).flat();
     if ((await Promise.all(ports.map(isFree))).every(Boolean)) return base;
   }
@@ -49,6 +60,28 @@ async function certify(folder) {
   await promisify(execFile)("python3", ["-c", program, folder], { cwd: join(ROOT, "scripts/lib") });
   const [ca, cert, key] = ["ca.crt", "node.crt", "node.key"].map((name) => readFileSync(join(folder, name)));
   return { ca, cert, key };
+}
+
+/** Until all shards take writes. A leader keeps to the other nodes' `maxmemory` too, and hears of a change a moment later. */
+async function takesWrites(port) {
+  const client = new Cluster([{ host: "127.0.0.1", port }]).on("error", () => {});
+  const takes = (key) => client.set(key, "", "PX", 1).then(() => true, (error) => assert.match(error.message, /^OOM/));
+  try {
+    for (const key of ["{a}room", "{b}room", "{c}room"]) await eventually(() => takes(key), `there is room for ${key}`);
+  } finally {
+    client.disconnect();
+  }
+}
+
+/** Until each of three nodes leads a shard, as it does a while after a fault. */
+async function allLead(port) {
+  const node = new Redis(port);
+  const leaders = async () => new Set((await node.cluster("SLOTS")).map(([, , [, leader]]) => leader));
+  try {
+    await eventually(async () => (await leaders()).size === 3, "each node leads a shard", 30_000);
+  } finally {
+    node.disconnect();
+  }
 }
 
 /** Three nodes. `run` does what scripts/cluster offers: `await run("kill", 2)`; `limit` bounds their memory, 0: not at all. */
@@ -69,8 +102,9 @@ export async function startCluster({ speaksTls = false } = {}) {
       await node.config("set", "maxmemory", bytes);
       node.disconnect();
     }
+    if (!bytes) await takesWrites(port);
   };
-  return { port, securePort: port + TLS_OFFSET, tls, run, limit, stop };
+  return { port, securePort: port + TLS_OFFSET, tls, run, limit, allLead: () => allLead(port), stop };
 }
 
 /** One node without a cluster. */

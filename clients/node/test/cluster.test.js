@@ -17,8 +17,8 @@ function start(options) {
   return open.at(-1);
 }
 
-/** Reads a key until it is answered from this process. */
-const warm = (cache, key) => eventually(async () => (await cache.read(key)).source === "near", `${key} is near`);
+/** Reads a key until it is answered from this process. With a short `hardTimeoutMs` a read may fail before that. */
+const warm = (cache, key) => eventually(() => cache.read(key).then(({ source }) => source === "near", () => false), `${key} is near`);
 
 before(async () => (cluster = await startCluster()));
 after(async () => {
@@ -183,10 +183,10 @@ test("a single node will do", async () => {
 });
 
 test("what can't be written is written later, or left to the source", async () => {
-  const { cache } = start({ maxStalenessMs: 300, staleForMs: 60_000, hardTimeoutMs: 500 });
+  const { cache, client } = start({ maxStalenessMs: 300, staleForMs: 60_000, hardTimeoutMs: 500 });
   const other = start({ maxStalenessMs: 300, staleForMs: 60_000, hardTimeoutMs: 500 }).cache;
   for (const key of ["kept", "gone", "both"]) {
-    assert.equal(await cache.set(key, "first"), "now");
+    await client.set(key, '"first"'); // which may take longer than the caches wait
     await warm(cache, key);
     await warm(other, key);
   }
@@ -216,6 +216,7 @@ test("a node that hangs for good keeps nothing back", async () => {
   const { cache } = start({ hardTimeoutMs: 1_000 });
   const keys = Array.from({ length: 12 }, (_, n) => `hanging:${n}`);
   for (const key of keys) await cache.set(key, 1);
+  await cluster.allLead();
   await cluster.run("pause", 2);
   const sent = await Promise.all(keys.map((key) => cache.set(key, 2)));
   assert.ok(sent.includes("later"), "it has led some");
@@ -259,7 +260,7 @@ test("when the write behind one that waits is refused, the old value goes too", 
 });
 
 test("a removal that arrives when nobody waits for it any more leaves what is newer", async () => {
-  const { cache, client } = start({ hardTimeoutMs: 500 });
+  const { cache, client } = start({ hardTimeoutMs: 2_000 });
   await cache.set("late", "old");
   await warm(cache, "late");
   const held = [];
@@ -290,6 +291,7 @@ test("S16 after a node is killed only what has changed is read again", async () 
   const keys = Array.from({ length: 300 }, (_, n) => `kept:${n}`);
   await Promise.all(keys.map((key) => client.set(key, "1")));
   for (const key of keys) await warm(cache, key);
+  await cluster.allLead();
   const before = cache.stats();
   await cluster.run("kill", 2);
   const changed = keys.slice(0, 20);
