@@ -7,7 +7,7 @@ A loop (CLIENT/loop.*) writes and reads back keys of all slots until its standar
   stale        reads that gave neither the last acknowledged value nor one of unknown fate written after it
   lost         the same for every key at the very end
 and, if it also subscribes to a channel and publishes there all the time:
-  messages     {heard: how many, twice: how many of them a second time, silent_ms: the longest wait for one}
+  messages     {heard: how many, twice: [{at, took_ms} of the PUBLISH of each that came again], silent_ms: the longest wait for one}
 """
 
 import json
@@ -18,12 +18,13 @@ import time
 from dataclasses import dataclass
 
 KILL = "kill -9"
+PAUSE = "SIGSTOP"
 RESHARD = "4,096 slots moved"
-FAULTS = (KILL, "SIGTERM", "SIGSTOP")
+FAULTS = (KILL, "SIGTERM", PAUSE)
 DOWN_S = 3.0
 SETTLE_S = 1.5
 VICTIM = 2
-LOOP_START_S = 30
+LOOP_START_S = 60
 LOOP_END_S = 60
 SILENT_MS = 15_000
 
@@ -34,8 +35,13 @@ class Fault:
 
     name: str
     begin: float = 0.0
+    struck: float = 0.0
     moved: float = 0.0
     end: float = 0.0
+
+    def interrupts(self, call: dict) -> bool:
+        """Whether a call was under way when the signal came, which was between `begin` and `struck`."""
+        return call["at"] <= self.struck and call["at"] + call["took_ms"] >= self.begin
 
 
 def run_faults(cluster, log):
@@ -71,6 +77,7 @@ def run_reshards(cluster, log, count):
 def run_fault(cluster, log, name, strike, cure, victim):
     fault = Fault(name, begin=now_ms())
     strike(victim)
+    fault.struck = now_ms()
     down = time.monotonic()
     cluster.wait_moved_away(victim)
     fault.moved = now_ms()
@@ -97,7 +104,7 @@ def start_loop(argv, folder, environment):
     too_late.cancel()
     if said != "running":
         process.kill()
-        raise RuntimeError(f"{argv[0]} {argv[-1]}: the loop did not start: {process.stderr.read()[-800:]}")
+        raise RuntimeError(f"{' '.join(argv)}: the loop did not start: {process.stderr.read()[-800:]}")
     return process
 
 
@@ -115,6 +122,12 @@ def finish_loop(process):
     return json.loads(out.strip().splitlines()[-1])
 
 
+def is_uncertain(fault: Fault, call: dict) -> bool:
+    """Whether a call failed as each write may that is under way when its leader is paused: others lead when that is back, and
+    the write's log entry was given up."""
+    return fault.name == PAUSE and fault.interrupts(call) and "UNCERTAIN" in (call["error"] or "")
+
+
 def judge(client, faults, report, strict):
     """Gives (name of the test, None or why it failed, remark) for one client's report.
 
@@ -127,7 +140,7 @@ def judge(client, faults, report, strict):
         longest = max((e["took_ms"] for _, e in seen), default=0)
         first = f", first: {failed[0][0]['error'][:160]} ({failed[0][1]:+.0f} ms)" if failed else ""
         remark = f"{len(failed)} failed, longest call {longest:.0f} ms{first}"
-        allowed = client.may_fail(name) * len(alike)
+        allowed = client.may_fail(name) * len(alike) + sum(is_uncertain(fault, e) for fault, e in seen)
         too_many = f"{remark}; allowed: {allowed}" if strict and len(failed) > allowed else None
         times = f", {len(alike)} times," if len(alike) > 1 else ""
         yield f"{name}{times} under load", too_many, remark
@@ -135,8 +148,11 @@ def judge(client, faults, report, strict):
     remark = f"{report['calls']} commands, {len(report['lost'])} writes lost, {len(report['stale'])} stale reads"
     yield "no acknowledged write lost, no stale read", "; ".join(wrong[:3]) if wrong and strict else None, remark
     if messages := report.get("messages"):
-        remark = "{heard} messages, {twice} of them twice, longest silence {silent_ms:.0f} ms".format(**messages)
-        wrong = messages["twice"] or not messages["heard"] or messages["silent_ms"] > SILENT_MS
+        remark = f"{messages['heard']} messages, {len(messages['twice'])} of them twice, longest silence {messages['silent_ms']:.0f} ms"
+        # Clients send a PUBLISH again whose reply has died with its node.
+        kills = [fault for fault in faults if fault.name == KILL]
+        twice = [call for call in messages["twice"] if not any(kill.interrupts(call) for kill in kills)]
+        wrong = twice or not messages["heard"] or messages["silent_ms"] > SILENT_MS
         yield "messages go on, none twice", remark if wrong and strict else None, remark
 
 

@@ -22,7 +22,9 @@ let open = true;
 /** What a subscriber of the same application hears of the channel that every step publishes to. */
 const channel = `${prefix}:news`;
 const heard = new Set();
-const messages = { heard: 0, twice: 0, silent_ms: 0 };
+/** message -> { at, took_ms } of its PUBLISH */
+const published = new Map();
+const messages = { heard: 0, twice: [], silent_ms: 0 };
 let last_heard = performance.now();
 function silence() {
   const now = performance.now();
@@ -33,7 +35,7 @@ const subscriber = connect(ioredis);
 subscriber.on("message", (_, message) => {
   silence();
   messages.heard++;
-  if (heard.has(message)) messages.twice++;
+  if (heard.has(message)) messages.twice.push(published.get(message));
   heard.add(message);
 });
 
@@ -57,6 +59,13 @@ async function timed(call) {
     report.events.push({ at, took_ms, error: outcome.error ?? null });
   }
   return outcome;
+}
+
+async function publish(message) {
+  const call = { at: Date.now(), took_ms: 0 };
+  published.set(message, call);
+  await cluster.publish(channel, message).catch(() => {});
+  call.took_ms = Date.now() - call.at;
 }
 
 async function writeAndReadBack(key, value) {
@@ -83,7 +92,7 @@ const pending = new Set();
 for (let i = 0; open; i++) {
   const one = writeAndReadBack(`${prefix}:${i % KEYS}`, String(i)).finally(() => pending.delete(one));
   pending.add(one);
-  cluster.publish(channel, String(i)).catch(() => {});
+  publish(String(i));
   await sleep(EVERY_MS);
 }
 silence();

@@ -3,11 +3,15 @@ redis-cli and redis-benchmark (Debian's redis-tools) as an operator uses them; o
 
 import os
 import re
-import socket
 import subprocess
 import sys
 import tempfile
 import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "scripts/lib"))
+
+from clusters import free_base_port  # noqa: E402
 
 CLI = os.environ.get("CLI", "redis-cli")
 HOST, PORT = os.environ["CLUSTER_NODE"].split(":")
@@ -160,8 +164,7 @@ def cluster_info():
 
 
 def cluster_import_takes_another_server_s_keys_over():
-    with socket.create_server((HOST, 0)) as free:
-        port = free.getsockname()[1]
+    port = free_base_port(1)
     with tempfile.TemporaryDirectory() as folder:
         server = subprocess.Popen(["redis-server", "--port", str(port), "--save", "", "--dir", folder], stdout=subprocess.DEVNULL)
         try:
@@ -278,25 +281,10 @@ def benchmark_against_the_cluster():
     flush()
 
 
-def free_ports(count):
-    """Ports that nobody has, nor those of the node bus above them."""
-    found = []
-    for port in range(17_000 + os.getpid() % 2_000, 20_000):
-        try:
-            for wanted in (port, port + 10_000):
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", wanted))
-        except OSError:
-            continue
-        found.append(port)
-        if len(found) == count:
-            return found
-    raise OSError("no free ports")
-
-
 def makes_a_cluster_as_the_tutorial_does_and_adds_a_node():
     tutorial = "cluster-enabled yes\ncluster-config-file nodes.conf\ncluster-node-timeout 5000\nappendonly yes\n"
-    ports, nodes = free_ports(4), []
+    base, nodes = free_base_port(4), []
+    ports = range(base, base + 4)
     addresses = [f"127.0.0.1:{port}" for port in ports]
     with tempfile.TemporaryDirectory() as folder:
         try:

@@ -78,7 +78,8 @@ class Subscriber(threading.Thread):
     def __init__(self, client):
         super().__init__()
         self.client, self.channel = client, "loop:redis-py:news"
-        self.report = {"heard": 0, "twice": 0, "silent_ms": 0}
+        self.report = {"heard": 0, "twice": [], "silent_ms": 0}
+        self.published = {}
         self.seen, self.subscribed, self.stop = set(), threading.Event(), threading.Event()
 
     def run(self):
@@ -99,7 +100,8 @@ class Subscriber(threading.Thread):
             if message and message["type"] == "message":
                 self.silence()
                 self.report["heard"] += 1
-                self.report["twice"] += message["data"] in self.seen
+                if message["data"] in self.seen:
+                    self.report["twice"].append(self.published[message["data"]])
                 self.seen.add(message["data"])
         pubsub.close()
 
@@ -112,10 +114,12 @@ class Subscriber(threading.Thread):
         i = 0
         while not self.stop.wait(EVERY_S):
             i += 1
+            call = self.published[str(i)] = {"at": time.time() * 1000, "took_ms": 0}
             try:
                 self.client.publish(self.channel, str(i))
             except (redis.RedisError, OSError):
                 pass
+            call["took_ms"] = time.time() * 1000 - call["at"]
 
 
 def main():
