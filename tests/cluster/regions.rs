@@ -198,6 +198,19 @@ fn whoever_dies_while_a_region_goes_on_alone_finds_its_way_with_what_it_has() {
 }
 
 #[test]
+fn a_node_that_is_told_while_it_starts_goes_over_all_the_same() {
+    let mut cluster = start("alone-starting", &[]);
+    cluster.kill(4);
+    until(&cluster, "the other node there takes over", || read(&cluster, &[3]) == [1; KEYS]);
+    (0..3).for_each(|n| cluster.kill(n));
+    force(&cluster, 3);
+    // Its member of the metadata group starts after twice this time, and it is told once a second.
+    cluster.run_with(4, &[&AWAY[..], &["--cluster-election-timeout", "1000"]].concat());
+    until(&cluster, "both go on as one cluster", || [3, 4].iter().all(|n| is_arranged(cluster.ports[*n])));
+    cluster.has(0..KEYS);
+}
+
+#[test]
 fn of_two_nodes_that_are_told_at_once_one_decides_at_most() {
     let mut cluster = start("alone-at-once", &[]);
     (0..3).for_each(|n| cluster.kill(n));

@@ -191,10 +191,11 @@ pub async fn follow(identity: &Arc<NodeIdentity>, call: Call) -> Answer {
         return Answer::Refused(format!("{} does not go over to cluster {}", identity.site.bus, call.by));
     }
     let incarnation = hello.node.incarnation;
-    let has_later = identity
-        .group()
-        .is_some_and(|group| call.place.as_ref().is_some_and(|place| place.member <= group.member()));
-    if has_later {
+    // A node that was started again is a member at once, but what it has is known only when this runs. It is told again.
+    let Some(own) = identity.group().map(|group| group.member()) else {
+        return Answer::Unavailable("its member of the metadata group does not run yet".into());
+    };
+    if call.place.as_ref().is_some_and(|place| place.member <= own) {
         return Answer::Refused("it was decided there earlier than here, by the nodes' clocks".into());
     }
     let is_mine = |place: &Place| goes_on((incarnation, call.of.0), (place.incarnation, call.by.0));

@@ -92,7 +92,7 @@ pub struct NodeIdentity {
     publisher: Publisher,
     rng: Mutex<StdRng>,
     life: watch::Sender<Life>,
-    /// Held by who ends a life.
+    /// Held by who ends a life, and while its member of the metadata group starts.
     ending: tokio::sync::Mutex<()>,
     waits: watch::Sender<Option<String>>,
     /// Whom this node has promised not to go on alone, and when (`meta/alone`).
@@ -357,11 +357,17 @@ impl NodeIdentity {
             snapshots: self.site.snapshots.clone(),
         };
         let machine = MetaMachine::new(self.publisher.clone());
-        match self.groups.start(options, Box::new(machine)).await {
-            Ok(group) => {
-                self.life.send_modify(|life| life.group = Some(group));
-                Ok(())
+        let started = {
+            // If the life ended meanwhile, nobody would stop this member, and no later life could start its own.
+            let _turn = self.ending.lock().await;
+            if self.life.borrow().incarnation != incarnation {
+                return Err("this node has begun anew meanwhile".into());
             }
+            let started = self.groups.start(options, Box::new(machine)).await;
+            started.map(|group| self.life.send_modify(|life| life.group = Some(group)))
+        };
+        match started {
+            Ok(()) => Ok(()),
             Err(GroupError::Outdated(why)) => loop {
                 self.stand_still(&format!("{}: {why}", GroupId::META)).await;
             },
@@ -384,7 +390,10 @@ impl NodeIdentity {
 
     /// The cluster exists, and this node belongs to it: Preparing to Member.
     pub fn settle(&self) {
-        self.summoned.lock().clear();
+        // A call that is being followed has just named the cluster that the next life is to join.
+        if self.calls.try_lock().is_ok() {
+            self.summoned.lock().clear();
+        }
         self.life.send_if_modified(|life| match life.phase {
             Phase::Preparing(cluster) => {
                 (life.phase, life.plan) = (Phase::Member(cluster), None);

@@ -60,10 +60,11 @@ pub struct Founding {
 /// Brings the node into a cluster, however long that takes: returns when the topology names this life of it.
 pub async fn enter(identity: &NodeIdentity, founding: &Founding) -> ClusterId {
     let mut story = Story::default();
-    if let Err(why) = identity.resume().await {
-        story.tell(identity, format!("begins anew: {why}"));
-    }
     loop {
+        // Also after a life that has gone over into another cluster before it had settled.
+        if let Err(why) = identity.resume().await {
+            story.tell(identity, format!("begins anew: {why}"));
+        }
         leave_emptiness(identity, founding, &mut story).await;
         let incarnation = identity.life().borrow().incarnation;
         match settle(identity).await {
