@@ -147,7 +147,8 @@ fn a_write_right_after_the_limit_is_lifted_on_all_nodes_is_taken() {
     std::thread::sleep(Duration::from_millis(10));
     std::thread::scope(|threads| {
         let written = threads.spawn(write);
-        std::thread::sleep(Duration::from_millis(10));
+        // As late as a report comes when the one before it was lost.
+        std::thread::sleep(Duration::from_millis(600));
         assert_eq!(set(leader + 2, "0"), "+OK");
         assert_eq!(written.join().unwrap(), "+OK");
     });

@@ -26,8 +26,8 @@ use crate::server::memory::budget::{Peer, Replicas};
 /// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
-/// write waits for another node's limit instead of being refused for it.
-const REPORTS_FOLLOW: Millis = 500;
+/// write waits for another node's limit instead of being refused for it. Long enough for two reports in a row to be lost.
+const REPORTS_FOLLOW: Millis = 1500;
 
 /// Why a write cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
