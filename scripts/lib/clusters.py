@@ -20,6 +20,8 @@ from resp import Connection, ReplyError, fields
 ROOT = Path(__file__).resolve().parents[2]
 MASTERS = 3
 SLOTS = 16384
+# Sockets that stand for the ports which this process has claimed.
+CLAIMS: list[socket.socket] = []
 
 
 def free_base_port(count):
@@ -27,9 +29,23 @@ def free_base_port(count):
     for _ in range(200):
         base = random.randrange(11000, 20000, 10)
         # Clients, TLS, replicas (numbered from 1), the bus.
-        if all(is_free(base + beside + i) for beside in (0, 1000, 2000, 10000) for i in range(count + 1)):
+        ports = [base + beside + i for beside in (0, 1000, 2000, 10000) for i in range(count + 1)]
+        if all(claim(port) for port in ports if port % 10 == 0) and all(map(is_free, ports)):
             return base
     raise RuntimeError("no free range of ports between 11000 and 20000")
+
+
+def claim(first: int) -> bool:
+    """Claims ten ports for as long as this process lives, unless another test has. That nobody listens there is not enough: a
+    node may be about to start, or be down for a moment. So all tests, in any language, hold the first port of the ten by UDP."""
+    held = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        held.bind(("127.0.0.1", first))
+    except OSError:
+        held.close()
+        return False
+    CLAIMS.append(held)
+    return True
 
 
 def is_free(port):

@@ -88,11 +88,12 @@ impl Cluster {
         own_flags: fn(u16) -> Vec<String>,
         version: Option<u16>,
     ) -> Cluster {
-        let dir =
-            PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("restart-{name}-{}", std::process::id()));
+        let ports = ports(nodes);
+        // Tests that run at once may have chosen one name, but never have one port.
+        let folder = format!("restart-{name}-{}-{}", std::process::id(), ports[0]);
+        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(folder);
         let _ = std::fs::remove_dir_all(&dir);
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let ports = ports(nodes);
         let nodes: Vec<Option<Child>> = (0..nodes).map(|_| None).collect();
         let (through, names) = Default::default();
         Cluster { dir, ports, version, through, names, flags, own_flags, file: None, nodes }
@@ -161,10 +162,15 @@ impl Cluster {
         assert!(child.wait().unwrap().success(), "a node that is told to stop ends well");
     }
 
-    /// STOP or CONT.
+    /// STOP or CONT. Returns from STOP when the node stands still.
     pub fn signal(&self, n: usize, signal: &str) {
         let pid = self.nodes[n].as_ref().unwrap().id().to_string();
         assert!(Command::new("kill").args(["-s", signal, &pid]).status().unwrap().success());
+        // `kill` only queues it: the node's threads go on serving until one of them has been scheduled to take it.
+        let is_stopped = || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") T ");
+        if signal == "STOP" {
+            self.eventually("the node stands still", is_stopped);
+        }
     }
 
     /// Waits until all nodes hold the same, as they do where each has a copy of every shard.
@@ -202,7 +208,9 @@ impl Cluster {
 
     /// A request to whoever serves it, in time.
     pub fn ask(&self, words: &[&str]) -> String {
-        let (begun, mut port) = (Instant::now(), self.ports[0]);
+        let running = self.ports.iter().zip(&self.nodes).filter(|(_, node)| node.is_some());
+        let running: Vec<u16> = running.map(|(port, _)| *port).collect();
+        let (begun, mut port) = (Instant::now(), running[0]);
         loop {
             let answer = ask(port, words);
             match answer.as_deref() {
@@ -210,7 +218,7 @@ impl Cluster {
                     port = moved.rsplit(':').next().unwrap().parse().unwrap()
                 }
                 Ok(answer) if !answer.starts_with('-') => return answer.to_owned(),
-                _ => port = self.ports[(begun.elapsed().as_millis() / 50) as usize % self.ports.len()],
+                _ => port = running[(begun.elapsed().as_millis() / 50) as usize % running.len()],
             }
             assert!(begun.elapsed() < LIMIT, "{words:?}: {answer:?}\n{}", self.log(0));
             std::thread::sleep(Duration::from_millis(10));

@@ -39,9 +39,9 @@ fn slots(port: u16) -> Vec<String> {
     std::iter::from_fn(|| Some(client.line()).filter(|line| line != "+PONG")).collect()
 }
 
-/// How often CLUSTER SLOTS names a port.
+/// How often CLUSTER SLOTS names a port: behind a host, since a slot may have the same number.
 fn times_named(slots: &[String], port: u16) -> usize {
-    slots.iter().filter(|line| **line == format!(":{port}")).count()
+    slots.windows(2).filter(|lines| lines[0] == "127.0.0.1" && lines[1] == format!(":{port}")).count()
 }
 
 /// Whether a node names each node as master of one range and replica of the two others.

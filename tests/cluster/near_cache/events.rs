@@ -130,7 +130,8 @@ fn it_is_told_who_does_not_answer_and_what_becomes_of_writes() {
     play(async {
         let cluster = Cluster::start("near-events", &[]);
         let policy = Policy { stale_for: LIMIT, ..Policy::default() };
-        let timeout = Duration::from_secs(1);
+        // Connecting has no more time than this either, and may meet an election on a busy machine.
+        let timeout = Duration::from_secs(3);
         let near = cache(Options { policy, timeout, ..options(&cluster) }).await;
         let mut events = near.events();
         (0..NODES).for_each(|n| cluster.signal(n, "STOP"));

@@ -254,15 +254,13 @@ fn nothing_old_comes_back() {
             if is_there {
                 other.set(&key, "not JSON, so it is loaded anew", None).await.unwrap();
             }
-            let load = async |_: Load| {
-                sleep(ms(200)).await;
+            let (writer, written) = (other.clone(), key.clone());
+            let overtaken = |_: Load| async move {
+                writer.set(&written, "\"new\"", None).await.unwrap();
                 Ok::<_, Infallible>(Some(Json("old".to_owned())))
             };
-            let write = async {
-                sleep(ms(100)).await;
-                other.set(&key, "\"new\"", None).await.unwrap();
-            };
-            let (loaded, ()) = futures::join!(near.read_or_load(&key, load), write);
+            let load = async |_: Load| Ok::<_, Infallible>(Some(Json("old".to_owned())));
+            let loaded = near.read_or_load(&key, overtaken).await;
             assert_eq!(loaded.unwrap(), (Some(Arc::new(Json("old".to_owned()))), Source::Loader));
             in_step(&near).await;
             let begun = Instant::now();
