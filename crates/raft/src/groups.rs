@@ -90,14 +90,10 @@ impl Groups {
         machine: Box<dyn Machine>,
     ) -> BoxFuture<'_, Result<Group, GroupError>> {
         // Boxed, so that openraft is compiled once, here, and not again in every crate that awaits this.
-        Box::pin(self.start_member(options, machine))
+        Box::pin(self.begin(options, machine))
     }
 
-    async fn start_member(
-        &self,
-        options: GroupOptions,
-        machine: Box<dyn Machine>,
-    ) -> Result<Group, GroupError> {
+    async fn begin(&self, options: GroupOptions, machine: Box<dyn Machine>) -> Result<Group, GroupError> {
         let refused = |why: String| GroupError::Refused(why);
         if self.group(options.group).is_some() {
             return Err(refused(format!("a member of {} runs here already", options.group)));

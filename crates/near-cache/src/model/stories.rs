@@ -5,7 +5,7 @@
 //! `SEEDS=1000 cargo test -p slotcast-near-cache stories` plays more.
 //!
 //! Not all that can go wrong is told here: [`crate::model`] plays everything at once against the rules of reading, and
-//! `tests/cluster/near_cache*.rs` some of it with real nodes. `clients/node/README.md` says where the same is told of Node.
+//! `tests/cluster/near_cache` some of it with real nodes. `clients/node/README.md` says where the same is told of Node.
 //!
 //! | | what happens | where it is told |
 //! | --- | --- | --- |
