@@ -92,7 +92,7 @@ pub struct NodeIdentity {
     publisher: Publisher,
     rng: Mutex<StdRng>,
     life: watch::Sender<Life>,
-    /// Held by who ends a life, and while its member of the metadata group starts.
+    /// Held by who ends a life, and while one is noted or its member of the metadata group starts.
     ending: tokio::sync::Mutex<()>,
     waits: watch::Sender<Option<String>>,
     /// Whom this node has promised not to go on alone, and when (`meta/alone`).
@@ -305,8 +305,13 @@ impl NodeIdentity {
         sleep(REMIND).await;
     }
 
-    /// Notes this life for the next process; waits until that is on the disk.
-    pub async fn remember(&self, cluster: ClusterId) -> Result<(), String> {
+    /// Notes a life for the next process, unless it is over; waits until that is on the disk.
+    pub async fn remember(&self, incarnation: u64, cluster: ClusterId) -> Result<(), String> {
+        // Else this note could land behind that of the next life.
+        let _turn = self.ending.lock().await;
+        if self.life.borrow().incarnation != incarnation {
+            return Ok(());
+        }
         let (Some(wal), Some(group)) = (self.groups.wal(), self.group()) else { return Ok(()) };
         let memory = Memory { cluster, member: group.member(), node: self.hello().node, plan: None };
         wal.note(&Note::Life(memory).encode()).await.map_err(|error| error.to_string())

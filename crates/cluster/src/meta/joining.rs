@@ -212,10 +212,11 @@ async fn settle(identity: &NodeIdentity) -> Result<ClusterId, String> {
         let now = topology.borrow_and_update().clone();
         if names(&now, identity, &life) {
             identity.settle();
-            if let Err(why) = identity.remember(cluster).await {
+            if let Err(why) = identity.remember(life.incarnation, cluster).await {
                 tracing::error!("this node will not know its cluster at its next start: {why}");
             }
-            return Ok(cluster);
+            let lasts = identity.runs(life.incarnation).map(|_| cluster);
+            return lasts.ok_or_else(|| "another life has begun meanwhile".into());
         }
         found(identity, &life, group, &now).await;
         if has_leader(group) {
