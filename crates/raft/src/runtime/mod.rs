@@ -52,7 +52,7 @@ pub fn allow(time: Duration) {
 
 /// See the module.
 #[derive(Debug)]
-pub struct Runtime(TokioRuntime);
+pub struct Runtime(tokio::runtime::Runtime);
 
 impl AsyncRuntime for Runtime {
     type JoinError = tokio::task::JoinError;
@@ -117,8 +117,9 @@ impl AsyncRuntime for Runtime {
         SmallRng::seed_from_u64(seed)
     }
 
-    fn new(threads: usize) -> Self {
-        Runtime(TokioRuntime::new(threads))
+    // Only openraft's tests make one: a node's groups run on a thread that it has already.
+    fn new(_threads: usize) -> Self {
+        Runtime(tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime"))
     }
 
     fn block_on<F, T>(&mut self, future: F) -> T
@@ -177,13 +178,16 @@ impl Future for Yield {
 
 #[cfg(test)]
 mod tests {
+    use openraft_rt::testing::{DetsimSuite, Suite};
+
     use super::*;
 
     #[test]
     fn it_is_a_runtime_as_openraft_wants_one() {
-        // It measures real sleeps: on a busy machine it has further tries.
-        let passes = || std::panic::catch_unwind(openraft_rt::testing::Suite::<Runtime>::test_all).is_ok();
-        assert!((0..5).any(|_| passes()));
+        // It races sleeps of a few milliseconds, which a busy machine would reorder in real time.
+        let paused = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+        Suite::<Runtime>::test_all_on(&mut Runtime(paused.unwrap()));
+        DetsimSuite::<Runtime>::test_all();
     }
 
     #[tokio::test(start_paused = true)]
