@@ -6,11 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The server's crates below the top level. The others are its clients and tools.
-const LAYERS: &[&str] = &[
-    "base", "cluster", "command", "config", "keyspace", "lua", "net", "raft", "session", "shard", "topology",
-    "tracking",
-];
+/// The crates that are not parts of the server: what it shares with its clients, those clients, and tools.
+const BESIDE: &[&str] = &["load", "near-cache", "no-histograms", "simulator", "testkit", "verify", "wire"];
 
 /// Layers that are too small for a crate of their own: they import nothing from the rest of theirs.
 const LOWER_FOLDERS: &[&str] = &[
@@ -68,8 +65,7 @@ impl Source {
     }
 
     fn is_of_the_server(&self) -> bool {
-        self.path.starts_with("src/")
-            || LAYERS.iter().any(|name| self.path.starts_with(&format!("crates/{name}/src/")))
+        !BESIDE.iter().any(|name| self.path.starts_with(&format!("crates/{name}/")))
     }
 
     /// Every line but comments, numbered from 1.
@@ -212,7 +208,11 @@ fn upward_imports(sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn imports_point_downward() {
-    assert_clean(upward_imports(&server()));
+    let sources = server();
+    for folder in LOWER_FOLDERS {
+        assert!(sources.iter().any(|source| source.path.starts_with(folder)), "there is no {folder}");
+    }
+    assert_clean(upward_imports(&sources));
 }
 
 /// The sets of files that import each other in a circle.

@@ -199,7 +199,7 @@ class SingleNode:
 
     def __init__(self, against):
         self.data, self.port = Path(tempfile.mkdtemp(prefix="slotcast-node-")), free_base_port(1)
-        built = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release/slotcast"
+        built = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "quick/slotcast"
         binary = os.environ.get("SLOTCAST_BINARY", built) if against == "slotcast" else "redis-server"
         self.words = [str(binary), "--port", str(self.port), "--dir", str(self.data), *(["--save", ""] if against == "redis" else [])]
 

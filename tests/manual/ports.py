@@ -16,6 +16,7 @@ PAGE_PORT = re.compile(r"\b(70\d|63[78]|912)(?=\d\b|\{node\})")
 # 21000 to 21999: with their bus ports, these lie below the range that Linux takes outgoing ports from.
 _unused_groups = random.sample(range(2100, 2200), 100)
 _lock = threading.Lock()
+_claims: list[socket.socket] = []
 
 
 def is_free(port: int) -> bool:
@@ -34,11 +35,23 @@ def taken_ports(group: int) -> list[int]:
     return [port for port in ports if not is_free(port)]
 
 
+def claim(group: int) -> bool:
+    """Holds the group's first port by UDP until this process ends, which is how all tests claim ten ports."""
+    held = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        held.bind(("127.0.0.1", group * 10))
+    except OSError:
+        held.close()
+        return False
+    _claims.append(held)
+    return True
+
+
 def free_group() -> int:
     with _lock:
         while _unused_groups:
             group = _unused_groups.pop()
-            if not taken_ports(group):
+            if claim(group) and not taken_ports(group):
                 return group
     raise Failure("no ten consecutive ports are free between 21000 and 21999")
 

@@ -13,7 +13,7 @@ import { promisify } from "node:util";
 import { Cluster, Redis } from "ioredis";
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
-const BINARY = process.env.SLOTCAST_BINARY ?? join(ROOT, "target/release/slotcast");
+const BINARY = process.env.SLOTCAST_BINARY ?? join(process.env.CARGO_TARGET_DIR ?? join(ROOT, "target"), "quick/slotcast");
 /** As scripts/cluster has it. */
 const TLS_OFFSET = 1_000;
 

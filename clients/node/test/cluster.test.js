@@ -17,8 +17,14 @@ function start(options) {
   return open.at(-1);
 }
 
-/** Reads a key until it is answered from this process. With a short `hardTimeoutMs` a read may fail before that. */
-const warm = (cache, key) => eventually(() => cache.read(key).then(({ source }) => source === "near", () => false), `${key} is near`);
+/** With a short `hardTimeoutMs` a read may run out of time on a busy machine. Any other failure is one. */
+function unlessLate(error) {
+  if (!/has not answered|doesn't answer/.test(error.message)) throw error;
+  return false;
+}
+
+/** Reads a key until it is answered from this process. */
+const warm = (cache, key) => eventually(() => cache.read(key).then(({ source }) => source === "near", unlessLate), `${key} is near`);
 
 before(async () => (cluster = await startCluster()));
 after(async () => {

@@ -1,7 +1,7 @@
 //! What replication costs: three members over loopback sockets, each on a thread of its own as in the server, an
 //! in-memory machine that only counts bytes, entries as large as batches of SET commands.
 //!
-//! `cargo bench --bench raft` prints one line per (commands an entry, entries in flight). CPU is that of all three
+//! `cargo bench -p slotcast-raft --bench raft` prints one line per (commands an entry, entries in flight). CPU is that of all three
 //! members together, from /proc; the machine's cost and the requests' parsing are not in it.
 
 use std::any::Any;

@@ -1,7 +1,7 @@
 //! What a snapshot of two million keys does to the thread that applies entries: how long each slice of a cut takes, and
 //! each chunk of one coming in, and what one SET costs with and without a cut running.
 //!
-//! `cargo bench --bench snapshot` prints one line each: count, then median, p99 and the longest in microseconds.
+//! `cargo bench -p slotcast-shard --bench snapshot` prints one line each: count, then median, p99 and the longest in microseconds.
 
 use std::hint::black_box;
 use std::sync::Arc;

@@ -17,7 +17,7 @@ from clusters import SLOTS, SlotcastCluster, wait_until  # noqa: E402
 from tap import equal  # noqa: E402
 
 CLI = os.environ.get("CLI", "redis-cli")
-SLOTCAST = os.environ.get("SLOTCAST_BINARY", HERE.parents[2] / "target/release/slotcast")
+SLOTCAST = os.environ.get("SLOTCAST_BINARY", Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[2] / "target")) / "quick/slotcast")
 KEYS = [f"key:{n}" for n in range(500)]
 NODES = (1, 2, 3)
 LIMIT_S = 60

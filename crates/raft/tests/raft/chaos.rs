@@ -3,7 +3,7 @@
 //!
 //! What must hold: one leader a term, one valid lease at a time, no acknowledged write lost or doubled, nothing of a
 //! refused write found anywhere, every read under a lease sees all acknowledged before it, equal journals at the end.
-//! `CHAOS_SEEDS=100 cargo test --test raft chaos` runs more of them; a failure names its seed, `CHAOS_SEED=n` replays
+//! `CHAOS_SEEDS=100 cargo test -p slotcast-raft chaos` runs more of them; a failure names its seed, `CHAOS_SEED=n` replays
 //! it and prints the log with the virtual time.
 
 use std::cell::RefCell;

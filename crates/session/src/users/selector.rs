@@ -128,7 +128,7 @@ impl Selector {
         all.into_iter().chain(heads.filter(|head| !head.iter().any(|byte| b"*?[\\".contains(byte))))
     }
 
-    /// Appends its line of a [permit](slotcast_command::access::permit).
+    /// Appends its line of a [permit].
     pub fn put_permit(&self, out: &mut Vec<u8>) {
         let rules = [self.key_words(), self.channel_words(), self.allowed.first_word_rules()].concat();
         permit::put_selector(&rules, |name| self.allowed.admits(name, None), out);
