@@ -207,6 +207,7 @@ fn a_node_that_is_told_while_it_starts_goes_over_all_the_same() {
     // Its member of the metadata group starts after twice this time, and it is told once a second.
     cluster.run_with(4, &[&AWAY[..], &["--cluster-election-timeout", "1000"]].concat());
     until(&cluster, "both go on as one cluster", || [3, 4].iter().all(|n| is_arranged(cluster.ports[*n])));
+    assert!(!cluster.log(4).contains("begins anew"), "it goes over, and does not join as a new node");
     cluster.has(0..KEYS);
 }
 
