@@ -10,7 +10,7 @@
 //! 3. There are as many shards as wanted. A new one takes slots from those that have most; one too many gives all it has.
 //! 4. A node that is to leave is forgotten when it has nothing any more.
 //!
-//! All of this is about the nodes at home, where there are [regions](crate::regions): one that is elsewhere is to be
+//! All of this is about the nodes at home, where there are [regions]: one that is elsewhere is to be
 //! without votes like one that is to leave, and has copies that follow instead.
 //!
 //! Who leads what is changed only where copies move: otherwise it is as somebody wants it (CLUSTER FAILOVER). How copies and
