@@ -25,6 +25,10 @@ fn main() -> ExitCode {
             let password = config.live().requirepass.clone();
             ended(Import { file, to, password, replace }.run())
         }
+        Ok(Invocation::Salvage(folder)) => match slotcast::node::salvage::run(&folder) {
+            Ok(report) => print(&report),
+            Err(error) => ended(Err(error)),
+        },
         Ok(Invocation::Checked) => print("the configuration is good\n"),
         Ok(Invocation::Print(text)) => print(&text),
         Err(error) => {

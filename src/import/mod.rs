@@ -38,7 +38,7 @@ pub struct Import {
 impl Import {
     /// Does it. An error is for people.
     pub fn run(&self) -> Result<(), String> {
-        let now = Clock::System.now();
+        let now = Clock::System.machine();
         let (mut keys, mut last, mut libraries) = (0u64, 0, Vec::new());
         self.each(now, |item| {
             match item {

@@ -3,6 +3,7 @@
 //!
 //! When to save is the caller's concern.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::Path;
@@ -70,6 +71,29 @@ pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<
     std::mem::forget(held);
     std::mem::forget(databases);
     Ok(())
+}
+
+/// Writes these slots of keyspaces that nobody else uses, as one database; how many keys that is.
+pub fn save_slots(parts: &[(Arc<Keyspace>, Vec<u16>)], path: &Path, now: Millis) -> Result<usize, String> {
+    let mut keys = 0;
+    write(path, now, |file| {
+        let mut out = Vec::new();
+        let libraries = parts.iter().flat_map(|(keyspace, _)| keyspace.libraries.all());
+        let libraries: BTreeMap<_, _> = libraries.map(|library| (library.name.clone(), library)).collect();
+        libraries.values().for_each(|library| put_library(&library.text, &mut out));
+        put_database(&mut out, 0, 0, 0);
+        for (keyspace, slots) in parts {
+            for slot in slots {
+                let records = keyspace.lock(*slot);
+                records.iter().for_each(|record| put_record(record, &mut out));
+                keys += records.len();
+                file.put(&out)?;
+                out.clear();
+            }
+        }
+        file.put(&out)
+    })?;
+    Ok(keys)
 }
 
 /// A file that is being written.

@@ -64,6 +64,7 @@ impl Hosted {
     pub fn open(&self, group: GroupId) {
         let shard = self.make(group);
         let lineage = shard.stamp.seed() >> 1 | 1;
+        shard.follow_machine();
         shard.history.begin(lineage);
         shard.observer.replaced(lineage, 0);
         self.publish(BTreeMap::from([(group, shard)]));

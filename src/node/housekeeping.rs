@@ -33,7 +33,7 @@ pub async fn keep(server: Arc<Server>) {
             () = tokio::time::sleep(interval) => {}
             () = server.invalidation.slots_move() => {}
         }
-        server.context.clock.follow();
+        follow_clocks(&server);
         server.count_uses();
         let begun = Instant::now();
         begin_histories(&server);
@@ -50,10 +50,22 @@ pub async fn keep(server: Arc<Server>) {
     }
 }
 
+/// Keeps the time of the shards that this node leads with the clocks.
+pub fn follow_clocks(server: &Server) {
+    for shard in server.shards.load().values().filter(|shard| server.context.leads(shard.id)) {
+        match server.context.cluster {
+            Some(_) => shard.propose_shift(),
+            None => shard.follow_machine(),
+        }
+    }
+}
+
 /// Has a history begin in the shards that this node leads and nobody has written to, so that caches can follow them.
 pub fn begin_histories(server: &Server) {
     for shard in server.shards.load().values().filter(|shard| server.context.leads(shard.id)) {
-        if let Some(proposer) = shard.proposer().filter(|_| shard.history.should_begin(shard.stamp.now())) {
+        if let Some(proposer) =
+            shard.proposer().filter(|_| shard.history.should_begin(server.context.clock.now()))
+        {
             proposer.begin_history();
         }
     }

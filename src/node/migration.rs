@@ -164,7 +164,7 @@ impl Giver<'_> {
         slots: Ranges,
         failed: Option<String>,
     ) -> Result<(), String> {
-        let (now, is_last) = (self.hosted.clock.now(), failed.is_some());
+        let (now, is_last) = (self.hosted.clock.machine(), failed.is_some());
         self.cluster.propose(&Change::Migrated { transfer, slots: slots.clone(), now, failed }).await?;
         let is_known = |topology: &Topology| {
             let open = topology.migrations.open.iter().find(|open| open.id == transfer.migration);
@@ -201,7 +201,8 @@ impl Giver<'_> {
         // Requests wait meanwhile. If something long has come just before the freeze, another attempt is better.
         let standing = match rest.len() <= STEP_BYTES {
             true => {
-                let step = TransferStep::Adopt { number, clock: giver.stamp.advance(0), pieces: &rest };
+                let step =
+                    TransferStep::Adopt { number, clock: giver.stamp.applied().millis(), pieces: &rest };
                 self.tell(migration.to, id, &step, HURRY).await
             }
             false => Err("too much is left".into()),

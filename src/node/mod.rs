@@ -4,12 +4,14 @@
 //! calling thread accepts and keeps the house; in a cluster one more runs the Raft groups and the bus, so that a
 //! slow command of a client cannot hold up a heartbeat.
 
+mod descriptors;
 mod dump;
 pub mod hosted;
 pub mod housekeeping;
 pub mod memory;
 pub mod migration;
 mod relay;
+pub mod salvage;
 mod saving;
 mod signals;
 mod single;
@@ -76,6 +78,7 @@ struct Node {
 impl Node {
     async fn start(config: Arc<Config>) -> Result<(), String> {
         let mut signals = Signals::watch()?;
+        descriptors::share_out(&config);
         let users = Users::new(&config, vocabulary(), configured(&config, vocabulary())?);
         let certificates = load_certificates(&config)?;
         let unheard = |error| format!("cannot listen: {error}");
@@ -309,8 +312,9 @@ fn server(
         cluster: cluster.map(|cluster| cluster.view.clone()),
     };
     let context = Arc::new(context);
-    let examiner =
-        cluster.map(|cluster| Examiner::begin(context.clone(), cluster.bus.clone(), cluster.disk.clone()));
+    let examiner = cluster.map(|cluster| {
+        Examiner::begin(context.clone(), cluster.bus.clone(), cluster.disk.clone(), cluster.inspector.clone())
+    });
     Server {
         context,
         shards: hosted.shards.clone(),

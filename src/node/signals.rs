@@ -1,4 +1,4 @@
-//! The signals that stop a node.
+//! The signals that stop a node, and the one that must not.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::info;
@@ -13,6 +13,13 @@ impl Signals {
     /// Watches for them from now on.
     pub fn watch() -> Result<Signals, String> {
         let watch = |kind| signal(kind).map_err(|error| format!("cannot watch for signals: {error}"));
+        // A terminal that is closed sends it; Redis goes on too.
+        let mut hangup = watch(SignalKind::hangup())?;
+        tokio::spawn(async move {
+            while hangup.recv().await.is_some() {
+                info!("SIGHUP: this node goes on");
+            }
+        });
         Ok(Signals { terminate: watch(SignalKind::terminate())?, interrupt: watch(SignalKind::interrupt())? })
     }
 

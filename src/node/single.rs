@@ -90,7 +90,7 @@ pub async fn begin(config: &Config, keyspaces: &Keyspaces, signals: &mut Signals
     let (is_kept, file) = (file.is_none(), file.unwrap_or(kept));
     let (first, count) = (first(keyspaces)?, config.startup.databases);
     let filled = first.clone();
-    let loading = apart(move || load(&filled, count, &file, Clock::System.now()));
+    let loading = apart(move || load(&filled, count, &file, Clock::System.machine()));
     tokio::select! {
         loaded = loading => loaded??,
         () = signals.any() => return Err("stopped before all keys were loaded".into()),
@@ -101,7 +101,7 @@ pub async fn begin(config: &Config, keyspaces: &Keyspaces, signals: &mut Signals
 /// Saves once, as SAVE and BGSAVE ask for it.
 pub async fn save_now(server: &Server) -> Result<(), String> {
     let context = &server.context;
-    let (first, path, now) = (first(&context.keyspaces)?, path(&context.config), context.clock.now());
+    let (first, path, now) = (first(&context.keyspaces)?, path(&context.config), context.clock.machine());
     own_directory(&context.config).map_err(|error| error.to_string())?;
     let saved = first.changes();
     apart(move || save(&first, &path, now)).await??;
@@ -135,7 +135,7 @@ pub async fn end(server: &Server) -> Result<(), String> {
     info!("saving all keys before the end");
     let (first, path) = (first(&context.keyspaces)?, path(&context.config));
     let owned = own_directory(&context.config).map_err(|error| error.to_string());
-    match owned.and_then(|()| save_for_good(&first, &path, context.clock.now())) {
+    match owned.and_then(|()| save_for_good(&first, &path, context.clock.machine())) {
         Err(why) if wish.force => {
             error!("the keys are not saved: {why}");
             Ok(())

@@ -12,6 +12,7 @@ use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
 use slotcast_cluster::directory::{lock, node_id};
 use slotcast_cluster::options::ClusterOptions;
+use slotcast_cluster::standing::Inspector;
 use slotcast_config::Config;
 use slotcast_lua::STACK;
 use slotcast_net::bus::Bus;
@@ -103,6 +104,8 @@ pub struct ClusterThread {
     pub gathering: Arc<Gathering>,
     /// How the log's disk is; none: nothing is kept there.
     pub disk: Option<watch::Receiver<Condition>>,
+    /// Looks at this node's part in the cluster.
+    pub inspector: Inspector,
     /// Takes the shards that this node is to become the home of.
     pub homes: mpsc::Sender<GroupId>,
     /// Takes changes of the topology that clients ask for.
@@ -134,9 +137,22 @@ impl ClusterThread {
         let body = move || runtime.block_on(live(config, hosted, carrier, transport, wanted));
         let thread = std::thread::Builder::new().name("cluster".into()).stack_size(STACK).spawn(body);
         thread.map_err(|error| format!("cannot start a thread: {error}"))?;
-        let Running { me, view, changed, bus, gathering, disk } =
+        let Running { me, view, changed, bus, gathering, disk, inspector } =
             running.await.map_err(|_| "the cluster's thread has ended")??;
-        Ok(Self { me, view, changed, caught_up, bus, gathering, disk, homes, changes, takeovers, stop })
+        Ok(Self {
+            me,
+            view,
+            changed,
+            caught_up,
+            bus,
+            gathering,
+            disk,
+            inspector,
+            homes,
+            changes,
+            takeovers,
+            stop,
+        })
     }
 
     /// Hands leaderships over and leaves in order.
@@ -156,6 +172,7 @@ struct Running {
     bus: Bus,
     gathering: Arc<Gathering>,
     disk: Option<watch::Receiver<Condition>>,
+    inspector: Inspector,
 }
 
 /// What the rest of the node wants of the thread: to hear that it runs, homes for shards, another topology, an end.
@@ -200,6 +217,7 @@ async fn live(
                 bus,
                 gathering: cluster.gathering(),
                 disk: cluster.disk(),
+                inspector: cluster.inspector(),
             }));
             cluster
         }
@@ -221,7 +239,7 @@ async fn live(
     };
     let take_over = async {
         while let Some(Takeover { region, done }) = partings.recv().await {
-            let _ = done.send(cluster.go_alone(&region, hosted.clock.now()).await);
+            let _ = done.send(cluster.go_alone(&region, hosted.clock.machine()).await);
         }
     };
     let change = join3(change, take_over, tell_caught_up(&cluster, &catching_up));

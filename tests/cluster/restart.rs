@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use slotcast_base::id::GroupId;
+use slotcast_base::log_clock::LogTime;
 use slotcast_base::version::NEWEST;
 use slotcast_raft::wal::disk::Directory;
 use slotcast_raft::wal::log::{Flusher, Wal};
@@ -120,7 +121,9 @@ fn a_node_whose_log_is_damaged_or_gone_is_brought_up_by_the_others() {
 
 /// The log of a node that is not running.
 fn log(cluster: &Cluster, n: usize) -> (Wal, Flusher, BTreeMap<Key, Found>) {
-    let disk = Arc::new(Directory::open(&cluster.dir.join(n.to_string()).join("wal")).unwrap());
+    let disk = Arc::new(
+        Directory::open(&cluster.dir.join(n.to_string()).join("wal"), &std::env::temp_dir()).unwrap(),
+    );
     let (sync, boot, sizes) = (Sync::Background, Boot::present(), Sizes::default());
     let (wal, flusher, past) = open(WalOptions { disk, sync, boot, draw: 1, sizes }).unwrap();
     let members = past.members.into_iter().filter(|(key, _)| *key != NODE && key.0 != GroupId::META);
@@ -138,7 +141,7 @@ fn append_set(wal: &Wal, key: Key, (term, index): (u64, u64)) {
     let name = name_in(key.0, index);
     let request = format!("*3\r\n$3\r\nSET\r\n${}\r\n{name}\r\n$5\r\nvalue\r\n", name.len());
     let mut written = Vec::new();
-    begin(NEWEST, 1, index, &mut written);
+    begin(NEWEST, LogTime(1), index, &mut written);
     put_request(request.as_bytes(), &mut written);
     let record = Record { body: [&[1], &written], ..Record::new(Kind::Append, key, term, index) };
     wal.append([record, Record::new(Kind::Committed, key, term, index)], Box::new(drop));

@@ -99,7 +99,7 @@ impl Machines {
 
     /// A machine's clock.
     pub fn clock(&self, node: usize) -> Clock {
-        Clock::Told(self.machines[node].clock)
+        Clock::told(self.machines[node].clock)
     }
 
     /// It is `now` (ms).

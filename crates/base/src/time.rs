@@ -1,25 +1,27 @@
 //! Time as the rest of the code sees it: one [`Clock`] a node, handed in at start.
 //!
 //! What decides takes the time as an argument; only the shell (server, node, proposer) asks a `Clock`. A simulated
-//! clock follows tokio's timer, so a run in virtual time is a function of its seed. This module knows nothing of
-//! leases or logical time: the log's clock lives with the shard.
+//! clock follows tokio's timer, so a run in virtual time is a function of its seed. Keys do not expire by this clock, but by
+//! their shard's [`LogClock`](crate::log_clock::LogClock).
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Sleep, sleep_until};
+
+use crate::suspend::uptime;
 
 /// Unix time in milliseconds; deadlines (`expires_at`) are absolute values of it.
 pub type Millis = u64;
 
-/// Where wall time comes from.
+/// Where time comes from. It tells two: the process's, which never jumps, and the machine's, which anybody may set.
 #[derive(Clone, Copy, Debug)]
 pub enum Clock {
-    /// The machine's clock, which within one process never goes back: see [`Clock::follow`].
+    /// The real one.
     System,
     /// Virtual time: `base` at the moment `start` of tokio's timer.
     Simulated {
@@ -28,37 +30,57 @@ pub enum Clock {
         /// The timer's instant that stands for `base`.
         start: tokio::time::Instant,
     },
-    /// What a simulation says, in milliseconds: it may jump, as a machine's may.
-    Told(&'static AtomicU64),
+    /// The same on a machine whose clock a simulation sets: see [`Clock::told`].
+    Told {
+        /// The machine's time.
+        machine: &'static AtomicU64,
+        /// What it was at `start`.
+        base: Millis,
+        /// When the process began.
+        start: tokio::time::Instant,
+    },
 }
 
 impl Clock {
-    /// Unix time in microseconds.
-    pub fn now_micros(&self) -> u64 {
-        match self {
-            Clock::System => WALL.0.at(WALL.1.elapsed()),
-            Clock::Simulated { base, start } => base * 1000 + start.elapsed().as_micros() as u64,
-            Clock::Told(now) => now.load(Ordering::Relaxed) * 1000,
-        }
+    /// Of a simulated process that begins now, on a machine whose time is `machine`.
+    pub fn told(machine: &'static AtomicU64) -> Clock {
+        Clock::Told { machine, base: machine.load(Ordering::Relaxed), start: tokio::time::Instant::now() }
     }
 
-    /// Moves on with the machine's clock where that has been put forward. To be called a few times a second.
-    ///
-    /// If it has been put back, this one goes on by itself, ahead of it until the process ends: a key that one client has
-    /// seen expire would be there again for another, and no deadline would come until the clock has made up for it.
-    pub fn follow(&self) {
-        if let Clock::System = self {
-            // In this order: a pause between the two must not look like a clock put forward.
-            let machine = unix_micros();
-            WALL.0.follow(WALL.1.elapsed(), machine);
-        }
-    }
-
-    /// Unix time in milliseconds.
+    /// The process's time: the machine's at the start, and what has passed since. For durations.
     pub fn now(&self) -> Millis {
-        self.now_micros() / 1000
+        match self {
+            Clock::System => (BEGUN.0 + uptime().saturating_sub(BEGUN.1).as_micros() as u64) / 1000,
+            Clock::Simulated { base, start } | Clock::Told { base, start, .. } => {
+                base + start.elapsed().as_millis() as u64
+            }
+        }
+    }
+
+    /// The machine's time in microseconds.
+    pub fn machine_micros(&self) -> u64 {
+        match self {
+            Clock::System => unix_micros(),
+            Clock::Simulated { base, start } => base * 1000 + start.elapsed().as_micros() as u64,
+            Clock::Told { machine, .. } => machine.load(Ordering::Relaxed) * 1000,
+        }
+    }
+
+    /// The machine's time. For timestamps that people read.
+    pub fn machine(&self) -> Millis {
+        self.machine_micros() / 1000
+    }
+
+    /// What the machine's clock, as it is set now, calls a moment of the process's time.
+    pub fn on_machine(&self, moment: Millis) -> Millis {
+        let ahead = self.machine() as i64 - self.now() as i64;
+        // The two are not read at once: a timestamp must not flicker by that.
+        if ahead.abs() < SET_BY { moment } else { moment.saturating_add_signed(ahead) }
     }
 }
+
+/// A machine whose clock differs from the process's by so many milliseconds has been set.
+const SET_BY: i64 = 1000;
 
 /// A timer for deadlines that follow each other and hardly ever come. To set one of tokio's for each may cost a system call;
 /// this one is put off only when it fires. So it may wake its task once in vain.
@@ -92,45 +114,29 @@ impl Alarm {
     }
 }
 
-/// The process's clock, and the moment its monotonic time is counted from.
-static WALL: LazyLock<(Wall, Instant)> =
-    LazyLock::new(|| (Wall(AtomicU64::new(unix_micros())), Instant::now()));
+/// The machine's time in microseconds, and its uptime, when this process first asked.
+static BEGUN: LazyLock<(u64, Duration)> = LazyLock::new(|| (unix_micros(), uptime()));
 
 fn unix_micros() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_micros() as u64
-}
-
-/// Wall time, in microseconds, at monotonic time zero. It only grows.
-struct Wall(AtomicU64);
-
-impl Wall {
-    fn at(&self, monotonic: Duration) -> u64 {
-        self.0.load(Ordering::Relaxed) + monotonic.as_micros() as u64
-    }
-
-    fn follow(&self, monotonic: Duration, machine: u64) {
-        self.0.fetch_max(machine.saturating_sub(monotonic.as_micros() as u64), Ordering::Relaxed);
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn it_follows_the_machine_s_clock_forward_and_goes_on_by_itself_when_that_goes_back() {
-        let (wall, second) = (Wall(AtomicU64::new(5_000_000)), Duration::from_secs(1));
-        assert_eq!(wall.at(second), 6_000_000);
-        wall.follow(second, 9_000_000);
-        assert_eq!(wall.at(second), 9_000_000);
-        wall.follow(second, 1_000_000);
-        assert_eq!(wall.at(second), 9_000_000, "never back");
-        assert_eq!(wall.at(second * 2), 10_000_000, "and not standing still");
+    #[tokio::test(start_paused = true)]
+    async fn the_process_s_time_does_not_jump_with_the_machine_s() {
+        static MACHINE: AtomicU64 = AtomicU64::new(5_000);
+        let clock = Clock::told(&MACHINE);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        MACHINE.store(90_000, Ordering::Relaxed);
+        assert_eq!((clock.now(), clock.machine(), clock.on_machine(5_000)), (6_000, 90_000, 89_000));
     }
 
     #[test]
     fn the_system_s_clock_is_the_machine_s() {
-        let (now, machine) = (Clock::System.now_micros(), unix_micros());
+        let (now, machine) = (Clock::System.now() * 1000, unix_micros());
         assert!(now.abs_diff(machine) < 60_000_000, "{now} is not {machine}");
     }
 

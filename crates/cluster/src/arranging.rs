@@ -51,7 +51,7 @@ fn next(identity: &NodeIdentity, topology: &Topology, clock: Clock, shape: Shape
         let Shape { shards, copies } = shape;
         return Some(Change::Reshape(Wish { shards: Some(shards), copies: Some(copies), ..Wish::default() }));
     }
-    let change = planning::next(topology, &identity.silent(topology), clock.now())?;
+    let change = planning::next(topology, &identity.silent(topology), clock.machine())?;
     // Before it is gone for good the metadata group must not count on it any more.
     let is_counted_on = |id: NodeId| {
         let Some(group) = identity.leading_group() else { return true };

@@ -6,6 +6,8 @@
 //! long as the topology has another address of this node than it has now, or nobody leads the metadata group here, it
 //! tells everybody where it is: they connect to it, and the leader puts its address into the topology.
 //!
+//! Whoever is there instead is told that this cluster misses a node: one that has lost its directory must join, not form another.
+//!
 //! The leader may answer that another node has this one's place by now. Then it begins anew, empty.
 //!
 //! [`Bus::whereabouts`]: slotcast_net::bus::Bus::whereabouts
@@ -16,11 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use slotcast_base::id::NodeId;
 use slotcast_net::bus::call::Peer;
 use slotcast_raft::groups::Groups;
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::leaving::take_leave;
 use crate::meta::gathering::introduce;
@@ -28,6 +31,7 @@ use crate::meta::identity::NodeIdentity;
 use crate::meta::joining::Founding;
 use crate::meta::message::{Answer, Hello, Phase, Request, ask};
 use crate::meta::proposer::propose_here;
+use crate::view_publisher::ViewPublisher;
 
 /// Between two rounds.
 const ROUND: Duration = Duration::from_millis(500);
@@ -152,6 +156,29 @@ impl Finder {
             tracing::warn!("{why}");
             self.identity.wait_for(Some(&why));
             self.refused = Some((why, Instant::now()));
+        }
+    }
+}
+
+/// For ever: tells whoever answers on the bus, and is no node that the topology names, that this cluster misses one.
+pub(super) async fn beckon(identity: Arc<NodeIdentity>, views: Arc<ViewPublisher>) {
+    let (bus, mut reachability, mut changes) = (&identity.bus, identity.bus.reachability(), views.changes());
+    loop {
+        let view = views.view().load_full();
+        let is_missing = !view.unreachable.is_empty() || view.topology.nodes.is_empty();
+        if let (Phase::Member(cluster), true) = (identity.hello().phase, is_missing) {
+            let request = Request::Beckon(cluster, identity.site.bus);
+            let is_stranger =
+                |id: &NodeId| !view.topology.nodes.contains_key(id) || view.unreachable.contains(id);
+            let strangers =
+                bus.answering().into_iter().filter(|peer| peer.node.as_ref().is_some_and(is_stranger));
+            join_all(strangers.map(|peer| ask(bus, peer, &request, ROUND))).await;
+        }
+        tokio::select! {
+            biased;
+            _ = reachability.changed() => {}
+            _ = changes.changed() => {}
+            () = sleep_until(bus.tick(ROUND)), if is_missing => {}
         }
     }
 }

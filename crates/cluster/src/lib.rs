@@ -15,6 +15,7 @@ pub mod meta;
 mod observer;
 pub mod options;
 pub mod shards;
+pub mod standing;
 mod storage;
 mod summoning;
 mod upkeep;
@@ -49,11 +50,13 @@ use crate::finding::Finder;
 use crate::meta::alone::go_alone;
 use crate::meta::identity::{LOG_BYTES, NodeIdentity, Site};
 use crate::meta::joining::{Founding, Resolve, enter};
-use crate::meta::message::Phase;
+use crate::meta::message::{ClusterId, Phase};
 use crate::meta::proposer::propose;
+use crate::meta::revival::revive;
 use crate::meta::service;
 use crate::options::{ClusterOptions, SeedAddress};
 use crate::shards::{Factory, OpenShards, Shards};
+use crate::standing::Inspector;
 use crate::storage::Former;
 use crate::view_publisher::ViewPublisher;
 
@@ -109,7 +112,7 @@ impl Cluster {
         let identity = Arc::new(NodeIdentity::new(site, bus.clone(), groups.clone(), publisher, rng, memory));
         identity.summon(summons);
         if over {
-            identity.forget().await;
+            identity.forget(false).await;
         }
         service::serve(&identity);
         let view_publisher = Arc::new(ViewPublisher::new(bus, topology, identity.waits()));
@@ -125,6 +128,8 @@ impl Cluster {
             outdated: BTreeMap::new(),
             stopped: BTreeMap::new(),
             swept: 0,
+            cluster: ClusterId(0),
+            bequeathed: BTreeSet::new(),
         };
         let mut tasks = JoinSet::new();
         let follower = view_publisher.clone();
@@ -134,6 +139,8 @@ impl Cluster {
         }
         let founding = founding(&options, announced);
         tasks.spawn(Finder::new(identity.clone(), groups.clone(), founding.clone()).run());
+        tasks.spawn(finding::beckon(identity.clone(), view_publisher.clone()));
+        tasks.spawn(groups.clone().keep_witnesses());
         tasks.spawn(summoning::summon(identity.clone()));
         tasks.spawn(live(identity.clone(), founding, shards));
         Ok(Cluster { identity, groups, view_publisher, opened, tasks: Mutex::new(tasks) })
@@ -167,6 +174,11 @@ impl Cluster {
     /// How the log's disk is; none: nothing is kept there.
     pub fn disk(&self) -> Option<watch::Receiver<Condition>> {
         self.groups.wal().map(|wal| wal.condition())
+    }
+
+    /// What looks at this node's part for CLUSTER HEALTH.
+    pub fn inspector(&self) -> Inspector {
+        Inspector(self.identity.clone())
     }
 
     /// The metadata group's state.
@@ -207,10 +219,13 @@ impl Cluster {
         propose(&self.identity, change).await
     }
 
-    /// Has this node's region go on without all others, as home is gone. What may be missing, in sentences; `Err`: why
-    /// nothing has happened.
+    /// Has this node's region go on without all others, as home is gone; or, at home, the cluster or its shards with the
+    /// copies that are left. What may be missing, in sentences; `Err`: why nothing has happened.
     pub async fn go_alone(&self, region: &str, now: Millis) -> Result<Vec<String>, String> {
-        go_alone(&self.identity, region, now).await
+        match revive(&self.identity, region).await? {
+            revived if revived.is_empty() => go_alone(&self.identity, region, now).await,
+            revived => Ok(revived),
+        }
     }
 
     /// Has those try again who wait for other routes: something else has changed that they were refused for.
@@ -236,7 +251,7 @@ impl Cluster {
         let members = self.groups.all();
         futures::future::join_all(members.iter().map(Group::shutdown)).await;
         self.identity.bus.shutdown();
-        if let Some(Err(error)) = self.groups.wal().map(|wal| wal.stop()) {
+        if let Err(error) = self.groups.stop().await {
             tracing::error!("not all this node has written is on the disk: {error}");
         }
     }
@@ -249,14 +264,17 @@ async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shard
         tracing::info!("this node ({}) belongs to cluster {cluster}", identity.site.me.short());
         let life = identity.life().borrow().clone();
         summoning::listen(&identity, &life).await;
+        shards.cluster = cluster;
         let why = shards.follow(&life).await;
+        identity.stopped.lock().clear();
         if identity.life().borrow().resumed.is_some() && identity.runs(life.incarnation).is_none() {
             continue; // It has gone over into another cluster, with what it has.
         }
         if !shards.groups.has_disk_failed() {
             tracing::error!("this node begins anew, empty: {why}");
         }
-        identity.give_up(life.incarnation).await;
+        let has_failed = life.group.is_some_and(|group| group.state().borrow().failed.is_some());
+        identity.end(life.incarnation, has_failed).await;
     }
 }
 

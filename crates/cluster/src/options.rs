@@ -8,18 +8,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::NodeId;
+use slotcast_base::time::{Clock, Millis};
 use slotcast_config::setting::{BUS_PORT_OFFSET, Durability, Startup};
 use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::transport::Transport;
+use slotcast_raft::groups::Groups;
 use slotcast_raft::state::Timing;
 use slotcast_raft::wal::disk::{Directory, Disk};
-use slotcast_raft::wal::recovery::{WalOptions, remove};
+use slotcast_raft::wal::recovery::{WalOptions, set_aside};
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
 use slotcast_topology::Ports;
 
 /// Bytes of log before a snapshot is written, at least; and that one shard has in memory, whatever the node's budget leaves.
 const LOG_BYTES: usize = 64 << 20;
+
+/// Below `dir`: files that were damaged, or of another cluster. While there are any, the node forms no cluster.
+const SET_ASIDE: &str = "set-aside";
+/// Below `dir`: files that a start with `durability memory` has found.
+const UNUSED: &str = "unused";
 
 /// What [`crate::Cluster`] is started with.
 #[derive(Clone)]
@@ -72,11 +79,14 @@ pub struct Durable {
 }
 
 impl Durable {
-    /// What the configuration says: nothing with `durability memory`, and then a log that is there from before is
-    /// removed, since the node goes on without it.
-    pub fn open(startup: &Startup, draw: u64) -> io::Result<Option<Durable>> {
+    /// What the configuration says: nothing with `durability memory`. Files from before are then moved away, since the node goes on
+    /// without them. `now` names the folder for what is set aside.
+    pub fn open(startup: &Startup, draw: u64, now: Millis) -> io::Result<Option<Durable>> {
         let dir = PathBuf::from(&startup.dir);
-        let disk = Arc::new(Directory::open(&dir.join("wal"))?);
+        let below = if startup.durability == Durability::Memory { UNUSED } else { SET_ASIDE };
+        let aside = dir.join(below).join(now.to_string());
+        let disk = Arc::new(Directory::open(&dir.join("wal"), &aside)?);
+        let snapshots = Arc::new(Directory::open(&dir.join("snapshots"), &aside)?);
         let sync = match startup.durability {
             Durability::Quorum => Sync::Background,
             Durability::QuorumFsync => Sync::Always,
@@ -84,11 +94,14 @@ impl Durable {
                 tracing::warn!(
                     "durability memory: nothing is kept on disk, a node that stops has lost what it held"
                 );
-                remove(&*disk)?;
+                set_aside(&*disk)?;
+                Groups::clear_snapshots(&*snapshots, true)?;
+                if aside.exists() {
+                    tracing::warn!("the log and snapshots from before are now in {}", aside.display());
+                }
                 return Ok(None);
             }
         };
-        let snapshots = Arc::new(Directory::open(&dir.join("snapshots"))?);
         let wal = WalOptions { disk, sync, boot: Boot::present(), draw, sizes: Sizes::default() };
         Ok(Some(Durable { wal, snapshots }))
     }
@@ -167,7 +180,7 @@ impl ClusterOptions {
             log_bytes: LOG_BYTES,
             transport,
             secret,
-            durable: Durable::open(startup, seed)?,
+            durable: Durable::open(startup, seed, Clock::System.machine())?,
             seed,
         })
     }

@@ -1,6 +1,6 @@
 //! Opens and closes this node's members of the shards' groups, as the topology says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use crate::founders::found;
 use crate::leaving::take_leave;
 use crate::meta::identity::{Life, NodeIdentity};
 use crate::meta::joining::names;
+use crate::meta::message::ClusterId;
 use crate::meta::proposer::propose;
 use crate::observer::observe;
 use crate::upkeep::{announce, keep_members};
@@ -50,6 +51,10 @@ pub(super) struct Shards {
     pub stopped: BTreeMap<GroupId, (MemberId, String)>,
     /// As of this epoch nothing is on the disk that this node is to have no more.
     pub swept: u64,
+    /// The cluster of the life that is followed.
+    pub cluster: ClusterId,
+    /// Heirs whose beginning is on the disk.
+    pub bequeathed: BTreeSet<MemberId>,
 }
 
 /// A running member and those who look after it.
@@ -87,6 +92,7 @@ impl Shards {
                 self.identity.stand_still(&format!("{}: {why}", meta.id())).await;
                 continue;
             }
+            self.bequeath(&now).await;
             self.close_unwanted(&now).await;
             self.discard_remains(&meta).await;
             self.close_outdated().await;
@@ -100,6 +106,29 @@ impl Shards {
         };
         self.close_unwanted(&Topology::default()).await;
         why
+    }
+
+    /// Gives heirs their beginning ([`revival`](slotcast_topology::revival)). Until then the member that they take it from is the one
+    /// that is wanted here, also after a restart.
+    async fn bequeath(&mut self, topology: &Topology) {
+        let site = &self.identity.site;
+        for (id, shard) in &topology.shards {
+            let Some((former, heir)) = shard.bequeather_on(site.me).zip(shard.member_on(site.me)) else {
+                continue;
+            };
+            if self.bequeathed.contains(&heir) {
+                continue;
+            }
+            let Some(open) = self.open.get(id).filter(|open| open.group.member() == former) else {
+                let has_begun = self.groups.remains(site.snapshots.as_ref()).contains(&(*id, heir));
+                self.bequeathed.extend(has_begun.then_some(heir));
+                continue;
+            };
+            match open.group.bequeath(self.cluster.0, heir).await {
+                Ok(()) => drop(self.bequeathed.insert(heir)),
+                Err(error) => tracing::error!("{id}: this node's copy cannot go on alone yet: {error}"),
+            }
+        }
     }
 
     async fn close_unwanted(&mut self, topology: &Topology) {
@@ -183,7 +212,10 @@ impl Shards {
                     self.publish();
                 }
                 // What it had on disk is not all there: it must not come back as the same member.
-                Err(GroupError::Stopped(why)) => drop(self.stopped.insert(id, (member, why))),
+                Err(GroupError::Stopped(why)) => {
+                    tracing::error!("{id}: this node's copy cannot go on: {why}");
+                    self.stopped.insert(id, (member, why));
+                }
                 Err(GroupError::Outdated(why)) => self.await_upgrade(id, member, &why),
                 Err(why) => tracing::error!("{id}: this node's copy cannot be opened: {why}"),
             }
@@ -191,13 +223,21 @@ impl Shards {
     }
 
     fn wanted(&self, topology: &Topology) -> BTreeMap<GroupId, MemberId> {
-        let held = topology.shards.iter().map(|(id, shard)| (*id, shard.member_on(self.identity.site.me)));
-        held.filter_map(|(id, member)| member.map(|member| (id, member))).collect()
+        let me = self.identity.site.me;
+        let member = |(id, shard): (&GroupId, &Shard)| {
+            let member = shard.member_on(me)?;
+            Some((
+                *id,
+                shard.bequeather_on(me).filter(|_| !self.bequeathed.contains(&member)).unwrap_or(member),
+            ))
+        };
+        topology.shards.iter().filter_map(member).collect()
     }
 
     fn options(&self, group: GroupId, member: MemberId) -> GroupOptions {
         let site = &self.identity.site;
         GroupOptions {
+            cluster: self.cluster.0,
             group,
             member,
             me: Member { node: site.me, addr: site.bus },
@@ -241,6 +281,10 @@ impl Shards {
             |(group, open): (&GroupId, &Open)| Some((*group, open.group.member(), failure(&open.group)?));
         let stopped = self.stopped.iter().map(|(group, (member, why))| (*group, *member, why.clone()));
         let all: Vec<_> = self.open.iter().filter_map(failed).chain(stopped).collect();
+        let reasons = all.iter().map(|(group, _, why)| (*group, why.clone()));
+        let outdated = self.outdated.keys().map(|group| (*group, "it needs a newer slotcast".to_owned()));
+        *self.identity.stopped.lock() =
+            reasons.chain(outdated).filter(|(group, _)| wanted.contains_key(group)).collect();
         if self.groups.has_disk_failed() {
             return;
         }
@@ -251,12 +295,14 @@ impl Shards {
 
     async fn renew(&self, group: GroupId, member: MemberId, why: &str) {
         let topology = self.identity.topology().borrow().clone();
-        if topology
-            .shards
-            .get(&group)
-            .is_some_and(|shard| shard.leaving.get(&self.identity.site.me) == Some(&member))
-        {
-            return; // it goes anyway
+        let me = self.identity.site.me;
+        let Some(shard) = topology.shards.get(&group) else { return };
+        // One that is leaving goes anyway. And unless another node has taken over, these files may be all there is.
+        if shard.leaving.get(&me) == Some(&member) || shard.counts_on(me) {
+            return;
+        }
+        if let Err(error) = self.groups.set_aside(&self.options(group, member)).await {
+            return tracing::warn!("{group}: this node's copy cannot be replaced yet: {error}");
         }
         tracing::error!("{group}: this node's copy has stopped and is replaced: {why}");
         let change = Change::Renew { group, id: self.identity.site.me, member };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use slotcast_net::bus::Bus;
 use slotcast_raft::groups::Groups;
@@ -47,8 +48,19 @@ pub fn open_groups(bus: &Bus, durable: Option<&Durable>) -> io::Result<(Groups, 
         None if past.members.is_empty() => (BTreeMap::new(), Former::Nothing),
         None => (BTreeMap::new(), Former::Remains),
     };
+    let promised = match &former {
+        Former::Life(memory) => Duration::from_millis(memory.promised_millis),
+        _ => {
+            // Without their log they are nobody's, and may be all that is left.
+            Groups::clear_snapshots(&*durable.snapshots, true)?;
+            Duration::ZERO
+        }
+    };
     if let Some(why) = past.distrusted {
-        tracing::warn!("this node begins a new life, empty, and is brought up by the others: {why}");
+        let aside = durable.wal.disk.aside().unwrap_or_default();
+        tracing::warn!(
+            "this node begins a new life, empty, and is brought up by the others: {why}. Its files are in {aside}"
+        );
     }
-    Ok((Groups::durable(bus.clone(), wal, members), former))
+    Ok((Groups::durable(bus.clone(), wal, members, promised, durable.wal.draw), former))
 }

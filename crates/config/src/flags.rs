@@ -24,6 +24,8 @@ pub enum Invocation {
         /// For the log, and the password.
         config: Box<Config>,
     },
+    /// Write what is intact of the log and the snapshots in this folder to an RDB file (`--salvage`).
+    Salvage(PathBuf),
     /// The configuration is good; say so and end (`--check-config`).
     Checked,
     /// Print this and end (`--help`, `--version`).
@@ -47,6 +49,9 @@ pub fn parse<A: Into<OsString> + Clone>(
             return Err(ConfigError { origin: None, message });
         }
     };
+    if let Some(folder) = matches.get_one::<PathBuf>(SALVAGE) {
+        return Ok(Invocation::Salvage(folder.clone()));
+    }
     let mut settings = match matches.get_one::<String>(FILE) {
         Some(file) => read_file(file, stdin)?,
         None => Vec::new(),
@@ -71,6 +76,7 @@ pub fn parse<A: Into<OsString> + Clone>(
 const FILE: &str = "FILE";
 const CHECK: &str = "check-config";
 const LOAD: &str = "load";
+const SALVAGE: &str = "salvage";
 const TO: &str = "to";
 const REPLACE: &str = "replace";
 
@@ -89,7 +95,13 @@ fn command() -> Command {
     let file = Arg::new(LOAD).long(LOAD).value_name("DUMP").value_parser(clap::value_parser!(PathBuf));
     let to = Arg::new(TO).long(TO).value_name("HOST:PORT").requires(LOAD);
     let replace = Arg::new(REPLACE).long(REPLACE).action(ArgAction::SetTrue).requires(TO);
+    let salvage =
+        Arg::new(SALVAGE).long(SALVAGE).value_name("FOLDER").value_parser(clap::value_parser!(PathBuf));
     let command = command
+        .arg(
+            salvage
+                .help("Start nothing, write what is intact of a cluster node's files to FOLDER/salvaged.rdb"),
+        )
         .arg(file.help("Begin with the keys of an RDB file (dump.rdb), if there are none yet"))
         .arg(to.help(
             "With --load: start nothing, bring the keys into the cluster or the server that runs there",

@@ -21,6 +21,7 @@ pub mod locked;
 pub mod memory;
 pub mod rdb;
 pub mod reclaim;
+mod shift;
 pub mod snapshot;
 pub mod territory;
 pub mod types;

@@ -227,6 +227,11 @@ impl<'k> Locked<'k> {
         self.now
     }
 
+    /// Executes at another moment: the log's time was shifted while it waited for its locks.
+    pub fn set_now(&mut self, now: Millis) {
+        self.now = now;
+    }
+
     /// The next number of this request's seeded random sequence (splitmix64): equal on every replica.
     pub fn random(&self) -> u64 {
         self.seed.set(self.seed.get().wrapping_add(0x9e37_79b9_7f4a_7c15));

@@ -72,8 +72,15 @@ fn node(n: u8) -> (Group, Member) {
                 .expect("a free port");
             let me = Member { node: id, addr: bus.local_addr() };
             let (group, member, timing) = (GroupId(1), n as u64, Timing::default());
-            let options =
-                GroupOptions { group, member, me: me.clone(), timing, log_bytes: LOG_BYTES, snapshots: None };
+            let options = GroupOptions {
+                cluster: 1,
+                group,
+                member,
+                me: me.clone(),
+                timing,
+                log_bytes: LOG_BYTES,
+                snapshots: None,
+            };
             let group = Groups::new(bus).start(options, Box::new(Count::default())).await.expect("a member");
             tell.send((group, me)).expect("somebody waits");
             std::future::pending::<()>().await;

@@ -13,14 +13,15 @@ use openraft::errors::{
 };
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::log_clock::LogClock;
 use slotcast_net::bus::call::{Lane, Peer};
-use tokio::sync::watch;
+use tokio::sync::{MutexGuard, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::format::wire::{Answer, Message};
 use crate::member::inside::Inside;
 use crate::proposal::{Done, Proposal};
-use crate::reads::lease::{Lease, lease_length};
+use crate::reads::lease::Lease;
 use crate::rpc::client::Client;
 use crate::runtime::types::TypeConfig;
 use crate::state::{GroupError, GroupState, Member};
@@ -98,9 +99,13 @@ impl Group {
         if slotcast_base::broken::breaks(slotcast_base::broken::Rule::VouchedAlone) {
             return Some(Instant::now());
         }
-        let length = lease_length(self.0.options.timing.election_max);
-        let leading = self.0.lease.until().map(|until| until - length);
-        leading.max(self.0.inbox.freshness.as_of())
+        let now = Instant::now();
+        self.0.lease.since(now).max(self.0.inbox.freshness.as_of(now))
+    }
+
+    /// The clock of its machine's log, if that has one.
+    pub fn clock(&self) -> Option<&LogClock> {
+        self.0.outside.clock.as_deref()
     }
 
     /// Whether a member's disk has the log up to an index that is committed: waits for that disk, up to [`FLUSH_TIMEOUT`].
@@ -125,7 +130,7 @@ impl Group {
 
     /// Whether the end of its log may be missing, so that it does not stand for election yet.
     pub fn is_doubted(&self) -> bool {
-        self.0.doubt.lock().is_some()
+        self.0.outside.eligibility.doubt.lock().is_some()
     }
 
     /// The lease that tells whether a read was current.
@@ -143,8 +148,8 @@ impl Group {
                 self.0.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
                 // openraft may have counted a late answer to an earlier question (see `lease::Answered`).
                 let metrics = self.0.raft.metrics();
-                let backed = self.0.backed_at(&metrics.borrow_watched(), Instant::now());
-                if backed >= Some(begun) {
+                let backing = self.0.backing(&metrics.borrow_watched(), Instant::now());
+                if backing.is_some_and(|backing| backing.since >= begun) {
                     return Ok(());
                 }
             }
@@ -201,6 +206,7 @@ impl Group {
     /// The same, to whichever of `heirs` has the whole log first; if several do, the first of them in this order. Gives
     /// the one that was asked.
     pub async fn transfer_to_first_of(&self, heirs: &[MemberId]) -> Result<MemberId, GroupError> {
+        let told = self.0.transfer.lock().await;
         let mut state = self.0.state.subscribe();
         let term = {
             let state = state.borrow_and_update();
@@ -213,8 +219,7 @@ impl Group {
             }
             state.term
         };
-        self.0.end_lease(term);
-        let held = HeldProposals::new(&self.0);
+        let mut transfer = Transfer::begin(&self.0, term, told);
         let limit = self.0.options.timing.election_max;
         let has_all = |metrics: &RaftMetrics<TypeConfig>, heir: &MemberId| {
             let matched = metrics.replication.iter().flatten().find(|(id, _)| *id == heir);
@@ -225,18 +230,18 @@ impl Group {
         let over = |now: &RaftMetrics<TypeConfig>| now.current_term != term;
         let ready = metrics.wait_until(|now| over(now) || heirs.iter().any(|heir| has_all(now, heir)));
         if timeout(limit, ready).await.is_err() {
-            self.0.resume_lease(term);
             return Err(GroupError::Unavailable(format!("none of {heirs:?} caught up within {limit:?}")));
         }
         let heir = heirs.iter().find(|heir| has_all(&metrics.borrow_watched(), heir));
         let to = heir.or(heirs.first()).copied().unwrap_or_default();
+        *transfer.told = Some(term);
         let asked = self.0.raft.trigger().transfer_leader(to).await;
         asked.map_err(|error| GroupError::Stopped(error.to_string()))?;
         let me = self.member();
         let elsewhere =
             |state: &GroupState| state.term > term && state.leader.is_some_and(|(leader, _)| leader != me);
         let moved = timeout(limit * 3, state.wait_for(elsewhere)).await.is_ok();
-        drop(held);
+        drop(transfer);
         match moved {
             true => Ok(to),
             false => Err(GroupError::Unavailable(format!("member {to} did not take the leadership over"))),
@@ -280,20 +285,29 @@ impl Group {
     }
 }
 
-/// While it lives proposals wait.
-struct HeldProposals<'a>(&'a Inside);
+/// While it lives proposals wait and there is no lease. Whoever waits for a transfer may give it up at any point.
+struct Transfer<'a> {
+    inside: &'a Inside,
+    term: u64,
+    /// See [`Inside::transfer`].
+    told: MutexGuard<'a, Option<u64>>,
+}
 
-impl<'a> HeldProposals<'a> {
-    fn new(inside: &'a Inside) -> HeldProposals<'a> {
+impl<'a> Transfer<'a> {
+    fn begin(inside: &'a Inside, term: u64, told: MutexGuard<'a, Option<u64>>) -> Transfer<'a> {
+        inside.end_lease(term);
         inside.queue.lock().held = true;
-        HeldProposals(inside)
+        Transfer { inside, term, told }
     }
 }
 
-impl Drop for HeldProposals<'_> {
+impl Drop for Transfer<'_> {
     fn drop(&mut self) {
-        self.0.queue.lock().held = false;
-        self.0.wake.notify_one();
+        if *self.told != Some(self.term) {
+            self.inside.resume_lease(self.term);
+        }
+        self.inside.queue.lock().held = false;
+        self.inside.wake.notify_one();
     }
 }
 

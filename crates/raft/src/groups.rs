@@ -1,8 +1,10 @@
 //! The directory of all groups with a member on this node: starts members and delivers what the bus brings.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -13,7 +15,7 @@ use slotcast_net::bus::Bus;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::format::wire::{self, Answer, RAFT_SERVICE};
 use crate::group::Group;
@@ -26,6 +28,7 @@ use crate::recovery::doubt::Doubt;
 use crate::recovery::era::Descent;
 use crate::recovery::recovering::resolve_doubt;
 use crate::recovery::restore::{RestoreError, restore};
+use crate::recovery::witness::{Eligibility, Witnesses};
 use crate::rpc::client::Outside;
 use crate::rpc::inbox::Inbox;
 use crate::rpc::network::{Factory, SNAPSHOTS_AT_ONCE};
@@ -37,12 +40,17 @@ use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_file::{self, SnapshotDir};
 use crate::storage::state_machine::Adapter;
 use crate::wal::Key;
-use crate::wal::disk::Disk;
+use crate::wal::disk::{Disk, is_shortage};
 use crate::wal::log::Wal;
 use crate::wal::scan::Found;
 
 /// Entries of one append request, at most (their bytes are bounded by the log store).
 const MAX_ENTRIES: u64 = 512;
+/// Between two looks whether the witnesses have to hear something.
+const WITNESS_PACE: Duration = Duration::from_secs(1);
+/// A node that a witness has accused tells its own mark again once its members have been free of doubt for so long. Until then a
+/// restart is accused again.
+const CLEARED_AFTER: Duration = Duration::from_secs(10);
 
 /// All groups with a member on this node. A cheap handle.
 #[derive(Clone)]
@@ -58,6 +66,9 @@ pub struct Groups {
 struct Durable {
     wal: Wal,
     past: Mutex<BTreeMap<Key, Found>>,
+    /// For so long the earlier process may have promised leaders to vote for nobody else.
+    promised: Duration,
+    witnesses: Arc<Witnesses>,
 }
 
 impl Groups {
@@ -67,9 +78,37 @@ impl Groups {
     }
 
     /// The same with members whose logs are kept in `wal`; one that is started under the id it had in `past` goes on
-    /// where it stopped, in doubt if its log may lack its end (`raft/recovery/doubt`).
-    pub fn durable(bus: Bus, wal: Wal, past: BTreeMap<Key, Found>) -> Groups {
-        Groups::with(bus, Some(Arc::new(Durable { wal, past: Mutex::new(past) })))
+    /// where it stopped, in doubt if its log may lack its end (`raft/recovery/doubt`). `promised`: the
+    /// [`Timing::election_max`] that it had then. `draw`: random.
+    pub fn durable(bus: Bus, wal: Wal, past: BTreeMap<Key, Found>, promised: Duration, draw: u64) -> Groups {
+        let witnesses = Witnesses::begin(&bus, wal.disk(), draw);
+        Groups::with(bus, Some(Arc::new(Durable { wal, past: Mutex::new(past), promised, witnesses })))
+    }
+
+    /// Tells the nodes that share a group with this one how far its disk has come, for ever (`raft/recovery/witness`).
+    pub async fn keep_witnesses(self) {
+        let Some(Durable { wal, witnesses, .. }) = self.durable.as_deref() else { return };
+        let mut clear_since = None;
+        loop {
+            let members = self.all();
+            let is_clear =
+                witnesses.is_accused() && members.iter().all(|it| it.0.outside.eligibility.is_clear());
+            clear_since = clear_since.or(Some(Instant::now())).filter(|_| is_clear);
+            let is_cleared = clear_since.is_some_and(|since| since.elapsed() >= CLEARED_AFTER);
+            let mut nodes = BTreeSet::new();
+            for member in members {
+                nodes.extend(member.0.state.borrow().voters.values().map(|voter| voter.node));
+            }
+            witnesses.keep_up(wal, nodes, is_cleared || !witnesses.is_accused()).await;
+            let _ = timeout_at(self.bus.tick(WITNESS_PACE), witnesses.news.notified()).await;
+        }
+    }
+
+    /// Brings all to the disk, and says that the node has stopped in order. Its members must have stopped.
+    pub async fn stop(&self) -> io::Result<()> {
+        let Some(durable) = &self.durable else { return Ok(()) };
+        durable.witnesses.write().await;
+        durable.wal.stop()
     }
 
     fn with(bus: Bus, durable: Option<Arc<Durable>>) -> Groups {
@@ -83,7 +122,8 @@ impl Groups {
 
     /// Starts a member. Its tasks run on the calling runtime; a member that is new to its group does nothing
     /// until it is named in [`Group::initialize`] or added by the leader. `Stopped`: it has been here before, but
-    /// cannot go on; it must be replaced by a new one, unless the disk has failed. `Outdated`: it must not be started again by this process.
+    /// cannot go on; it must be replaced by a new one, unless the disk has failed. `Outdated`: it must not be started again
+    /// by this process. `Unavailable`: the system is short of something; try again.
     pub fn start(
         &self,
         options: GroupOptions,
@@ -102,8 +142,7 @@ impl Groups {
             .validate()
             .map_err(|error| refused(format!("these timings do not go together: {error}")))?;
         let reached = Arc::new(AtomicU64::new(0));
-        let dir = options.snapshots.clone().map(|disk| SnapshotDir::new(disk, options.group, options.member));
-        let kept = Arc::new(Kept::new(dir, self.wal(), self.sending.clone()));
+        let kept = Arc::new(Kept::new(SnapshotDir::of(&options), self.wal(), self.sending.clone()));
         let outside = Arc::new(Outside {
             bus: self.bus.clone(),
             group: options.group,
@@ -113,13 +152,14 @@ impl Groups {
             kept: kept.clone(),
             transfers: AtomicU64::new(0),
             lease: Lease::new(Instant::now()),
+            promises: options.timing.election_max,
+            clock: machine.clock(),
+            eligibility: Eligibility::default(),
             answered: Mutex::default(),
             reached: reached.clone(),
             echoes: Mutex::default(),
         });
-        let network = Factory(outside.clone());
-        let inbox = Inbox::new(machine.stager(), kept.clone());
-        let outdated = Arc::default();
+        let (network, stager, outdated) = (Factory(outside.clone()), machine.stager(), Arc::default());
         if let Some(later) = self.later_member(&options) {
             let why =
                 format!("member {later} of {} was here since: this topology is an old one", options.group);
@@ -127,8 +167,8 @@ impl Groups {
         }
         let (there, told, stopping) = (kept.clone(), reached, Arc::clone(&outdated));
         let opening = move || Adapter::open(machine, there, told, stopping).map_err(RestoreError::from);
-        let (adapter, log, is_doubted) = self.restored(&options, opening).await?;
-        let doubt = is_doubted.then(|| Doubt::new(log.term()));
+        let (adapter, log) = self.restored(&options, &outside.eligibility, opening).await?;
+        let inbox = Inbox::new(stager, kept.clone());
         let raft = Raft::new(options.member, Arc::new(config), network, log.clone(), adapter).await;
         let raft = raft.map_err(|error| GroupError::Stopped(error.to_string()))?;
         kept.run();
@@ -140,11 +180,11 @@ impl Groups {
             outside,
             state: watch::Sender::new(GroupState::default()),
             lease_ends: Mutex::default(),
+            transfer: Default::default(),
             queue: Mutex::new(Queue::default()),
             wake: Notify::new(),
             stopped: AtomicBool::new(false),
             rests: AtomicBool::new(false),
-            doubt: Mutex::new(doubt),
             descent: Descent::default(),
             outdated,
             inbox,
@@ -156,28 +196,31 @@ impl Groups {
         });
         self.members.write().insert(inside.options.group, inside.clone());
         tokio::spawn(driver::drive(inside.clone()));
-        if is_doubted {
+        if inside.outside.eligibility.doubt.lock().is_some() {
             tokio::spawn(resolve_doubt(inside.clone()));
         }
         Ok(Group(inside))
     }
 
-    /// A member's state and log: as they were when it stopped, or empty; and whether the log may lack its end.
+    /// A member's state and log: as they were when it stopped, or empty. `eligibility` is told whether the log may lack its end.
     async fn restored(
         &self,
         options: &GroupOptions,
+        eligibility: &Eligibility,
         open: impl FnOnce() -> Result<(Adapter, Vec<Entry>), RestoreError> + Send + 'static,
-    ) -> Result<(Adapter, LogStore, bool), RestoreError> {
-        let Some(durable) = &self.durable else { return Ok((open()?.0, LogStore::default(), false)) };
+    ) -> Result<(Adapter, LogStore), RestoreError> {
+        let Some(durable) = &self.durable else { return Ok((open()?.0, LogStore::default())) };
         let (wal, key) = (durable.wal.clone(), (options.group, options.member));
         wal.succeed(key);
-        let found = durable.past.lock().remove(&key);
-        let was_here = found.is_some();
-        let was_doubted = found.as_ref().is_some_and(|found| found.doubted);
-        let blocks = wal.blocks();
+        let found = Arc::new(durable.past.lock().remove(&key));
+        let (blocks, there) = (wal.blocks(), found.clone());
         let work = move || {
             let (mut adapter, rest) = open()?;
-            let log = restore((&mut adapter, rest), (wal, key), &found.unwrap_or_default())?;
+            let log = restore(
+                (&mut adapter, rest),
+                (wal, key),
+                Option::as_ref(&there).unwrap_or(&Found::default()),
+            )?;
             Ok((adapter, log))
         };
         let restored: Result<_, RestoreError> = match blocks {
@@ -186,20 +229,25 @@ impl Groups {
             }
             false => work(),
         };
-        if let Some(error) = restored.as_ref().err().filter(|error| error.is_disk_error()) {
-            durable.wal.fail(error);
+        match restored.as_ref().err().and_then(RestoreError::disk_error) {
+            Some(error) if is_shortage(error) => {
+                durable.past.lock().extend(Option::clone(&found).map(|it| (key, it)))
+            }
+            Some(error) => durable.wal.fail(error),
+            None => {}
         }
-        if was_here {
-            // It may have promised a leader not to vote for another within the lease, and has forgotten when.
-            sleep_until(self.bus.begun() + options.timing.election_max).await;
-        }
+        let Some(is_doubted) = Option::as_ref(&found).map(|found| found.doubted) else { return restored };
+        // It may have promised a leader not to vote for another within the lease, and has forgotten when.
+        sleep_until(self.bus.begun() + options.timing.election_max.max(durable.promised)).await;
         let (adapter, log) = restored?;
-        // All that the metadata group has acknowledged was on the disk.
-        let is_doubted = was_doubted && options.group != GroupId::META;
-        if was_doubted && !is_doubted {
-            log.believe();
+        eligibility.restored(durable.witnesses.clone());
+        match options.group {
+            _ if !is_doubted => {}
+            // All that the metadata group has acknowledged was on the disk.
+            GroupId::META => log.note_doubt(false),
+            _ => *eligibility.doubt.lock() = Some(Doubt::new(log.term())),
         }
-        Ok((adapter, log, is_doubted))
+        Ok((adapter, log))
     }
 
     /// Member ids are handed out in ascending order: one that is lower than one that was here is over and forgotten.
@@ -213,8 +261,7 @@ impl Groups {
     pub async fn discard(&self, options: &GroupOptions) {
         let Some(durable) = &self.durable else { return };
         let key = (options.group, options.member);
-        let dir = options.snapshots.clone().map(|disk| SnapshotDir::new(disk, options.group, options.member));
-        if let Some(dir) = dir
+        if let Some(dir) = SnapshotDir::of(options)
             && let Err(error) = dir.clear().await
         {
             tracing::warn!(
@@ -227,11 +274,22 @@ impl Groups {
         }
     }
 
+    /// Sets the snapshots of a member aside that cannot go on with them, before another takes its place.
+    pub async fn set_aside(&self, options: &GroupOptions) -> Result<(), GroupError> {
+        let Some(dir) = SnapshotDir::of(options) else { return Ok(()) };
+        dir.set_aside().await.map_err(|error| GroupError::Unavailable(error.to_string()))
+    }
+
     /// The members of which there are entries or snapshots on the disk.
     pub fn remains(&self, snapshots: Option<&Arc<dyn Disk>>) -> BTreeSet<Key> {
         let Some(durable) = &self.durable else { return BTreeSet::new() };
         let files = snapshots.and_then(|disk| snapshot_file::members(&**disk).ok());
         durable.wal.members().into_iter().chain(files.into_iter().flatten()).collect()
+    }
+
+    /// Removes all snapshots, or sets them aside if they are to be `kept`: their members are over. Blocking.
+    pub fn clear_snapshots(disk: &dyn Disk, kept: bool) -> io::Result<()> {
+        snapshot_file::clear_all(disk, kept)
     }
 
     /// The write-ahead log, if there is one.

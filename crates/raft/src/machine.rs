@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use slotcast_base::log_clock::LogClock;
 
 /// Bytes in one snapshot chunk, at most; a machine cuts its snapshot into pieces of this size or less.
 pub const MAX_SNAPSHOT_CHUNK: usize = 1 << 20;
@@ -33,6 +34,11 @@ pub trait Machine: Send + 'static {
     /// between them. The state must be the same as if each had been applied by itself.
     fn replay(&mut self, first: u64, term: u64, entries: &[&[u8]]) -> Result<(), TooNew> {
         apply_each(self, first, term, entries)
+    }
+
+    /// The clock that its entries are stamped by, if they have times: the group keeps it with a majority's clocks.
+    fn clock(&self) -> Option<Arc<LogClock>> {
+        None
     }
 
     /// The entry at `index` is the first of another era: entries that were acknowledged may be missing before it.

@@ -50,6 +50,8 @@ impl Default for Timing {
 /// What a member is started with.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
+    /// The id of the cluster that the group belongs to.
+    pub cluster: u64,
     /// Which group.
     pub group: GroupId,
     /// This member's id: fresh, never used before in this group.

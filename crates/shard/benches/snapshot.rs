@@ -11,6 +11,7 @@ use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use slotcast_base::id::GroupId;
+use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Clock;
 use slotcast_base::version::NEWEST;
 use slotcast_keyspace::effect::Nobody;
@@ -34,7 +35,7 @@ fn machine() -> ShardMachine {
 
 fn set(key: usize) -> Bytes {
     let mut bytes = Vec::new();
-    proposal::begin(NEWEST, 1, 2, &mut bytes);
+    proposal::begin(NEWEST, LogTime(1), 2, &mut bytes);
     let request: OwnedArgs =
         ["SET".to_owned(), format!("key:{key:012}"), VALUE.to_owned()].into_iter().collect();
     proposal::put_request(request.encoded(), &mut bytes);

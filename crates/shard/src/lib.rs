@@ -19,6 +19,7 @@ pub mod log;
 pub mod migration;
 pub mod observer;
 mod removal;
+mod shift;
 pub mod stamp;
 pub mod unit;
 
@@ -120,6 +121,16 @@ impl Shard {
 
     /// Locks slots for a read at `now`.
     pub fn lock(&self, needs: &Needs, now: Millis) -> Locked<'_> {
-        Locked::new(&self.keyspace, needs, now, self.stamp.seed(), &Nobody)
+        let mut locked = Locked::new(&self.keyspace, needs, now, self.stamp.seed(), &Nobody);
+        self.take_time_again(&mut locked);
+        locked
+    }
+
+    /// For what does not come out of the log: a shift may have had the locks since it took its time.
+    #[inline]
+    fn take_time_again(&self, locked: &mut Locked<'_>) {
+        if self.stamp.was_shifted() {
+            locked.set_now(self.stamp.now());
+        }
     }
 }

@@ -4,9 +4,11 @@
 //! the oldest entry under way: a key that a read has found past its deadline must not be alive for a later write
 //! (EXPIRE, PERSIST, an EXEC with WATCH), or it would come back.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use slotcast_base::log_clock::{LogClock, LogTime, Setback};
 use slotcast_base::time::{Clock, Millis};
 
 /// The step between two seeds: odd and irregular, so that they repeat after 2^64 (splitmix64's).
@@ -14,67 +16,90 @@ const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A shard's clock and seeds.
 pub struct Stamper {
-    clock: Clock,
-    /// The leader's time in the last entry applied: the log's clock. It never goes back.
+    /// The log's clock.
+    pub clock: Arc<LogClock>,
+    /// The latest time of the entries applied: replicated state.
     log_time: AtomicU64,
     /// The times of the entries under way: a few.
-    under_way: Mutex<Vec<Millis>>,
+    under_way: Mutex<Vec<LogTime>>,
     /// The earliest of them; `u64::MAX`: none.
     oldest: AtomicU64,
+    /// Whether the log's time was ever shifted.
+    was_shifted: AtomicBool,
     seed: AtomicU64,
 }
 
 impl Stamper {
-    /// Follows `clock`; `seed` starts the seeds.
+    /// On a node with this `clock`; `seed` starts the seeds.
     pub fn new(clock: Clock, seed: u64) -> Self {
-        let (log_time, oldest) = (AtomicU64::new(0), AtomicU64::new(Millis::MAX));
-        Self { clock, log_time, under_way: Mutex::default(), oldest, seed: AtomicU64::new(seed) }
+        let (log_time, under_way, was_shifted) = Default::default();
+        let (clock, oldest) = (Arc::new(LogClock::new(clock)), AtomicU64::new(u64::MAX));
+        Self { clock, log_time, under_way, oldest, was_shifted, seed: AtomicU64::new(seed) }
     }
 
     /// Now, for whoever reads: see [`Stamper::for_read`].
     pub fn now(&self) -> Millis {
-        self.for_read(self.clock.now())
+        self.for_read(self.clock.clock().now())
     }
 
-    /// The moment at which a read happens that took `wall` from the clock: not after the oldest entry under way, and
-    /// never before the log's clock (a new leader's clock may be behind its predecessor's).
+    /// The moment at which a read happens that took the process's time then: not after the oldest entry under way, and never
+    /// before the last one applied.
     #[inline]
-    pub fn for_read(&self, wall: Millis) -> Millis {
-        wall.min(self.oldest.load(Ordering::SeqCst)).max(self.log_time.load(Ordering::Relaxed))
+    pub fn for_read(&self, process: Millis) -> Millis {
+        let oldest = LogTime(self.oldest.load(Ordering::SeqCst));
+        self.clock.at(process).min(oldest).max(self.applied()).millis()
+    }
+
+    /// Whether a time that was taken before a lock may be of no use behind it.
+    #[inline]
+    pub fn was_shifted(&self) -> bool {
+        self.was_shifted.load(Ordering::Relaxed)
     }
 
     /// The time of an entry that sets out now. To be given back to [`Stamper::arrived`], once.
-    pub fn departs(&self) -> Millis {
+    pub fn departs(&self) -> LogTime {
+        let now = || self.clock.at(self.clock.clock().now());
         let mut under_way = self.under_way.lock();
-        // The wall clock may be set back; an entry never sets out before one that is under way already.
-        let mut bound = under_way.iter().copied().max().unwrap_or(0);
         if under_way.is_empty() {
             // Published before the entry takes its time: a read that misses it took its own time earlier still.
-            bound = self.clock.now();
-            self.oldest.store(bound, Ordering::SeqCst);
+            self.oldest.store(now().0, Ordering::SeqCst);
         }
-        let time = self.clock.now().max(self.log_time.load(Ordering::Relaxed)).max(bound);
+        let time = now().max(self.applied());
         under_way.push(time);
         time
     }
 
     /// An entry of this time is applied, or nobody waits for it any more.
-    pub fn arrived(&self, time: Millis) {
+    pub fn arrived(&self, time: LogTime) {
         let mut under_way = self.under_way.lock();
         if let Some(at) = under_way.iter().position(|departed| *departed == time) {
             under_way.swap_remove(at);
         }
-        self.oldest.store(under_way.iter().copied().min().unwrap_or(Millis::MAX), Ordering::SeqCst);
+        self.oldest.store(under_way.iter().min().map_or(u64::MAX, |time| time.0), Ordering::SeqCst);
     }
 
-    /// Moves the log's clock on to an entry's time (without a log: a thread's) and gives what holds for the entry.
+    /// The latest time of the entries applied.
     #[inline]
-    pub fn advance(&self, entry_time: Millis) -> Millis {
-        let so_far = self.log_time.load(Ordering::Relaxed);
-        if so_far >= entry_time {
-            return so_far; // A look costs nothing; a change that changes nothing would cost other threads the line.
+    pub fn applied(&self) -> LogTime {
+        LogTime(self.log_time.load(Ordering::Relaxed))
+    }
+
+    /// Moves the log's time on to an entry's and gives what holds for the entry.
+    #[inline]
+    pub fn advance(&self, entry: LogTime) -> Millis {
+        // A look costs nothing; a change that changes nothing would cost other threads the line.
+        if self.applied() < entry {
+            self.log_time.fetch_max(entry.0, Ordering::Relaxed);
+            self.clock.reach(entry);
         }
-        self.log_time.fetch_max(entry_time, Ordering::Relaxed).max(entry_time)
+        self.applied().millis()
+    }
+
+    /// Goes on from the time of a shift or a snapshot.
+    pub fn restart(&self, time: LogTime, setback: Setback) {
+        self.was_shifted.fetch_or(time.shifts() > 0, Ordering::Relaxed);
+        self.log_time.store(time.0, Ordering::Relaxed);
+        self.clock.restart(time, setback);
     }
 
     /// A number that starts a unit's random sequence.
@@ -94,17 +119,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn reads_wait_for_the_oldest_entry_under_way() {
         let stamp = Stamper::new(Clock::Simulated { base: 1_000, start: Instant::now() }, 0);
+        stamp.clock.agree(stamp.clock.own());
         let first = stamp.departs();
         advance(Duration::from_millis(5)).await;
         let second = stamp.departs();
         advance(Duration::from_millis(5)).await;
-        assert_eq!((first, second, stamp.now()), (1_000, 1_005, 1_000));
+        assert_eq!((first.0, second.0, stamp.now()), (1_000, 1_005, 1_000));
         stamp.advance(first);
         stamp.arrived(first);
         assert_eq!(stamp.now(), 1_005);
         stamp.arrived(second);
         assert_eq!(stamp.now(), 1_010);
-        stamp.advance(2_000);
-        assert_eq!((stamp.now(), stamp.departs()), (2_000, 2_000), "never before the log's clock");
+        stamp.advance(LogTime(2_000));
+        assert_eq!((stamp.now(), stamp.departs().0), (2_000, 2_000), "never before the log's time");
+        advance(Duration::from_millis(51)).await;
+        assert_eq!(stamp.now(), 2_050, "and on from there");
     }
 }

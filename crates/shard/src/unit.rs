@@ -1,7 +1,6 @@
 //! Executing one unit on a keyspace: the one function that runs in single-node mode, on the leader and on every
 //! follower alike.
 
-use slotcast_base::time::Millis;
 use slotcast_base::version::understood;
 use slotcast_command::execute::{execute, note_misses};
 use slotcast_command::needs::{needs, union};
@@ -37,7 +36,7 @@ impl Shard {
         locked.execution = if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
         let mark = reply.mark();
         execute(command, &mut locked, args, reply);
-        let remaining = occasion.asker.stamped.then(|| remaining(&locked, (command, args), occasion.now));
+        let remaining = occasion.asker.stamped.then(|| remaining(&locked, (command, args)));
         let index = self.conclude(&mut locked, occasion);
         drop(locked);
         if let Some(remaining) = remaining {
@@ -55,10 +54,11 @@ impl Shard {
         reply: &mut Reply<'_>,
     ) -> Lookups {
         let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, &Nobody);
+        self.take_time_again(&mut locked);
         self.remember((command, args), occasion);
         (locked.counts_uses, locked.permit) = (!occasion.asker.no_touch, occasion.permit);
         if occasion.asker.stamped {
-            let remaining = remaining(&locked, (command, args), occasion.now);
+            let remaining = remaining(&locked, (command, args));
             reply.raw(&self.stamp_of(self.history.applied(), remaining));
         }
         execute(command, &mut locked, args, reply);
@@ -140,6 +140,9 @@ impl Shard {
         let is_new = occasion.repeated.is_none();
         let audience: &dyn Audience = if is_new { self } else { &Nobody };
         let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, audience);
+        if occasion.index.is_none() {
+            self.take_time_again(&mut locked);
+        }
         (locked.lineage, locked.rules, locked.permit) = (occasion.repeated, occasion.rules, occasion.permit);
         locked.events.note(is_new && self.observer.wants_events(occasion.here));
         locked
@@ -191,7 +194,8 @@ impl Shard {
 
 /// How long a request's keys stay as they are, as PTTL says it: until they or some of their elements expire; of several the
 /// least.
-fn remaining(locked: &Locked<'_>, (command, args): Resolved<'_>, now: Millis) -> i64 {
+fn remaining(locked: &Locked<'_>, (command, args): Resolved<'_>) -> i64 {
+    let now = locked.now();
     let positions = command.key_positions(args).unwrap_or_default();
     let records = positions.iter().filter_map(|position| locked.live(args.at(*position as usize)));
     let each =

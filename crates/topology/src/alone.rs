@@ -97,7 +97,7 @@ impl Topology {
             };
             let member = alone.fresh_member();
             let bus = alone.nodes.get(&holder).map_or(([0; 4], 0).into(), |node| node.bus);
-            let founders = BTreeMap::from([(member, Founder { node: holder, bus })]);
+            let founders = BTreeMap::from([(member, Founder { node: holder, bus, heir_of: None })]);
             let (copies, following, leaving) =
                 (BTreeMap::from([(holder, member)]), BTreeSet::new(), BTreeMap::new());
             let alone_shard =

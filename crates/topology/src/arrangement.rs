@@ -129,7 +129,7 @@ impl Topology {
             let member = held.remove(id).unwrap_or_else(|| self.fresh_member());
             shard.copies.insert(*id, member);
             if let Some(node) = self.nodes.get(id).filter(|_| is_new && place.copies.contains(id)) {
-                shard.founders.insert(member, Founder { node: *id, bus: node.bus });
+                shard.founders.insert(member, Founder { node: *id, bus: node.bus, heir_of: None });
             }
         }
         shard.leaving = held;

@@ -12,7 +12,7 @@ use crate::accounts::AccountsChange;
 use crate::arrangement::{self, Arrangement, Wish};
 use crate::migrations::{self, Ranges, Wanted};
 use crate::slot_map::SlotMap;
-use crate::{Founder, Leadership, Node, Shard, Topology, regions};
+use crate::{Founder, Leadership, Node, Shard, Topology, regions, revival};
 
 /// One change, as it goes through the metadata group's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +53,15 @@ pub enum Change {
         /// Which node.
         id: NodeId,
         /// The member that has stopped.
+        member: MemberId,
+    },
+    /// A shard that has lost most of its copies goes on from one that is left (see [`revival`]).
+    Revive {
+        /// Which shard.
+        shard: GroupId,
+        /// The node with that copy.
+        id: NodeId,
+        /// Its member.
         member: MemberId,
     },
     /// A shard gets another home among the nodes that hold copies of it; its leadership follows.
@@ -132,6 +141,7 @@ impl Change {
             Change::Inherit(_) => false,
             Change::Arrange(_) | Change::Forget { .. } => false,
             Change::Reshape(_) | Change::Promote { .. } | Change::Spared { .. } => true,
+            Change::Revive { .. } => true,
             Change::Renew { id, .. } | Change::Home { id, .. } => *id == node,
             Change::Lead { leadership, .. } => leadership.node == node,
             Change::Accounts(_) | Change::Migrate { .. } | Change::CancelMigrations { .. } => true,
@@ -153,6 +163,7 @@ impl Change {
             // Only the node that says so is there yet, and regions were known to all who come.
             Change::Inherit(_) => FIRST,
             Change::Promote { .. } => regions::SINCE,
+            Change::Revive { .. } => revival::SINCE,
             Change::Reshape(_) | Change::Arrange(_) | Change::Spared { .. } | Change::Forget { .. } => {
                 arrangement::SINCE
             }
@@ -172,6 +183,7 @@ impl Topology {
             Change::Join { id, node } => self.join(*id, node),
             Change::Replace { old, id, node } => self.replace(*old, *id, node),
             Change::Renew { group, id, member } => self.renew(*group, *id, *member),
+            Change::Revive { shard, id, member } => self.revive(epoch, *shard, *id, *member),
             Change::Home { shard, id } => self.rehome(*shard, *id),
             Change::Reshape(wish) => self.reshape(wish),
             Change::Promote { region } => self.promote(region),
@@ -229,7 +241,7 @@ impl Topology {
                 let (node, id) = order[(at + step) % order.len()];
                 let member = self.fresh_member();
                 shard.copies.insert(id, member);
-                shard.founders.insert(member, Founder { node: id, bus: node.bus });
+                shard.founders.insert(member, Founder { node: id, bus: node.bus, heir_of: None });
             }
             self.shards.insert(*group, shard);
         }

@@ -14,16 +14,19 @@ use crate::view::View;
 
 /// A copy that votes lacks fewer entries than this, unless something holds it up.
 const LAGS: u64 = 10_000;
-/// Clocks further apart than this are told of: keys expire by the clock of whoever leads their shard.
+/// Clocks further apart than this are told of.
 const CLOCKS_MILLIS: u64 = 1_000;
 /// Part of `maxmemory` from which on a node that evicts nothing is nearly full.
 const NEARLY_FULL_PERCENT: u64 = 95;
+
+/// The way back from the loss of a majority.
+const RECOVER: &str = "CLUSTER RECOVER FORCE goes on with what is left, and says what may be missing";
 
 /// What a node says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
-    /// Its clock (Unix milliseconds).
+    /// Its machine's clock (Unix milliseconds).
     pub clock: u64,
     /// Which slotcast it runs.
     pub software: String,
@@ -35,6 +38,22 @@ pub struct Report {
     pub memory: Option<(u64, u64)>,
     /// The shards it leads.
     pub led: BTreeMap<GroupId, Led>,
+    /// Since version 5: what only it knows of its part in the cluster.
+    pub standing: Option<Standing>,
+    /// Its `durability`.
+    pub durability: Option<String>,
+}
+
+/// A node's part in its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Standing {
+    /// Whether it has heard a leader of the metadata group lately.
+    pub is_governed: bool,
+    /// What is wrong there, in sentences that go on from its name.
+    pub troubles: Vec<String>,
+    /// The same of what can wait.
+    pub remarks: Vec<String>,
 }
 
 /// What is known of a node.
@@ -51,7 +70,7 @@ pub enum Known {
 /// How a cluster is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// It bears the loss of a node.
+    /// It is as it was configured to be.
     #[default]
     Good,
     /// All slots are served; something is to be done.
@@ -92,7 +111,11 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     found.extend(case.regions());
     found.extend(case.cut_off());
     found.extend(nodes.iter().flat_map(|(id, known)| case.node(*id, known)));
+    found.extend(
+        case.ungoverned().into_iter().chain(case.durabilities()).map(|sentence| (State::Degraded, sentence)),
+    );
     let moves = case.leaving().into_iter().chain(case.migrating()).chain(case.versions());
+    let moves = moves.chain(case.fragile()).chain(case.remarks());
     found.extend(moves.map(|sentence| (State::Good, sentence)));
     found.sort_by_key(|(state, _)| std::cmp::Reverse(*state));
     let state = found.first().map(|(state, _)| *state).unwrap_or_default();
@@ -184,12 +207,12 @@ impl Case<'_> {
             });
             return format!(
                 "{what}: {living} of its {wanted} copies live, and it takes {needed}. Start {lost} again.{}",
-                instead.unwrap_or_default()
+                instead.unwrap_or_else(|| format!(" If they are gone for good, {RECOVER}."))
             );
         }
         format!(
             "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
-             they wait for.",
+             they wait for. If most of its copies are lost for good, {RECOVER}.",
             self.names(&shard.voting().collect::<Vec<_>>())
         )
     }
@@ -239,7 +262,61 @@ impl Case<'_> {
 
     /// Without a majority nobody is let in.
     fn has_majority(&self) -> bool {
-        self.silent() * 2 < self.nodes.len()
+        self.silent() * 2 < self.nodes.len() || self.standing().is_some_and(|standing| standing.is_governed)
+    }
+
+    fn reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
+        self.nodes.iter().filter_map(|(id, known)| match known {
+            Known::Says(report, _) => Some((*id, report)),
+            _ => None,
+        })
+    }
+
+    /// That of the node which is asked.
+    fn standing(&self) -> Option<&Standing> {
+        self.reports().find(|(id, _)| *id == self.view.me)?.1.standing.as_ref()
+    }
+
+    /// Shards go on without the metadata group, until one of them needs it.
+    fn ungoverned(&self) -> Option<String> {
+        let is_ungoverned = self.standing().is_some_and(|standing| !standing.is_governed);
+        (is_ungoverned && !self.view.topology.nodes.is_empty()).then(|| {
+            format!(
+                "{} hears no leader of the metadata group: no node can join or be replaced. If most nodes are gone for good, {RECOVER}.",
+                self.name(self.view.me)
+            )
+        })
+    }
+
+    /// A follower acknowledges by its own setting.
+    fn durabilities(&self) -> Option<String> {
+        let mut by_setting: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+        for (id, report) in self.reports().filter(|(id, _)| self.view.topology.is_at_home(*id)) {
+            report.durability.iter().for_each(|setting| by_setting.entry(setting).or_default().push(id));
+        }
+        let all: Vec<String> =
+            by_setting.iter().map(|(setting, nodes)| format!("{} ({setting})", self.names(nodes))).collect();
+        (all.len() > 1)
+            .then(|| format!("Nodes differ in durability: {}. Only the weakest holds.", all.join("; ")))
+    }
+
+    /// Not wrong: somebody has chosen so few nodes or copies.
+    fn fragile(&self) -> Option<String> {
+        let fragile = self.view.topology.shards.iter().filter(|(_, shard)| shard.voting().count() < 3);
+        let fragile: Vec<String> = fragile.map(|(id, _)| id.0.to_string()).collect();
+        (!fragile.is_empty()).then(|| {
+            format!(
+                "These shards bear no loss of a node, which takes three copies on three nodes: {}.",
+                fragile.join(", ")
+            )
+        })
+    }
+
+    fn remarks(&self) -> Vec<String> {
+        let remarks = self.reports().flat_map(|(id, report)| {
+            report.standing.iter().flat_map(|standing| &standing.remarks).map(move |remark| (id, remark))
+        });
+        remarks.map(|(id, remark)| format!("{} {remark}", self.name(id))).collect()
     }
 
     /// Where half of the nodes are silent it may be this one that cannot be reached.
@@ -273,7 +350,8 @@ impl Case<'_> {
     }
 
     fn troubles(&self, name: &str, report: &Report, ahead: i64) -> Vec<String> {
-        let mut found = Vec::new();
+        let troubles = report.standing.iter().flat_map(|standing| &standing.troubles);
+        let mut found: Vec<String> = troubles.map(|trouble| format!("{name} {trouble}")).collect();
         if let Some(why) = &report.disk_trouble {
             found.push(format!(
                 "The disk of {name} takes nothing: {why}. The node acknowledges nothing until it does."
@@ -301,8 +379,8 @@ impl Case<'_> {
                 if ahead > 0 { "ahead of" } else { "behind" },
             );
             found.push(format!(
-                "The clock of {name} is {time} {side} the one of {}: keys expire early or late by that. Let both follow a time \
-                 server.",
+                "The clock of {name} is {time} {side} the one of {}: keys expire by the clocks of a majority, which \
+                 another wrong one may make. Let both follow a time server.",
                 self.name(self.view.me)
             ));
         }

@@ -18,6 +18,7 @@ pub mod migrations;
 pub mod origin;
 pub mod planning;
 pub mod regions;
+pub mod revival;
 pub mod route;
 pub mod slot_map;
 pub mod view;
@@ -208,6 +209,9 @@ pub struct Founder {
     pub node: NodeId,
     /// That node's bus address.
     pub bus: std::net::SocketAddr,
+    /// The member there with whose state it begins ([`revival`]); none: it begins empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heir_of: Option<MemberId>,
 }
 
 /// A leader and its term.

@@ -95,6 +95,16 @@ impl View {
         self.observed.contains_key(&shard) || !self.topology.shards.get(&shard).is_some_and(is_wanted)
     }
 
+    /// Whether some node may be naming this one to clients as the master of a shard that it does not serve: it is that shard's last
+    /// known leader, or could stand in for one that does not answer.
+    pub fn awaits_a_leader(&self) -> bool {
+        let is_awaited = |(id, shard): (&GroupId, &Shard)| match self.leader(*id) {
+            Some(leader) => leader == self.me && !self.serves(*id),
+            None => shard.votes(self.me) || self.listed(*id) == Some(self.me),
+        };
+        self.topology.shards.iter().any(is_awaited)
+    }
+
     /// Whether this node leads the shard and may serve it.
     pub fn serves(&self, shard: GroupId) -> bool {
         self.observed.get(&shard).is_some_and(|seen| seen.serving && seen.leader == Some(self.me))

@@ -217,7 +217,7 @@ impl Reclaimer {
     /// Has expiry rest when it has worked for a while, now since `begun`.
     fn pace(&mut self, live: &Live, begun: Instant) {
         let (context, now) = (&self.server.context, Instant::now());
-        let (threshold, second) = (live.latency_monitor_threshold, context.clock.now() / 1000);
+        let (threshold, second) = (live.latency_monitor_threshold, context.clock.machine() / 1000);
         context.metrics.latencies.note(Event::Expiry, now - begun, threshold, second);
         self.worked += now - begun;
         if !self.led.values().any(Led::is_behind) {

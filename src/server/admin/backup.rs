@@ -56,7 +56,7 @@ impl Backup {
         }
         out.extend_from_slice(format!("$EOF:{}\r\n", backup.mark).as_bytes());
         let start = out.len();
-        put_head(out, server.context.clock.now());
+        put_head(out, server.context.clock.machine());
         if let Some((_, shard)) = backup.slots.last() {
             shard.keyspace.libraries.all().iter().for_each(|library| put_library(&library.text, out));
         }

@@ -2,6 +2,7 @@
 //! wants to know, so it costs nothing while nobody does.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +11,16 @@ use bytes::Bytes;
 use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
 use slotcast_base::id::NodeId;
+use slotcast_cluster::standing::Inspector;
 use slotcast_config::setting::EvictionPolicy;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_raft::wal::disk::is_shortage;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::VERSION;
 use slotcast_session::context::Context;
 use slotcast_topology::Node;
-use slotcast_topology::health::{Health, Known, Report, examine};
+use slotcast_topology::health::{Health, Known, Report, Standing, examine};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
@@ -32,12 +35,17 @@ const FRESH: Duration = Duration::from_millis(250);
 /// What a log may need beside the largest snapshot, however small that is.
 const LOG_BYTES: u64 = 128 << 20;
 
+/// Of a node that has run out of descriptors.
+const NO_FILES: &str =
+    "can open no more files: it takes no new clients and writes no snapshots. Raise its limit (ulimit -n).";
+
 /// See the module's documentation.
 pub struct Examiner {
     context: Arc<Context>,
     bus: Bus,
     /// How the log's disk is; none: nothing is kept there.
     disk: Option<watch::Receiver<Condition>>,
+    inspector: Inspector,
     /// Held while a thread looks at the disk.
     look: Arc<Semaphore>,
     /// The last answer, and when it came. Held while the next is found out.
@@ -46,9 +54,14 @@ pub struct Examiner {
 
 impl Examiner {
     /// Answers the other nodes from now on.
-    pub fn begin(context: Arc<Context>, bus: Bus, disk: Option<watch::Receiver<Condition>>) -> Arc<Self> {
-        let examiner =
-            Arc::new(Self { context, bus, disk, look: Arc::new(Semaphore::new(1)), last: Mutex::default() });
+    pub fn begin(
+        context: Arc<Context>,
+        bus: Bus,
+        disk: Option<watch::Receiver<Condition>>,
+        inspector: Inspector,
+    ) -> Arc<Self> {
+        let (look, last) = (Arc::new(Semaphore::new(1)), Mutex::default());
+        let examiner = Arc::new(Self { context, bus, disk, inspector, look, last });
         let asked = Arc::downgrade(&examiner);
         let answer = move |_: NodeId, _: Bytes| {
             let asked = asked.upgrade();
@@ -75,37 +88,42 @@ impl Examiner {
         let limit = context.config.live().maxmemory;
         let refuses = limit > 0 && context.config.live().maxmemory_policy == EvictionPolicy::NoEviction;
         let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
-        let free = match condition {
-            Some(_) => timeout(DISK_PATIENCE, self.free()).await,
-            None => Ok(None),
-        };
+        let looked = timeout(DISK_PATIENCE, self.look()).await;
+        let is_silent = looked.is_err() && condition.is_some();
+        let (free, standing) = looked.ok().flatten().unzip();
+        let free = free.flatten().filter(|_| condition.is_some());
         let disk_trouble = match condition {
             Some(Condition::Full) => Some("it is full".to_owned()),
             Some(Condition::Failed(why)) => {
                 Some(format!("it has failed ({why}); see to it and start the node again"))
             }
-            _ => free.is_err().then(|| "it does not answer".to_owned()),
+            _ => is_silent.then(|| "it does not answer".to_owned()),
         };
         Report {
-            clock: context.clock.now(),
+            clock: context.clock.machine(),
             software: VERSION.to_owned(),
             disk_trouble,
-            disk: free.ok().flatten().map(|free| (free, largest + LOG_BYTES)),
+            disk: free.map(|free| (free, largest + LOG_BYTES)),
             memory: refuses.then(|| (context.used_memory(), limit)),
             led: context.led(),
+            standing,
+            durability: context.config.matching(&["durability"]).pop().map(|(_, setting)| setting),
         }
     }
 
-    /// Bytes free below `dir`.
-    async fn free(&self) -> Option<u64> {
+    /// What may have to wait for the disk: bytes free below `dir`, and how this node stands.
+    async fn look(&self) -> Option<(Option<u64>, Standing)> {
         let turn = self.look.clone().acquire_owned().await.ok()?;
-        let dir = self.context.config.startup.dir.clone();
+        let (dir, inspector) = (self.context.config.startup.dir.clone(), self.inspector.clone());
         let look = move || {
-            let _turn = turn;
-            let room = statvfs(Path::new(&dir)).ok()?;
-            Some(room.blocks_available().saturating_mul(room.fragment_size()))
+            let (_turn, mut standing) = (turn, inspector.standing());
+            if File::open(&dir).is_err_and(|error| is_shortage(&error)) {
+                standing.troubles.push(NO_FILES.to_owned());
+            }
+            let room = statvfs(Path::new(&dir)).ok();
+            (room.map(|room| room.blocks_available().saturating_mul(room.fragment_size())), standing)
         };
-        tokio::task::spawn_blocking(look).await.ok()?
+        tokio::task::spawn_blocking(look).await.ok()
     }
 
     /// How the cluster is.
@@ -132,10 +150,10 @@ impl Examiner {
     }
 
     async fn ask(&self, id: NodeId, node: &Node) -> Known {
-        let asked = self.context.clock.now();
+        let asked = self.context.clock.machine();
         let peer = Peer { node: Some(id), addr: node.bus };
         let answer = self.bus.call(peer, Lane::Control, HEALTH_SERVICE, Bytes::new(), PATIENCE).await;
-        let answered = self.context.clock.now();
+        let answered = self.context.clock.machine();
         match (answer, self.bus.find(id)) {
             (Ok(answer), _) => match serde_json::from_slice::<Report>(&answer) {
                 Ok(report) => {

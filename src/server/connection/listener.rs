@@ -19,8 +19,9 @@ use crate::server::Server;
 use crate::server::connection::Connection;
 use crate::server::connection::socket;
 
-/// Connections accepted but not yet taken by their thread; beyond it accepting waits.
-pub const HANDOVER: usize = 1024;
+/// Connections accepted but not yet taken by one thread; beyond it another gets them, or accepting waits. Few, since each takes a
+/// descriptor that `maxclients` does not count.
+pub const HANDOVER: usize = 16;
 /// Pause after accepting failed (no file descriptors left, most likely).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -50,18 +51,22 @@ pub async fn accept(
     server: Arc<Server>,
     threads: Vec<Sender<Accepted>>,
 ) {
-    let mut next = 0;
+    let (mut next, mut has_failed) = (0, false);
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                warn!(%error, "cannot accept a connection");
+                if !std::mem::replace(&mut has_failed, true) {
+                    warn!(%error, "cannot accept a connection");
+                }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
         server.context.metrics.connections_received.add(1);
-        next = (next + 1) % threads.len();
+        has_failed = false;
+        let mut turns = (1..=threads.len()).map(|step| (next + step) % threads.len());
+        next = turns.find(|thread| threads[*thread].capacity() > 0).unwrap_or((next + 1) % threads.len());
         if let Ok(stream) = stream.into_std()
             && threads[next].send(Accepted { stream, port }).await.is_err()
         {

@@ -132,7 +132,7 @@ pub struct Dispatch<'a> {
     pub shards: &'a BTreeMap<GroupId, Arc<Shard>>,
     /// In single-node mode the database that is selected.
     pub single: Option<&'a Arc<Shard>>,
-    /// The turn's wall time.
+    /// The process's time at the turn.
     pub now: Millis,
     /// Where the turn's random sequence stands.
     pub seed: u64,
@@ -176,11 +176,11 @@ impl<'a> Dispatch<'a> {
         let single = if view.is_none() { shards.get(&SINGLE) } else { None };
         let single = single.map(|first| first.database(session.database));
         let seed = shards.values().next().map_or(0, |shard| shard.stamp.seed());
-        let clock = server.context.clock.now();
+        let now = server.context.clock.now();
         let live = server.context.config.live();
         let (slower_than, notes_from) = (live.slowlog_log_slower_than, live.latency_monitor_threshold);
         // Time goes back for nobody, whichever thread asks.
-        let now = single.map_or(clock, |shard| shard.stamp.advance(clock));
+        single.iter().for_each(|shard| _ = shard.stamp.advance(shard.stamp.clock.at(now)));
         Self {
             server,
             session,
@@ -447,6 +447,7 @@ impl<'a> Dispatch<'a> {
             _ if (command.is_write() || command.runs_scripts()) && self.is_too_new(command, args) => {
                 Err(self.error(&CommandError::too_new(command.name)))
             }
+            _ if self.would_miss_a_shard(command, args) => Err(Step::Park(0)),
             Needs::Nothing | Needs::AtLeast(_) | Needs::Everything => Ok((None, needs)),
         }
     }
@@ -592,7 +593,7 @@ impl Dispatch<'_> {
         if entry.command.flags.0 & hidden.0 != 0 || !self.session.login.is_authenticated() {
             return;
         }
-        let micros = self.server.context.clock.now_micros();
+        let micros = self.server.context.clock.machine_micros();
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
         let mut line =
             format!("+{seconds}.{rest:06} [{} {}]", self.session.database, self.session.client.addr);
@@ -624,7 +625,12 @@ impl Dispatch<'_> {
             figures.took(took, !entry.may_be_slow && !self.times_all);
             if took >= self.notes_from && !self.notes_from.is_zero() {
                 let event = if entry.may_be_slow { Event::Command } else { Event::FastCommand };
-                self.server.context.metrics.latencies.note(event, took, self.notes_from, self.now / 1000);
+                self.server.context.metrics.latencies.note(
+                    event,
+                    took,
+                    self.notes_from,
+                    self.server.context.clock.machine() / 1000,
+                );
             }
             // The session's own may hold passwords.
             if took >= self.slower_than && entry.session.is_none() {
@@ -646,7 +652,7 @@ impl Dispatch<'_> {
         let (context, client) = (&self.server.context, &self.session.client);
         let slow = Slow {
             id: 0,
-            at: self.now / 1000,
+            at: context.clock.machine() / 1000,
             took,
             args: shortened(args.iter()),
             address: client.addr.to_string(),

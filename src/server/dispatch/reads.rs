@@ -22,7 +22,6 @@ use slotcast_shard::Shard;
 use slotcast_shard::log::proposer::Proposer;
 use slotcast_topology::view::View;
 use slotcast_wire::args::Args;
-use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use tokio::time::Instant;
 
@@ -113,6 +112,16 @@ impl Territory for Shown<'_> {
 /// The slots this node leads, over all its shards: what SCAN, KEYS and DBSIZE show in a cluster. Where it is a replica they
 /// show those that it follows.
 impl Dispatch<'_> {
+    /// Whether a command for all that this node leads has to wait: clients send it to every master that is listed, and a shard that
+    /// is between two leaders would get it from none.
+    pub(crate) fn would_miss_a_shard(&self, command: &Command, args: Args<'_>) -> bool {
+        // A script without keys comes to none. And whoever lacks a script's text says so, and is sent it again.
+        let is_for_scripts = command.runs_scripts() || args.name().eq_ignore_ascii_case(b"script");
+        !is_for_scripts
+            && !self.session.port.replica
+            && self.view.as_ref().is_some_and(|view| view.awaits_a_leader())
+    }
+
     /// A command without keys, in a cluster: over all shards that this node leads, each under its lease; or over all others,
     /// if each copy is new enough.
     pub(crate) fn everywhere(&mut self, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
@@ -121,13 +130,10 @@ impl Dispatch<'_> {
             return Step::ProposeAll;
         }
         let (Some(view), shards) = (self.view.clone(), self.shards) else { return Step::Done };
-        if view.topology.shards.is_empty() {
-            // A node that belongs to no cluster yet is empty, which tools make sure of.
+        let Some(any) = self.any_led() else {
+            // A node without copies is an empty master, as tools expect of one that belongs to no cluster yet too.
             answer_nowhere(command, args, &mut Reply::new(self.out, self.session.proto));
             return Step::Done;
-        }
-        let Some(any) = self.any_led() else {
-            return self.redirect(&Redirect::ClusterDown(ClusterDown::Cluster));
         };
         let replica = self.session.port.replica;
         let is_copy =

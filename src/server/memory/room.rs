@@ -151,7 +151,7 @@ impl Dispatch<'_> {
         let Some(within) = command.grows else { return Ok(()) };
         let Ok(needs) = needs(command, args) else { return Ok(()) };
         let limit = usize::try_from(self.server.context.config.live().proto_max_bulk_len);
-        let keys = Locked::new(&shard.keyspace, &needs, self.now, 0, &Nobody);
+        let keys = Locked::new(&shard.keyspace, &needs, shard.stamp.for_read(self.now), 0, &Nobody);
         let length = match keys.peek(args.at(1)).map(Record::value) {
             None => 0,
             Some(ValueRef::Bytes(value)) => value.len(),

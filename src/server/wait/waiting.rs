@@ -300,11 +300,15 @@ impl Connection {
         let Some(mut routes) = self.server.routes.clone() else { return false };
         // Marked first, then compared: whatever changes from here on is noticed by one of the two.
         routes.mark_unchanged();
-        let (now, then) = (self.server.context.view(), self.routed_by.as_ref());
-        if now.as_ref().zip(then).is_none_or(|(now, then)| !Arc::ptr_eq(now, then)) {
+        if !self.is_routed_as_before() {
             return Instant::now() < until;
         }
         timeout_at(until, routes.changed()).await.is_ok_and(|changed| changed.is_ok())
+    }
+
+    fn is_routed_as_before(&self) -> bool {
+        let now = self.server.context.view();
+        now.as_ref().zip(self.routed_by.as_ref()).is_some_and(|(now, then)| Arc::ptr_eq(now, then))
     }
 
     /// Confirms the leadership of a shard whose lease has run out; false: nobody does.
@@ -352,6 +356,10 @@ impl Connection {
     /// FLUSHALL: a write to every shard this node leads.
     async fn propose_all(&mut self, consumed: usize) -> Deferred {
         let request = self.input.get(..consumed).unwrap_or_default();
+        // What it leads now may be less than what it was routed by.
+        if !self.is_routed_as_before() {
+            return self.again_or_down(consumed, 1).await;
+        }
         let replies = self.propose_to_led(request, None).await;
         let all = replies.iter().map(|reply| match reply {
             Ok(Ok(PieceReply::Applied { bytes, .. })) => Some(bytes),
@@ -398,6 +406,12 @@ impl Connection {
         for request in sweeping(queued) {
             loop {
                 self.routed_by = self.server.context.view();
+                if self.routed_by.as_ref().is_some_and(|view| view.awaits_a_leader()) {
+                    if self.park().await {
+                        continue;
+                    }
+                    return false;
+                }
                 let replies = self.propose_to_led(request, Some(done)).await;
                 if replies.iter().all(|reply| matches!(reply, Ok(Ok(PieceReply::Applied { .. })))) {
                     break;

@@ -9,6 +9,8 @@
 //! Each copy goes on as its *heir* (`raft/recovery/heir`), which lies on the disk beside it before the node's note says that it counts.
 //!
 //! One rule keeps a cluster from going on twice: as long as a group with a member in the region has a leader, nothing happens.
+//! Where home itself goes on with the nodes that it has left (CLUSTER RECOVER FORCE), only the metadata group counts: those nodes
+//! may still be the majority of a shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,9 +31,9 @@ use crate::meta::memory::Memory;
 use crate::meta::message::{Answer, Call, ClusterId, Hello, Phase, Place, Plan, Request, ask};
 
 /// Nobody has led a group for so long: more than any failover takes.
-const GONE: Duration = Duration::from_secs(3);
+pub const GONE: Duration = Duration::from_secs(3);
 /// For an answer of the region's other nodes; one that takes longer is silent.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node that has promised another one not to go on alone keeps to it for so long.
 const PROMISE: Duration = Duration::from_secs(10);
 /// Clocks differ by less.
@@ -69,18 +71,25 @@ async fn decide(identity: &Arc<NodeIdentity>, region: &str, now: Millis) -> Resu
     let parting = Parting { from: from.0, to: to.0, now };
     let heritage = topology.alone(region, parting, &survivors).map_err(|missing| {
         let missing: Vec<String> = missing.iter().map(|group| group.0.to_string()).collect();
-        format!("no node of region {region} has an open copy of these shards: {}", missing.join(", "))
+        let of = if region.is_empty() { String::new() } else { format!(" of region {region}") };
+        format!("no node{of} has an open copy of these shards: {}", missing.join(", "))
     })?;
     let place = Place::of(&heritage, me).ok_or("the cluster does not know this node")?;
     let node = heritage.nodes.get(&me).cloned().ok_or("the cluster does not know this node")?;
-    identity.bequeath(&place.heirs).await?;
+    identity.bequeath(to, &place.heirs).await?;
     // That may have taken a while, and what somebody has written here since is not in it.
     let is_led = identity.check_leaderless(begun.elapsed()).err();
     if let Some(why) = is_led.or(consent(identity, from, &topology).await.err()) {
         disinherit(identity.site.snapshots.as_ref(), &place.heirs).await;
         return Err(why);
     }
-    let lines = missing(&heritage, &survivors, &silent, now);
+    let mut lines = missing(&heritage, &survivors, &silent, now);
+    lines.extend(identity.led(GONE).map(|group| {
+        format!(
+            "Shard {} still has a leader: what that acknowledges while its copy goes over is lost.",
+            group.0
+        )
+    }));
     let plan = Plan {
         cluster: to,
         nodes: BTreeMap::from([(me, node.clone())]),
@@ -89,9 +98,13 @@ async fn decide(identity: &Arc<NodeIdentity>, region: &str, now: Millis) -> Resu
         copies: 0,
         heritage: Some(Box::new(heritage)),
     };
-    let memory = Memory { cluster: to, member: place.member, node, plan: Some(Box::new(plan)) };
+    let promised_millis = identity.site.promised_millis();
+    let memory =
+        Memory { cluster: to, member: place.member, node, promised_millis, plan: Some(Box::new(plan)) };
     go_over(identity, incarnation, memory).await?;
-    tracing::warn!("region {region} goes on alone, as cluster {to}: {}", lines.join(" "));
+    let who =
+        if region.is_empty() { "what is left of the cluster".into() } else { format!("region {region}") };
+    tracing::warn!("{who} goes on alone, as cluster {to}: {}", lines.join(" "));
     Ok(lines)
 }
 
@@ -200,9 +213,10 @@ pub async fn follow(identity: &Arc<NodeIdentity>, call: Call) -> Answer {
     }
     let is_mine = |place: &Place| goes_on((incarnation, call.of.0), (place.incarnation, call.by.0));
     if let Some(Place { incarnation: next, member, heirs }) = call.place.filter(is_mine) {
-        let memory =
-            Memory { cluster: call.by, member, node: Node { incarnation: next, ..hello.node }, plan: None };
-        let gone = match identity.bequeath(&heirs).await {
+        let (node, promised_millis) =
+            (Node { incarnation: next, ..hello.node }, identity.site.promised_millis());
+        let memory = Memory { cluster: call.by, member, node, promised_millis, plan: None };
+        let gone = match identity.bequeath(call.by, &heirs).await {
             Ok(()) => go_over(identity, incarnation, memory).await,
             Err(why) => Err(why),
         };
@@ -247,8 +261,9 @@ impl NodeIdentity {
     /// Whether none of the groups with a member here has had a leader for so long. `Err`: which have.
     fn check_leaderless(&self, time: Duration) -> Result<(), String> {
         self.group().ok_or("it is not back yet")?;
-        let led = self.groups.all().into_iter().filter(|group| group.headless_for() < time);
-        let led: Vec<String> = led.map(|group| group.id().to_string()).collect();
+        let is_home = self.topology().borrow().is_at_home(self.site.me);
+        let led = self.led(time).filter(|group| !is_home || *group == GroupId::META);
+        let led: Vec<String> = led.map(|group| group.to_string()).collect();
         match led.is_empty() {
             true => Ok(()),
             false => Err(format!(
@@ -258,9 +273,15 @@ impl NodeIdentity {
         }
     }
 
+    /// The groups with a member here that have had a leader within so long.
+    pub(super) fn led(&self, time: Duration) -> impl Iterator<Item = GroupId> + use<> {
+        self.groups.all().into_iter().filter(move |group| group.headless_for() < time).map(|group| group.id())
+    }
+
     /// How far its copies of shards are.
-    fn survivors(&self) -> BTreeMap<GroupId, Survivor> {
-        let copies = self.groups.all().into_iter().filter(|group| group.id() != GroupId::META);
+    pub(super) fn survivors(&self) -> BTreeMap<GroupId, Survivor> {
+        let runs = |group: &Group| group.id() != GroupId::META && group.state().borrow().failed.is_none();
+        let copies = self.groups.all().into_iter().filter(runs);
         let survivor = |group: Group| {
             let Lack { last, entries, age } = group.lack();
             (group.id(), Survivor { last, lacks: entries, age_millis: age.map(|age| age.as_millis() as u64) })
@@ -275,12 +296,12 @@ impl NodeIdentity {
     }
 
     /// Lays the heirs of this node's copies beside them: of all, or none is begun.
-    async fn bequeath(&self, heirs: &BTreeMap<GroupId, MemberId>) -> Result<(), String> {
+    async fn bequeath(&self, to: ClusterId, heirs: &BTreeMap<GroupId, MemberId>) -> Result<(), String> {
         let open = heirs.iter().map(|(id, heir)| Ok((self.member_of(*id).ok_or(*id)?, *heir)));
         let open: Result<Vec<(Group, MemberId)>, GroupId> = open.collect();
         let open = open.map_err(|id| format!("{id}: this node's copy is not open; its log says why"))?;
         for (group, heir) in open {
-            if let Err(error) = group.bequeath(heir).await {
+            if let Err(error) = group.bequeath(to.0, heir).await {
                 disinherit(self.site.snapshots.as_ref(), heirs).await;
                 return Err(format!("{}: {error}", group.id()));
             }

@@ -1,7 +1,8 @@
 //! When a cluster may be formed, and who may join it. Pure: facts in, decision out.
 //!
 //! Only the first seed forms, and only when every seed says that it is empty: two clusters can then not come out of
-//! one list of seeds. A node that lost its directory comes back empty, finds the others in a cluster, and joins.
+//! one list of seeds. A node that lost its directory comes back empty, finds the others in a cluster, and joins. What
+//! else keeps a node from forming one is [`NodeIdentity::may_form`](crate::meta::identity::NodeIdentity::may_form).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

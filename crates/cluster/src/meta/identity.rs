@@ -3,7 +3,8 @@
 //! All transitions are here. A life that ends takes its incarnation and its member id along; the next one has
 //! others, so nothing that was lost can be mistaken for still being there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,9 @@ use slotcast_net::bus::call::Peer;
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::Groups;
 use slotcast_raft::state::{GroupError, GroupOptions, Member, Timing};
-use slotcast_raft::wal::disk::Disk;
+use slotcast_raft::wal::disk::{Disk, SHORTAGE_PAUSE};
+use slotcast_raft::wal::log::Wal;
+use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::{Node, Ports, Topology, regions};
 use tokio::sync::watch;
@@ -33,6 +36,9 @@ pub const LOG_BYTES: usize = 4 << 20;
 
 /// A node that cannot go on says so this often.
 const REMIND: Duration = Duration::from_secs(10);
+
+/// A cluster that misses a node calls twice a second; one that has not for so long does not call any more.
+const CALLS: Duration = Duration::from_secs(2);
 
 /// What does not change from life to life.
 #[derive(Clone, Debug)]
@@ -62,6 +68,11 @@ pub struct Site {
 }
 
 impl Site {
+    /// See [`Memory::promised_millis`].
+    pub fn promised_millis(&self) -> u64 {
+        self.timing.election_max.as_millis() as u64
+    }
+
     /// This node in one of its lives, as nodes understand it that all know a version.
     pub fn node(&self, incarnation: u64, known: u16) -> Node {
         // Without a topology nothing is known: whoever lets it in has to hear it, and sees to it that all understand
@@ -101,6 +112,10 @@ pub struct NodeIdentity {
     pub(super) calls: tokio::sync::Mutex<()>,
     /// Nodes of the cluster that it is to join, whatever its seeds say.
     summoned: Mutex<BTreeSet<SocketAddr>>,
+    /// The last node of another cluster than this one's that has missed somebody here, and when.
+    caller: Mutex<Option<(ClusterId, SocketAddr, Instant)>>,
+    /// The copies here that cannot go on, and why.
+    pub(crate) stopped: Mutex<BTreeMap<GroupId, String>>,
 }
 
 /// See the module.
@@ -144,7 +159,7 @@ impl NodeIdentity {
         let rng = Mutex::new(rng);
         let life = watch::Sender::new(memory.map_or_else(|| Life::new(&rng), Life::remembered));
         let (ending, waits, gathering) = (Default::default(), watch::Sender::new(None), Arc::default());
-        let (promised, calls, summoned) = Default::default();
+        let (promised, calls, summoned, caller, stopped) = Default::default();
         NodeIdentity {
             site,
             bus,
@@ -158,6 +173,8 @@ impl NodeIdentity {
             promised,
             calls,
             summoned,
+            caller,
+            stopped,
         }
     }
 
@@ -225,6 +242,40 @@ impl NodeIdentity {
         self.summoned.lock().clone()
     }
 
+    /// A node of this cluster has missed somebody here.
+    pub fn note_caller(&self, cluster: ClusterId, addr: SocketAddr) {
+        if !matches!(self.hello().phase, Phase::Member(own) | Phase::Preparing(own) if own == cluster) {
+            *self.caller.lock() = Some((cluster, addr, Instant::now()));
+        }
+    }
+
+    /// Who does so now, of a cluster that this node does not belong to.
+    pub fn caller(&self) -> Option<(ClusterId, SocketAddr)> {
+        let (cluster, addr, at) = (*self.caller.lock())?;
+        (at.elapsed() < CALLS && self.hello().phase != Phase::Member(cluster)).then_some((cluster, addr))
+    }
+
+    /// Where files are that were set aside, as long as there are any.
+    pub fn aside(&self) -> Option<String> {
+        self.site.snapshots.as_ref()?.aside()
+    }
+
+    /// Whether nothing speaks of an earlier cluster. `Err`: what does.
+    pub fn may_form(&self) -> Result<(), String> {
+        if let Some(aside) = self.aside() {
+            return Err(format!(
+                "{aside} holds what is left of an earlier cluster, so this node only joins one. If it had the only copy, \
+                 slotcast --salvage saves what is intact; to form a new cluster, move that folder out of dir"
+            ));
+        }
+        match self.caller() {
+            Some((cluster, addr)) => {
+                Err(format!("cluster {cluster} calls from {addr}, and misses a node here"))
+            }
+            None => Ok(()),
+        }
+    }
+
     /// The metadata group's leader, as far as this node knows.
     pub fn leader(&self) -> Option<Member> {
         let state = self.group()?.state();
@@ -258,6 +309,7 @@ impl NodeIdentity {
         if !self.summoned().is_empty() {
             return Err("it is on its way into another cluster".into());
         }
+        self.may_form()?;
         let planned = plan.nodes.get(&self.site.me).map(|node| node.incarnation);
         let cluster = plan.cluster;
         self.begin(planned, Phase::Preparing(cluster), Some(Arc::new(plan)))?;
@@ -313,7 +365,8 @@ impl NodeIdentity {
             return Ok(());
         }
         let (Some(wal), Some(group)) = (self.groups.wal(), self.group()) else { return Ok(()) };
-        let memory = Memory { cluster, member: group.member(), node: self.hello().node, plan: None };
+        let (node, promised_millis) = (self.hello().node, self.site.promised_millis());
+        let memory = Memory { cluster, member: group.member(), node, promised_millis, plan: None };
         wal.note(&Note::Life(memory).encode()).await.map_err(|error| error.to_string())
     }
 
@@ -350,26 +403,32 @@ impl NodeIdentity {
     }
 
     async fn start(&self, member: MemberId) -> Result<(), String> {
-        let incarnation = self.life.borrow().incarnation;
-        let me = Member { node: self.site.me, addr: self.site.bus };
-        let timing = self.site.timing;
+        let Life { incarnation, phase, .. } = *self.life.borrow();
+        let (Phase::Preparing(cluster) | Phase::Member(cluster)) = phase else {
+            return Err("this node has begun anew meanwhile".into());
+        };
         let options = GroupOptions {
+            cluster: cluster.0,
             group: GroupId::META,
             member,
-            me,
-            timing,
+            me: Member { node: self.site.me, addr: self.site.bus },
+            timing: self.site.timing,
             log_bytes: self.site.log_bytes,
             snapshots: self.site.snapshots.clone(),
         };
-        let machine = MetaMachine::new(self.publisher.clone());
-        let started = {
+        let started = loop {
             // If the life ended meanwhile, nobody would stop this member, and no later life could start its own.
-            let _turn = self.ending.lock().await;
+            let turn = self.ending.lock().await;
             if self.life.borrow().incarnation != incarnation {
                 return Err("this node has begun anew meanwhile".into());
             }
-            let started = self.groups.start(options, Box::new(machine)).await;
-            started.map(|group| self.life.send_modify(|life| life.group = Some(group)))
+            let machine = MetaMachine::new(self.publisher.clone());
+            match self.groups.start(options.clone(), Box::new(machine)).await {
+                Err(GroupError::Unavailable(why)) => self.wait_for(Some(&why)),
+                started => break started.map(|group| self.life.send_modify(|life| life.group = Some(group))),
+            }
+            drop(turn);
+            sleep(SHORTAGE_PAUSE).await;
         };
         match started {
             Ok(()) => Ok(()),
@@ -387,7 +446,8 @@ impl NodeIdentity {
                 }
             }
             Err(error) => {
-                self.give_up(incarnation).await;
+                let was_here = self.life.borrow().resumed.is_some();
+                self.end(incarnation, was_here).await;
                 Err(format!("its member of the metadata group cannot start: {error}"))
             }
         }
@@ -409,16 +469,31 @@ impl NodeIdentity {
     }
 
     /// Waits until nothing is left of this life on the disk: its members must never come back under their ids.
-    /// On a disk that has failed it waits for ever, and the next process goes on with this life.
-    pub async fn forget(&self) {
+    /// On a disk that has failed it waits for ever, and the next process goes on with this life. Files that are to be `kept` are set
+    /// aside.
+    pub async fn forget(&self, kept: bool) {
         let Some(wal) = self.groups.wal() else { return };
-        while let Err(error) = wal.clear().await {
+        while let Err(error) = self.clear(&wal, kept).await {
+            if !wal.has_failed() {
+                self.wait_for(Some(&format!("it cannot clear its dir: {error}")));
+                sleep(SHORTAGE_PAUSE).await;
+                continue;
+            }
             let why = format!(
                 "the disk below dir has failed this node ({error}), and it stays out of the cluster: see to the disk, \
                  then start the node again"
             );
             self.stand_still(&why).await;
         }
+    }
+
+    /// Blocks for some calls to the disk: no member that could mind has a future.
+    async fn clear(&self, wal: &Wal, kept: bool) -> io::Result<()> {
+        if kept && !wal.has_failed() {
+            set_aside(&*wal.disk())?;
+        }
+        wal.clear().await?;
+        self.site.snapshots.iter().try_for_each(|disk| Groups::clear_snapshots(&**disk, kept))
     }
 
     /// If all that were summoned had to be started again now, they would form another cluster by their seeds.
@@ -439,6 +514,11 @@ impl NodeIdentity {
 
     /// Ends this life and begins the next, empty one; nothing, if it is over already (several may find a reason at once).
     pub async fn give_up(&self, incarnation: u64) {
+        self.end(incarnation, false).await;
+    }
+
+    /// The same. Its files are `kept` where nobody has said that others have what they hold.
+    pub async fn end(&self, incarnation: u64, kept: bool) {
         let _turn = self.ending.lock().await;
         if self.life.borrow().incarnation != incarnation {
             return;
@@ -447,7 +527,7 @@ impl NodeIdentity {
             group.shutdown().await;
         }
         self.publisher.send_replace(Arc::default());
-        self.forget().await;
+        self.forget(kept).await;
         self.note_summons().await;
         self.life.send_replace(Life::new(&self.rng));
     }

@@ -11,7 +11,7 @@ use futures::future::{BoxFuture, join_all};
 use slotcast_net::bus::call::Peer;
 use slotcast_raft::group::Group;
 use slotcast_topology::Topology;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::meta::bootstrap::{Decision, Seed, decide, plan};
 use crate::meta::gathering::gather;
@@ -36,8 +36,10 @@ const MOST_ASKED: usize = 16;
 /// Passes within a second after a leader died, unless there is no quorum.
 const NO_LEADER: &str = "the cluster there is has no leader now";
 /// For the operator, when it does not pass: the one state that does not heal by itself.
-const NO_QUORUM: &str = "; if most of its nodes have lost their logs at once, it cannot come back: \
-    remove dir on the nodes that still belong to it as well, and all begin anew, empty";
+const NO_QUORUM: &str = "; if most of its nodes have lost their logs, CLUSTER RECOVER FORCE, said to one that is left, \
+    goes on with what that has";
+/// A node forms no cluster before it has listened for so long: one that misses it calls as soon as its bus has connected anew.
+const LISTEN: Duration = Duration::from_millis(600);
 /// Looks at things that no watch tells.
 const GLANCE: Duration = Duration::from_millis(100);
 
@@ -98,6 +100,10 @@ async fn leave_emptiness(identity: &NodeIdentity, founding: &Founding, story: &m
             let me = identity.hello();
             let waits = match seeds.map(|seeds| decide(&me, &seeds)) {
                 Err(why) | Ok(Decision::Wait(why)) => Err(why),
+                Ok(Decision::Form(_)) if Instant::now() < identity.bus.begun() + LISTEN => {
+                    sleep_until(identity.bus.begun() + LISTEN).await;
+                    continue;
+                }
                 Ok(Decision::Form(nodes)) => form(identity, founding, &nodes).await,
                 Ok(Decision::Join(members)) => join(identity, &me, &members).await,
             };
@@ -122,8 +128,10 @@ async fn ask_seeds(identity: &NodeIdentity, founding: &Founding) -> Vec<Seed> {
     if seeds.iter().any(Seed::is_member) {
         return seeds;
     }
-    // All seeds may have left the cluster that this node was in, or moved.
-    let former = ask_members(identity, &identity.gathering.met()).await;
+    // All seeds may have left the cluster that this node was in, or moved; or this node is the only seed, and has lost its dir.
+    let mut others = identity.gathering.met();
+    others.extend(identity.caller().map(|(_, addr)| addr));
+    let former = ask_members(identity, &others).await;
     if former.iter().any(Seed::is_member) { former } else { seeds }
 }
 
@@ -136,6 +144,7 @@ async fn ask_members(identity: &NodeIdentity, members: &BTreeSet<SocketAddr>) ->
 }
 
 async fn form(identity: &NodeIdentity, founding: &Founding, nodes: &[Hello]) -> Result<(), String> {
+    identity.may_form()?;
     let (cluster, draw) = (ClusterId(identity.draw()), identity.draw() as u32);
     let plan = plan(nodes, founding.shards, founding.copies, cluster, draw);
     tracing::info!("all {} seeds are present and empty: forming cluster {cluster}", nodes.len());

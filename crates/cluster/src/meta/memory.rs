@@ -29,6 +29,10 @@ pub struct Memory {
     pub member: MemberId,
     /// Where the node was last, and which incarnation this life is.
     pub node: Node,
+    /// For so long its members may have promised a leader to vote for nobody else: the next process keeps that, whatever it is
+    /// configured with.
+    #[serde(default)]
+    pub promised_millis: u64,
     /// What its cluster is to begin with, until that has come about: this node alone makes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<Box<Plan>>,
@@ -82,7 +86,8 @@ mod tests {
         heritage.apply(1, &Change::Form { nodes: nodes.clone(), meta: meta.clone(), shards: 2, copies: 1 });
         let (cluster, heritage) = (ClusterId(9), Some(Box::new(heritage)));
         let plan = Plan { cluster, nodes, meta, shards: 0, copies: 0, heritage };
-        let memory = Memory { cluster, member: u64::MAX, node, plan: Some(Box::new(plan)) };
+        let memory =
+            Memory { cluster, member: u64::MAX, node, promised_millis: 300, plan: Some(Box::new(plan)) };
         for note in [Note::Life(memory), Note::Summons([([127, 0, 0, 1], 17001).into()].into())] {
             assert_eq!(Note::recall(&note.encode()), Ok(note));
         }

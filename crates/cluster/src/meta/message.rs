@@ -15,6 +15,7 @@ use slotcast_topology::alone::Survivor;
 use slotcast_topology::change::Change;
 use slotcast_topology::gathering::Acquaintance;
 use slotcast_topology::origin::Origin;
+use slotcast_topology::revival::Copies;
 use slotcast_topology::{Node, Shard, Topology};
 
 /// The bus service of this room.
@@ -156,6 +157,10 @@ pub enum Request {
     Yield(ClusterId),
     /// Your cluster goes on as this one. Answered by [`Answer::Prepared`].
     Follow(Call),
+    /// This cluster misses a node that may be where you are, and the caller is at this address. Answered by [`Answer::Hello`].
+    Beckon(ClusterId, SocketAddr),
+    /// Which of your copies have no leader? Answered by [`Answer::Copies`].
+    Copies,
 }
 
 /// A node's answer.
@@ -180,6 +185,8 @@ pub enum Answer {
     Applied,
     /// I don't do the same, and these are my copies.
     Yields(BTreeMap<GroupId, Survivor>),
+    /// These.
+    Copies(Copies),
     /// Ask the leader: this one, as far as I know.
     NotLeader(Option<Member>),
     /// Not now.

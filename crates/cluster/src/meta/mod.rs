@@ -17,4 +17,5 @@ mod machine;
 pub(crate) mod memory;
 pub mod message;
 pub(crate) mod proposer;
+pub(crate) mod revival;
 pub(crate) mod service;

@@ -83,6 +83,11 @@ impl Desk {
                 Ok(copies) => Answer::Yields(copies),
                 Err(why) => Answer::Refused(why),
             },
+            Request::Beckon(cluster, addr) => {
+                self.identity.note_caller(cluster, addr);
+                Answer::Hello(self.identity.hello())
+            }
+            Request::Copies => Answer::Copies(self.identity.copies()),
             Request::Follow(call) => follow(&self.identity, call).await,
             Request::Propose(change) if !change.may_be_asked_by(from) => foreign(from),
             Request::Propose(change) => match self.identity.leading_group() {

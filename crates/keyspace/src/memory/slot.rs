@@ -110,6 +110,11 @@ impl Slot {
         self.table.iter()
     }
 
+    /// The same, to change anything but their keys.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Record> {
+        self.table.iter_mut()
+    }
+
     /// The same for who reads them all: the next ones are fetched meanwhile.
     pub fn iter_fetching(&self) -> impl Iterator<Item = &Record> {
         let mut ahead = self.table.iter();

@@ -62,4 +62,7 @@ pub trait Collection: Debug + Send + Sync {
 
     /// Removes elements past their deadline, at most so many. Deterministic: a log entry says when.
     fn drop_lapsed(&mut self, _now: Millis, _most: usize) {}
+
+    /// Moves every time that it holds: the log's time is shifted.
+    fn shift_times(&mut self, _shifted: &dyn Fn(Millis) -> Millis) {}
 }

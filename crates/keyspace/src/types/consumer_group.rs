@@ -66,6 +66,12 @@ impl Group {
         Self { last, read, ..Self::default() }
     }
 
+    /// Moves the times of deliveries and consumers, so that their idle times stay.
+    pub(crate) fn shift_times(&mut self, shifted: &dyn Fn(Millis) -> Millis) {
+        self.pending.values_mut().for_each(|pending| pending.delivered = shifted(pending.delivered));
+        self.consumers.values_mut().for_each(|consumer| consumer.seen = shifted(consumer.seen));
+    }
+
     /// Bytes on the heap.
     pub fn memory(&self) -> usize {
         let consumers = self.consumers.len() * CONSUMER_COST + self.names;

@@ -229,6 +229,14 @@ impl Collection for Hash {
         }
     }
 
+    fn shift_times(&mut self, shifted: &dyn Fn(Millis) -> Millis) {
+        let Hash::Dated(dated) = self else { return };
+        let before = std::mem::take(&mut dated.deadlines);
+        for (field, deadline) in before.range(0..before.len()) {
+            dated.deadlines.set(field, shifted(deadline as Millis).min(MAX_DEADLINE) as f64);
+        }
+    }
+
     fn drop_lapsed(&mut self, now: Millis, most: usize) {
         let Hash::Dated(dated) = self else { return };
         let count = dated.lapsed(now).min(most);

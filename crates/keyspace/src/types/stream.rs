@@ -16,6 +16,7 @@ use slotcast_base::codec::{
     Malformed, put_short, put_short_bytes, read_short, read_short_bytes, short_len, take,
 };
 use slotcast_base::id::StreamId;
+use slotcast_base::time::Millis;
 
 use crate::types::collection::Collection;
 use crate::types::consumer_group::Group;
@@ -429,6 +430,11 @@ fn read_id(from: &mut &[u8]) -> Result<StreamId, Malformed> {
 }
 
 impl Collection for Stream {
+    /// Ids stay: they never go back.
+    fn shift_times(&mut self, shifted: &dyn Fn(Millis) -> Millis) {
+        self.0.groups.values_mut().for_each(|group| group.shift_times(shifted));
+    }
+
     fn type_name(&self) -> &'static str {
         "stream"
     }

@@ -48,6 +48,8 @@ impl Peer {
 pub enum BusError {
     /// The peer has certainly not seen the call: no connection, a wrong node there, a full queue.
     NotDelivered(String),
+    /// The peer has no such service.
+    NotServed,
     /// The peer may have seen it: the connection broke, or no answer came in time.
     Unknown(String),
 }
@@ -56,6 +58,7 @@ impl fmt::Display for BusError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BusError::NotDelivered(why) => write!(f, "not delivered: {why}"),
+            BusError::NotServed => f.write_str("not delivered: that node does not serve this call"),
             BusError::Unknown(why) => write!(f, "no answer: {why}"),
         }
     }

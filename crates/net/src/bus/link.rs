@@ -30,8 +30,11 @@ const QUEUE_CALLS: usize = 4096;
 const QUEUE_BYTES: [usize; 3] = [8 << 20, 128 << 20, 64 << 20];
 /// Calls awaiting their answer on one connection; more are refused.
 const MAX_PENDING: usize = 8192;
-/// Time to connect and to know each other.
+/// Time to connect, which is one round trip: no node may be farther away. It is short because the system repeats a lost attempt
+/// only after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
+/// The same with the time to know each other: two more round trips, and one for TLS.
+const GREETING_TIMEOUT: Duration = Duration::from_millis(1600);
 /// Between attempts to connect: the first pause, doubled up to the last.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 /// A broken connection may come back this long before its peer is called unreachable.
@@ -204,7 +207,7 @@ impl Keeper {
 
     /// Connects to a node that belongs to this one's cluster. If the last connection broke a moment ago, the peer counts as reachable for [`GRACE`].
     async fn connect(&self, broke_at: Option<Instant>) -> io::Result<(Reader, Writer, NodeId)> {
-        let attempt = timeout(CONNECT_TIMEOUT, self.greet());
+        let attempt = timeout(GREETING_TIMEOUT, self.greet());
         tokio::pin!(attempt);
         if let Some(broke_at) = broke_at {
             tokio::select! {
@@ -219,7 +222,7 @@ impl Keeper {
     async fn greet(&self) -> io::Result<(Reader, Writer, NodeId)> {
         let Outgoing { transport, credentials, room, complaints, .. } = &*self.outgoing;
         let peer = self.sight.addr;
-        let mut halves = transport.connect(peer).await?;
+        let mut halves = timeout(CONNECT_TIMEOUT, transport.connect(peer)).await??;
         let proven = credentials.introduce(&mut halves, self.sight.lane).await.map_err(|refusal| {
             if let Some(others) = complaints.note(&refusal) {
                 tracing::warn!(%peer, others, "no connection to a node: {refusal}");
@@ -345,7 +348,6 @@ fn deliver(frame: Frame, pending: &Pending) {
     if let Frame::Answer { id, served, body } = frame
         && let Some(answer) = pending.lock().remove(&id)
     {
-        let not_served = || BusError::NotDelivered("that node does not serve this call".into());
-        let _ = answer.send(if served { Ok(body) } else { Err(not_served()) });
+        let _ = answer.send(if served { Ok(body) } else { Err(BusError::NotServed) });
     }
 }

@@ -164,6 +164,12 @@ impl Bus {
         self.0.outgoing.reach.find(node)
     }
 
+    /// All other nodes that answer.
+    pub fn answering(&self) -> Vec<Peer> {
+        let others = self.0.outgoing.reach.answering().into_iter().filter(|(node, _)| *node != self.me());
+        others.map(|(node, addr)| Peer { node: Some(node), addr }).collect()
+    }
+
     /// How often `node` was connected to. When it changes, what answers may be another process than before, though
     /// [`Bus::is_reachable`] has said all the time that something does.
     pub fn connections(&self, node: NodeId) -> u64 {
@@ -298,7 +304,7 @@ mod tests {
         let (_server, client) = (node(&network, 1).await, node(&network, 2).await);
         assert!(matches!(echo(&client, peer(3)).await, Err(BusError::NotDelivered(_))), "nobody there");
         let nobody_serves = client.call(peer(1), Lane::Control, 99, Bytes::new(), SECOND).await;
-        assert!(matches!(nobody_serves, Err(BusError::NotDelivered(_))));
+        assert!(matches!(nobody_serves, Err(BusError::NotServed)));
         let wrong = Peer { node: Some(id(9)), addr: addr(1) };
         let refused = echo(&client, wrong).await.unwrap_err();
         assert!(matches!(&refused, BusError::NotDelivered(why) if why.contains("not 09090909")), "{refused}");

@@ -4,7 +4,7 @@
 //! answers at several (a name and an address, say), it is called at the first of them until it does not answer there any
 //! more; a second process under its id can thus not take its calls away.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -99,6 +99,16 @@ impl Reach {
             Some(found) => Err(found.since.elapsed()),
             None => Err(self.begun.elapsed()),
         }
+    }
+
+    /// All that answer, and where; by id.
+    pub fn answering(&self) -> BTreeMap<NodeId, SocketAddr> {
+        let nodes = self.nodes.lock();
+        nodes
+            .iter()
+            .filter(|(_, found)| !found.answers_at.is_empty())
+            .map(|(id, found)| (*id, found.addr))
+            .collect()
     }
 
     /// Where `node` is, or was last; `None`: it has never answered.

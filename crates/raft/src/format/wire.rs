@@ -2,7 +2,10 @@
 //!
 //! Every message names the group and the *member* it is for: one incarnation of a node must not get what was meant
 //! for an earlier one. Log entries are decoded without copying (their payloads are slices of the frame), nothing a
-//! peer sends panics, and nothing is allocated for a length that is not there.
+//! peer sends panics, and nothing is allocated for a length that is not there. Bytes behind a message are ignored, so that is
+//! where a later version adds to one.
+
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
@@ -10,6 +13,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::log_clock::LogTime;
 
 use crate::format::encoding::{
     Malformed, counted, existing_log_id, log_id, membership, put_log_id, put_membership, put_snapshot_meta,
@@ -17,6 +21,7 @@ use crate::format::encoding::{
 };
 use crate::proposal::Proposal;
 use crate::reads::freshness::{ClockEcho, FreshnessGrant};
+use crate::reads::lease::Promise;
 use crate::runtime::types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// The bus service of all groups.
@@ -48,6 +53,8 @@ pub enum Message {
         request: AppendEntriesRequest<TypeConfig>,
         /// The leader's lease was valid when it was sent.
         under_lease: Option<FreshnessGrant>,
+        /// What the log's clock said on the leader. Since version 5.
+        time: Option<LogTime>,
     },
     /// Vote for me.
     Vote(VoteRequest<TypeConfig>),
@@ -104,8 +111,8 @@ impl Message {
 /// An answer.
 #[derive(Debug)]
 pub enum Answer {
-    /// To an append, and when it was given.
-    Append(AppendEntriesResponse<TypeConfig>, ClockEcho),
+    /// To an append, when it was given, and (since version 5) what it promises.
+    Append(AppendEntriesResponse<TypeConfig>, ClockEcho, Option<Promise>),
     /// To a vote or pre-vote.
     Vote(VoteResponse<TypeConfig>),
     /// The snapshot is installed, or this vote is higher.
@@ -138,7 +145,7 @@ pub fn encode(to: Address, message: &Message) -> Bytes {
         out.put_u64(to.member);
     };
     match message {
-        Message::Append { request, under_lease } => {
+        Message::Append { request, under_lease, time } => {
             head(APPEND);
             out.put_u8(u8::from(under_lease.is_some()));
             if let Some(FreshnessGrant { echo, reached }) = under_lease {
@@ -146,6 +153,7 @@ pub fn encode(to: Address, message: &Message) -> Bytes {
                 out.put_u64(*reached);
             }
             put_append(&mut out, request);
+            time.iter().for_each(|time| out.put_u64(time.0));
         }
         Message::Vote(request) => {
             head(VOTE);
@@ -213,7 +221,8 @@ pub fn decode(mut input: Bytes) -> Result<(Address, Message), Malformed> {
                 0 => None,
                 _ => Some(FreshnessGrant { echo: echo(&mut input)?, reached: input.try_get_u64()? }),
             };
-            Message::Append { request: append(&mut input)?, under_lease }
+            let request = append(&mut input)?;
+            Message::Append { request, under_lease, time: input.try_get_u64().ok().map(LogTime) }
         }
         VOTE => Message::Vote(vote_request(&mut input)?),
         PRE_VOTE => Message::PreVote(vote_request(&mut input)?),
@@ -246,11 +255,15 @@ pub fn decode(mut input: Bytes) -> Result<(Address, Message), Malformed> {
 
 /// An answer as bytes.
 pub fn encode_answer(answer: &Answer) -> Bytes {
-    let mut out = BytesMut::with_capacity(48);
+    let mut out = BytesMut::with_capacity(64);
     match answer {
-        Answer::Append(response, echo) => {
+        Answer::Append(response, echo, promise) => {
             put_appended(&mut out, response);
             put_echo(&mut out, *echo);
+            if let Some(Promise { length, clock }) = promise {
+                out.put_u64(length.as_millis() as u64);
+                out.put_u64(*clock);
+            }
         }
         Answer::Vote(response) => {
             out.put_u8(4);
@@ -303,6 +316,10 @@ fn echo(input: &mut Bytes) -> Result<ClockEcho, Malformed> {
     Ok(ClockEcho { life: input.try_get_u64()?, at: input.try_get_u64()? })
 }
 
+fn promise(input: &mut Bytes) -> Result<Promise, Malformed> {
+    Ok(Promise { length: Duration::from_millis(input.try_get_u64()?), clock: input.try_get_u64()? })
+}
+
 /// An answer out of bytes.
 pub fn decode_answer(mut input: Bytes) -> Result<Answer, Malformed> {
     Ok(match input.try_get_u8()? {
@@ -313,7 +330,7 @@ pub fn decode_answer(mut input: Bytes) -> Result<Answer, Malformed> {
                 2 => AppendEntriesResponse::Conflict,
                 _ => AppendEntriesResponse::HigherVote(vote(&mut input)?),
             };
-            Answer::Append(response, echo(&mut input)?)
+            Answer::Append(response, echo(&mut input)?, promise(&mut input).ok())
         }
         4 => {
             let (vote, granted) = (vote(&mut input)?, input.try_get_u8()? != 0);
@@ -452,6 +469,7 @@ mod tests {
                     leader_commit: None,
                 },
                 under_lease: Some(FreshnessGrant { echo: ECHO, reached: 9 }),
+                time: Some(LogTime(77)),
             },
             Message::Vote(vote_request.clone()),
             Message::PreVote(vote_request),
@@ -472,10 +490,14 @@ mod tests {
     fn answers_come_back_as_they_were() {
         let vote = Vote::new(5, 2);
         let answers = [
-            Answer::Append(AppendEntriesResponse::Success, ECHO),
-            Answer::Append(AppendEntriesResponse::PartialSuccess(Some(id(1, 2))), ECHO),
-            Answer::Append(AppendEntriesResponse::Conflict, ECHO),
-            Answer::Append(AppendEntriesResponse::HigherVote(vote), ECHO),
+            Answer::Append(
+                AppendEntriesResponse::Success,
+                ECHO,
+                Some(Promise { length: Duration::from_secs(4), clock: 77 }),
+            ),
+            Answer::Append(AppendEntriesResponse::PartialSuccess(Some(id(1, 2))), ECHO, None),
+            Answer::Append(AppendEntriesResponse::Conflict, ECHO, None),
+            Answer::Append(AppendEntriesResponse::HigherVote(vote), ECHO, None),
             Answer::Vote(VoteResponse::new(vote, None, true)),
             Answer::Installed(vote),
             Answer::Accepted,
@@ -498,7 +520,7 @@ mod tests {
         let vote = Vote::new_committed(5, 2);
         let request =
             AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: Some(id(4, 4)) };
-        let bytes = encode(TO, &Message::Append { request, under_lease: None });
+        let bytes = encode(TO, &Message::Append { request, under_lease: None, time: None });
         for length in 0..bytes.len() {
             assert!(decode(bytes.slice(..length)).is_err(), "cut at {length}");
         }
@@ -516,7 +538,7 @@ mod tests {
             let request = AppendEntriesRequest {
                 vote: Vote::new_committed(1, 1), prev_log_id: None, entries: vec![], leader_commit: None,
             };
-            let mut bytes = encode(TO, &Message::Append { request, under_lease: None }).to_vec();
+            let mut bytes = encode(TO, &Message::Append { request, under_lease: None, time: None }).to_vec();
             let at = bytes.len() - 4;
             bytes[at..].copy_from_slice(&count.to_be_bytes());
             bytes.extend_from_slice(&rest);

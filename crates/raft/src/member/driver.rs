@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::member::inside::Inside;
 use crate::member::succession::{Link, Succession};
-use crate::reads::lease::lease_length;
 use crate::recovery::doubt::NOBODY;
 use crate::runtime::draw;
 use crate::runtime::types::TypeConfig;
@@ -36,6 +35,10 @@ const REST: Duration = Duration::from_millis(300);
 /// While a snapshot is being sent the log after its cut stays in memory up to this many times `GroupOptions::log_bytes`, if there
 /// are no files.
 const SENDING_FACTOR: usize = 4;
+
+/// Why a member stops whose leader does not continue what it has committed.
+const DIFFERS: &str = "the others have gone on without writes that this node's copy had committed: those are lost. Most copies \
+                       lost power at once, or a dir was put back from an earlier time";
 
 type Metrics = RaftMetrics<TypeConfig>;
 
@@ -82,7 +85,7 @@ pub async fn drive(inside: Arc<Inside>) {
             }
             driver.observe(&metrics, looks, now);
             if driver.inside.descent.is_over() {
-                driver.fail("the others have gone on without the last of what this node's copy had".into());
+                driver.fail(DIFFERS.into());
                 break;
             }
             let lacking = if looks { driver.lacking(&metrics, now) } else { Lacking::default() };
@@ -92,6 +95,7 @@ pub async fn drive(inside: Arc<Inside>) {
             look = look.min(driver.inside.outside.bus.tick(driver.progress()));
             continue;
         }
+        driver.inside.heed_witnesses();
         driver.inside.inbox.forget_stale(now);
         driver.set_floor(purge.as_ref());
         if let Some(purge) = purge {
@@ -231,7 +235,7 @@ impl Driver {
         let state = inside.state.borrow();
         let link = |node| Link { node, connections: bus.connections(node), answers: bus.is_reachable(node) };
         self.succession.look(state.leader.map(|(_, node)| link(node)), now);
-        if inside.doubt.lock().is_some() {
+        if inside.outside.eligibility.doubt.lock().is_some() {
             return None;
         }
         let lease = inside.options.timing.election_max;
@@ -252,9 +256,8 @@ impl Driver {
     }
 
     fn extend_lease(&self, metrics: &Metrics, ready: bool, now: Instant) {
-        let length = lease_length(self.inside.options.timing.election_max);
-        let until = self.inside.backed_at(metrics, now).filter(|_| ready).map(|since| since + length);
-        self.inside.set_lease(metrics.current_term, until);
+        let backing = ready.then(|| self.inside.backing(metrics, now)).flatten();
+        self.inside.set_lease(metrics.current_term, backing);
     }
 
     fn state(&self, metrics: &Metrics, ready: bool) -> GroupState {

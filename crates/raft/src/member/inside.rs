@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, RaftMetrics, ServerState};
 use parking_lot::{Mutex, RwLock};
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::suspend::was_suspended;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
@@ -18,11 +19,11 @@ use tokio::time::Instant;
 use crate::format::wire::{self, Answer, Message};
 use crate::machine::{Cut, CutLost, TooNew};
 use crate::member::queue::Queue;
-use crate::reads::lease::Lease;
-use crate::recovery::doubt::{Doubt, asks_for_end};
+use crate::reads::lease::{Backing, Lease};
+use crate::recovery::doubt::asks_for_end;
 use crate::recovery::era::Descent;
 use crate::rpc::client::Outside;
-use crate::rpc::inbox::Inbox;
+use crate::rpc::inbox::{Inbox, Receiver};
 use crate::runtime::types::{SnapshotMeta, TypeConfig};
 use crate::state::{GroupError, GroupOptions, GroupState};
 use crate::storage::kept::Kept;
@@ -52,14 +53,14 @@ pub struct Inside {
     /// The term in which the lease must not be extended any more: its leadership is being handed over, or (the
     /// last term there is) the member stops. Locked while the lease is changed.
     pub lease_ends: Mutex<Option<u64>>,
+    /// Held while the leadership is handed over. The last term in which the followers were told to let go of their promises.
+    pub transfer: tokio::sync::Mutex<Option<u64>>,
     pub queue: Mutex<Queue>,
     /// Wakes the driver.
     pub wake: Notify,
     pub stopped: AtomicBool,
     /// Whether nothing has come since the driver looked last.
     pub rests: AtomicBool,
-    /// Whether its log may lack its end.
-    pub doubt: Mutex<Option<Doubt>>,
     pub descent: Descent,
     /// What its machine has not understood, if that is why it has stopped.
     pub outdated: Arc<OnceLock<TooNew>>,
@@ -102,6 +103,9 @@ impl Inside {
             false if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {
                 Answer::Refused("it is not known yet whether this leader has what is committed here".into())
             }
+            false if self.differs_from(&message) => {
+                Answer::Refused("this leader lacks what is committed here: this member stops".into())
+            }
             false
                 if let Message::Vote(request) | Message::PreVote(request) = &message
                     && asks_for_end(request) =>
@@ -127,9 +131,14 @@ impl Inside {
             },
             // Without tokio's budget: a message must reach openraft's queue at the first poll, so that those of
             // one stream keep their order.
-            false => tokio::task::unconstrained(self.inbox.answer(&self.raft, message)).await,
+            false => tokio::task::unconstrained(self.inbox.answer(self.receiver(), message)).await,
         };
         wire::encode_answer(&answer)
+    }
+
+    /// What its inbox hands messages to.
+    pub fn receiver(&self) -> Receiver<'_> {
+        Receiver { raft: &self.raft, log: &self.log, outside: &self.outside }
     }
 
     /// Something comes: the driver shall look often.
@@ -189,10 +198,15 @@ impl Inside {
         Box::new(cut.map(move |chunk| if kept.is_follower_waiting() { Err(GAVE_WAY) } else { chunk }))
     }
 
-    /// The last moment as of which a majority is known to have stood behind this member, if it leads.
-    pub fn backed_at(&self, metrics: &RaftMetrics<TypeConfig>, now: Instant) -> Option<Instant> {
+    /// How a majority is known to stand behind this member, if it leads. The log's clock hears what their clocks say, so nothing
+    /// is read or stamped under a lease before it has.
+    pub fn backing(&self, metrics: &RaftMetrics<TypeConfig>, now: Instant) -> Option<Backing> {
         let quorums = metrics.membership_config.membership().get_joint_config();
-        self.outside.answered.lock().as_of(metrics.current_term, self.options.member, quorums, now)
+        let own = (self.options.member, self.outside.backing(now, None));
+        let backing = self.outside.answered.lock().majority(metrics.current_term, own, quorums)?;
+        let backing = Some(backing).filter(|backing| !was_suspended(backing.since, now))?;
+        self.outside.clock.iter().for_each(|clock| clock.agree(backing.clocks));
+        Some(backing)
     }
 
     /// Ends the lease, for good in `term` (and, if that is the last term there is, in all).
@@ -207,11 +221,11 @@ impl Inside {
         self.lease_ends.lock().take_if(|ends| *ends == term);
     }
 
-    /// Lets the lease of `term` end at `until`, or now (`None`).
-    pub fn set_lease(&self, term: u64, until: Option<Instant>) {
+    /// Lets the lease of `term` last as long as its backing, or end now (`None`).
+    pub fn set_lease(&self, term: u64, backing: Option<Backing>) {
         let ends = self.lease_ends.lock();
-        match until {
-            Some(until) if ends.is_none_or(|ends| ends < term) => self.lease.extend(until),
+        match backing {
+            Some(backing) if ends.is_none_or(|ends| ends < term) => self.lease.extend(backing),
             _ => self.lease.revoke(),
         }
     }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use slotcast_base::suspend::was_suspended;
 use tokio::time::Instant;
 
 /// Knows nothing of openraft, and of time only what it is told.
@@ -103,15 +104,16 @@ impl Freshness {
         self.start + Duration::from_micros(self.led_at.load(Ordering::Acquire).saturating_sub(1))
     }
 
-    /// When the state was as new as the leader's; none: never.
-    pub fn as_of(&self) -> Option<Instant> {
+    /// When the state was as new as the leader's; none: never, or the machine was suspended since.
+    pub fn as_of(&self, now: Instant) -> Option<Instant> {
         let as_of = self.as_of.load(Ordering::Acquire);
-        (as_of > 0).then(|| self.start + Duration::from_micros(as_of - 1))
+        let as_of = (as_of > 0).then(|| self.start + Duration::from_micros(as_of - 1));
+        as_of.filter(|as_of| !was_suspended(*as_of, now))
     }
 
     /// Whether the state is at most so much older than the leader's.
     pub fn is_within(&self, limit: Duration, now: Instant) -> bool {
-        self.as_of().is_some_and(|as_of| now.saturating_duration_since(as_of) <= limit)
+        self.as_of(now).is_some_and(|as_of| now.saturating_duration_since(as_of) <= limit)
     }
 
     fn extend(&self, at: u64) {
@@ -137,7 +139,7 @@ mod tests {
         assert!(within(&freshness, 110));
         assert!(!within(&freshness, 111));
         told(9, 7, 50);
-        assert_eq!((freshness.led_at(), freshness.as_of()), (at(50), Some(at(10))));
+        assert_eq!((freshness.led_at(), freshness.as_of(start)), (at(50), Some(at(10))));
         told(12, 8, 100);
         assert!(!within(&freshness, 120), "what was reached then is not applied yet");
         told(13, 10, 120);

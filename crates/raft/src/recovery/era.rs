@@ -5,7 +5,10 @@
 //! what a member has committed that was away meanwhile. openraft would never notice: it takes for the same whatever is
 //! at an index that is committed here. So a member hears such a leader only when that has said that it holds the last
 //! entry committed here; if it does not, this member is over, and a new one takes its place.
+//!
+//! A disk that was put back to an earlier time can make such a leader within an era. That shows in what it sends ([`contradicts`]).
 
+use std::cmp;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::runtime::types::LogId;
@@ -26,6 +29,15 @@ pub fn next_era(term: u64) -> u64 {
 /// An entry's term.
 pub fn term_of(id: &LogId) -> u64 {
     id.committed_leader_id().term
+}
+
+/// Whether a log that has this entry cannot have the one that is `committed` here. Terms never go down along a log.
+pub fn contradicts(theirs: &LogId, committed: &LogId) -> bool {
+    match theirs.index.cmp(&committed.index) {
+        cmp::Ordering::Less => term_of(theirs) > term_of(committed),
+        cmp::Ordering::Equal => theirs != committed,
+        cmp::Ordering::Greater => term_of(theirs) < term_of(committed),
+    }
 }
 
 /// Whose log is known to go on from what is committed here.

@@ -54,8 +54,8 @@ impl Group {
         Lack { last, entries, age }
     }
 
-    /// Writes the heir's beginning to the disk. This member goes on as if nothing had happened.
-    pub async fn bequeath(&self, heir: MemberId) -> Result<(), GroupError> {
+    /// Writes the beginning of an heir in this `cluster` to the disk. This member goes on as if nothing had happened.
+    pub async fn bequeath(&self, cluster: u64, heir: MemberId) -> Result<(), GroupError> {
         let options = &self.0.options;
         let Some(disk) = options.snapshots.clone() else {
             return Err(GroupError::Refused("this node keeps nothing on disk (durability memory)".into()));
@@ -72,7 +72,7 @@ impl Group {
         let alone = Membership::new(vec![BTreeSet::from([heir])], members);
         let alone = alone.map_err(|error| GroupError::Refused(error.to_string()))?;
         meta.last_membership = StoredMembership::new(meta.last_log_id, alone);
-        let written = SnapshotDir::new(disk, options.group, heir).found(&meta, cut, rest).await;
+        let written = SnapshotDir::new(disk, cluster, options.group, heir).found(&meta, cut, rest).await;
         written.map_err(|error| GroupError::Unavailable(error.to_string()))
     }
 }

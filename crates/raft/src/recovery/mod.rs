@@ -5,3 +5,5 @@ pub(crate) mod era;
 pub mod heir;
 pub(crate) mod recovering;
 pub(crate) mod restore;
+pub mod salvage;
+pub(crate) mod witness;

@@ -17,15 +17,15 @@ use tokio::time::{Instant, sleep};
 use crate::format::wire::{Answer, Message};
 use crate::member::inside::Inside;
 use crate::recovery::doubt::{Doubt, Finding, Round, question};
-use crate::recovery::era::{era_of, term_of};
+use crate::recovery::era::{contradicts, era_of, term_of};
 use crate::rpc::client::Client;
-use crate::runtime::types::{Membership, TypeConfig, Vote};
+use crate::runtime::types::{LogId, Membership, TypeConfig, Vote};
 use crate::state::Member;
 
 /// Between two looks at the log, and two rounds of questions.
 const ROUND: Duration = Duration::from_millis(100);
-/// For one answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
+/// For one answer, also from another region.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(600);
 /// Whoever has a bar and no leader asks for another one after this: nobody there may have a log that reaches it.
 const ANOTHER_BAR: Duration = Duration::from_secs(3);
 /// What is waited for is logged when it changes, and again after this.
@@ -44,6 +44,8 @@ impl Inside {
         }
         match self.log.committed().filter(|id| era_of(term_of(id)) != era_of(term)) {
             None => descent.followed.store(term, Ordering::Release),
+            // One that has been deposed lacks what came after it, and that says nothing against this member.
+            Some(_) if term < self.log.term() => return false,
             Some(_) if !descent.asking.swap(true, Ordering::AcqRel) => {
                 tokio::spawn(self.clone().ask_for_committed(*leader, node));
                 return false;
@@ -51,6 +53,27 @@ impl Inside {
             Some(_) => return false,
         }
         true
+    }
+
+    /// Whether a leader's message shows that it lacks what is committed here; then this member is over. Every request that could
+    /// be acknowledged beyond that entry goes through it, or begins with one that is compared with this log.
+    pub fn differs_from(&self, message: &Message) -> bool {
+        let Some((leader, committed)) = message.leader().zip(self.log.committed()) else { return false };
+        let shows = |theirs: &LogId| contradicts(theirs, &committed);
+        let differs = match message {
+            Message::Append { request, .. } => {
+                let entries = request.entries.iter().map(|entry| &entry.log_id);
+                request.prev_log_id.iter().chain(&request.leader_commit).chain(entries).any(shows)
+            }
+            Message::SnapshotEnd { meta, .. } => meta.last_log_id.iter().any(shows),
+            _ => false,
+        };
+        // A deposed leader may have anything behind what it has committed; openraft tells it so.
+        if differs && leader.leader_id.term >= self.log.term() {
+            self.descent.over.store(true, Ordering::Release);
+            self.wake.notify_one();
+        }
+        self.descent.is_over()
     }
 
     /// Asks a leader of a later era whether it holds the last entry committed here.
@@ -79,8 +102,18 @@ impl Inside {
     }
 
     /// Whether this member may hear a message from `node`. In doubt it first looks for a bar at a candidate (`raft/recovery/doubt`).
-    pub async fn admits(&self, message: &Message, node: NodeId) -> bool {
-        let Some(doubt) = *self.doubt.lock() else { return true };
+    pub async fn admits(self: &Arc<Self>, message: &Message, node: NodeId) -> bool {
+        let eligibility = &self.outside.eligibility;
+        if matches!(message, Message::Vote(_) | Message::PreVote(_) | Message::Transfer(_)) {
+            // One that has joined while this node was away remembers nothing of it.
+            if let Some(peer) = self.peer_on(node)
+                && !eligibility.consult(peer).await
+            {
+                return false;
+            }
+            self.heed_witnesses();
+        }
+        let Some(doubt) = *eligibility.doubt.lock() else { return true };
         if let Message::Vote(request) | Message::PreVote(request) = message
             && !doubt.admits(message)
             && request.last_log_id > self.log.last()
@@ -88,9 +121,32 @@ impl Inside {
                 self.ask(request.vote.leader_id.voted_for, (node, None), &Message::LastChange).await
             && doubt.is_bar(change, self.log.last())
         {
-            self.doubt.lock().iter_mut().for_each(|doubt| doubt.bar = Some(change));
+            eligibility.doubt.lock().iter_mut().for_each(|doubt| doubt.bar = Some(change));
         }
-        self.doubt.lock().is_none_or(|doubt| doubt.admits(message))
+        eligibility.doubt.lock().is_none_or(|doubt| doubt.admits(message))
+    }
+
+    /// A node that has a voter of this group, or that answers.
+    fn peer_on(&self, node: NodeId) -> Option<Peer> {
+        let voter =
+            self.state.borrow().voters.values().find(|voter| voter.node == node).map(|voter| voter.addr);
+        Some(Peer { node: Some(node), addr: voter.or_else(|| self.outside.bus.find(node).ok())? })
+    }
+
+    /// Begins to doubt its log once a witness has said that this node's disk has forgotten something.
+    pub fn heed_witnesses(self: &Arc<Self>) {
+        let eligibility = &self.outside.eligibility;
+        if eligibility.take_accusation() {
+            tracing::warn!(
+                "{}: other nodes have seen this node's disk with more than it has now: was dir put back, or has the disk failed? \
+                 This copy asks the others what it lacks before it votes",
+                self.options.group
+            );
+            self.log.note_doubt(true);
+            if eligibility.doubt.lock().replace(Doubt::new(self.log.term())).is_none() {
+                tokio::spawn(resolve_doubt(self.clone()));
+            }
+        }
     }
 
     /// Asks another member. One that has joined while this one was away has no address in its log: it is asked once the
@@ -114,7 +170,7 @@ impl Inside {
             known.iter().any(|members| members.voter_ids().any(|id| id == me))
         });
         let votes = votes.await.unwrap_or(false);
-        match self.inbox.answer(&self.raft, message).await {
+        match self.inbox.answer(self.receiver(), message).await {
             // What a copy has that is out of the group nobody may ever reach.
             Answer::Vote(response) if !votes => Answer::Vote(VoteResponse { last_log_id: None, ..response }),
             answer => answer,
@@ -128,13 +184,13 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
     let mut said: Option<(BTreeSet<MemberId>, Instant)> = None;
     loop {
         sleep(ROUND).await;
-        let Some(doubt) = *inside.doubt.lock() else { return };
+        let Some(doubt) = *inside.outside.eligibility.doubt.lock() else { return };
         if inside.is_stopped() {
             return;
         }
         if doubt.is_over(inside.log.last()) {
-            inside.log.believe();
-            *inside.doubt.lock() = None;
+            inside.log.note_doubt(false);
+            *inside.outside.eligibility.doubt.lock() = None;
             inside.wake.notify_one();
             return tracing::info!("{}: this node's copy is whole again", inside.options.group);
         }
@@ -155,7 +211,7 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
         match finding {
             Finding::Bar(bar) => {
                 asked = Some(Instant::now());
-                *inside.doubt.lock() = Some(Doubt { bar: Some(bar), ..doubt });
+                *inside.outside.eligibility.doubt.lock() = Some(Doubt { bar: Some(bar), ..doubt });
             }
             Finding::Missing(missing) => {
                 let is_new =
@@ -174,7 +230,7 @@ fn tell(inside: &Inside, membership: &Membership, missing: &BTreeSet<MemberId>) 
     let node = |id: &MemberId| membership.get_node(id).map(|member| member.node.short());
     let nodes: Vec<String> = missing.iter().filter_map(node).collect();
     tracing::info!(
-        "{}: waiting for the copies of {}, which may have writes that others lost with their power; most copies go on \
+        "{}: waiting for the copies of {}, which may have writes that others have lost; most copies go on \
          without them {:?} after the last leader (cluster-wait-for-copies)",
         inside.options.group,
         nodes.join(", "),

@@ -22,6 +22,7 @@ use crate::storage::log_store::{Log, LogStore};
 use crate::storage::snapshot_file::SnapshotError;
 use crate::storage::state_machine::Adapter;
 use crate::wal::Key;
+use crate::wal::disk::is_shortage;
 use crate::wal::log::Wal;
 use crate::wal::record::{Kind, Record};
 use crate::wal::scan::Found;
@@ -51,9 +52,14 @@ pub enum RestoreError {
 }
 
 impl RestoreError {
-    /// Whether the files may be intact, and only could not be read this time.
-    pub fn is_disk_error(&self) -> bool {
-        matches!(self, RestoreError::Unreadable(_) | RestoreError::Snapshot(SnapshotError::Io(..)))
+    /// The error, if the files may be intact and only could not be read this time.
+    pub fn disk_error(&self) -> Option<&io::Error> {
+        match self {
+            RestoreError::Unreadable(error) | RestoreError::Snapshot(SnapshotError::Io(_, error)) => {
+                Some(error)
+            }
+            _ => None,
+        }
     }
 }
 
@@ -80,6 +86,9 @@ impl From<RestoreError> for GroupError {
     fn from(error: RestoreError) -> GroupError {
         match error {
             RestoreError::Outdated(why) => GroupError::Outdated(why),
+            error if error.disk_error().is_some_and(is_shortage) => {
+                GroupError::Unavailable(error.to_string())
+            }
             error => GroupError::Stopped(error.to_string()),
         }
     }

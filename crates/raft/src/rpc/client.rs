@@ -11,13 +11,15 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::log_clock::{LogClock, Offsets};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer, PendingAnswer};
 use tokio::time::{Instant, timeout};
 
 use crate::format::wire::{self, Address, Answer, Message, RAFT_SERVICE};
 use crate::reads::freshness::{ClockEcho, FreshnessGrant};
-use crate::reads::lease::{Answered, Lease};
+use crate::reads::lease::{Answered, Backing, Lease, Promise};
+use crate::recovery::witness::Eligibility;
 use crate::runtime::types::TypeConfig;
 use crate::storage::kept::Kept;
 
@@ -34,6 +36,12 @@ pub struct Outside {
     pub member: MemberId,
     /// This member's lease, if it leads.
     pub lease: Lease,
+    /// For so long it votes for nobody else after it has heard a leader.
+    pub promises: Duration,
+    /// Its machine's, if that has one.
+    pub clock: Option<Arc<LogClock>>,
+    /// Whether it may take part in elections.
+    pub eligibility: Eligibility,
     /// What of this member's appends the others have answered.
     pub answered: Mutex<Answered>,
     /// The last entry that is being applied or was; nothing after it has been acknowledged by this member.
@@ -48,6 +56,24 @@ pub struct Outside {
     pub kept: Arc<Kept>,
     /// Numbers the snapshots sent.
     pub transfers: AtomicU64,
+}
+
+impl Outside {
+    /// What this member says with an answer to an append.
+    pub fn promise(&self) -> Promise {
+        Promise { length: self.promises, clock: self.clock.as_ref().map_or(0, |log| log.clock().machine()) }
+    }
+
+    /// How a member stands behind this one that was asked at `sent`. One that promises nothing is this one, or of an earlier
+    /// version and taken to be like it.
+    pub fn backing(&self, sent: Instant, promise: Option<Promise>) -> Backing {
+        let clocks = match (&self.clock, promise) {
+            (Some(log), Some(promise)) => log.offsets(promise.clock, sent.elapsed().as_millis() as u64 + 1),
+            (Some(log), None) => log.own(),
+            (None, _) => Offsets { least: 0, most: 0 },
+        };
+        Backing::new(sent, promise.map_or(self.promises, |promise| promise.length.min(self.promises)), clocks)
+    }
 }
 
 /// A snapshot sent to a member that will go on with the log after it.
@@ -87,7 +113,8 @@ impl Client {
         let reached = self.outside.reached.load(Ordering::Acquire);
         let leased = self.outside.lease.is_valid(Instant::now());
         let under_lease = echo.filter(|_| leased).map(|echo| FreshnessGrant { echo, reached });
-        Message::Append { request, under_lease }
+        let time = self.outside.clock.as_ref().filter(|_| leased).and_then(|clock| clock.now());
+        Message::Append { request, under_lease, time }
     }
 
     /// The answer to an append of `term` that was sent at `sent`.
@@ -96,10 +123,11 @@ impl Client {
         answer: Answer,
         (term, sent): (u64, Instant),
     ) -> Result<AppendEntriesResponse<TypeConfig>, AnyError> {
-        let Answer::Append(response, echo) = answer else { return Err(unexpected(answer)) };
+        let Answer::Append(response, echo, promise) = answer else { return Err(unexpected(answer)) };
         self.outside.echoes.lock().insert(self.target, echo);
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.outside.answered.lock().note(term, self.target, sent);
+            let backing = self.outside.backing(sent, promise);
+            self.outside.answered.lock().note(term, self.target, backing);
         }
         Ok(response)
     }

@@ -10,13 +10,16 @@ use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use slotcast_base::id::MemberId;
+use slotcast_base::log_clock::LogTime;
 use tokio::time::Instant;
 
 use crate::format::wire::{Answer, Message};
 use crate::machine::{MAX_SNAPSHOT_CHUNK, Staged, Stager};
 use crate::reads::freshness::{Freshness, FreshnessGrant};
+use crate::rpc::client::Outside;
 use crate::runtime::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::storage::kept::Kept;
+use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_file::{Finished, SnapshotError, Unfinished};
 use crate::storage::state_machine::{Adapter, RaftSnapshot, SnapshotBody};
 
@@ -43,6 +46,13 @@ pub struct Inbox {
     kept: Arc<Kept>,
 }
 
+/// The member that a message is for.
+pub struct Receiver<'a> {
+    pub raft: &'a Raft<TypeConfig, Adapter>,
+    pub log: &'a LogStore,
+    pub outside: &'a Outside,
+}
+
 /// Its chunks are taken into a state of its own as they come, and into a file where there are files, so that at no time
 /// there is more of it in memory than that state. A sender waits for each chunk to be answered, so few are waiting.
 struct Incoming {
@@ -67,9 +77,12 @@ impl Inbox {
     }
 
     /// Answers a message.
-    pub async fn answer(&self, raft: &Raft<TypeConfig, Adapter>, message: Message) -> Answer {
+    pub async fn answer(&self, receiver: Receiver<'_>, message: Message) -> Answer {
+        let raft = receiver.raft;
         let answered = match message {
-            Message::Append { request, under_lease } => self.append(raft, request, under_lease).await,
+            Message::Append { request, under_lease, time } => {
+                self.append(receiver, request, under_lease, time).await
+            }
             Message::Vote(request) => raft.vote(request).await.map(Answer::Vote).map_err(stopped),
             Message::PreVote(request) => raft.pre_vote(request).await.map(Answer::Vote).map_err(stopped),
             Message::Flush(_) | Message::LastChange => Err("a question for the log".into()),
@@ -93,21 +106,28 @@ impl Inbox {
     /// Takes entries in, and notes how new they make the state.
     async fn append(
         &self,
-        raft: &Raft<TypeConfig, Adapter>,
+        Receiver { raft, log, outside }: Receiver<'_>,
         request: AppendEntriesRequest<TypeConfig>,
         under_lease: Option<FreshnessGrant>,
+        time: Option<LogTime>,
     ) -> Result<Answer, String> {
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let response = raft.append_entries(request).await.map_err(stopped)?;
-        let taken =
-            matches!(response, AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_));
-        if taken {
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             *self.heard.lock() = Instant::now();
         }
-        if let Some(word) = under_lease.filter(|_| taken) {
-            let applied = raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.index);
-            self.freshness.told(word, applied);
+        if matches!(response, AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) {
+            // With a vote that has overtaken entries on a full disk, openraft takes those for kept too.
+            if last.is_some_and(|last| !log.has_kept(last.index)) {
+                return Err("the entries wait for the disk".into());
+            }
+            if let Some(word) = under_lease {
+                let applied = raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.index);
+                self.freshness.told(word, applied);
+            }
+            outside.clock.iter().zip(time).for_each(|(clock, time)| clock.follow(time));
         }
-        Ok(Answer::Append(response, self.freshness.echo(Instant::now())))
+        Ok(Answer::Append(response, self.freshness.echo(Instant::now()), Some(outside.promise())))
     }
 
     /// When the last message of a leader was taken; its lease ends no later than counted from then.
@@ -296,7 +316,7 @@ mod tests {
         let (mut inbox, _) = inbox();
         let disk = SimulatedDisk::default();
         disk.fail(Some(Failure { at: 1, times: u64::MAX, kind: io::ErrorKind::Other, half: false }));
-        let dir = SnapshotDir::new(disk.mount("snapshots"), GroupId(1), 1);
+        let dir = SnapshotDir::new(disk.mount("snapshots"), 1, GroupId(1), 1);
         inbox.kept = Arc::new(Kept::new(Some(dir), None, Arc::new(Semaphore::new(1))));
         let why = take(&inbox, (1, 1), 0, "a").unwrap_err();
         assert!(why.contains("snapshots"), "{why}");

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::Stream;
 use futures::future::{BoxFuture, Either, select};
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout};
 use crate::format::wire::{Answer, Message};
 use crate::machine::{Cut, pull};
 use crate::rpc::client::{Client, KeptFrom, Outside, RpcResult, understood, unexpected, unreachable};
-use crate::rpc::pipeline::Pipeline;
+use crate::rpc::pipeline::{Pipeline, stream_result};
 use crate::runtime::allow;
 use crate::runtime::types::{LogId, TypeConfig, Vote};
 use crate::state::Member;
@@ -34,8 +34,13 @@ use crate::storage::state_machine::{RaftSnapshot, SnapshotBody};
 
 /// For a vote, which the voter writes to its disk before it answers. Disks that others write to much may take seconds.
 const VOTE: Duration = Duration::from_secs(5);
-/// Snapshot chunks under way to one follower.
-const SNAPSHOT_WINDOW: usize = 4;
+/// For the other small calls. openraft would give a heartbeat one interval, and so never hear a member that is farther away.
+const ANSWER: Duration = Duration::from_secs(1);
+/// While a heartbeat is not answered another follows after so many intervals. openraft sends none meanwhile, and a follower
+/// whose disk holds its answers up would take its leader for dead.
+const REPEAT: u32 = 2;
+/// Snapshot chunks under way to one follower: two megabytes a round trip.
+const SNAPSHOT_WINDOW: usize = 16;
 /// Pause after every other chunk: some 150 MB a second at most. A follower must get them faster than the log grows.
 const CHUNK_PAUSE: Duration = Duration::from_millis(1);
 /// Time to take a snapshot chunk.
@@ -86,14 +91,24 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
-        _option: RPCOption,
+        mut input: S,
+        option: RPCOption,
     ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let stream = Pipeline::new(self, input);
-        Box::pin(std::future::ready(Ok(Box::pin(stream) as BoxStream<'s, _>)))
+        if self.lane == Lane::Bulk {
+            let stream = Pipeline::new(self, input);
+            return Box::pin(std::future::ready(Ok(Box::pin(stream) as BoxStream<'s, _>)));
+        }
+        Box::pin(async move {
+            allow(ANSWER);
+            let answer = match input.next().await {
+                Some(heartbeat) => Some(self.beat(heartbeat, option.hard_ttl() * REPEAT).await),
+                None => None,
+            };
+            Ok(futures::stream::iter(answer).boxed())
+        })
     }
 
     async fn vote(
@@ -101,24 +116,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        allow(VOTE);
-        match self.call(Lane::Control, &Message::Vote(request), VOTE).await {
-            Ok(Answer::Vote(response)) => Ok(response),
-            Ok(answer) => Err(unreachable(unexpected(answer))),
-            Err(error) => Err(unreachable(error)),
-        }
+        self.canvass(Message::Vote(request), VOTE).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        match self.call(Lane::Control, &Message::PreVote(request), option.hard_ttl()).await {
-            Ok(Answer::Vote(response)) => Ok(response),
-            Ok(answer) => Err(unreachable(unexpected(answer))),
-            Err(error) => Err(unreachable(error)),
-        }
+        self.canvass(Message::PreVote(request), ANSWER).await
     }
 
     async fn full_snapshot(
@@ -139,9 +145,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        match self.call(Lane::Control, &Message::Transfer(request), option.hard_ttl()).await {
+        allow(ANSWER);
+        match self.call(Lane::Control, &Message::Transfer(request), ANSWER).await {
             Ok(Answer::Accepted) => Ok(Ok(())),
             Ok(answer) => Err(RPCError::Network(NetworkError::new(&unexpected(answer)))),
             Err(error) => Err(unreachable(error)),
@@ -156,6 +163,39 @@ impl RaftNetworkV2<TypeConfig> for Client {
 }
 
 impl Client {
+    /// Sends a heartbeat, again after each `pause`, until one is answered.
+    async fn beat(
+        &self,
+        heartbeat: AppendEntriesRequest<TypeConfig>,
+        pause: Duration,
+    ) -> RpcResult<StreamAppendResult<TypeConfig>> {
+        let send = async || {
+            let asked = (heartbeat.vote.leader_id.term, Instant::now());
+            let answer = self.call(Lane::Control, &self.append(heartbeat.clone()), ANSWER).await;
+            answer.and_then(|answer| self.appended(answer, asked)).map_err(unreachable)
+        };
+        let mut under_way = FuturesUnordered::new();
+        loop {
+            under_way.push(send());
+            if let Ok(Some(response)) = timeout(pause, under_way.next()).await {
+                return stream_result(response?, heartbeat.prev_log_id, heartbeat.prev_log_id);
+            }
+        }
+    }
+
+    /// Asks for a vote, or whether there would be one.
+    async fn canvass(&self, request: Message, limit: Duration) -> RpcResult<VoteResponse<TypeConfig>> {
+        allow(limit);
+        if !self.outside.eligibility.may_stand_before(self.peer).await {
+            return Err(unreachable(AnyError::error("this member's log may lack its end")));
+        }
+        match self.call(Lane::Control, &request, limit).await {
+            Ok(Answer::Vote(response)) => Ok(response),
+            Ok(answer) => Err(unreachable(unexpected(answer))),
+            Err(error) => Err(unreachable(error)),
+        }
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,

@@ -31,8 +31,9 @@ use crate::runtime::types::{LogId, TypeConfig};
 const WINDOW: usize = 8;
 /// Their bytes; one more request is sent while below.
 const WINDOW_BYTES: usize = 4 << 20;
-/// A follower that leaves an append unanswered for so long is taken for unreachable.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// A follower that leaves an append unanswered for so long is taken for unreachable. A new connection takes two seconds
+/// for its first megabyte to another continent.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// A follower learns of a commit at most so much later than it could, and so do those who read or track keys there.
 /// The timer rounds up to the next millisecond.
 const HOLD: Duration = Duration::from_millis(1);
@@ -124,14 +125,14 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
     fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> RpcResult<()> {
         let prev = request.prev_log_id;
         let next_needed = prev.map_or(0, |id| id.index + 1);
-        if self.client.lane == Lane::Bulk && next_needed < self.client.outside.floor.load(Ordering::Relaxed) {
+        if next_needed < self.client.outside.floor.load(Ordering::Relaxed) {
             return Err(unreachable(AnyError::error(
                 "too far behind for the log kept; it shall get a snapshot",
             )));
         }
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         let (term, at) = (request.vote.leader_id.term, Instant::now());
-        let (answer, bytes) = self.client.submit(self.client.lane, &self.client.append(request));
+        let (answer, bytes) = self.client.submit(Lane::Bulk, &self.client.append(request));
         self.bytes += bytes;
         self.last = last;
         self.sent.push_back(Sent { answer, prev, last, bytes, term, at });
@@ -171,7 +172,8 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
     }
 }
 
-fn stream_result(
+/// An answer as openraft wants it from a stream, to a request that went from behind `prev` up to `last`.
+pub fn stream_result(
     response: AppendEntriesResponse<TypeConfig>,
     prev: Option<LogId>,
     last: Option<LogId>,

@@ -1,10 +1,8 @@
 //! The runtime openraft runs on: tokio, with three differences.
 //!
 //! It can be made to do the same again, for simulations: randomness can be seeded ([`seed`]) and watch channels wake
-//! in order. A sleep far below tokio's
-//! millisecond yields once instead of waiting for the next tick of the timer: openraft's completion forwarder
-//! sleeps one microsecond to gather completions, which on the timer is a thousand. And a call may take longer than openraft
-//! wants to wait for it ([`allow`]).
+//! in order. A sleep far below tokio's millisecond yields once instead of waiting for the next tick of the timer. And a call may
+//! take longer than openraft wants to wait for it ([`allow`]).
 
 pub(crate) mod types;
 mod watch;

@@ -77,7 +77,11 @@ impl Kept {
     /// Makes a whole file the one a restart begins with. The member cannot go on without that, so an error is one of the whole disk.
     pub async fn publish(&self, file: Finished) -> Result<(), SnapshotError> {
         let index = file.index();
-        file.publish().await.inspect_err(|error| self.wal.iter().for_each(|wal| wal.fail(error)))?;
+        let published = file.publish().await;
+        if let Err(error @ SnapshotError::Io(..)) = &published {
+            self.wal.iter().for_each(|wal| wal.fail(error));
+        }
+        published?;
         self.note(index);
         Ok(())
     }
@@ -109,7 +113,6 @@ impl Kept {
     pub fn note(&self, index: u64) {
         let mut newest = self.newest.lock();
         *newest = (*newest).max(Some(index));
-        let bytes = self.dir.as_ref().zip(*newest).map_or(0, |(dir, index)| dir.bytes(index));
-        self.newest_bytes.store(bytes, Ordering::Relaxed);
+        self.newest_bytes.store(self.dir.as_ref().map_or(0, SnapshotDir::bytes), Ordering::Relaxed);
     }
 }

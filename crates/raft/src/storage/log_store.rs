@@ -28,6 +28,7 @@ use crate::proposal::VITAL;
 use crate::runtime::types::{Entry, LogId, TypeConfig, Vote};
 use crate::storage::retention::{Extent, MAX_FINDABLE};
 use crate::wal::Key;
+use crate::wal::disk::{SHORTAGE_PAUSE, is_shortage};
 use crate::wal::flush::Condition;
 use crate::wal::log::Wal;
 use crate::wal::places::PLACE_BYTES;
@@ -57,7 +58,9 @@ pub struct Log {
     /// Appends that wait for the disk.
     vital: usize,
     /// Who is to hear of later ones, which are written: openraft takes all before an append for done with it.
-    behind: Vec<IOFlushed<TypeConfig>>,
+    behind: Vec<Completion>,
+    /// The first index of each append that is not complete.
+    incomplete: VecDeque<u64>,
     /// The last entry purged.
     purged: Option<LogId>,
     /// The last entry that is not in memory: purged, or only in the files.
@@ -66,6 +69,9 @@ pub struct Log {
     entries: VecDeque<Entry>,
     bytes: usize,
 }
+
+/// An append's first index, and who is to hear that it is complete.
+type Completion = (u64, IOFlushed<TypeConfig>);
 
 /// What an entry costs in memory.
 pub fn entry_bytes(entry: &Entry) -> usize {
@@ -194,6 +200,11 @@ impl LogStore {
         self.durable.as_ref().is_none_or(|(wal, _)| *wal.condition().borrow() == Condition::Good)
     }
 
+    /// Whether every entry up to this index is kept as `durability` asks.
+    pub fn has_kept(&self, index: u64) -> bool {
+        self.log.lock().incomplete.iter().all(|first| *first > index)
+    }
+
     /// Whether nothing will ever get there again.
     pub fn has_failed(&self) -> bool {
         self.durable.as_ref().is_some_and(|(wal, _)| wal.has_failed())
@@ -223,7 +234,7 @@ impl LogStore {
         let spilled = self.log.lock().spilled(id.index..=id.index);
         if !spilled.is_empty() {
             // Asked once in an era, by a member that comes back.
-            return self.read_back(spilled).first().map(|entry| entry.log_id == id);
+            return self.read_back(spilled).ok()?.first().map(|entry| entry.log_id == id);
         }
         let log = self.log.lock();
         let entry = log.entries.get(log.positions(id.index..=id.index).start).map(|entry| entry.log_id);
@@ -234,10 +245,10 @@ impl LogStore {
         )
     }
 
-    /// Notes that nothing is missing from it.
-    pub fn believe(&self) {
+    /// Notes for the next start whether its end may be missing.
+    pub fn note_doubt(&self, is_doubted: bool) {
         if let Some((wal, key)) = &self.durable {
-            wal.append([Record::new(Kind::Doubt, *key, 0, 0)], Box::new(drop));
+            wal.append([Record::new(Kind::Doubt, *key, 0, is_doubted.into())], Box::new(drop));
         }
     }
 
@@ -286,15 +297,15 @@ impl LogStore {
     }
 
     /// The first of these entries out of the files, about [`READ_BYTES`]. None if they have gone or cannot be read: then they are
-    /// purged soon, and whoever needs them gets a snapshot. Blocking.
-    fn read_back(&self, indexes: Range<u64>) -> Vec<Entry> {
-        let Some((wal, key)) = &self.durable else { return Vec::new() };
+    /// purged soon, and whoever needs them gets a snapshot. An error is a shortage that passes. Blocking.
+    fn read_back(&self, indexes: Range<u64>) -> io::Result<Vec<Entry>> {
+        let Some((wal, key)) = &self.durable else { return Ok(Vec::new()) };
         let decode = |((term, body), index)| {
             decode_payload(term, index, body).map_err(|error| io::Error::other(error.to_string()))
         };
         let read = wal.read(*key, indexes.clone(), READ_BYTES);
-        read.and_then(|read| read.into_iter().zip(indexes.clone()).map(decode).collect()).unwrap_or_else(
-            |error| {
+        match read.and_then(|read| read.into_iter().zip(indexes.clone()).map(decode).collect()) {
+            Err(error) if !is_shortage(&error) => {
                 if wal.readable(*key).contains(&indexes.start) {
                     tracing::warn!(
                         "{}: entries cannot be read back, so a follower gets a snapshot: {error}",
@@ -302,17 +313,24 @@ impl LogStore {
                     );
                     wal.overlook(*key, indexes.end - 1);
                 }
-                Vec::new()
-            },
-        )
+                Ok(Vec::new())
+            }
+            read => read,
+        }
     }
 
-    /// The same on a thread that may wait for the disk.
+    /// The same on a thread that may wait for the disk, once a shortage has passed.
     async fn read_aside(&self, indexes: Range<u64>) -> Result<Vec<Entry>, io::Error> {
-        let this = self.clone();
-        match self.durable.as_ref().is_some_and(|(wal, _)| wal.blocks()) {
-            true => Ok(spawn_blocking(move || this.read_back(indexes)).await?),
-            false => Ok(this.read_back(indexes)),
+        loop {
+            let (this, indexes) = (self.clone(), indexes.clone());
+            let read = match self.durable.as_ref().is_some_and(|(wal, _)| wal.blocks()) {
+                true => spawn_blocking(move || this.read_back(indexes)).await?,
+                false => this.read_back(indexes),
+            };
+            match read {
+                Ok(entries) => return Ok(entries),
+                Err(_) => tokio::time::sleep(SHORTAGE_PAUSE).await,
+            }
         }
     }
 
@@ -362,6 +380,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
             return if spilled.start == start { self.read_aside(spilled).await } else { Ok(Vec::new()) };
         }
         let log = self.log.lock();
+        if start < log.first() {
+            return Ok(Vec::new()); // Purged meanwhile: later ones would not follow on what the follower has.
+        }
         let mut bytes = 0;
         let within = |entry: &&Entry| {
             let before = bytes;
@@ -468,6 +489,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             || written.iter().any(|(_, head, rest)| *head == [MEMBERSHIP] || says_so(head, rest));
         let is_behind = log.vital > 0;
         log.vital += usize::from(is_vital);
+        let callback = (written.first().map_or(u64::MAX, |(id, ..)| id.index), callback);
+        log.incomplete.push_back(callback.0);
         drop(log);
         let committed = committed.map(|id| record(Kind::Committed, *key, id));
         let appended = written
@@ -481,7 +504,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 wal.append(records, Box::new(move |result| written_behind(&log, callback, result)))
             }
             (false, false) => {
-                wal.append_with_others(records, Box::new(move |result| callback.io_completed(result)))
+                wal.append_with_others(records, Box::new(move |result| complete(&log, callback, result)))
             }
         }
         Ok(())
@@ -518,24 +541,34 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// An append that had to wait for the disk has done so, and with the last of them all that came after it.
-fn on_disk(log: &Mutex<Log>, callback: IOFlushed<TypeConfig>, result: io::Result<()>) {
-    callback.io_completed(result);
+/// Tells openraft how an append has ended.
+fn complete(log: &Mutex<Log>, (first, callback): Completion, result: io::Result<()>) {
     let mut log = log.lock();
-    log.vital -= 1;
-    let behind = if log.vital == 0 { std::mem::take(&mut log.behind) } else { Vec::new() };
-    drop(log);
-    behind.into_iter().for_each(|callback| callback.io_completed(Ok(())));
-}
-
-/// An append is written that came after one that had to wait for the disk, and may still do so.
-fn written_behind(log: &Mutex<Log>, callback: IOFlushed<TypeConfig>, result: io::Result<()>) {
-    let mut log = log.lock();
-    if log.vital > 0 && result.is_ok() {
-        return log.behind.push(callback);
+    if let Some(at) = log.incomplete.iter().position(|index| *index == first).filter(|_| result.is_ok()) {
+        log.incomplete.remove(at);
     }
     drop(log);
     callback.io_completed(result);
+}
+
+/// An append that had to wait for the disk has done so, and with the last of them all that came after it.
+fn on_disk(log: &Mutex<Log>, callback: Completion, result: io::Result<()>) {
+    complete(log, callback, result);
+    let mut held = log.lock();
+    held.vital -= 1;
+    let behind = if held.vital == 0 { std::mem::take(&mut held.behind) } else { Vec::new() };
+    drop(held);
+    behind.into_iter().for_each(|callback| complete(log, callback, Ok(())));
+}
+
+/// An append is written that came after one that had to wait for the disk, and may still do so.
+fn written_behind(log: &Mutex<Log>, callback: Completion, result: io::Result<()>) {
+    let mut held = log.lock();
+    if held.vital > 0 && result.is_ok() {
+        return held.behind.push(callback);
+    }
+    drop(held);
+    complete(log, callback, result);
 }
 
 fn record(kind: Kind, key: Key, id: LogId) -> Record<'static> {

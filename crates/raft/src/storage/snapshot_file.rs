@@ -1,4 +1,4 @@
-//! A member's snapshots on disk: files named `<group>-<member>-<index>.snap`.
+//! A member's snapshots on disk: files named `<group>-<member>-<index>-<cluster>.snap`; before version 5, without the cluster.
 //!
 //! A file is a sequence of records, each with its length and a checksum over its number, its length and its bytes:
 //! first who it belongs to, then the snapshot's chunks, last what the snapshot covers. So a file that was torn,
@@ -25,7 +25,8 @@ use crate::format::stored::{decode_payload, encode_payload};
 use crate::machine::{Cut, CutLost, InstallError, Staged, pull_all};
 use crate::proposal::MAX_PROPOSAL;
 use crate::runtime::types::{Entry, SnapshotMeta};
-use crate::wal::disk::{Disk, DiskFile};
+use crate::state::GroupOptions;
+use crate::wal::disk::{Disk, DiskFile, SHORTAGE_PAUSE, is_shortage};
 
 /// What a file begins with: the format and its version.
 const MAGIC: &[u8] = b"slotcast snapshot 1\n";
@@ -44,6 +45,9 @@ const SNAPSHOT: &str = ".snap";
 /// ... and that of one whose member may never be started.
 const HEIR: &str = ".heir";
 
+/// Why a file is not kept.
+const SUCCEEDED: CutLost = CutLost("a later member of its group has one on this disk");
+
 const OWNER: u8 = 0;
 const CHUNK: u8 = 1;
 const END: u8 = 2;
@@ -53,6 +57,7 @@ const ENTRY: u8 = 3;
 #[derive(Clone, Debug)]
 pub struct SnapshotDir {
     disk: Arc<dyn Disk>,
+    cluster: u64,
     group: GroupId,
     member: MemberId,
 }
@@ -74,12 +79,7 @@ impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SnapshotError::Io(path, error) => write!(f, "{path}: {error}"),
-            SnapshotError::Damaged(path, why) => {
-                write!(
-                    f,
-                    "{path} is damaged ({why}): move it away, and this copy is brought up from the others"
-                )
-            }
+            SnapshotError::Damaged(path, why) => write!(f, "{path} is damaged ({why})"),
             SnapshotError::Unfit(path, error) => write!(f, "{path}: {error}"),
             SnapshotError::Lost(lost) => lost.fmt(f),
         }
@@ -90,8 +90,13 @@ impl std::error::Error for SnapshotError {}
 
 impl SnapshotDir {
     /// A member's own among the files of `disk`.
-    pub fn new(disk: Arc<dyn Disk>, group: GroupId, member: MemberId) -> SnapshotDir {
-        SnapshotDir { disk, group, member }
+    pub fn new(disk: Arc<dyn Disk>, cluster: u64, group: GroupId, member: MemberId) -> SnapshotDir {
+        SnapshotDir { disk, cluster, group, member }
+    }
+
+    /// Those of the member with these options, if it keeps any.
+    pub fn of(options: &GroupOptions) -> Option<SnapshotDir> {
+        Some(SnapshotDir::new(options.snapshots.clone()?, options.cluster, options.group, options.member))
     }
 
     /// Writes a cut, paced, and puts it in the place of earlier ones; `meta` says what it covers. To be called on the
@@ -140,35 +145,68 @@ impl SnapshotDir {
     pub fn load(&self, staged: &mut dyn Staged) -> Result<Option<(SnapshotMeta, Vec<Entry>)>, SnapshotError> {
         self.adopt()?;
         self.remove_where(|file| file.index.is_none())?;
-        let newest =
-            self.files()?.into_iter().filter(|file| file.member == self.member).max_by_key(|file| file.index);
-        let Some(newest) = newest else { return Ok(None) };
-        let failed = |error| self.failed(&newest.name, error);
-        let file = self.disk.open(&newest.name).map_err(failed)?;
-        let mut records = Records { file, dir: self, name: &newest.name, at: 0, number: 0 };
+        // No later member than this one has run here, so such a file is as foreign as one that says so.
+        let is_foreign = |file: &Named| {
+            file.member > self.member
+                || file.member == self.member && file.cluster.is_some_and(|it| it != self.cluster)
+        };
+        self.set_aside_where(is_foreign)?;
+        let Some(newest) = self.newest()? else { return Ok(None) };
+        self.read(&newest.name, |chunk| staged.take(chunk)).map(Some)
+    }
+
+    /// This member's newest file.
+    pub(crate) fn newest(&self) -> Result<Option<Named>, SnapshotError> {
+        let own = self.files()?.into_iter().filter(|file| file.member == self.member && file.index.is_some());
+        Ok(own.max_by_key(|file| file.index))
+    }
+
+    /// Hands a file's chunks to `take`, as far as they are intact; what it covers, and the entries behind it. Blocking.
+    pub(crate) fn read(
+        &self,
+        name: &str,
+        mut take: impl FnMut(&Bytes) -> Result<(), InstallError>,
+    ) -> Result<(SnapshotMeta, Vec<Entry>), SnapshotError> {
+        let file = self.disk.open(name).map_err(|error| self.failed(name, error))?;
+        let mut records = Records { file, dir: self, name, at: 0, number: 0 };
         let owner = [MAGIC, &self.group.0.to_le_bytes(), &self.member.to_le_bytes()].concat();
+        let unfit = |error| SnapshotError::Unfit(self.disk.place(name), error);
         match records.next()? {
             (OWNER, body) if *body == owner => {}
             (OWNER, body) if !body.starts_with(MAGIC) => {
-                let error = InstallError("it has an unknown form".into());
-                return Err(SnapshotError::Unfit(self.disk.place(&newest.name), error));
+                return Err(unfit(InstallError("it has an unknown form".into())));
             }
             _ => return Err(records.damaged("it is no snapshot of this member")),
         }
         let mut rest = Vec::new();
         loop {
             match records.next()? {
-                (CHUNK, chunk) => {
-                    let unfit = |error| SnapshotError::Unfit(self.disk.place(&newest.name), error);
-                    staged.take(&chunk).map_err(unfit)?;
-                }
+                (CHUNK, chunk) => take(&chunk).map_err(unfit)?,
                 (ENTRY, body) => {
                     rest.push(entry(body).map_err(|error| records.damaged(&error.to_string()))?);
                 }
-                (END, body) => return Ok(Some((records.end(body)?, rest))),
+                (END, body) => return Ok((records.end(body)?, rest)),
                 _ => return Err(records.damaged("an unknown kind of record")),
             }
         }
+    }
+
+    /// Sets this member's files aside.
+    pub async fn set_aside(&self) -> Result<(), SnapshotError> {
+        let dir = self.clone();
+        self.blocking(move || dir.set_aside_where(|file| file.member == dir.member && file.index.is_some()))
+            .await
+    }
+
+    fn set_aside_where(&self, unusable: impl Fn(&Named) -> bool) -> Result<(), SnapshotError> {
+        for file in self.files()?.into_iter().filter(unusable) {
+            tracing::warn!(
+                "{} is of no use to this node's copy, and is set aside",
+                self.disk.place(&file.name)
+            );
+            self.disk.set_aside(&file.name).map_err(|error| self.failed(&file.name, error))?;
+        }
+        Ok(())
     }
 
     /// What was written for this member before it was one is its own, and takes the place of what was there.
@@ -193,13 +231,14 @@ impl SnapshotDir {
         SnapshotError::Unfit(self.disk.place(""), error)
     }
 
-    /// Bytes of the file that goes up to `index`; 0: it is gone.
-    pub fn bytes(&self, index: u64) -> u64 {
-        self.disk.open(&self.name(index)).and_then(|file| file.length()).unwrap_or(0)
+    /// Bytes of the newest file; 0: there is none.
+    pub fn bytes(&self) -> u64 {
+        let newest = self.newest().ok().flatten();
+        newest.and_then(|file| self.disk.open(&file.name).and_then(|file| file.length()).ok()).unwrap_or(0)
     }
 
     fn name(&self, index: u64) -> String {
-        format!("{}-{}-{index}{SNAPSHOT}", self.group.0, self.member)
+        format!("{}-{}-{index}-{:016x}{SNAPSHOT}", self.group.0, self.member, self.cluster)
     }
 
     fn remove_where(&self, unwanted: impl Fn(&Named) -> bool) -> Result<(), SnapshotError> {
@@ -250,6 +289,16 @@ pub fn members(disk: &dyn Disk) -> io::Result<Vec<(GroupId, MemberId)>> {
         .collect())
 }
 
+/// Removes all files; whole snapshots are set aside instead if they are to be `kept`. Blocking.
+pub fn clear_all(disk: &dyn Disk, kept: bool) -> io::Result<()> {
+    for file in disk.list()?.into_iter().filter_map(Named::read) {
+        let cleared =
+            if kept && file.index.is_some() { disk.set_aside(&file.name) } else { disk.remove(&file.name) };
+        cleared.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
+    }
+    Ok(())
+}
+
 /// Removes the files of these members, as far as they were never started. Blocking.
 pub fn remove_heirs(disk: &dyn Disk, heirs: &BTreeMap<GroupId, MemberId>) -> io::Result<()> {
     let heirs_files = disk.list()?.into_iter().filter(|name| name.ends_with(HEIR)).filter_map(Named::read);
@@ -269,11 +318,12 @@ fn entry(mut bytes: Bytes) -> Result<Entry, Malformed> {
 }
 
 /// A file, by its name. `index`: none while it is being written, or doesn't count yet.
-struct Named {
-    name: String,
+pub(crate) struct Named {
+    pub name: String,
     group: u32,
     member: MemberId,
-    index: Option<u64>,
+    pub index: Option<u64>,
+    cluster: Option<u64>,
 }
 
 impl Named {
@@ -286,7 +336,8 @@ impl Named {
             "part" | "heir" => None,
             _ => return None,
         };
-        Some(Named { group: u32::try_from(group).ok()?, member, index, name })
+        let cluster = stem.split('-').nth(3).and_then(|id| u64::from_str_radix(id, 16).ok());
+        Some(Named { group: u32::try_from(group).ok()?, member, index, cluster, name })
     }
 }
 
@@ -383,17 +434,35 @@ impl Finished {
 
     /// Gives the file its name and removes the group's older ones: from here on a restart begins with it. Member ids are
     /// handed out in ascending order, so one that was replaced takes nothing from its successor.
+    /// Waits out a shortage.
     pub async fn publish(self) -> Result<(), SnapshotError> {
-        let dir = self.dir.clone();
-        dir.blocking(move || {
-            let this = (self.dir.member, Some(self.index));
-            if self.dir.files()?.iter().any(|file| file.index.is_some() && (file.member, file.index) > this) {
-                return Ok(()); // A newer one came first.
+        let (dir, this) = (self.dir.clone(), Arc::new(self));
+        loop {
+            let file = this.clone();
+            match dir.blocking(move || file.replace_older()).await {
+                Err(SnapshotError::Io(_, error)) if is_shortage(&error) => {
+                    tokio::time::sleep(SHORTAGE_PAUSE).await
+                }
+                published => return published,
             }
-            self.take_name(SNAPSHOT)?;
-            self.dir.remove_where(|file| file.index.is_some() && (file.member, file.index) < this)
-        })
-        .await
+        }
+    }
+
+    /// Blocking. May be called again after an error.
+    fn replace_older(&self) -> Result<(), SnapshotError> {
+        let this = (self.dir.member, Some(self.index));
+        let files = self.dir.files()?;
+        let newest =
+            files.iter().filter(|file| file.index.is_some()).max_by_key(|file| (file.member, file.index));
+        match newest {
+            Some(file) if file.member > self.dir.member => return Err(SnapshotError::Lost(SUCCEEDED)),
+            // One of its own covers as much already.
+            Some(file) if (file.member, file.index) >= this => {
+                self.dir.disk.sync_names().map_err(|error| self.dir.failed(&file.name, error))?;
+            }
+            _ => self.take_name(SNAPSHOT)?,
+        }
+        self.dir.remove_where(|file| file.index.is_some() && (file.member, file.index) < this)
     }
 
     /// Blocking.
@@ -497,8 +566,8 @@ mod tests {
         }
 
         fn dir_of(&self, member: MemberId) -> SnapshotDir {
-            let disk = Directory::open(&self.0.join("snapshots")).unwrap();
-            SnapshotDir::new(Arc::new(disk), GroupId(3), member)
+            let disk = Directory::open(&self.0.join("snapshots"), &self.0.join("aside/1")).unwrap();
+            SnapshotDir::new(Arc::new(disk), 0xab, GroupId(3), member)
         }
 
         fn names(&self) -> Vec<String> {
@@ -546,22 +615,23 @@ mod tests {
         dir.save(&meta(9), cut(&["new", "est"])).await.unwrap();
         let (loaded, chunks) = load(&dir).unwrap();
         assert_eq!((loaded, chunks), (Some(meta(9)), vec!["new".into(), "est".into()]));
-        assert_eq!(scratch.names(), ["3-77-9.snap"]);
+        assert_eq!(scratch.names(), ["3-77-9-00000000000000ab.snap"]);
         dir.save(&meta(7), cut(&["late"])).await.unwrap();
-        assert_eq!(scratch.names(), ["3-77-9.snap"], "an older one does not replace it");
+        assert_eq!(scratch.names(), ["3-77-9-00000000000000ab.snap"], "an older one does not replace it");
         let successor = scratch.dir_of(78);
         assert!(load(&successor).unwrap().0.is_none(), "another member's is not mine");
         successor.save(&meta(2), cut(&["again"])).await.unwrap();
-        assert_eq!(scratch.names(), ["3-78-2.snap"], "a successor's replaces it");
-        dir.save(&meta(10), cut(&["too late"])).await.unwrap();
-        assert_eq!(scratch.names(), ["3-78-2.snap"], "and not the other way round");
+        assert_eq!(scratch.names(), ["3-78-2-00000000000000ab.snap"], "a successor's replaces it");
+        let skipped = dir.save(&meta(10), cut(&["too late"])).await;
+        assert!(matches!(skipped, Err(SnapshotError::Lost(SUCCEEDED))), "what is not kept is no success");
+        assert_eq!(scratch.names(), ["3-78-2-00000000000000ab.snap"], "and not the other way round");
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_heir_is_nobody_until_it_is_started_and_has_the_rest_of_the_log() {
         let scratch = Scratch::new();
         let (former, heir) = (scratch.dir(), scratch.dir_of(1 << 60));
-        let disk = Directory::open(&scratch.0.join("snapshots")).unwrap();
+        let disk = Directory::open(&scratch.0.join("snapshots"), &std::env::temp_dir()).unwrap();
         former.save(&meta(5), cut(&["old"])).await.unwrap();
         let proposal = Proposal { bytes: "last".into(), local: None };
         let rest = [EntryPayload::Blank, EntryPayload::Normal(proposal)].into_iter().zip(6..);
@@ -573,14 +643,14 @@ mod tests {
             remove_heirs(&disk, &[(GroupId(3), 99)].into()).unwrap();
             assert_eq!(scratch.names().len(), 2, "another attempt's stay");
             remove_heirs(&disk, &[(GroupId(3), 1 << 60)].into()).unwrap();
-            assert_eq!(scratch.names(), ["3-77-5.snap"]);
+            assert_eq!(scratch.names(), ["3-77-5-00000000000000ab.snap"]);
         }
         heir.found(&meta(5), cut(&["old"]), rest.clone()).await.unwrap();
         former.save(&meta(6), cut(&["new"])).await.unwrap();
         for _ in 0..2 {
             let (loaded, behind) = heir.load(&mut *gathering(|_| Ok(()))()).unwrap().unwrap();
             assert_eq!((loaded, format!("{behind:?}")), (meta(5), format!("{rest:?}")));
-            assert_eq!(scratch.names(), [format!("3-{}-5.snap", 1_u64 << 60)]);
+            assert_eq!(scratch.names(), [format!("3-{}-5-00000000000000ab.snap", 1_u64 << 60)]);
         }
     }
 
@@ -603,7 +673,7 @@ mod tests {
         let scratch = Scratch::new();
         let dir = scratch.dir();
         dir.save(&meta(5), cut(&["some", "chunks"])).await.unwrap();
-        let path = scratch.0.join("snapshots/3-77-5.snap");
+        let path = scratch.0.join("snapshots/3-77-5-00000000000000ab.snap");
         let whole = fs::read(&path).unwrap();
         let refused = |bytes: &[u8]| {
             fs::write(&path, bytes).unwrap();
@@ -631,9 +701,13 @@ mod tests {
     async fn another_members_file_under_this_ones_name_is_refused() {
         let scratch = Scratch::new();
         scratch.dir_of(78).save(&meta(5), cut(&["a"])).await.unwrap();
-        let names = ["3-78-5.snap", "3-77-5.snap"].map(|name| scratch.0.join("snapshots").join(name));
+        let names = ["3-78-5-00000000000000ab.snap", "3-77-5-00000000000000ab.snap"]
+            .map(|name| scratch.0.join("snapshots").join(name));
         fs::rename(&names[0], &names[1]).unwrap();
         let error = load(&scratch.dir()).unwrap_err().to_string();
-        assert!(error.contains("no snapshot of this member") && error.contains("3-77-5.snap"), "{error}");
+        assert!(
+            error.contains("no snapshot of this member") && error.contains("3-77-5-00000000000000ab.snap"),
+            "{error}"
+        );
     }
 }

@@ -7,12 +7,26 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-#[cfg(target_os = "linux")]
 use nix::errno::Errno;
 #[cfg(target_os = "linux")]
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::sys::statvfs::statvfs;
+
+/// Before what has met a shortage is tried again.
+pub const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Whether an error says that the system lacks something for now, and nothing about the disk. An fsync that fails so has failed
+/// all the same: nobody knows what it has written.
+pub fn is_shortage(error: &io::Error) -> bool {
+    let errno = error.raw_os_error().map(Errno::from_raw);
+    matches!(errno, Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS))
+        || matches!(
+            error.kind(),
+            io::ErrorKind::OutOfMemory | io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
+        )
+}
 
 /// A directory of files. Each call blocks until it is done.
 pub trait Disk: Send + Sync + fmt::Debug {
@@ -30,6 +44,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
+    /// Moves a file to where only an operator looks for it.
+    fn set_aside(&self, name: &str) -> io::Result<()>;
+    /// Where such files are, for people, as long as there are any.
+    fn aside(&self) -> Option<String>;
     /// Makes all of the above outlast a power loss.
     fn sync_names(&self) -> io::Result<()>;
     /// Bytes that are free, if that is known.
@@ -69,16 +87,22 @@ pub trait DiskFile: Send + Sync {
 
 /// A real directory.
 #[derive(Debug)]
-pub struct Directory(PathBuf);
+pub struct Directory {
+    path: PathBuf,
+    /// Kept open, so that a sync needs no descriptor.
+    file: File,
+    /// Where this process sets files aside; earlier ones have used its siblings.
+    aside: PathBuf,
+}
 
 impl Directory {
-    /// The directory at `path`, made if it is not there.
-    pub fn open(path: &Path) -> io::Result<Directory> {
+    /// The directory at `path`, made if it is not there. Files are set aside into one of the same name below `aside`.
+    pub fn open(path: &Path, aside: &Path) -> io::Result<Directory> {
         fs::create_dir_all(path)?;
         if let Some(parent) = path.parent() {
             File::open(parent)?.sync_all()?;
         }
-        Ok(Directory(path.to_owned()))
+        Ok(Directory { path: path.to_owned(), file: File::open(path)?, aside: aside.to_owned() })
     }
 }
 
@@ -88,37 +112,60 @@ impl Disk for Directory {
     }
 
     fn place(&self, name: &str) -> String {
-        self.0.join(name).display().to_string()
+        self.path.join(name).display().to_string()
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
         let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-        fs::read_dir(&self.0)?.map(name).collect()
+        fs::read_dir(&self.path)?.map(name).collect()
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(OpenOptions::new().read(true).write(true).open(self.0.join(name))?))
+        Ok(Arc::new(OpenOptions::new().read(true).write(true).open(self.path.join(name))?))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
-        Ok(Arc::new(options.read(true).write(true).create(true).truncate(true).open(self.0.join(name))?))
+        Ok(Arc::new(options.read(true).write(true).create(true).truncate(true).open(self.path.join(name))?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.0.join(from), self.0.join(to))
+        fs::rename(self.path.join(from), self.path.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.0.join(name))
+        fs::remove_file(self.path.join(name))
+    }
+
+    fn set_aside(&self, name: &str) -> io::Result<()> {
+        let to = self.aside.join(self.path.file_name().unwrap_or_default());
+        fs::create_dir_all(&to)?;
+        let mut free =
+            (0..).map(|count| to.join(if count == 0 { name.to_owned() } else { format!("{name}.{count}") }));
+        let (from, new) = (self.path.join(name), free.find(|path| !path.exists()).unwrap_or_default());
+        match fs::rename(&from, &new) {
+            // The log may have a volume of its own.
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                fs::copy(&from, &new).and_then(|_| File::open(&new)?.sync_all())?;
+                fs::remove_file(&from)?;
+            }
+            moved => moved?,
+        }
+        to.ancestors().take(4).filter(|dir| dir.is_dir()).try_for_each(|dir| File::open(dir)?.sync_all())
+    }
+
+    fn aside(&self) -> Option<String> {
+        let all = self.aside.parent()?;
+        let has_any = all.exists() && fs::read_dir(all).map_or(true, |mut sets| sets.next().is_some());
+        has_any.then(|| all.display().to_string())
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        File::open(&self.0)?.sync_all()
+        self.file.sync_all()
     }
 
     fn free(&self) -> Option<u64> {
-        let room = statvfs(&self.0).ok()?;
+        let room = statvfs(&self.path).ok()?;
         Some(room.blocks_available().saturating_mul(room.fragment_size()))
     }
 }

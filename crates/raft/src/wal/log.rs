@@ -1,6 +1,6 @@
 //! The handle to the log, and its flusher.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::io;
 use std::ops::Range;
@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::wal::disk::Disk;
+use crate::wal::disk::{Disk, is_shortage};
 use crate::wal::entries::Reader;
 use crate::wal::flush::{Condition, Done, Told, tell_all};
 use crate::wal::places;
 use crate::wal::record::{Kind, Record};
-use crate::wal::segment::name;
+use crate::wal::segment::{failure_name, name};
 use crate::wal::writer::Writer;
 use crate::wal::{Key, NODE};
 
@@ -49,6 +49,10 @@ struct Shared {
     closed: AtomicBool,
     /// Bytes that were free on the disk a moment ago; as many as there are numbers if that is not known.
     free: AtomicU64,
+    /// Segments that are to be removed, oldest first.
+    unneeded: Mutex<VecDeque<u64>>,
+    /// Whether the disk has taken the note that it has failed.
+    is_failure_noted: AtomicBool,
 }
 
 struct Alive(Arc<Shared>);
@@ -70,6 +74,8 @@ impl Wal {
             condition: watch::Sender::new(Condition::Good),
             closed: AtomicBool::new(false),
             free: AtomicU64::new(u64::MAX),
+            unneeded: Mutex::default(),
+            is_failure_noted: AtomicBool::new(false),
         });
         (Wal { shared: shared.clone(), _alive: Arc::new(Alive(shared.clone())) }, Flusher(shared))
     }
@@ -205,6 +211,11 @@ impl Wal {
         Reader::new(self.shared.disk.clone())
     }
 
+    /// Where it is.
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        self.shared.disk.clone()
+    }
+
     /// Whether its disk takes time, so that a thread has to be found that may wait for it.
     pub fn blocks(&self) -> bool {
         self.shared.disk.blocks()
@@ -218,6 +229,11 @@ impl Wal {
     /// Whether it will never take anything again.
     pub fn has_failed(&self) -> bool {
         matches!(*self.shared.condition.borrow(), Condition::Failed(_))
+    }
+
+    /// Whether it has failed with writes that were acknowledged before the disk had them.
+    pub fn may_have_lost_writes(&self) -> bool {
+        self.shared.writer.lock().lost_in().is_some()
     }
 
     /// How it is, and each change.
@@ -288,9 +304,20 @@ impl Shared {
         let mut writer = self.writer.lock();
         let (failed, waiting) = writer.take_failed();
         self.turn(&writer);
+        let lost_in = writer.lost_in();
         drop(writer);
         let failed = failed.unwrap_or_default();
         waiting.into_iter().for_each(|done| done(Err(io::Error::other(failed.clone()))));
+        lost_in.into_iter().for_each(|number| self.note_failure(number));
+    }
+
+    /// The kernel may drop what it could not write, also while the machine stays up. Tried at each turn, since the disk may be
+    /// repaired before the node is started again.
+    fn note_failure(&self, number: u64) {
+        if !self.is_failure_noted.load(Ordering::Relaxed) {
+            let noted = self.disk.create(&failure_name(number)).and_then(|_| self.disk.sync_names());
+            self.is_failure_noted.store(noted.is_ok(), Ordering::Relaxed);
+        }
     }
 
     /// Lets the old segments behind number `done` leave the page cache.
@@ -304,13 +331,17 @@ impl Shared {
     }
 
     fn tidy_up(&self) {
-        let unneeded = self.writer.lock().take_unneeded();
-        for number in unneeded {
-            if let Err(error) = self.disk.remove(&name(number))
-                && error.kind() != io::ErrorKind::NotFound
-            {
-                // If later ones went, the next process would find a gap and believe none of the log.
-                return self.fail(format!("{} cannot be removed: {error}", name(number)));
+        let mut unneeded = self.unneeded.lock();
+        unneeded.extend(self.writer.lock().take_unneeded());
+        // In order: if later ones went first, the next process would find a gap and believe none of the log.
+        while let Some(number) = unneeded.pop_front() {
+            match self.disk.remove(&name(number)) {
+                Err(error) if is_shortage(&error) => return unneeded.push_front(number),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    unneeded.clear();
+                    return self.fail(format!("{} cannot be removed: {error}", name(number)));
+                }
+                _ => {}
             }
         }
         let wanted = self.writer.lock().unprepared();

@@ -8,11 +8,11 @@ use crate::wal::Key;
 use crate::wal::disk::{Disk, DiskFile};
 use crate::wal::log::{Flusher, Wal};
 use crate::wal::scan::{Corrupt, Found, Scan};
-use crate::wal::segment::{HEADER, Header, name, number};
+use crate::wal::segment::{FAILED, HEADER, Header, failure_name, name, number};
 use crate::wal::trust::{Boot, Sync, trust};
 use crate::wal::writer::{Sizes, UNFINISHED, Writer};
 
-/// While this file is there, the log counts as gone: its removal was begun.
+/// While this file is there, the log counts as gone: it is being set aside.
 const GONE: &str = "gone";
 /// Bytes of a segment that are read at once: they stay in the processor's cache. More where records are long.
 const PIECE: u64 = 256 << 10;
@@ -39,7 +39,7 @@ pub struct Past {
     pub note: Option<Vec<u8>>,
     /// Members' logs and votes.
     pub members: BTreeMap<Key, Found>,
-    /// Why a log that was there is of no use, and removed.
+    /// Why a log that was there is of no use, and set aside.
     pub distrusted: Option<String>,
     /// Why the end of the log may be missing since the last time; all members are in doubt then ([`Found::doubted`]), until
     /// the log says otherwise of each.
@@ -50,18 +50,19 @@ pub struct Past {
 pub fn open(options: WalOptions) -> io::Result<(Wal, Flusher, Past)> {
     let disk = options.disk.clone();
     if disk.list()?.iter().any(|name| name == GONE) {
-        remove(&*disk)?;
+        set_aside(&*disk)?;
     }
     let mut numbers = numbers(&*disk)?;
     let (mut scan, distrusted) = match read(&*disk, &numbers, options.boot)? {
         Ok(scan) => (scan, None),
         Err(why) => {
-            remove(&*disk)?;
+            set_aside(&*disk)?;
             numbers.clear();
             (Scan::new(options.boot), Some(why))
         }
     };
-    let doubted = scan.end.and_then(|end| trust(end, options.boot).err());
+    let has_failed = has_failed(&*disk, scan.ledger.numbers().pop().unwrap_or(0))?;
+    let doubted = scan.end.and_then(|end| trust(end, options.boot, has_failed).err());
     scan.members.values_mut().for_each(|member| member.doubted |= doubted.is_some());
     cut(&*disk, &mut scan, &mut numbers)?;
     let header = Header {
@@ -76,19 +77,31 @@ pub fn open(options: WalOptions) -> io::Result<(Wal, Flusher, Past)> {
     Ok((wal, flusher, Past { note: scan.note, members: scan.members, distrusted, doubted }))
 }
 
-/// Removes a log, if there is one; a crash on the way leaves none that is believed.
-pub fn remove(disk: &dyn Disk) -> io::Result<()> {
-    if disk.list()?.is_empty() {
+/// Sets a log aside, if there is one; a crash on the way leaves none that is believed.
+pub fn set_aside(disk: &dyn Disk) -> io::Result<()> {
+    let names = disk.list()?;
+    let segments: Vec<&String> = names.iter().filter(|name| number(name).is_some()).collect();
+    if segments.is_empty() && !names.iter().any(|name| name == GONE) {
         return Ok(());
     }
     disk.create(GONE)?.sync()?;
     disk.sync_names()?;
-    let own = |name: &&String| number(name).is_some() || name.ends_with(UNFINISHED);
-    for name in disk.list()?.iter().filter(own) {
-        disk.remove(name)?;
-    }
+    segments.into_iter().try_for_each(|name| disk.set_aside(name))?;
     disk.sync_names()?;
     disk.remove(GONE)
+}
+
+/// Whether the disk has failed while the `last` segment was written, or a later one. What says so of earlier ones is removed:
+/// the segment behind them has taken the doubt over.
+fn has_failed(disk: &dyn Disk, last: u64) -> io::Result<bool> {
+    let mut has_failed = false;
+    for name in disk.list()?.into_iter().filter(|name| name.ends_with(FAILED)) {
+        match last > 0 && name >= failure_name(last) {
+            true => has_failed = true,
+            false => disk.remove(&name)?,
+        }
+    }
+    Ok(has_failed)
 }
 
 fn numbers(disk: &dyn Disk) -> io::Result<Vec<u64>> {

@@ -10,6 +10,8 @@ use crate::wal::trust::{Boot, Sync};
 pub const HEADER: usize = 45;
 const MAGIC: &[u8; 8] = b"SLOTWAL1";
 const SUFFIX: &str = ".wal";
+/// What a [`failure_name`] ends with.
+pub const FAILED: &str = ".failed";
 
 /// A place in the log: segment, and offset in its file.
 pub type Position = (u64, u64);
@@ -69,6 +71,11 @@ impl Header {
 /// A segment's file.
 pub fn name(number: u64) -> String {
     format!("{number:016}{SUFFIX}")
+}
+
+/// The empty file that says that the disk has failed while this segment was written.
+pub fn failure_name(number: u64) -> String {
+    format!("{number:016}{FAILED}")
 }
 
 /// The number in a segment's name; `None`: another file.

@@ -9,6 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use nix::errno::Errno;
 use parking_lot::Mutex;
 use rand::RngCore;
 use rand::rngs::StdRng;
@@ -39,6 +40,10 @@ struct State {
     crash: Option<Crash>,
     /// Bytes all files together may take.
     room: Option<u64>,
+    /// Whether no file can be opened, created or listed.
+    is_short: bool,
+    /// Whether any file was set aside. It takes no room then.
+    has_aside: bool,
     /// Files opened in an earlier life of the machine are closed.
     life: u64,
 }
@@ -105,6 +110,25 @@ impl SimulatedDisk {
         self.state.lock().room = room;
     }
 
+    /// Lets the process run out of file descriptors, or have some again.
+    pub fn set_short(&self, is_short: bool) {
+        self.state.lock().is_short = is_short;
+    }
+
+    /// A copy of the disk as it is now, as a snapshot of a virtual machine's volume would be.
+    pub fn copy(&self) -> SimulatedDisk {
+        let copy = SimulatedDisk::default();
+        copy.put_back(self);
+        copy
+    }
+
+    /// Has the files of a copy instead of its own.
+    pub fn put_back(&self, copy: &SimulatedDisk) {
+        let (mut state, copy) = (self.state.lock(), copy.state.lock());
+        (state.names, state.kept_names) = (copy.names.clone(), copy.kept_names.clone());
+        (state.files, state.next_file) = (copy.files.clone(), state.next_file.max(copy.next_file));
+    }
+
     /// Operations so far.
     pub fn operations(&self) -> u64 {
         self.state.lock().operations
@@ -148,7 +172,7 @@ impl SimulatedDisk {
     /// The files there are are lost.
     pub fn wipe(&self) {
         let mut state = self.state.lock();
-        (state.names, state.kept_names, state.files) = Default::default();
+        (state.names, state.kept_names, state.files, state.has_aside) = Default::default();
     }
 
     /// Flips a bit of a file.
@@ -182,7 +206,11 @@ impl SimulatedDisk {
 impl State {
     fn begin_anew(&mut self) {
         self.life += 1;
-        (self.fail, self.crash) = (None, None);
+        (self.fail, self.crash, self.is_short) = (None, None, false);
+    }
+
+    fn descriptor(&self) -> io::Result<()> {
+        if self.is_short { Err(Errno::EMFILE.into()) } else { Ok(()) }
     }
 
     fn used(&self) -> u64 {
@@ -233,6 +261,7 @@ impl Disk for SimulatedDisk {
 
     fn list(&self) -> io::Result<Vec<String>> {
         self.with(|state| {
+            state.descriptor()?;
             let own = |name: &String| name.strip_prefix(&self.folder).map(str::to_owned);
             Ok(state.names.keys().filter_map(own).collect())
         })
@@ -240,6 +269,7 @@ impl Disk for SimulatedDisk {
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         self.with(|state| {
+            state.descriptor()?;
             let file = *state.names.get(&self.full(name)).ok_or(io::ErrorKind::NotFound)?;
             Ok(self.handle(file, state.life))
         })
@@ -247,6 +277,7 @@ impl Disk for SimulatedDisk {
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         self.with(|state| {
+            state.descriptor()?;
             state.operate(Operation::Names)?;
             let file = state.next_file;
             state.next_file += 1;
@@ -270,6 +301,16 @@ impl Disk for SimulatedDisk {
             state.operate(Operation::Names)?;
             state.names.remove(&self.full(name)).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
         })
+    }
+
+    fn set_aside(&self, name: &str) -> io::Result<()> {
+        self.remove(name)?;
+        self.state.lock().has_aside = true;
+        Ok(())
+    }
+
+    fn aside(&self) -> Option<String> {
+        self.state.lock().has_aside.then(|| "set-aside".to_owned())
     }
 
     fn sync_names(&self) -> io::Result<()> {

@@ -2,7 +2,8 @@
 //!
 //! A process that dies loses nothing it has written: the kernel has it. A machine that dies loses what was not synced
 //! yet, and with it entries this node has acknowledged. Its members must not vote until they know a position that covers
-//! all they may have lost (`recovery::doubt`): they could elect a leader that lacks what was committed.
+//! all they may have lost (`recovery::doubt`): they could elect a leader that lacks what was committed. The same holds after a
+//! disk error, whether the machine has died or not.
 
 use std::fs;
 
@@ -40,10 +41,14 @@ pub struct End {
     pub stopped: bool,
 }
 
-/// `Err`: something acknowledged may be missing; why, for the log.
-pub fn trust(end: End, now: Option<Boot>) -> Result<(), &'static str> {
+/// `Err`: something acknowledged may be missing; why, for the log. `has_failed`: the disk has, while the end was written.
+pub fn trust(end: End, now: Option<Boot>, has_failed: bool) -> Result<(), &'static str> {
     match end {
-        End { stopped: true, .. } | End { sync: Sync::Always, .. } => Ok(()),
+        End { sync: Sync::Always, .. } => Ok(()),
+        _ if has_failed => {
+            Err("the disk had failed, and durability was quorum: the last second before may be missing")
+        }
+        End { stopped: true, .. } => Ok(()),
         End { boot: Some(then), .. } if Some(then) == now => Ok(()),
         End { boot: Some(_), .. } if now.is_some() => Err(
             "the machine was started anew without the node having been stopped in order, and durability was \
@@ -61,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_dead_machine_takes_trust_away_and_only_if_the_disk_was_not_waited_for() {
+    fn only_a_dead_machine_or_disk_takes_trust_away_and_only_if_the_disk_was_not_waited_for() {
         let (then, now) = (Some(Boot(1)), Some(Boot(2)));
         let table = [
             // written, now, synced, stopped in order, trusted
@@ -78,7 +83,9 @@ mod tests {
             (None, None, Sync::Always, false, true),
         ];
         for row @ (boot, now, sync, stopped, trusted) in table {
-            assert_eq!(trust(End { boot, sync, stopped }, now).is_ok(), trusted, "{row:?}");
+            let end = End { boot, sync, stopped };
+            assert_eq!(trust(end, now, false).is_ok(), trusted, "{row:?}");
+            assert_eq!(trust(end, now, true).is_ok(), sync == Sync::Always, "after a disk error: {row:?}");
         }
     }
 

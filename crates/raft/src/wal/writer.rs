@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use crate::wal::disk::{Disk, DiskFile};
+use crate::wal::disk::{Disk, DiskFile, is_shortage};
 use crate::wal::flush::{Condition, Done, Flush, Told, tell_all};
 use crate::wal::ledger::Ledger;
 use crate::wal::places::Places;
@@ -179,22 +179,27 @@ impl Writer {
     }
 
     /// Goes on to the next segment, or stays in this one if that cannot be.
-    fn rotate(&mut self, cleared: bool) -> io::Result<()> {
+    fn rotate(&mut self) -> io::Result<()> {
         if !self.held.is_empty() {
             // It is encoded for this segment.
             return Err(io::ErrorKind::StorageFull.into());
         }
+        let next = self.next_file()?;
+        self.enter_next(next, false)
+    }
+
+    /// The file of the next segment, and its size.
+    fn next_file(&mut self) -> io::Result<(Arc<dyn DiskFile>, u64)> {
+        let called = name(self.header.number + 1);
+        match self.prepared.take() {
+            Some(prepared) => self.disk.rename(&(called.clone() + UNFINISHED), &called).map(|()| prepared),
+            None => Ok((self.disk.create(&called)?, self.sizes.after(self.size))),
+        }
+    }
+
+    fn enter_next(&mut self, (file, size): (Arc<dyn DiskFile>, u64), cleared: bool) -> io::Result<()> {
         let header = Header { number: self.header.number + 1, ..self.header };
-        let called = name(header.number);
-        let longer = self.sizes.after(self.size);
-        let (file, size) = match self.prepared.take() {
-            Some((file, size)) => {
-                self.disk.rename(&(called.clone() + UNFINISHED), &called)?;
-                (file, size)
-            }
-            None => (self.disk.create(&called)?, longer),
-        };
-        self.enter(file, header, size, cleared).inspect_err(|_| self.abandon(&called))
+        self.enter(file, header, size, cleared).inspect_err(|_| self.abandon(&name(header.number)))
     }
 
     /// Removes a segment whose head could not be written. The log goes on in the one before, and at the next start the
@@ -234,8 +239,8 @@ impl Writer {
             return Some((done, Err(io::Error::other(why.clone()))));
         }
         if self.tail.at >= self.size {
-            match self.rotate(false) {
-                Err(error) if !is_full(&error) || self.failed.is_some() => return self.fail(done, &error),
+            match self.rotate() {
+                Err(error) if !passes(&error) || self.failed.is_some() => return self.fail(done, &error),
                 _ => {}
             }
         }
@@ -326,7 +331,8 @@ impl Writer {
 
     /// Writes the buffer, or holds it back.
     fn write(&mut self, done: Done, durable: bool, may_overtake: bool) -> Option<Told> {
-        // Votes may overtake entries, which nobody counts on yet. Who only waits for the disk waits for those entries too.
+        // Votes may overtake entries, so that a leader on a full disk can step down; `LogStore::has_kept` keeps those entries
+        // from being acknowledged. Who only waits for the disk waits for them too.
         let urgent = durable && may_overtake;
         let written = match self.held.is_empty() || urgent {
             true => self.tail.write(&self.buffer, urgent),
@@ -339,7 +345,7 @@ impl Writer {
                 locate(&mut self.places, &self.buffer, (self.header.number, self.tail.at));
                 self.written(done, durable)
             }
-            Err(error) if is_full(&error) && self.held_bytes + length <= MOST_HELD => {
+            Err(error) if passes(&error) && self.held_bytes + length <= MOST_HELD => {
                 self.held_bytes += length;
                 self.held.push_back(Held { bytes: std::mem::take(&mut self.buffer), done, durable });
                 None
@@ -379,7 +385,7 @@ impl Writer {
                     told.extend(self.written(held.done, held.durable));
                 }
                 Err(error) => {
-                    if !is_full(&error) {
+                    if !passes(&error) {
                         self.failed = Some(error.to_string());
                     }
                     self.held.push_front(held);
@@ -395,10 +401,15 @@ impl Writer {
         if let Some(why) = &self.failed {
             return Some((done, Err(io::Error::other(why.clone()))));
         }
+        let next = match self.next_file() {
+            Ok(next) => next,
+            Err(error) if passes(&error) => return Some((done, Err(error))),
+            Err(error) => return self.fail(done, &error),
+        };
         (self.note, self.heads, self.places, self.held_bytes) = Default::default();
         self.waiting.extend(self.held.drain(..).map(|held| held.done));
         self.ledger.clear();
-        if let Err(error) = self.rotate(true) {
+        if let Err(error) = self.enter_next(next, true) {
             return self.fail(done, &error);
         }
         self.append([], done, true)
@@ -438,6 +449,11 @@ impl Writer {
         (Some(why), self.waiting.drain(..).chain(held).collect())
     }
 
+    /// The segment in which it has failed, if writes that were acknowledged may not be on the disk.
+    pub fn lost_in(&self) -> Option<u64> {
+        (self.failed.is_some() && self.header.sync == Sync::Background).then_some(self.header.number)
+    }
+
     /// How it is.
     pub fn condition(&self) -> Condition {
         match &self.failed {
@@ -472,6 +488,7 @@ fn locate(places: &mut BTreeMap<Key, Places>, mut written: &[u8], (segment, end)
     }
 }
 
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+/// Whether the same write may succeed later.
+fn passes(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) || is_shortage(error)
 }

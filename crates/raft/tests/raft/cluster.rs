@@ -115,6 +115,7 @@ impl Node {
         let election_max = if real { PATIENT } else { Timing::default().election_max };
         let timing = Timing { election_max, ..Timing::default() };
         let options = GroupOptions {
+            cluster: 1,
             group: GROUP,
             member,
             me: self.as_member(),
@@ -233,7 +234,9 @@ pub fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {
 
 /// Where members keep their snapshots below a node's directory.
 pub fn snapshots(dir: Option<&Path>) -> Option<Arc<dyn Disk>> {
-    dir.map(|dir| Arc::new(Directory::open(&dir.join("snapshots")).unwrap()) as Arc<dyn Disk>)
+    dir.map(|dir| {
+        Arc::new(Directory::open(&dir.join("snapshots"), &std::env::temp_dir()).unwrap()) as Arc<dyn Disk>
+    })
 }
 
 /// A directory of a test's own, gone with it.

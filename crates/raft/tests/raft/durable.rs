@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rand::SeedableRng;
@@ -90,7 +91,7 @@ impl Machines {
         let bus = Bus::start(id, Secret::none(), addr, self.network.host(addr)).await.unwrap();
         // As a node does with all that its topology names.
         bus.keep(&(1..=self.lives.len() as u8).map(host).filter(|other| *other != addr).collect());
-        let groups = Groups::durable(bus.clone(), wal, past.members);
+        let groups = Groups::durable(bus.clone(), wal, past.members, Duration::ZERO, 7);
         let node = Node { id, bus, groups };
         let (group, journal) = node.join(11 + n as u64, LOG).await;
         self.lives[n] = Some(Life { node, group, journal, flusher });
@@ -276,7 +277,7 @@ fn a_member_of_another_id_begins_empty_and_the_former_one_is_forgotten() {
             let bus = Bus::start(NodeId::from_bytes([1; 20]), Secret::none(), host(1), network.host(host(1)))
                 .await
                 .unwrap();
-            let groups = Groups::durable(bus.clone(), wal.clone(), past.members);
+            let groups = Groups::durable(bus.clone(), wal.clone(), past.members, Duration::ZERO, 7);
             let node = Node { id: NodeId::from_bytes([1; 20]), bus, groups };
             let (group, journal) = node.join(member, LOG).await;
             (wal, node, group, journal, known)
@@ -320,7 +321,7 @@ async fn snapshots_let_the_log_go_and_both_together_bring_everything_back() {
         )
         .await
         .unwrap();
-        let groups = Groups::durable(bus.clone(), wal, past.members);
+        let groups = Groups::durable(bus.clone(), wal, past.members, Duration::ZERO, 7);
         let node = Node { id: NodeId::from_bytes([1; 20]), bus, groups };
         let (group, journal) = node.join_in(Some(&scratch.0), 11, LOG).await;
         let begun_with = journal.0.lock().len();

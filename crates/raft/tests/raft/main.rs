@@ -162,6 +162,7 @@ async fn a_group_is_formed_once_and_a_member_id_runs_once() {
     let again = BTreeMap::from([(leader.member(), cluster.nodes[0].as_member())]);
     assert!(matches!(leader.initialize(again).await, Err(GroupError::Refused(_))));
     let options = GroupOptions {
+        cluster: 1,
         group: GROUP,
         member: 99,
         me: cluster.nodes[0].as_member(),

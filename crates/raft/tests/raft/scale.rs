@@ -25,6 +25,7 @@ const TOPOLOGY: usize = 256 << 10;
 async fn join(node: &Node, group: GroupId, member: MemberId) -> (Group, Journal) {
     let journal = Journal::default();
     let options = GroupOptions {
+        cluster: 1,
         group,
         member,
         me: node.as_member(),

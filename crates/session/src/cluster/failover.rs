@@ -9,6 +9,13 @@
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_topology::view::View;
 
+/// Whether too few of a shard's voters answer for any of them to lead.
+pub fn lacks_majority(view: &View, shard: GroupId) -> bool {
+    view.topology.shards.get(&shard).is_some_and(|shard| {
+        shard.voting().filter(|node| !view.unreachable.contains(node)).count() <= shard.voting().count() / 2
+    })
+}
+
 /// The shards with a copy here that another node (or just that one) leads or is the home of.
 pub fn replicated_here(view: &View, from: Option<NodeId>) -> Vec<GroupId> {
     let elsewhere = |node: &NodeId| from.map_or(*node != view.me, |from| *node == from && from != view.me);

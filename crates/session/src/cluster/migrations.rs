@@ -50,7 +50,7 @@ pub fn migrate(_: &mut Session, context: &Context, args: Args<'_>, _: &mut Reply
     if wanted.iter().any(|wanted| wanted.from == wanted.to) {
         return Err(CommandError::text("ERR Target node can not be this node."));
     }
-    Ok(Verdict::ChangeTopology(Box::new(Change::Migrate { wanted, now: context.clock.now() })))
+    Ok(Verdict::ChangeTopology(Box::new(Change::Migrate { wanted, now: context.clock.machine() })))
 }
 
 /// Pairs of slots up to the word NODE. None of them may be `named` already.
@@ -203,12 +203,12 @@ pub fn cancel(_: &mut Session, context: &Context, _: Args<'_>, _: &mut Reply<'_>
     if of.is_empty() {
         return Err(CommandError::text("ERR No migrations ongoing"));
     }
-    Ok(Verdict::ChangeTopology(Box::new(Change::CancelMigrations { of, now: context.clock.now() })))
+    Ok(Verdict::ChangeTopology(Box::new(Change::CancelMigrations { of, now: context.clock.machine() })))
 }
 
 /// SETSLOT slot IMPORTING id | MIGRATING id | NODE id | STABLE
 pub fn set_slot(_: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Answer {
-    let (view, slot, now) = (view(context)?, slot(args.at(2))?, context.clock.now());
+    let (view, slot, now) = (view(context)?, slot(args.at(2))?, context.clock.machine());
     let migrations = &view.topology.migrations;
     match (&*args.at(3).to_ascii_lowercase(), args.get(4)) {
         // The other node brings the keys.

@@ -25,7 +25,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
 use crate::Session;
-use crate::cluster::failover::replicated_here;
+use crate::cluster::failover::{lacks_majority, replicated_here};
 use crate::cluster::lookup::{known_node, view};
 use crate::context::Context;
 use crate::row::{Refused, Row};
@@ -90,6 +90,8 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("cluster", "3.0.0", "O(1)", "Has a node leave the cluster, once others have all that it has."),
     Row::new("promote", -3, promotion::promote).flags(FORMS)
         .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "Has all shards led in another region from now on; the copies that vote go there, while clients go on. With FORCE it does without the others, which are gone."),
+    Row::new("recover", -2, promotion::recover).flags(FORMS)
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "With FORCE: goes on with the copies that are left after most are lost for good, and returns what may be missing."),
     Row::new("reset", -2, arrangement::reset).flags(ADMIN.or(Flags::NOSCRIPT))
         .docs("cluster", "3.0.0", "O(1)", "Does nothing on a node that serves no slots; others refuse."),
     Row::new("set-config-epoch", 3, forming::set_epoch).flags(FORMS)
@@ -221,6 +223,11 @@ fn failover(
     let shards = replicated_here(&view, from);
     if shards.is_empty() {
         return Err(CommandError::text("ERR You should send CLUSTER FAILOVER to a replica"));
+    }
+    if shards.iter().any(|shard| lacks_majority(&view, *shard)) {
+        return Err(CommandError::text(
+            "ERR Most copies of a shard do not answer, so nobody can lead it. If they are gone for good, use CLUSTER RECOVER FORCE",
+        ));
     }
     for shard in shards {
         let asked = context.homes.as_ref().is_some_and(|homes| homes.try_send(shard).is_ok());

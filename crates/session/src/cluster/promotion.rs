@@ -1,7 +1,8 @@
 //! CLUSTER PROMOTE: another region is home from now on ([`regions`](slotcast_topology::regions)).
 //!
 //! It only says so. The planner then has the shards' copies and votes move there, one step after the other, while clients
-//! go on. With FORCE the region goes on alone (`meta/alone`), for when home is gone.
+//! go on. With FORCE the region goes on alone (`meta/alone`), for when home is gone. CLUSTER RECOVER FORCE has home itself go on
+//! with the copies that it has left.
 
 use slotcast_command::error::CommandError;
 use slotcast_topology::change::Change;
@@ -28,7 +29,7 @@ pub fn promote(
     if args.len() > 3 + usize::from(is_forced) {
         return Err(CommandError::SYNTAX);
     }
-    check(&view, &region)?;
+    check(&view, &region, is_forced)?;
     if is_forced {
         return Ok(Verdict::TakeOver(region));
     }
@@ -36,14 +37,40 @@ pub fn promote(
     Ok(Verdict::ChangeTopology(Box::new(Change::Promote { region })))
 }
 
-fn check(view: &View, region: &str) -> Result<(), CommandError> {
+/// RECOVER FORCE
+pub fn recover(
+    _: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    _: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let (view, region) = (view(context)?, &context.config.startup.cluster_region);
+    match args.get(2) {
+        None => return Err(NEEDS_FORCE),
+        Some(word) if word.eq_ignore_ascii_case(b"force") && args.len() == 3 => {}
+        Some(_) => return Err(CommandError::SYNTAX),
+    }
+    if view.topology.nodes.contains_key(&view.me) && !view.topology.is_at_home(view.me) {
+        let why = format!(
+            "ERR This node is not at home: CLUSTER PROMOTE {region} FORCE has its region go on alone"
+        );
+        return Err(CommandError(why.into()));
+    }
+    Ok(Verdict::TakeOver(region.clone()))
+}
+
+const NEEDS_FORCE: CommandError = CommandError::text(
+    "ERR CLUSTER RECOVER can lose acknowledged writes: make sure that the missing nodes stay down, and add FORCE",
+);
+
+fn check(view: &View, region: &str, is_forced: bool) -> Result<(), CommandError> {
     let error = |why: String| Err(CommandError(format!("ERR {why}").into()));
     let topology = &view.topology;
     if topology.version < SINCE {
         return Err(CommandError::too_new("cluster|promote"));
     }
     let mut there = topology.nodes.iter().filter(|(_, node)| node.region == region).peekable();
-    if region.is_empty() || there.peek().is_none() {
+    if region.is_empty() && !is_forced || there.peek().is_none() {
         return error(format!("No node is in region {region}"));
     }
     match there.any(|(id, _)| !view.unreachable.contains(id)) {

@@ -292,8 +292,8 @@ fn denials(_: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply
         reply.bulk(denial.client.as_bytes());
         for (name, number) in [
             ("entry-id", denial.id),
-            ("timestamp-created", denial.created),
-            ("timestamp-last-updated", denial.updated),
+            ("timestamp-created", context.clock.on_machine(denial.created)),
+            ("timestamp-last-updated", context.clock.on_machine(denial.updated)),
         ] {
             reply.bulk(name.as_bytes());
             reply.integer(number as i64);

@@ -105,7 +105,7 @@ fn graph(
     let name = String::from_utf8_lossy(args.at(2));
     let none = || CommandError(format!("ERR No samples available for event '{name}'").into());
     let series = series(context, args.at(2)).ok_or_else(none)?;
-    reply.verbatim("txt", drawn(&name, &series, context.clock.now() / 1000).as_bytes());
+    reply.verbatim("txt", drawn(&name, &series, context.clock.machine() / 1000).as_bytes());
     Ok(Verdict::Replied)
 }
 

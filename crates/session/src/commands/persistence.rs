@@ -95,6 +95,6 @@ fn last_save(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    reply.integer((context.saves.status().succeeded / 1000) as i64);
+    reply.integer((context.clock.on_machine(context.saves.status().succeeded) / 1000) as i64);
     Ok(Verdict::Replied)
 }

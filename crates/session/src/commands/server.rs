@@ -129,7 +129,7 @@ fn time(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let now = context.clock.now_micros();
+    let now = context.clock.machine_micros();
     reply.array(2);
     reply.bulk_integer((now / 1_000_000) as i64);
     reply.bulk_integer((now % 1_000_000) as i64);

@@ -147,6 +147,9 @@ fn cluster(context: &Context) -> Vec<Family> {
         let age = now.saturating_duration_since(group.as_of()?);
         Some((vec![("shard", shard.0.to_string())], age.as_secs_f64()))
     });
+    let skews = groups.iter().filter_map(|(shard, group)| {
+        Some((vec![("shard", shard.0.to_string())], group.clock()?.skew()? as f64 / 1000.0))
+    });
     let leaderless = context.metrics.leaderless_millis.count() as f64 / 1000.0;
     vec![
         gauges("nodes", "Nodes of the cluster.", count(&|view| view.topology.nodes.len())),
@@ -165,6 +168,7 @@ fn cluster(context: &Context) -> Vec<Family> {
             count(&|view| view.topology.shards.values().map(|shard| shard.leaving.len()).sum())),
         gauges("replica_behind_entries", "Entries that another node's copy of a shard led here lacks.", behind.collect()),
         gauges("copy_age_seconds", "How old this node's copy of a shard may be.", ages.collect()),
+        gauges("clock_skew_seconds", "How far this machine's clock is ahead of the time by which a shard's keys expire.", skews.collect()),
     ]
 }
 

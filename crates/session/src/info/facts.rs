@@ -79,7 +79,7 @@ impl Facts {
     pub fn gather(context: &Context, port: u16, kind: PortKind) -> Self {
         let live = context.config.live();
         let clients = context.clients.list();
-        let now_micros = context.clock.now_micros();
+        let now_micros = context.clock.machine_micros();
         Self {
             clustered: context.cluster.is_some(),
             region: context.config.startup.cluster_region.clone(),
@@ -88,7 +88,7 @@ impl Facts {
             run_id: context.run_id.to_string(),
             port,
             now_micros,
-            uptime_seconds: (now_micros / 1000).saturating_sub(context.started) / 1000,
+            uptime_seconds: context.clock.now().saturating_sub(context.started) / 1000,
             clients: clients.len(),
             pubsub_clients: clients.iter().filter(|client| client.profile.lock().is_subscriber()).count(),
             blocked_clients: clients.iter().filter(|client| client.profile.lock().blocked).count(),
@@ -97,7 +97,7 @@ impl Facts {
             shard_channels: context.subscribers.count(Kind::Shard),
             replicas: context.replicas(),
             followed: context.followed(kind),
-            saves: context.saves.status(),
+            saves: context.saves.status().on_machine(&context.clock),
             errors: context.metrics.errors.counts(),
             ..Self::default()
         }

@@ -1,7 +1,7 @@
 //! Saving: whether it is going on, how it went, and whether it is time to. Commands ask and look, the node saves; between
 //! them stands one value that can be watched. It doesn't know what is saved, nor where.
 
-use slotcast_base::time::Millis;
+use slotcast_base::time::{Clock, Millis};
 use slotcast_config::setting::SavePoint;
 use tokio::sync::watch;
 
@@ -42,6 +42,12 @@ pub struct Status {
 }
 
 impl Status {
+    /// With the times that people read as the machine's clock has them.
+    pub fn on_machine(self, clock: &Clock) -> Status {
+        let since = self.since.map(|since| clock.on_machine(since));
+        Status { since, succeeded: clock.on_machine(self.succeeded), ..self }
+    }
+
     /// Changes that are not saved, as of the last look.
     pub fn changes(&self) -> u64 {
         self.seen.saturating_sub(self.saved)

@@ -46,6 +46,7 @@ fn of_entry(keyspace: &Keyspace, entry: &[u8]) -> usize {
         Ok(Unit::Transaction { requests, .. }) => {
             sum(requests.iter().map(|encoded| of_logged(keyspace, encoded)))
         }
+        Ok(Unit::Shift(_)) => LONG,
         Ok(Unit::Transfer(step)) => sum(entries(step).map(|entry| of_entry(keyspace, entry))),
         _ => 0,
     }))
@@ -111,6 +112,7 @@ fn of_request(keyspace: &Keyspace, command: &Command, args: Args<'_>) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use slotcast_base::log_clock::LogTime;
     use slotcast_base::version::NEWEST;
     use slotcast_command::execute::execute;
     use slotcast_keyspace::effect::Nobody;
@@ -145,7 +147,7 @@ mod tests {
 
     fn entry(put: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         let mut entry = Vec::new();
-        proposal::begin(NEWEST, 1, 1, &mut entry);
+        proposal::begin(NEWEST, LogTime(1), 1, &mut entry);
         proposal::put_request(request("SET k v").encoded(), &mut entry);
         put(&mut entry);
         entry

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::codec::Malformed;
+use slotcast_base::log_clock::{LogClock, Shift};
 use slotcast_base::time::Millis;
 use slotcast_base::version::FIRST;
 use slotcast_command::needs::needs;
@@ -165,6 +166,10 @@ impl ShardMachine {
                 self.transfer(entry, step);
                 None
             }
+            Ok(Unit::Shift(shift)) => {
+                self.shift(entry, *shift);
+                None
+            }
             Ok(Unit::Permit(_)) | Err(Malformed) => {
                 entry.stop_at("an unknown kind of entry".into());
                 None
@@ -204,6 +209,13 @@ impl ShardMachine {
             departure.note(&self.shard.keyspace, &unit, &resolved, occasion);
         }
         Some(ends)
+    }
+
+    fn shift(&self, entry: &mut Entry<'_>, shift: Shift) {
+        if self.shard.shift(self.shard.stamp.applied(), shift) {
+            entry.now = self.shard.stamp.applied().millis();
+            entry.departure.iter_mut().for_each(|departure| departure.lose("the log's time was shifted"));
+        }
     }
 
     fn remove<'k>(
@@ -366,6 +378,10 @@ impl Machine for ShardMachine {
         Ok(())
     }
 
+    fn clock(&self) -> Option<Arc<LogClock>> {
+        Some(self.shard.stamp.clock.clone())
+    }
+
     fn begin_era(&mut self, index: u64) {
         if let Some(lineage) = self.shard.history.succeed() {
             self.shard.history.advance(index);
@@ -396,6 +412,7 @@ fn named(encoded: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use slotcast_base::id::GroupId;
+    use slotcast_base::log_clock::LogTime;
     use slotcast_base::time::Clock;
     use slotcast_base::version::NEWEST;
     use slotcast_command::reply_limit::MAX_REPLY;
@@ -447,11 +464,14 @@ mod tests {
 
     fn apply_by(rules: u16, machine: &mut ShardMachine, time: Millis, words: &[&str]) {
         let mut bytes = Vec::new();
-        proposal::begin(rules, time, 1, &mut bytes);
+        proposal::begin(rules, LogTime(time), 1, &mut bytes);
         let request: OwnedArgs = words.iter().map(|word| word.to_string()).collect();
         proposal::put_request(request.encoded(), &mut bytes);
         machine.apply(1, 1, &bytes.into(), None).unwrap();
     }
+
+    /// A time of the log that no clock has.
+    const FAR: Millis = 1 << 46;
 
     fn text(shard: &Shard, key: &str) -> Option<String> {
         let locked = shard.lock(&Needs::Everything, 0);
@@ -462,15 +482,15 @@ mod tests {
     #[test]
     fn a_snapshot_brings_keys_and_clock_as_they_were_at_the_cut() {
         let ((mut from, ..), (mut to, copy, told)) = (machine(), machine());
-        apply(&mut from, u64::MAX / 2, &["set", "a", "first"]);
+        apply(&mut from, FAR, &["set", "a", "first"]);
         let mut begin = Vec::new();
-        proposal::begin(NEWEST, 1, 1, &mut begin);
+        proposal::begin(NEWEST, LogTime(1), 1, &mut begin);
         proposal::put_begin_history(0, 77, &mut begin);
         from.apply(5, 1, &begin.into(), None).unwrap();
         let cut = from.snapshot().unwrap();
         assert!(from.snapshot().is_none(), "one at a time");
-        apply(&mut from, u64::MAX / 2 + 1, &["set", "a", "second"]);
-        apply(&mut from, u64::MAX / 2 + 1, &["set", "b", "later"]);
+        apply(&mut from, FAR + 1, &["set", "a", "second"]);
+        apply(&mut from, FAR + 1, &["set", "b", "later"]);
         apply(&mut to, 1, &["set", "gone", "x"]);
         let mut staged = to.stager()();
         cut.for_each(|chunk| staged.take(&chunk.unwrap()).unwrap());
@@ -478,7 +498,7 @@ mod tests {
         staged.install().unwrap();
         assert_eq!(text(&copy, "a").as_deref(), Some("first"));
         assert_eq!((text(&copy, "b"), text(&copy, "gone")), (None, None));
-        assert_eq!(copy.stamp.now(), u64::MAX / 2, "the log's clock");
+        assert_eq!(copy.stamp.applied().0, FAR, "the log's clock");
         assert_eq!(*told.0.lock(), [(77, 5)], "caches forget the replaced state");
         assert_eq!((copy.history.lineage(), copy.history.applied()), (77, 5));
         assert!(from.snapshot().is_some());
@@ -488,7 +508,7 @@ mod tests {
     fn entries_that_are_replayed_together_make_the_same_state_as_one_by_one() {
         let entry = |index: u64| {
             let mut bytes = Vec::new();
-            proposal::begin(NEWEST, index * 10, index, &mut bytes);
+            proposal::begin(NEWEST, LogTime(index * 10), index, &mut bytes);
             // None, some, and more than are parsed ahead.
             for n in 0..[0, 1, 1, 3, 70][index as usize % 5] {
                 let lines = [
@@ -534,7 +554,7 @@ mod tests {
         let mut units = Vec::new();
         proposal::put_request(request.encoded(), &mut units);
         let mut parts = cut_units(NEWEST, &units);
-        parts.iter_mut().for_each(|part| stamp(part, 5, 1));
+        parts.iter_mut().for_each(|part| stamp(part, LogTime(5), 1));
         let last: Bytes = parts.pop_back().unwrap().into();
         (1..).zip(parts).for_each(|(index, part)| from.apply(index, 1, &part.into(), None).unwrap());
         assert_eq!(text(&origin, "long"), None);
@@ -551,7 +571,7 @@ mod tests {
     async fn the_replies_to_a_piece_have_a_limit_together() {
         let (mut machine, ..) = machine();
         let (value, mut entry) = ("x".repeat(MAX_REPLY / 8), Vec::new());
-        proposal::begin(NEWEST, 1, 1, &mut entry);
+        proposal::begin(NEWEST, LogTime(1), 1, &mut entry);
         let set: OwnedArgs = ["set", "long", &value].into_iter().collect();
         proposal::put_request(set.encoded(), &mut entry);
         let get: OwnedArgs = ["get", "long"].into_iter().collect();
@@ -589,7 +609,7 @@ mod tests {
             let missing = [changes_by(&["del", "k"], 1), changes_by(&["flushall"], 1)];
             changes_by(&["set", "k", "v", "px", "5"], 1);
             let mut bytes = Vec::new();
-            proposal::begin(rules, 9, 1, &mut bytes);
+            proposal::begin(rules, LogTime(9), 1, &mut bytes);
             proposal::put_expire(&[Box::from(*b"k")], &mut bytes);
             let before = version(9);
             machine.apply(1, 1, &bytes.into(), None).unwrap();
@@ -606,7 +626,7 @@ mod tests {
         });
         apply(&mut machine, 2, &["set", "rewritten", "new"]);
         let mut entry = Vec::new();
-        proposal::begin(NEWEST, 3, 1, &mut entry);
+        proposal::begin(NEWEST, LogTime(3), 1, &mut entry);
         proposal::put_evict_unchanged(chosen.into_iter(), &mut entry);
         machine.apply(2, 1, &entry.into(), None).unwrap();
         assert_eq!((text(&shard, "cold"), text(&shard, "rewritten").as_deref()), (None, Some("new")));
@@ -616,7 +636,7 @@ mod tests {
     fn nothing_is_left_out_of_what_a_newer_version_wrote() {
         let (mut machine, shard, _) = machine();
         let mut entry = Vec::new();
-        proposal::begin(NEWEST, 1, 1, &mut entry);
+        proposal::begin(NEWEST, LogTime(1), 1, &mut entry);
         for words in [["set", "a", "1"], ["zet", "a", "2"], ["set", "a", "3"]] {
             let request: OwnedArgs = words.iter().map(|word| word.to_string()).collect();
             proposal::put_request(request.encoded(), &mut entry);
@@ -627,7 +647,7 @@ mod tests {
         entry[0] = 99;
         assert!(machine.apply(2, 1, &entry.into(), None).is_err(), "another form of entries");
         let mut entry = Vec::new();
-        proposal::begin(NEWEST, 1, 1, &mut entry);
+        proposal::begin(NEWEST, LogTime(1), 1, &mut entry);
         entry.extend_from_slice(&[99, 0, 0, 0, 0]);
         assert!(machine.apply(3, 1, &entry.into(), None).is_err(), "another kind of units");
     }

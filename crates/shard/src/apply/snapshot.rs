@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::codec::take;
-use slotcast_base::time::Millis;
+use slotcast_base::log_clock::{LogTime, Setback};
 use slotcast_keyspace::memory::discard::discard;
 use slotcast_keyspace::snapshot::Reader;
 use slotcast_keyspace::snapshot::ahead::Lost;
@@ -26,6 +26,8 @@ const FORMAT: u8 = 2;
 const FORMAT_UNFINISHED: u8 = 3;
 /// The same with an unfinished entry, which may be none, and what the shard knows of its slots.
 const FORMAT_PARTIAL: u8 = 4;
+/// Added to any of them once the log's time has been shifted: the last setback follows the time, the lineage and the index.
+const SHIFTED: u8 = 0x80;
 
 const _: () = assert!(MAX_CHUNK <= MAX_SNAPSHOT_CHUNK);
 
@@ -38,8 +40,12 @@ pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
         (true, false) => FORMAT_UNFINISHED,
         (false, _) => FORMAT_PARTIAL,
     };
-    let mut head = vec![format];
-    for part in [stamp.advance(0), history.lineage(), history.applied()] {
+    let (time, Setback { by, to }) = (stamp.applied(), stamp.clock.setback());
+    let setback = (time.shifts() > 0).then_some([by, to]);
+    let mut head = vec![format | setback.map_or(0, |_| SHIFTED)];
+    for part in
+        [time.0, history.lineage(), history.applied()].into_iter().chain(setback.into_iter().flatten())
+    {
         head.extend_from_slice(&part.to_le_bytes());
     }
     if format != FORMAT {
@@ -69,7 +75,8 @@ pub fn stager(shard: Arc<Shard>, there: Arc<Mutex<Unfinished>>) -> Stager {
 #[derive(Clone, Copy)]
 struct Head {
     /// The log's clock at the cut.
-    time: Millis,
+    time: LogTime,
+    setback: Setback,
     /// The history it is a state of.
     lineage: u64,
     /// The last entry in it.
@@ -104,12 +111,15 @@ impl StagedShard {
             return self.reader.as_mut()?.take(chunk).ok();
         }
         let mut chunk = chunk;
-        let [format] = take(&mut chunk).ok()?;
+        let [first] = take(&mut chunk).ok()?;
+        let format = first & !SHIFTED;
         if ![FORMAT, FORMAT_UNFINISHED, FORMAT_PARTIAL].contains(&format) {
             return None;
         }
         let mut next = || take(&mut chunk).map(u64::from_le_bytes).ok();
-        self.head = Some(Head { time: next()?, lineage: next()?, index: next()? });
+        let (time, lineage, index) = (LogTime(next()?), next()?, next()?);
+        let setback = if first == format { Setback::default() } else { Setback { by: next()?, to: next()? } };
+        self.head = Some(Head { time, setback, lineage, index });
         if format != FORMAT {
             (self.unfinished, self.missing) = Unfinished::read(&mut chunk).ok()?;
         }
@@ -126,10 +136,10 @@ impl Staged for StagedShard {
     }
 
     fn install(mut self: Box<Self>) -> Result<(), InstallError> {
-        let Head { time, lineage, index } = self.head.ok_or_else(unfit)?;
+        let Head { time, setback, lineage, index } = self.head.ok_or_else(unfit)?;
         let keyspace = self.reader.take().and_then(|reader| reader.finish().ok()).ok_or_else(unfit)?;
         *self.there.lock() = std::mem::take(&mut self.unfinished);
-        self.shard.stamp.advance(time);
+        self.shard.stamp.restart(time, setback);
         // What was noted of slots that leave doesn't go on here.
         *self.shard.departure.lock() = None;
         // Whoever reads asks before whether what has come is here, and behind it whether what has gone was.

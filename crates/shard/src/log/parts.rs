@@ -16,7 +16,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use slotcast_base::codec::{Malformed, put_u32, read_u32, take};
-use slotcast_base::time::Millis;
+use slotcast_base::log_clock::LogTime;
 use slotcast_base::version::understood;
 
 use crate::log::proposal::{begin, header_len};
@@ -59,9 +59,9 @@ pub fn cut(version: u16, units: &[u8]) -> VecDeque<Vec<u8>> {
 }
 
 /// Sets a part's time and seed.
-pub fn stamp(part: &mut [u8], time: Millis, seed: u64) {
+pub fn stamp(part: &mut [u8], time: LogTime, seed: u64) {
     if let Some(place) = part.get_mut(STAMP) {
-        place[..8].copy_from_slice(&time.to_le_bytes());
+        place[..8].copy_from_slice(&time.0.to_le_bytes());
         place[8..].copy_from_slice(&seed.to_le_bytes());
     }
 }
@@ -121,7 +121,7 @@ impl Unfinished {
             return Ok(None);
         }
         let mut header = Vec::with_capacity(header_len());
-        begin(rules, u64::from_le_bytes(time), u64::from_le_bytes(seed), &mut header);
+        begin(rules, LogTime(u64::from_le_bytes(time)), u64::from_le_bytes(seed), &mut header);
         let mut whole = std::mem::take(&mut self.entry);
         whole[..header.len()].copy_from_slice(&header);
         Ok(Some(whole.into()))
@@ -168,9 +168,9 @@ mod tests {
         (0..PART_BYTES * 5 / 2).map(|n| (n / 7) as u8).collect()
     }
 
-    fn whole(units: &[u8], time: Millis, seed: u64) -> Vec<u8> {
+    fn whole(units: &[u8], time: u64, seed: u64) -> Vec<u8> {
         let mut entry = Vec::new();
-        begin(SINCE, time, seed, &mut entry);
+        begin(SINCE, LogTime(time), seed, &mut entry);
         entry.extend_from_slice(units);
         entry
     }
@@ -178,7 +178,7 @@ mod tests {
     /// The parts of [`units`], stamped 1, 2, 3.
     fn parts() -> Vec<Vec<u8>> {
         let mut parts = Vec::from(cut(SINCE, &units()));
-        (1..).zip(&mut parts).for_each(|(time, part)| stamp(part, time, time * 10));
+        (1..).zip(&mut parts).for_each(|(time, part)| stamp(part, LogTime(time), time * 10));
         parts
     }
 

@@ -12,6 +12,7 @@
 //!         | 6 | length u32 | transfer         the same, where it must be on the disks before it counts
 //!         | 7 | length u32 | permit           what the scripts of the next unit may call (see `command/access/permit`)
 //!         | 8 | length u32 | (version u32 | key)*   as 3, but only those that still have this version
+//!         | 9 | length u32 | after u64, by i64      the log's time and all deadlines move (see `shift`)
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
@@ -24,7 +25,7 @@
 
 use slotcast_base::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
 use slotcast_base::id::TransferId;
-use slotcast_base::time::Millis;
+use slotcast_base::log_clock::{LogTime, Shift};
 use slotcast_base::version::{FIRST, understood};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_raft::proposal::VITAL;
@@ -48,6 +49,9 @@ const PERMIT: u8 = 7;
 const EVICT_UNCHANGED: u8 = 8;
 /// Nodes know [`Unit::EvictUnchanged`] since this [version](slotcast_base::version).
 pub const EVICT_UNCHANGED_SINCE: u16 = 5;
+const SHIFT: u8 = 9;
+/// Nodes know [`Unit::Shift`], and times that count shifts, since this version.
+pub const SHIFT_SINCE: u16 = 5;
 const HEADER: usize = 1 + 8 + 8;
 /// Bytes in front of a unit: its kind and its length.
 pub const UNIT_HEAD: usize = 1 + 4;
@@ -81,16 +85,18 @@ pub enum Unit<'a> {
     Transfer(&'a [u8]),
     /// What the scripts of the next unit may call.
     Permit(&'a [u8]),
+    /// The log's time and all deadlines move.
+    Shift(Shift),
 }
 
 /// The start of an entry. `rules`: the [version](slotcast_base::version) that all nodes know.
-pub fn begin(rules: u16, time: Millis, seed: u64, out: &mut Vec<u8>) {
+pub fn begin(rules: u16, time: LogTime, seed: u64, out: &mut Vec<u8>) {
     out.push(match rules {
         ..=FIRST => FORM_1,
         2 => FORM_2,
         _ => FORM_3,
     });
-    out.extend_from_slice(&time.to_le_bytes());
+    out.extend_from_slice(&time.0.to_le_bytes());
     out.extend_from_slice(&seed.to_le_bytes());
 }
 
@@ -151,6 +157,11 @@ pub fn put_evict_unchanged<'a>(keys: impl Iterator<Item = (&'a [u8], u32)>, out:
     });
 }
 
+/// Appends a shift of the log's time.
+pub fn put_shift(Shift { after, by }: Shift, out: &mut Vec<u8>) {
+    put_unit(SHIFT, out, |out| out.extend([after.to_le_bytes(), by.to_le_bytes()].as_flattened()));
+}
+
 /// Appends a step of a transfer.
 pub fn put_transfer(id: TransferId, step: &TransferStep<'_>, out: &mut Vec<u8>) {
     put_unit(if step.is_vital() { VITAL_TRANSFER } else { TRANSFER }, out, |out| step.put(id, out));
@@ -168,6 +179,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Evict(keys) => put_evict(keys, out),
         Unit::EvictUnchanged(keys) => put_evict_unchanged(keys.iter().copied(), out),
         Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
+        Unit::Shift(shift) => put_shift(*shift, out),
         Unit::Transfer(step) => put_unit(VITAL_TRANSFER, out, |out| out.extend_from_slice(step)),
     }
 }
@@ -187,7 +199,7 @@ pub fn put_begin_history(after: u64, lineage: u64, out: &mut Vec<u8>) {
 }
 
 /// The version by whose rules an entry executes, its time, seed and units.
-pub fn decode(entry: &[u8]) -> Result<(u16, Millis, u64, Units<'_>), Malformed> {
+pub fn decode(entry: &[u8]) -> Result<(u16, LogTime, u64, Units<'_>), Malformed> {
     let mut from = entry;
     let rules = match take(&mut from)? {
         [FORM_1] => FIRST,
@@ -196,7 +208,7 @@ pub fn decode(entry: &[u8]) -> Result<(u16, Millis, u64, Units<'_>), Malformed> 
         _ => return Err(Malformed),
     };
     let (time, seed) = (u64::from_le_bytes(take(&mut from)?), u64::from_le_bytes(take(&mut from)?));
-    Ok((rules, time, seed, Units(from)))
+    Ok((rules, LogTime(time), seed, Units(from)))
 }
 
 /// Bytes an entry takes before its first unit.
@@ -264,6 +276,10 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             let mut next = || take(&mut body).map(u64::from_le_bytes);
             Ok(Unit::BeginHistory { after: next()?, lineage: next()? })
         }
+        SHIFT if understood() >= SHIFT_SINCE => {
+            let after = u64::from_le_bytes(take(&mut body)?);
+            Ok(Unit::Shift(Shift { after, by: i64::from_le_bytes(take(&mut body)?) }))
+        }
         TRANSFER | VITAL_TRANSFER => Ok(Unit::Transfer(body)),
         _ => Err(Malformed),
     }
@@ -295,7 +311,7 @@ mod tests {
     #[test]
     fn an_entry_decodes_to_what_went_in() {
         let mut entry = Vec::new();
-        begin(2, 12, 34, &mut entry);
+        begin(2, LogTime(12), 34, &mut entry);
         assert_eq!(entry.len(), header_len());
         put_evict(&[Box::from(*b"old")], &mut entry);
         put_evict_unchanged([(&b"cold"[..], 9)].into_iter(), &mut entry);
@@ -305,7 +321,7 @@ mod tests {
         let watched = [(&b"w"[..], KeyVersion::Absent(7))];
         put_transaction(watched.into_iter(), [&b"a"[..], b"b"].into_iter(), &mut entry);
         let (rules, time, seed, units) = decode(&entry).unwrap();
-        assert_eq!((rules, time, seed), (2, 12, 34));
+        assert_eq!((rules, time, seed), (2, LogTime(12), 34));
         let units: Vec<_> = units.collect::<Result<_, _>>().unwrap();
         assert_eq!(
             units,
@@ -327,7 +343,7 @@ mod tests {
     #[test]
     fn the_newest_form_has_rules_that_know_every_command() {
         let mut entry = Vec::new();
-        begin(slotcast_base::version::NEWEST, 1, 1, &mut entry);
+        begin(slotcast_base::version::NEWEST, LogTime(1), 1, &mut entry);
         let (rules, ..) = decode(&entry).unwrap();
         let mut rows = slotcast_command::table::rows().flat_map(|row| row.subcommands.iter().chain([row]));
         assert!(rows.all(|row| row.version <= rules), "a new command needs a new form");

@@ -16,7 +16,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use slotcast_base::time::Millis;
+use slotcast_base::log_clock::LogTime;
 use slotcast_raft::group::Group;
 use slotcast_raft::machine::Local;
 use slotcast_raft::proposal::{Outcome, Proposal};
@@ -251,7 +251,7 @@ impl Proposer {
         &self,
         waiting: &mut VecDeque<(Piece, Vec<u8>)>,
         least: usize,
-        time: Millis,
+        time: LogTime,
     ) -> (Vec<Piece>, Vec<u8>) {
         let (mut units, mut len) = (0, proposal::header_len());
         let fitting = waiting.iter().take_while(|(piece, more)| {
@@ -272,7 +272,7 @@ impl Proposer {
         (pieces.collect(), bytes)
     }
 
-    fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: Millis, for_part: bool) {
+    fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: LogTime, for_part: bool) {
         let (more_follows, count) = (pieces.is_empty() || self.history.lineage() == 0, pieces.len());
         let pieces: Arc<Pieces> = Arc::new(Mutex::new(pieces));
         let local: Local = pieces.clone();

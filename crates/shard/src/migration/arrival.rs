@@ -66,7 +66,7 @@ impl ShardMachine {
             TransferStep::Take { number, pieces } => drop(self.take(entry, (id, number), pieces)),
             TransferStep::Adopt { number, clock, pieces } => {
                 if self.take(entry, (id, number), pieces) {
-                    stamp.advance(clock);
+                    stamp.advance(stamp.applied().at(clock));
                     observer.moved(entry.index, &ownership.adopt(id));
                 }
             }
@@ -116,10 +116,10 @@ impl ShardMachine {
 
     /// Executes what another shard has executed, as that did.
     fn repeat(&self, index: u64, lineage: u64, entry: &[u8]) -> Result<(), TooNew> {
-        let Ok((rules, now, seed, units)) = proposal::decode(entry) else {
+        let Ok((rules, time, seed, units)) = proposal::decode(entry) else {
             return Err(TooNew("an unknown form of entries".into()));
         };
-        let units = Lookahead::new(units, Vec::new());
+        let (now, units) = (time.millis(), Lookahead::new(units, Vec::new()));
         let mut entry = Entry { index, rules, now, seed, repeated: Some(lineage), ..Entry::new(units) };
         let mut nowhere = Vec::new();
         while !entry.units.is_done() {
@@ -135,6 +135,7 @@ mod tests {
 
     use bytes::Bytes;
     use slotcast_base::id::GroupId;
+    use slotcast_base::log_clock::LogTime;
     use slotcast_base::time::{Clock, Millis};
     use slotcast_base::version::NEWEST;
     use slotcast_keyspace::effect::Nobody;
@@ -165,7 +166,7 @@ mod tests {
         fn apply(&mut self, time: Millis, put: impl FnOnce(&mut Vec<u8>)) {
             let mut entry = Vec::new();
             self.index += 1;
-            proposal::begin(NEWEST, time, time * 31, &mut entry);
+            proposal::begin(NEWEST, LogTime(time), time * 31, &mut entry);
             put(&mut entry);
             self.machine.apply(self.index, 1, &entry.into(), None).unwrap();
         }

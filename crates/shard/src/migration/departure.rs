@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use slotcast_base::id::TransferId;
+use slotcast_base::log_clock::LogTime;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::Keyspace;
@@ -106,7 +107,8 @@ impl Departure {
         self.lost.map_or_else(|| Ok(std::mem::take(&mut self.pieces)), Err)
     }
 
-    fn lose(&mut self, why: &'static str) {
+    /// The transfer has to begin anew.
+    pub(crate) fn lose(&mut self, why: &'static str) {
         self.lost = self.lost.or(Some(why));
         (self.pieces, self.slots) = (Vec::new(), Slots::default());
     }
@@ -166,7 +168,7 @@ impl Departure {
     fn put(&mut self, keyspace: &Keyspace, (slot, version): (u16, u32), unit: &Unit<'_>, executed: Occasion) {
         let (Occasion { rules, now, seed, permit, .. }, mut entry) = (executed, Vec::new());
         // Whoever executes it counts its seed up first.
-        proposal::begin(rules, now, seed.wrapping_sub(1), &mut entry);
+        proposal::begin(rules, LogTime(now), seed.wrapping_sub(1), &mut entry);
         proposal::put_permit(permit, &mut entry);
         proposal::put(unit, &mut entry);
         let lineage = keyspace.lineage.load(Ordering::Acquire);

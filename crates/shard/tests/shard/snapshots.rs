@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use slotcast_base::id::MemberId;
+use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Clock;
 use slotcast_base::version::NEWEST;
 use slotcast_keyspace::effect::Nobody;
@@ -58,6 +59,7 @@ async fn a_damaged_file_is_refused_with_its_name() {
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     let options = GroupOptions {
+        cluster: 1,
         group: GROUP,
         member: 11,
         me: node.as_member(),
@@ -72,6 +74,7 @@ async fn a_damaged_file_is_refused_with_its_name() {
 async fn join_with_shard(node: &Node, member: MemberId, dir: Option<&Path>) -> (Group, Arc<Shard>) {
     let shard = Arc::new(Shard::new(GROUP, Arc::new(Nobody), Clock::System, member));
     let options = GroupOptions {
+        cluster: 1,
         group: GROUP,
         member,
         me: node.as_member(),
@@ -86,7 +89,7 @@ async fn join_with_shard(node: &Node, member: MemberId, dir: Option<&Path>) -> (
 /// An entry of one request.
 fn entry(words: &[&str]) -> Bytes {
     let mut bytes = Vec::new();
-    proposal::begin(NEWEST, 1, 7, &mut bytes);
+    proposal::begin(NEWEST, LogTime(1), 7, &mut bytes);
     let request: OwnedArgs = words.iter().map(|word| word.to_string()).collect();
     proposal::put_request(request.encoded(), &mut bytes);
     bytes.into()
@@ -187,5 +190,8 @@ async fn a_learner_catches_up_by_stream_while_writes_go_on_and_has_it_on_disk() 
     assert_eq!(*journal.0.lock(), expected);
     assert!(journal.installed() >= 1, "the log no longer held the beginning");
     let on_disk = learner.saved_snapshot().expect("the file is there before the snapshot is installed");
-    assert!(on_disk >= 2_000 && scratch.0.join(format!("snapshots/1-24-{on_disk}.snap")).exists());
+    assert!(
+        on_disk >= 2_000
+            && scratch.0.join(format!("snapshots/1-24-{on_disk}-0000000000000001.snap")).exists()
+    );
 }

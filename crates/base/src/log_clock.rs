@@ -1,0 +1,254 @@
+//! The clock by which a shard's keys expire.
+//!
+//! It runs by the process's monotonic time, from the latest time that it has seen in the log. No single machine's clock moves
+//! it. The leader moves it forward as far as a majority's clocks agree. Where a majority says that it is ahead, only a log entry
+//! can put it back, together with every deadline: a [`Shift`].
+
+use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
+
+use parking_lot::Mutex;
+
+use crate::time::{Clock, Millis};
+
+/// Bits of a [`LogTime`] below its count of shifts.
+const MILLIS_BITS: u32 = 48;
+/// Shifts that a log can have.
+const MAX_SHIFTS: u64 = (1 << 14) - 1;
+/// A clock that is ahead by less is left alone: a leap second shifts nothing.
+const TOLERANCE: i64 = 2_000;
+/// For so long a shift back is undone if the clocks return to where they were.
+const UNDONE_WITHIN: Millis = 24 * 60 * 60 * 1000;
+/// The offset of a clock that has seen no time yet.
+const UNSET: i64 = i64::MIN;
+
+/// A time in a log: how many shifts came before, then Unix milliseconds. So it only grows, and an entry that was stamped before
+/// a shift and is applied after it moves nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogTime(pub u64);
+
+impl LogTime {
+    /// Unix milliseconds.
+    #[inline]
+    pub fn millis(self) -> Millis {
+        self.0 & ((1 << MILLIS_BITS) - 1)
+    }
+
+    /// How many shifts came before.
+    pub fn shifts(self) -> u64 {
+        self.0 >> MILLIS_BITS
+    }
+
+    /// These milliseconds after as many shifts.
+    pub fn at(self, millis: Millis) -> LogTime {
+        LogTime(self.shifts() << MILLIS_BITS | millis.min((1 << MILLIS_BITS) - 1))
+    }
+
+    /// What a shift makes of it; `None`: the shift was meant for another time, or came twice.
+    pub fn shifted(self, shift: Shift) -> Option<LogTime> {
+        let next = LogTime((self.shifts() + 1) << MILLIS_BITS);
+        let fits = shift.after == self.shifts() && shift.after < MAX_SHIFTS;
+        fits.then(|| next.at(self.millis().saturating_add_signed(shift.by)))
+    }
+}
+
+/// Moves a log's time and all deadlines alike: every key keeps the time to live that it had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shift {
+    /// How many shifts came before.
+    pub after: u64,
+    /// Milliseconds; negative: back.
+    pub by: i64,
+}
+
+/// The last shift, if it went back. The clocks that asked for it may have been the wrong ones; if they are put right, a plain
+/// jump forward would expire keys early by as much. Replicated state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Setback {
+    /// Milliseconds; 0: there is none.
+    pub by: Millis,
+    /// The log's time after it.
+    pub to: Millis,
+}
+
+/// Milliseconds by which some machines' clocks are ahead of this process's time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offsets {
+    /// At least.
+    pub least: i64,
+    /// At most.
+    pub most: i64,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct LogClock {
+    clock: Clock,
+    /// Its time less the process's. It only grows.
+    offset: AtomicI64,
+    /// The last setback, and what a majority has said last.
+    known: Mutex<(Setback, Option<Offsets>)>,
+}
+
+impl LogClock {
+    /// One that tells the process's time until it has seen another.
+    pub fn new(clock: Clock) -> LogClock {
+        LogClock { clock, offset: AtomicI64::new(UNSET), known: Mutex::default() }
+    }
+
+    /// The node's clock.
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    /// Its time at a moment of the process's.
+    #[inline]
+    pub fn at(&self, process: Millis) -> LogTime {
+        match self.offset.load(SeqCst) {
+            UNSET => LogTime(process),
+            offset => LogTime(process.saturating_add_signed(offset)),
+        }
+    }
+
+    /// Its time, once it has seen one.
+    pub fn now(&self) -> Option<LogTime> {
+        (self.offset.load(SeqCst) != UNSET).then(|| self.at(self.clock.now()))
+    }
+
+    /// The log has come to this time.
+    pub fn reach(&self, time: LogTime) {
+        // Rounded down, or each change of leader could gain a millisecond.
+        self.raise(time, self.clock.now() + 1);
+    }
+
+    fn raise(&self, time: LogTime, process: Millis) {
+        self.offset.fetch_max(i64::try_from(time.0).unwrap_or(i64::MAX) - process as i64, SeqCst);
+    }
+
+    /// The leader's clock has said so. It does not count before the shifts that it has seen are applied here.
+    pub fn follow(&self, leader: LogTime) {
+        if leader.shifts() == self.now().unwrap_or_default().shifts() {
+            self.reach(leader);
+        }
+    }
+
+    /// Of a clock that said `machine`, at most `age` milliseconds ago.
+    pub fn offsets(&self, machine: Millis, age: Millis) -> Offsets {
+        let least = machine.min(1 << MILLIS_BITS) as i64 - self.clock.now() as i64;
+        Offsets { least, most: least + age as i64 }
+    }
+
+    /// Of this machine's clock.
+    pub fn own(&self) -> Offsets {
+        let before = self.clock.now();
+        let machine = self.clock.machine();
+        self.offsets(machine, self.clock.now() - before)
+    }
+
+    /// A majority's clocks say that it is no earlier than the one, and a majority's that it is no later than the other.
+    pub fn agree(&self, agreed: Offsets) {
+        let mut known = self.known.lock();
+        known.1 = Some(agreed);
+        if self.shift_for(known.0, agreed).is_none() {
+            let process = self.clock.now();
+            self.raise(self.at(process).at(process.saturating_add_signed(agreed.least)), process);
+        }
+    }
+
+    /// The shift that the leader has to propose.
+    pub fn wanted_shift(&self) -> Option<Shift> {
+        let (setback, agreed) = *self.known.lock();
+        self.shift_for(setback, agreed?)
+    }
+
+    fn shift_for(&self, setback: Setback, agreed: Offsets) -> Option<Shift> {
+        let time = self.now()?;
+        let offset = time.millis() as i64 - self.clock.now() as i64;
+        let (behind, ahead) = (agreed.least.saturating_sub(offset), offset.saturating_sub(agreed.most));
+        let is_undone = setback.by > 0
+            && time.millis() < setback.to + UNDONE_WITHIN
+            && behind > (setback.by as i64 - TOLERANCE).max(TOLERANCE / 2);
+        let by = match ahead > TOLERANCE {
+            true => -ahead,
+            false if is_undone => behind.min(setback.by as i64),
+            false => return None,
+        };
+        Some(Shift { after: time.shifts(), by })
+    }
+
+    /// The last setback.
+    pub fn setback(&self) -> Setback {
+        self.known.lock().0
+    }
+
+    /// A shift, or a snapshot, has brought the log to this time.
+    pub fn restart(&self, time: LogTime, setback: Setback) {
+        let mut known = self.known.lock();
+        known.0 = setback;
+        self.reach(time);
+    }
+
+    /// Milliseconds by which this machine's clock is ahead of it.
+    pub fn skew(&self) -> Option<i64> {
+        Some(self.clock.machine() as i64 - self.now()?.millis() as i64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, advance};
+
+    use super::*;
+
+    const NOW: Millis = 1_800_000_000_000;
+    const HOUR: i64 = 3_600_000;
+
+    fn clock() -> LogClock {
+        LogClock::new(Clock::Simulated { base: NOW, start: Instant::now() })
+    }
+
+    fn between(least: i64, most: i64) -> Offsets {
+        Offsets { least, most }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn it_runs_by_itself_and_jumps_only_as_far_as_a_majority_is_sure() {
+        let clock = clock();
+        assert_eq!(clock.now(), None);
+        clock.reach(LogTime(NOW - 5_000));
+        advance(Duration::from_millis(101)).await;
+        assert_eq!(clock.now(), Some(LogTime(NOW - 4_900)));
+        clock.agree(between(0, HOUR));
+        assert_eq!((clock.now(), clock.wanted_shift()), (Some(LogTime(NOW + 101)), None));
+        clock.agree(between(-HOUR, 0));
+        assert_eq!((clock.now(), clock.wanted_shift()), (Some(LogTime(NOW + 101)), None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_log_that_is_ahead_is_shifted_back_and_entries_from_before_move_it_no_more() {
+        let (clock, ahead) = (clock(), LogTime(NOW + HOUR as u64 + 1));
+        clock.reach(ahead);
+        clock.agree(between(0, 0));
+        let shift = clock.wanted_shift().unwrap();
+        assert_eq!(shift, Shift { after: 0, by: -HOUR });
+        let shifted = ahead.shifted(shift).unwrap();
+        clock.restart(shifted, Setback::default());
+        clock.reach(ahead);
+        clock.follow(ahead);
+        assert_eq!((clock.now().unwrap().millis(), clock.wanted_shift()), (NOW, None));
+        assert_eq!(shifted.shifted(shift), None, "proposed twice");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clocks_that_return_from_a_setback_undo_it_instead_of_expiring_keys() {
+        let (clock, to) = (clock(), NOW - HOUR as u64);
+        let shifted = LogTime(NOW + 1).shifted(Shift { after: 0, by: -HOUR }).unwrap();
+        clock.restart(shifted, Setback { by: HOUR as u64, to });
+        clock.agree(between(60_000 - HOUR, 60_000 - HOUR));
+        assert_eq!(clock.now().unwrap().millis(), to + 60_000, "a shorter jump is time that has passed");
+        clock.agree(between(60_000, 60_000));
+        assert_eq!(clock.now().unwrap().millis(), to + 60_000);
+        assert_eq!(clock.wanted_shift(), Some(Shift { after: 1, by: HOUR }));
+    }
+}

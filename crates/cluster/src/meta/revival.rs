@@ -1,0 +1,87 @@
+//! CLUSTER RECOVER FORCE while the metadata group has a leader: each shard that has lost most of its copies goes on from the longest
+//! one that is left ([`revival`](slotcast_topology::revival)). Without that leader the whole cluster goes on (`meta/alone`).
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_net::bus::call::Peer;
+use slotcast_topology::Topology;
+use slotcast_topology::alone::Survivor;
+use slotcast_topology::change::Change;
+use slotcast_topology::revival::Copies;
+
+use crate::meta::alone::{ANSWER_TIMEOUT, GONE};
+use crate::meta::identity::NodeIdentity;
+use crate::meta::message::{Answer, Request, ask};
+use crate::meta::proposer::propose;
+
+/// What may be missing then, a sentence a shard; none: no shard needs it, or it is not for this node to see to.
+pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>, String> {
+    let topology = identity.topology().borrow().clone();
+    let is_governed = identity.led(GONE).any(|group| group == GroupId::META);
+    if !is_governed || region != identity.site.region || !topology.is_at_home(identity.site.me) {
+        return Ok(Vec::new());
+    }
+    let mut lines = Vec::new();
+    for (shard, longest) in topology.stranded(&ask_all(identity, &topology).await) {
+        let Some((id, copy)) = longest else {
+            lines.push(format!("Shard {} has no copy on a node that answers, and stays unserved.", shard.0));
+            continue;
+        };
+        if identity.groups.wal().is_none() {
+            return Err("nothing is kept on disk (durability memory), so no copy can go on alone".into());
+        }
+        let member = topology.shards.get(&shard).and_then(|shard| shard.member_on(id)).unwrap_or_default();
+        match propose(identity, &Change::Revive { shard, id, member }).await {
+            Ok(()) => lines.push(sentence(&topology, shard, id, copy)),
+            Err(why) => lines.push(format!("Shard {} may not go on yet: {why}.", shard.0)),
+        }
+    }
+    lines.iter().for_each(|line| tracing::warn!("CLUSTER RECOVER: {line}"));
+    Ok(lines)
+}
+
+async fn ask_all(identity: &NodeIdentity, topology: &Topology) -> BTreeMap<NodeId, Copies> {
+    let asked = topology.nodes.iter().map(async |(id, node)| {
+        if *id == identity.site.me {
+            return Some((*id, identity.copies()));
+        }
+        match ask(&identity.bus, Peer { node: Some(*id), addr: node.bus }, &Request::Copies, ANSWER_TIMEOUT)
+            .await
+        {
+            Ok(Answer::Copies(copies)) => Some((*id, copies)),
+            _ => None,
+        }
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+fn sentence(topology: &Topology, shard: GroupId, id: NodeId, copy: Survivor) -> String {
+    let node = topology
+        .nodes
+        .get(&id)
+        .map_or_else(|| id.short(), |node| format!("{}:{}", node.host, node.client_port()));
+    let missing = match copy.age_millis {
+        Some(millis) => {
+            format!("what was written in the last {:.1} seconds may be missing", millis as f64 / 1000.0)
+        }
+        None => "how much is missing is not known".to_owned(),
+    };
+    format!(
+        "Shard {} goes on from its copy on {node}: {missing}; {} entries are known to be.",
+        shard.0, copy.lacks
+    )
+}
+
+impl NodeIdentity {
+    /// What this node says of the copies that it is to have.
+    pub fn copies(&self) -> Copies {
+        let (topology, survivors) = (self.topology().borrow().clone(), self.survivors());
+        let held = topology.shards.iter().filter(|(_, shard)| shard.member_on(self.site.me).is_some());
+        let mut copies: Copies = held.map(|(group, _)| (*group, survivors.get(group).copied())).collect();
+        copies.extend(self.led(GONE).filter(|group| *group != GroupId::META).map(|group| (group, None)));
+        copies.retain(|group, _| !self.stopped.lock().contains_key(group));
+        copies
+    }
+}

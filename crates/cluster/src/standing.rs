@@ -1,0 +1,86 @@
+//! What only this node knows of its part in the cluster, for CLUSTER HEALTH.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_raft::group::Group;
+use slotcast_topology::Topology;
+use slotcast_topology::health::Standing;
+
+use crate::meta::identity::NodeIdentity;
+
+/// A member that has heard no leader for so long is not waiting for an ordinary election.
+const UNLED: Duration = Duration::from_secs(2);
+
+/// Looks at this node's part. A cheap handle, usable from every thread.
+#[derive(Clone)]
+pub struct Inspector(pub(crate) Arc<NodeIdentity>);
+
+impl Inspector {
+    /// How it stands now. Looks at the disk: blocking.
+    pub fn standing(&self) -> Standing {
+        let identity = &self.0;
+        let topology = identity.topology().borrow().clone();
+        let mut troubles = self.copies(&topology);
+        let is_former =
+            |cluster: u64| topology.origin.as_ref().is_some_and(|origin| origin.clusters.contains(&cluster));
+        if let Some((cluster, addr)) = identity.caller().filter(|(cluster, _)| !is_former(cluster.0)) {
+            troubles.push(format!(
+                "is called from {addr} by another cluster ({cluster}), which misses a node here. If this node belongs there, stop it \
+                 and start it with an empty dir."
+            ));
+        }
+        let remark =
+            |aside| format!("has set files aside in {aside}. Remove them once you need nothing of them.");
+        Standing {
+            is_governed: identity.group().is_some_and(|group| self.is_led(&group)),
+            troubles,
+            remarks: identity.aside().map(remark).into_iter().collect(),
+        }
+    }
+
+    fn is_led(&self, group: &Group) -> bool {
+        group.headless_for() < UNLED.max(self.0.site.timing.election_max * 4)
+    }
+
+    /// Copies that this node is to have, and that do not do their part.
+    fn copies(&self, topology: &Topology) -> Vec<String> {
+        let (identity, stopped) = (&self.0, self.0.stopped.lock().clone());
+        let held = topology.shards.iter().filter(|(_, shard)| shard.copies.contains_key(&identity.site.me));
+        let held: Vec<(GroupId, Option<Group>)> = held
+            .filter(|(id, _)| !stopped.contains_key(id))
+            .map(|(id, _)| (*id, identity.member_of(*id)))
+            .collect();
+        let those = |is: &dyn Fn(Option<&Group>) -> bool| {
+            let ids = held.iter().filter(|(_, group)| is(group.as_ref())).map(|(id, _)| id.0.to_string());
+            Some(ids.collect::<Vec<_>>().join(", ")).filter(|ids| !ids.is_empty())
+        };
+        let is_ahead = |group: &Group| {
+            group.state().borrow().ready && group.clock().is_some_and(|clock| clock.wanted_shift().is_some())
+        };
+        let found = [
+            (those(&|group| group.is_none()), "has yet to open its copies of these shards", "Wait for it"),
+            (
+                those(&|group| group.is_some_and(Group::is_doubted)),
+                "may have lost writes, and does not vote yet, in these shards",
+                "It needs a leader, or all other copies",
+            ),
+            (
+                those(&|group| group.is_some_and(|group| !self.is_led(group))),
+                "hears no leader of these shards",
+                "If others do, look at the network between them",
+            ),
+            (
+                those(&|group| group.is_some_and(is_ahead)),
+                "leads shards whose time is not that of the clocks",
+                "It is put right once all nodes are upgraded and no slots move",
+            ),
+        ];
+        let found =
+            found.into_iter().filter_map(|(ids, what, advice)| Some(format!("{what}: {}. {advice}.", ids?)));
+        let stopped =
+            stopped.iter().map(|(id, why)| format!("has stopped its copy of shard {}: {why}.", id.0));
+        stopped.chain(found).collect()
+    }
+}

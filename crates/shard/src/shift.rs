@@ -1,0 +1,52 @@
+//! Putting a shard's time right when a majority's clocks say that it is ahead ([`Shift`]).
+//!
+//! The decision is the leader's (or the single node's). The shift is a write like any other, so every replica moves the same
+//! deadlines at the same place in the log.
+
+use std::sync::Arc;
+
+use slotcast_base::log_clock::{LogTime, Setback, Shift};
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::{Locked, Needs};
+
+use crate::Shard;
+use crate::log::proposal::{SHIFT_SINCE, put_shift};
+
+impl Shard {
+    /// On a leader, a few times a second: has the time shifted if it must be.
+    pub fn propose_shift(&self) {
+        let proposer = self.proposer().filter(|proposer| proposer.version() >= SHIFT_SINCE);
+        if let Some((proposer, shift)) = proposer.zip(self.stamp.clock.wanted_shift()) {
+            let mut unit = Vec::new();
+            put_shift(shift, &mut unit);
+            proposer.submit_upkeep(unit);
+        }
+    }
+
+    /// The same on a single node, where the machine's clock is the majority.
+    pub fn follow_machine(self: &Arc<Self>) {
+        let clock = &self.stamp.clock;
+        clock.agree(clock.own());
+        if let Some((time, shift)) = clock.now().zip(clock.wanted_shift()) {
+            self.shift(time, shift);
+        }
+    }
+
+    /// Shifts the log's time, which is `time`, and all deadlines; whether it has.
+    pub(crate) fn shift(self: &Arc<Self>, time: LogTime, shift: Shift) -> bool {
+        // The two shards of a transfer execute the same requests at the same times. It is proposed again afterwards.
+        let is_moving = self.ownership.giving().is_some() || self.ownership.taking().is_some();
+        let Some(shifted) = time.shifted(shift).filter(|_| !is_moving) else { return false };
+        let lock = |keyspace| Locked::new(keyspace, &Needs::Everything, time.millis(), 0, &Nobody);
+        let mut held: Vec<Locked<'_>> = self.keyspace.databases().map(|keyspace| lock(&**keyspace)).collect();
+        held.iter_mut().for_each(|locked| locked.shift_times(shift.by));
+        self.stamp.restart(shifted, Setback { by: shift.by.min(0).unsigned_abs(), to: shifted.millis() });
+        drop(held);
+        let seconds = shift.by / 1000;
+        tracing::warn!(
+            "{}: its time moves by {seconds} s to that of the clocks; keys keep their times to live",
+            self.id
+        );
+        true
+    }
+}
