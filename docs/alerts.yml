@@ -33,3 +33,9 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The copy of shard {{ $labels.shard }} on {{ $labels.instance }} cannot follow its leader."
+      - alert: SlotcastClockSkew
+        expr: max by (instance) (abs(slotcast_clock_skew_seconds)) > 3
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the one by which keys expire."
