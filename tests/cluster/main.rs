@@ -14,6 +14,7 @@ mod health;
 mod identity;
 mod invalidations;
 mod large;
+mod luck;
 mod migrations;
 mod near_cache;
 mod nodes;

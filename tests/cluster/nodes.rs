@@ -28,7 +28,9 @@ pub struct Cluster {
     /// What seeds are called in place of 127.0.0.1, by their numbers.
     pub names: BTreeMap<usize, String>,
     /// The text of their configuration file in place of seeds.
-    file: Option<&'static str>,
+    pub file: Option<&'static str>,
+    /// So many of the first nodes are seeds.
+    pub seeds: usize,
     nodes: Vec<Option<Child>>,
 }
 
@@ -68,6 +70,11 @@ impl Cluster {
         cluster
     }
 
+    /// Nodes that have yet to be run.
+    pub fn planned(nodes: usize, name: &str, flags: &[&str]) -> Cluster {
+        Cluster::stopped(nodes, name, flags, |_| Vec::new(), None)
+    }
+
     fn with(
         nodes: usize,
         name: &str,
@@ -88,7 +95,9 @@ impl Cluster {
         own_flags: fn(u16) -> Vec<String>,
         version: Option<u16>,
     ) -> Cluster {
-        let ports = ports(nodes);
+        let mut ports = ports(nodes);
+        // Shards get their homes in the order of the nodes' addresses.
+        ports.sort_unstable();
         // Tests that run at once may have chosen one name, but never have one port.
         let folder = format!("restart-{name}-{}-{}", std::process::id(), ports[0]);
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(folder);
@@ -96,7 +105,18 @@ impl Cluster {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let nodes: Vec<Option<Child>> = (0..nodes).map(|_| None).collect();
         let (through, names) = Default::default();
-        Cluster { dir, ports, version, through, names, flags, own_flags, file: None, nodes }
+        Cluster {
+            dir,
+            ports,
+            version,
+            through,
+            names,
+            flags,
+            own_flags,
+            file: None,
+            seeds: usize::MAX,
+            nodes,
+        }
     }
 
     /// One more, which knows those that are there; its number.
@@ -122,7 +142,8 @@ impl Cluster {
         std::fs::create_dir_all(&dir).unwrap();
         let log = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("log")).unwrap();
         let host = |n| self.names.get(&n).map_or("127.0.0.1", String::as_str);
-        let seeds = self.ports.iter().enumerate().map(|(n, port)| format!("{}:{port}", host(n)));
+        let seeds = self.ports.iter().take(self.seeds).enumerate();
+        let seeds = seeds.map(|(n, port)| format!("{}:{port}", host(n)));
         let seeds =
             ["--cluster-enabled", "yes", "--cluster-seeds"].map(str::to_owned).into_iter().chain(seeds);
         let configured: Vec<String> = match self.file {
@@ -160,6 +181,10 @@ impl Cluster {
         let mut child = self.nodes[n].take().unwrap();
         Command::new("kill").arg(child.id().to_string()).status().unwrap();
         assert!(child.wait().unwrap().success(), "a node that is told to stop ends well");
+    }
+
+    pub fn pid(&self, n: usize) -> u32 {
+        self.nodes[n].as_ref().unwrap().id()
     }
 
     /// STOP or CONT. Returns from STOP when the node stands still.
