@@ -73,27 +73,27 @@ pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<
     Ok(())
 }
 
-/// Writes these slots of keyspaces that nobody else uses, as one database; how many keys that is.
-pub fn save_slots(parts: &[(Arc<Keyspace>, Vec<u16>)], path: &Path, now: Millis) -> Result<usize, String> {
-    let mut keys = 0;
+/// Writes slots of keyspaces that nobody else uses as one database, with the functions of `all`; how many keys that is.
+pub fn save_slots(
+    slots: &[(u16, Arc<Keyspace>)],
+    all: &[Arc<Keyspace>],
+    path: &Path,
+    now: Millis,
+) -> Result<usize, String> {
+    let libraries = all.iter().flat_map(|keyspace| keyspace.libraries.all());
+    let libraries: BTreeMap<_, _> = libraries.map(|library| (library.name.clone(), library)).collect();
     write(path, now, |file| {
         let mut out = Vec::new();
-        let libraries = parts.iter().flat_map(|(keyspace, _)| keyspace.libraries.all());
-        let libraries: BTreeMap<_, _> = libraries.map(|library| (library.name.clone(), library)).collect();
         libraries.values().for_each(|library| put_library(&library.text, &mut out));
         put_database(&mut out, 0, 0, 0);
-        for (keyspace, slots) in parts {
-            for slot in slots {
-                let records = keyspace.lock(*slot);
-                records.iter().for_each(|record| put_record(record, &mut out));
-                keys += records.len();
-                file.put(&out)?;
-                out.clear();
-            }
+        for (slot, keyspace) in slots {
+            keyspace.lock(*slot).iter().for_each(|record| put_record(record, &mut out));
+            file.put(&out)?;
+            out.clear();
         }
         file.put(&out)
     })?;
-    Ok(keys)
+    Ok(slots.iter().map(|(slot, keyspace)| keyspace.slot_len(*slot)).sum())
 }
 
 /// A file that is being written.

@@ -192,6 +192,9 @@ impl Giver<'_> {
         departing(giver, |place| *place = departure.take()).await;
         let (number, mut rest) = self.copy(giver, migration.to, id, slots).await?;
         let frozen = noted(giver, |departure| Ok(departure.slots().clone())).await?;
+        if giver.due_shift().is_some() {
+            return Err("its time is about to be put right".into());
+        }
         let (count, begun) = (frozen.iter().count(), Instant::now());
         log(giver, id, &TransferStep::Freeze(frozen), ANSWER).await?;
         if giver.ownership.giving() != Some(id) {
@@ -363,8 +366,11 @@ impl Taker {
     async fn take(&self, from: NodeId, body: &[u8]) -> Result<TransferState, String> {
         let Some((shard, units)) = self.whole(from, body)? else { return Ok(TransferState::Unheard) };
         // Unit, length, transfer.
-        let (id, _) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
+        let (id, step) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
         let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no copy")?;
+        if shard.due_shift().is_some() && !matches!(step, TransferStep::Refuse) {
+            return Err(format!("the time of {} is about to be put right", shard.id));
+        }
         if !self.has_room(units.len()) {
             return Err(format!("{} has no room for them (maxmemory)", shard.id));
         }

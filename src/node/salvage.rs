@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Clock;
+use slotcast_cluster::directory::lock;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_raft::recovery::salvage::{Salvaged, salvage};
 use slotcast_raft::wal::disk::{Directory, Disk};
@@ -18,13 +19,14 @@ use crate::node::dump::save_slots;
 /// What is written, beside the folders that are read.
 const FILE: &str = "salvaged.rdb";
 
-/// Reads `wal` and `snapshots` in a folder, and changes neither. What was found, for the operator.
+/// Reads `wal` and `snapshots` in a folder, and changes no file there. What was found, for the operator.
 pub fn run(folder: &Path) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", folder.display());
     if !["wal", "snapshots"].iter().any(|name| folder.join(name).is_dir()) {
         let advice = "name a node's dir, or one of the folders in its set-aside";
         return Err(format!("{} has neither wal nor snapshots: {advice}", folder.display()));
     }
+    let _no_node_runs = lock(folder).map_err(failed)?;
     let open = |name| Directory::open(&folder.join(name), folder).map_err(failed);
     let (wal, snapshots) = (open("wal")?, Arc::new(open("snapshots")?) as Arc<dyn Disk>);
     let mut shards = BTreeMap::new();
@@ -35,17 +37,16 @@ pub fn run(folder: &Path) -> Result<String, String> {
     })
     .map_err(failed)?;
     let mut parts = Vec::new();
-    let mut is_taken = vec![false; SLOTS];
-    for shard in shards.values() {
-        // Where entries are missing, two shards may claim a slot that has moved.
-        let holds = |slot: &u16| shard.ownership.serves(*slot) && shard.keyspace.slot_len(*slot) > 0;
-        let slots = (0..SLOTS as u16)
-            .filter(holds)
-            .filter(|slot| !std::mem::replace(&mut is_taken[usize::from(*slot)], true));
-        parts.push((shard.keyspace.clone(), slots.collect()));
+    // Of a slot that was moving, or whose move is among the damage: the shard that serves it, else the one with most keys.
+    for slot in 0..SLOTS as u16 {
+        let holders = shards.values().filter(|shard| shard.keyspace.slot_len(slot) > 0);
+        let holder =
+            holders.max_by_key(|shard| (shard.ownership.serves(slot), shard.keyspace.slot_len(slot)));
+        parts.extend(holder.map(|shard| (slot, shard.keyspace.clone())));
     }
+    let libraries: Vec<_> = shards.values().map(|shard| shard.keyspace.clone()).collect();
     let path = folder.join(FILE);
-    let keys = save_slots(&parts, &path, Clock::System.machine())?;
+    let keys = save_slots(&parts, &libraries, &path, Clock::System.machine())?;
     let lines: String = found.iter().map(|(group, found)| line(*group, found)).collect();
     Ok(format!("{lines}damaged places in the log: {damaged}\n{keys} keys are in {}\n", path.display()))
 }

@@ -16,6 +16,8 @@ const MILLIS_BITS: u32 = 48;
 const MAX_SHIFTS: u64 = (1 << 14) - 1;
 /// A clock that is ahead by less is left alone: a leap second shifts nothing.
 const TOLERANCE: i64 = 2_000;
+/// A follower's clock that is ahead of what its leader's said by more than this, which a message may take, is put back.
+const SLACK: i64 = 500;
 /// For so long a shift back is undone if the clocks return to where they were.
 const UNDONE_WITHIN: Millis = 24 * 60 * 60 * 1000;
 /// The offset of a clock that has seen no time yet.
@@ -83,7 +85,7 @@ pub struct Offsets {
 #[derive(Debug)]
 pub struct LogClock {
     clock: Clock,
-    /// Its time less the process's. It only grows.
+    /// Its time less the process's. On a leader it only grows.
     offset: AtomicI64,
     /// The last setback, and what a majority has said last.
     known: Mutex<(Setback, Option<Offsets>)>,
@@ -126,8 +128,16 @@ impl LogClock {
 
     /// The leader's clock has said so. It does not count before the shifts that it has seen are applied here.
     pub fn follow(&self, leader: LogTime) {
-        if leader.shifts() == self.now().unwrap_or_default().shifts() {
-            self.reach(leader);
+        let (_no_shift_meanwhile, process) = (self.known.lock(), self.clock.now() + 1);
+        let own = self.at(process);
+        if leader.shifts() != own.shifts() {
+            return;
+        }
+        // Monotonic clocks differ in rate, the more so while a time server corrects one. What this one has gained must not
+        // expire keys here, nor everywhere once it leads.
+        match own.0 > leader.0.saturating_add_signed(SLACK) {
+            true => self.offset.store(leader.0 as i64 - process as i64, SeqCst),
+            false => self.raise(leader, process),
         }
     }
 
@@ -148,10 +158,11 @@ impl LogClock {
     pub fn agree(&self, agreed: Offsets) {
         let mut known = self.known.lock();
         known.1 = Some(agreed);
-        if self.shift_for(known.0, agreed).is_none() {
-            let process = self.clock.now();
-            self.raise(self.at(process).at(process.saturating_add_signed(agreed.least)), process);
-        }
+        // What undoes a setback is left to the shift; the rest is time that has passed.
+        let undone = self.shift_for(known.0, agreed).map_or(0, |shift| shift.by.max(0));
+        let process = self.clock.now();
+        let earliest = process.saturating_add_signed(agreed.least.saturating_sub(undone));
+        self.raise(self.at(process).at(earliest), process);
     }
 
     /// The shift that the leader has to propose.
@@ -247,8 +258,19 @@ mod tests {
         clock.restart(shifted, Setback { by: HOUR as u64, to });
         clock.agree(between(60_000 - HOUR, 60_000 - HOUR));
         assert_eq!(clock.now().unwrap().millis(), to + 60_000, "a shorter jump is time that has passed");
-        clock.agree(between(60_000, 60_000));
-        assert_eq!(clock.now().unwrap().millis(), to + 60_000);
+        clock.agree(between(90_000, 90_000));
+        assert_eq!(clock.now().unwrap().millis(), to + 90_000, "and so is what goes beyond the setback");
         assert_eq!(clock.wanted_shift(), Some(Shift { after: 1, by: HOUR }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_whose_time_runs_faster_than_its_leader_s_keeps_nothing_of_that() {
+        let clock = clock();
+        clock.follow(LogTime(NOW));
+        advance(Duration::from_secs(60)).await;
+        clock.follow(LogTime(NOW + 59_900));
+        assert_eq!(clock.now(), Some(LogTime(NOW + 59_999)), "a message takes its time");
+        clock.follow(LogTime(NOW + 55_000));
+        assert_eq!(clock.now(), Some(LogTime(NOW + 54_999)));
     }
 }

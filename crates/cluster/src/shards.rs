@@ -14,7 +14,7 @@ use slotcast_topology::change::Change;
 use slotcast_topology::{Shard, Topology};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
 use crate::founders::found;
 use crate::leaving::take_leave;
@@ -120,8 +120,14 @@ impl Shards {
                 continue;
             }
             let Some(open) = self.open.get(id).filter(|open| open.group.member() == former) else {
-                let has_begun = self.groups.remains(site.snapshots.as_ref()).contains(&(*id, heir));
-                self.bequeathed.extend(has_begun.then_some(heir));
+                // Guessing would be fatal either way: the former member's log goes when its heir starts.
+                loop {
+                    match Groups::has_beginning(&self.options(*id, heir)) {
+                        Ok(has_begun) => break self.bequeathed.extend(has_begun.then_some(heir)),
+                        Err(error) => tracing::error!("{id}: this node's copy cannot be opened yet: {error}"),
+                    }
+                    sleep(GLANCE).await;
+                }
                 continue;
             };
             match open.group.bequeath(self.cluster.0, heir).await {

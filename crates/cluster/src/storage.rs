@@ -59,7 +59,8 @@ pub fn open_groups(bus: &Bus, durable: Option<&Durable>) -> io::Result<(Groups, 
     if let Some(why) = past.distrusted {
         let aside = durable.wal.disk.aside().unwrap_or_default();
         tracing::warn!(
-            "this node begins a new life, empty, and is brought up by the others: {why}. Its files are in {aside}"
+            "this node begins a new life, empty, and is brought up by the others if there are any: {why}. Its files are in a \
+             folder of {aside}"
         );
     }
     Ok((Groups::durable(bus.clone(), wal, members, promised, durable.wal.draw), former))

@@ -45,10 +45,10 @@ pub async fn summon(identity: Arc<NodeIdentity>) {
 }
 
 /// Before a node that was away opens what it may lead: if others have gone on as a cluster of their own since, one of them is
-/// about to tell. Nobody should be served here until then. Where there are no regions that cannot be.
+/// about to tell. Nobody should be served here until then.
 pub async fn listen(identity: &NodeIdentity, life: &Life) {
     let topology = identity.topology().borrow().clone();
-    if life.resumed.is_none() || topology.home.is_empty() || !topology.is_at_home(identity.site.me) {
+    if life.resumed.is_none() || !topology.is_at_home(identity.site.me) {
         return;
     }
     let others = topology.nodes.iter().filter(|(id, _)| **id != identity.site.me);

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_net::bus::Bus;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -69,6 +69,8 @@ struct Durable {
     /// For so long the earlier process may have promised leaders to vote for nobody else.
     promised: Duration,
     witnesses: Arc<Witnesses>,
+    /// Shared by the members that are being started.
+    starting: RwLock<()>,
 }
 
 impl Groups {
@@ -82,17 +84,27 @@ impl Groups {
     /// [`Timing::election_max`] that it had then. `draw`: random.
     pub fn durable(bus: Bus, wal: Wal, past: BTreeMap<Key, Found>, promised: Duration, draw: u64) -> Groups {
         let witnesses = Witnesses::begin(&bus, wal.disk(), draw);
-        Groups::with(bus, Some(Arc::new(Durable { wal, past: Mutex::new(past), promised, witnesses })))
+        Groups::with(
+            bus,
+            Some(Arc::new(Durable {
+                wal,
+                past: Mutex::new(past),
+                promised,
+                witnesses,
+                starting: RwLock::new(()),
+            })),
+        )
     }
 
     /// Tells the nodes that share a group with this one how far its disk has come, for ever (`raft/recovery/witness`).
     pub async fn keep_witnesses(self) {
-        let Some(Durable { wal, witnesses, .. }) = self.durable.as_deref() else { return };
+        let Some(Durable { wal, witnesses, starting, .. }) = self.durable.as_deref() else { return };
         let mut clear_since = None;
         loop {
             let members = self.all();
-            let is_clear =
-                witnesses.is_accused() && members.iter().all(|it| it.0.outside.eligibility.is_clear());
+            let is_clear = witnesses.is_accused()
+                && starting.try_write().is_ok()
+                && members.iter().all(|it| it.0.outside.eligibility.is_clear());
             clear_since = clear_since.or(Some(Instant::now())).filter(|_| is_clear);
             let is_cleared = clear_since.is_some_and(|since| since.elapsed() >= CLEARED_AFTER);
             let mut nodes = BTreeSet::new();
@@ -141,6 +153,7 @@ impl Groups {
         let config = config(&options)
             .validate()
             .map_err(|error| refused(format!("these timings do not go together: {error}")))?;
+        let _starting = self.durable.as_ref().map(|durable| durable.starting.try_read());
         let reached = Arc::new(AtomicU64::new(0));
         let kept = Arc::new(Kept::new(SnapshotDir::of(&options), self.wal(), self.sending.clone()));
         let outside = Arc::new(Outside {
@@ -272,6 +285,12 @@ impl Groups {
         if let Err(error) = durable.wal.retire(key).await {
             tracing::warn!("{}: what this node's copy had stays on the disk: {error}", options.group);
         }
+    }
+
+    /// Whether a member has a snapshot to begin with.
+    pub fn has_beginning(options: &GroupOptions) -> Result<bool, GroupError> {
+        let has_any = SnapshotDir::of(options).map_or(Ok(false), |dir| dir.has_any());
+        has_any.map_err(|error| GroupError::Unavailable(error.to_string()))
     }
 
     /// Sets the snapshots of a member aside that cannot go on with them, before another takes its place.

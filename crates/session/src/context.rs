@@ -72,6 +72,13 @@ impl Context {
         self.cluster.as_ref().map(|cluster| cluster.load_full())
     }
 
+    /// The time by which the keys of a slot expire.
+    pub fn time_of(&self, slot: u16) -> Millis {
+        let of_log =
+            |view: Arc<View>| self.groups.load().get(&view.topology.slots.owner(slot)?)?.clock()?.now();
+        self.view().and_then(of_log).map_or_else(|| self.clock.machine(), |time| time.millis())
+    }
+
     /// `cluster` or `standalone`, as HELLO and INFO name it.
     pub fn mode(&self) -> &'static str {
         if self.cluster.is_some() { "cluster" } else { "standalone" }

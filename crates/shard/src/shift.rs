@@ -13,10 +13,15 @@ use crate::Shard;
 use crate::log::proposal::{SHIFT_SINCE, put_shift};
 
 impl Shard {
+    /// On a leader: the shift that is due. No slots may come or go before it: their deadlines are of another time.
+    pub fn due_shift(&self) -> Option<Shift> {
+        self.proposer().filter(|proposer| proposer.version() >= SHIFT_SINCE)?;
+        self.stamp.clock.wanted_shift()
+    }
+
     /// On a leader, a few times a second: has the time shifted if it must be.
     pub fn propose_shift(&self) {
-        let proposer = self.proposer().filter(|proposer| proposer.version() >= SHIFT_SINCE);
-        if let Some((proposer, shift)) = proposer.zip(self.stamp.clock.wanted_shift()) {
+        if let Some((proposer, shift)) = self.proposer().zip(self.due_shift()) {
             let mut unit = Vec::new();
             put_shift(shift, &mut unit);
             proposer.submit_upkeep(unit);
@@ -34,9 +39,12 @@ impl Shard {
 
     /// Shifts the log's time, which is `time`, and all deadlines; whether it has.
     pub(crate) fn shift(self: &Arc<Self>, time: LogTime, shift: Shift) -> bool {
-        // The two shards of a transfer execute the same requests at the same times. It is proposed again afterwards.
-        let is_moving = self.ownership.giving().is_some() || self.ownership.taking().is_some();
-        let Some(shifted) = time.shifted(shift).filter(|_| !is_moving) else { return false };
+        // Frozen slots may be the target's already. It is proposed again when that is settled.
+        let Some(shifted) = time.shifted(shift).filter(|_| self.ownership.giving().is_none()) else {
+            return false;
+        };
+        // What is staged has the source's times.
+        self.ownership.taking().into_iter().for_each(|id| self.refuse_transfer(id));
         let lock = |keyspace| Locked::new(keyspace, &Needs::Everything, time.millis(), 0, &Nobody);
         let mut held: Vec<Locked<'_>> = self.keyspace.databases().map(|keyspace| lock(&**keyspace)).collect();
         held.iter_mut().for_each(|locked| locked.shift_times(shift.by));

@@ -27,6 +27,9 @@ const MOST_LEFT: usize = 1024;
 pub struct Survivor {
     /// The last entry of its log.
     pub last: u64,
+    /// That entry's term, which counts first: a deposed leader may have the longest log, and none of the latest writes.
+    #[serde(default)]
+    pub term: u64,
     /// Entries that it knows to lack.
     pub lacks: u64,
     /// Milliseconds since its state was as new as its leader's; none: never, as far as it knows.
@@ -86,9 +89,11 @@ impl Topology {
         let mut missing = Vec::new();
         for (group, shard) in &self.shards {
             let reaches = |id: &NodeId| match survivors.get(id) {
-                Some(copies) => copies.get(group).map(|copy| copy.last).filter(|last| *last > 0),
+                Some(copies) => {
+                    copies.get(group).filter(|copy| copy.last > 0).map(|copy| (copy.term, copy.last))
+                }
                 // One that doesn't answer is better than none: its shard is served when it is back.
-                None => Some(0),
+                None => Some((0, 0)),
             };
             let holders = alone.nodes.keys().filter(|id| shard.member_on(**id).is_some());
             let Some((_, holder)) = holders.filter_map(|id| Some((reaches(id)?, *id))).max() else {
@@ -180,7 +185,7 @@ mod tests {
     fn survivors(copies: &[(u8, u32, u64)]) -> Survivors {
         let mut survivors = Survivors::new();
         for (node, group, last) in copies {
-            let copy = Survivor { last: *last, lacks: 0, age_millis: None };
+            let copy = Survivor { last: *last, term: 1, lacks: 0, age_millis: None };
             survivors.entry(id(*node)).or_default().insert(GroupId(*group), copy);
         }
         survivors

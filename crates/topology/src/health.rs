@@ -279,11 +279,15 @@ impl Case<'_> {
 
     /// Shards go on without the metadata group, until one of them needs it.
     fn ungoverned(&self) -> Option<String> {
-        let is_ungoverned = self.standing().is_some_and(|standing| !standing.is_governed);
-        (is_ungoverned && !self.view.topology.nodes.is_empty()).then(|| {
+        let is_ungoverned =
+            |report: &Report| report.standing.as_ref().is_some_and(|standing| !standing.is_governed);
+        let nodes = self.reports().filter(|(id, report)| self.lives(*id) && is_ungoverned(report));
+        let nodes: Vec<NodeId> = nodes.map(|(id, _)| id).collect();
+        (!nodes.is_empty() && !self.view.topology.nodes.is_empty()).then(|| {
             format!(
-                "{} hears no leader of the metadata group: no node can join or be replaced. If most nodes are gone for good, {RECOVER}.",
-                self.name(self.view.me)
+                "No leader of the metadata group is heard on {}: no node can join or be replaced without one. If most nodes are \
+                 gone for good, {RECOVER}.",
+                self.names(&nodes)
             )
         })
     }

@@ -24,7 +24,7 @@ impl Shard {
 }
 
 impl Topology {
-    /// The shards whose copies on the nodes that answer can never elect a leader, each with the longest of them, if there is any.
+    /// The shards whose copies on the nodes that answer can never elect a leader, each with the newest of them, if there is any.
     pub fn stranded(
         &self,
         answers: &BTreeMap<NodeId, Copies>,
@@ -35,8 +35,8 @@ impl Topology {
             let mut left: Vec<(NodeId, Survivor)> = said.collect::<Option<_>>()?;
             left.retain(|(_, copy)| copy.last > 0);
             let voters = left.iter().filter(|(id, _)| shard.votes(*id)).count();
-            let longest = left.into_iter().max_by_key(|(_, copy)| copy.last);
-            (voters <= shard.voting().count() / 2).then_some((*group, longest))
+            let newest = left.into_iter().max_by_key(|(_, copy)| (copy.term, copy.last));
+            (voters <= shard.voting().count() / 2).then_some((*group, newest))
         };
         self.shards.iter().filter_map(stranded).collect()
     }

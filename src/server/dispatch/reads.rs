@@ -22,6 +22,7 @@ use slotcast_shard::Shard;
 use slotcast_shard::log::proposer::Proposer;
 use slotcast_topology::view::View;
 use slotcast_wire::args::Args;
+use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use tokio::time::Instant;
 
@@ -130,12 +131,19 @@ impl Dispatch<'_> {
             return Step::ProposeAll;
         }
         let (Some(view), shards) = (self.view.clone(), self.shards) else { return Step::Done };
+        let replica = self.session.port.replica;
+        if replica && !view.topology.shards.keys().all(|group| view.has_copy(*group)) {
+            return self.error(&MASTER_DOWN);
+        }
         let Some(any) = self.any_led() else {
+            if command.runs_scripts() && !view.topology.shards.is_empty() {
+                // It could neither tell the time nor publish.
+                return self.redirect(&Redirect::ClusterDown(ClusterDown::Cluster));
+            }
             // A node without copies is an empty master, as tools expect of one that belongs to no cluster yet too.
             answer_nowhere(command, args, &mut Reply::new(self.out, self.session.proto));
             return Step::Done;
         };
-        let replica = self.session.port.replica;
         let is_copy =
             |group| view.topology.shards.get(group).is_some_and(|shard| shard.copies.contains_key(&view.me));
         let is_shown =

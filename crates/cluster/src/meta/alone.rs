@@ -283,8 +283,11 @@ impl NodeIdentity {
         let runs = |group: &Group| group.id() != GroupId::META && group.state().borrow().failed.is_none();
         let copies = self.groups.all().into_iter().filter(runs);
         let survivor = |group: Group| {
-            let Lack { last, entries, age } = group.lack();
-            (group.id(), Survivor { last, lacks: entries, age_millis: age.map(|age| age.as_millis() as u64) })
+            let Lack { last, term, entries, age } = group.lack();
+            (
+                group.id(),
+                Survivor { last, term, lacks: entries, age_millis: age.map(|age| age.as_millis() as u64) },
+            )
         };
         copies.map(survivor).collect()
     }
@@ -346,7 +349,7 @@ mod tests {
         let transfer = TransferId { migration: 1, term: 1, turn: 1 };
         topology.apply(2, &Change::Migrated { transfer, slots: vec![(5, 9)], now: 100_000, failed: None });
         let names_them = |age_millis| {
-            let copy = Survivor { last: 7, lacks: 0, age_millis };
+            let copy = Survivor { last: 7, term: 1, lacks: 0, age_millis };
             let survivors = BTreeMap::from([(node, BTreeMap::from([(from, copy), (to, copy)]))]);
             let said = missing(&topology, &survivors, &BTreeSet::new(), 200_000);
             said.iter().filter(|line| line.contains("Slots 5-9 were brought to shard 2 lately")).count()

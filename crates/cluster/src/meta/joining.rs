@@ -154,6 +154,8 @@ async fn form(identity: &NodeIdentity, founding: &Founding, nodes: &[Hello]) -> 
         Ok(()) => Ok(()),
         Err(why) => {
             identity.give_up(incarnation).await;
+            // The life has changed, so the next round would come at once.
+            sleep(ROUND).await;
             Err(format!("forming failed: {why}"))
         }
     }

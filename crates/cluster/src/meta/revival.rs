@@ -1,4 +1,4 @@
-//! CLUSTER RECOVER FORCE while the metadata group has a leader: each shard that has lost most of its copies goes on from the longest
+//! CLUSTER RECOVER FORCE while the metadata group has a leader: each shard that has lost most of its copies goes on from the newest
 //! one that is left ([`revival`](slotcast_topology::revival)). Without that leader the whole cluster goes on (`meta/alone`).
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use slotcast_net::bus::call::Peer;
 use slotcast_topology::Topology;
 use slotcast_topology::alone::Survivor;
 use slotcast_topology::change::Change;
-use slotcast_topology::revival::Copies;
+use slotcast_topology::revival::{Copies, SINCE};
 
 use crate::meta::alone::{ANSWER_TIMEOUT, GONE};
 use crate::meta::identity::NodeIdentity;
@@ -20,12 +20,13 @@ use crate::meta::proposer::propose;
 pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>, String> {
     let topology = identity.topology().borrow().clone();
     let is_governed = identity.led(GONE).any(|group| group == GroupId::META);
-    if !is_governed || region != identity.site.region || !topology.is_at_home(identity.site.me) {
+    let is_possible = is_governed && topology.version >= SINCE;
+    if !is_possible || region != identity.site.region || !topology.is_at_home(identity.site.me) {
         return Ok(Vec::new());
     }
     let mut lines = Vec::new();
-    for (shard, longest) in topology.stranded(&ask_all(identity, &topology).await) {
-        let Some((id, copy)) = longest else {
+    for (shard, newest) in topology.stranded(&ask_all(identity, &topology).await?) {
+        let Some((id, copy)) = newest else {
             lines.push(format!("Shard {} has no copy on a node that answers, and stays unserved.", shard.0));
             continue;
         };
@@ -42,16 +43,17 @@ pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>
     Ok(lines)
 }
 
-async fn ask_all(identity: &NodeIdentity, topology: &Topology) -> BTreeMap<NodeId, Copies> {
+/// What the nodes that answer say. `Err`: one of them cannot tell yet.
+async fn ask_all(identity: &NodeIdentity, topology: &Topology) -> Result<BTreeMap<NodeId, Copies>, String> {
     let asked = topology.nodes.iter().map(async |(id, node)| {
         if *id == identity.site.me {
-            return Some((*id, identity.copies()));
+            return Some(Ok((*id, identity.copies())));
         }
-        match ask(&identity.bus, Peer { node: Some(*id), addr: node.bus }, &Request::Copies, ANSWER_TIMEOUT)
-            .await
-        {
-            Ok(Answer::Copies(copies)) => Some((*id, copies)),
-            _ => None,
+        let peer = Peer { node: Some(*id), addr: node.bus };
+        match ask(&identity.bus, peer, &Request::Copies, ANSWER_TIMEOUT).await.ok()? {
+            Answer::Copies(copies) => Some(Ok((*id, copies))),
+            Answer::Unavailable(why) => Some(Err(format!("node {}: {why}", id.short()))),
+            _ => Some(Err(format!("node {} needs a newer slotcast", id.short()))),
         }
     });
     join_all(asked).await.into_iter().flatten().collect()
@@ -75,6 +77,11 @@ fn sentence(topology: &Topology, shard: GroupId, id: NodeId, copy: Survivor) -> 
 }
 
 impl NodeIdentity {
+    /// Whether this node belongs to a cluster and has yet to read what it has of it.
+    pub fn is_starting(&self) -> bool {
+        self.life().borrow().resumed.is_some() && self.topology().borrow().nodes.is_empty()
+    }
+
     /// What this node says of the copies that it is to have.
     pub fn copies(&self) -> Copies {
         let (topology, survivors) = (self.topology().borrow().clone(), self.survivors());

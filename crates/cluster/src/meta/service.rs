@@ -3,6 +3,7 @@
 //! Who asks knows the cluster's secret, or the bus would not let it in; it need not belong to the cluster. Such a node may
 //! ask who is here and what has become of the cluster, and to be let in. Nobody may speak for another node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +74,10 @@ impl Desk {
             },
             Request::Join { id, .. } if id != from => foreign(from),
             Request::Join { id, node, of } => self.join(id, node, of).await,
+            // It has lost what it had, and joins whatever goes on.
+            Request::Yield(_) if self.identity.hello().phase == Phase::Empty => {
+                Answer::Yields(BTreeMap::new())
+            }
             Request::Yield(of) if self.identity.hello().phase != Phase::Member(of) => {
                 Answer::Refused("it belongs to another cluster".into())
             }
@@ -86,6 +91,9 @@ impl Desk {
             Request::Beckon(cluster, addr) => {
                 self.identity.note_caller(cluster, addr);
                 Answer::Hello(self.identity.hello())
+            }
+            Request::Copies if self.identity.is_starting() => {
+                Answer::Unavailable("it is not back yet".into())
             }
             Request::Copies => Answer::Copies(self.identity.copies()),
             Request::Follow(call) => follow(&self.identity, call).await,

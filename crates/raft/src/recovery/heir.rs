@@ -32,6 +32,8 @@ const NOBODY: MemberId = 0;
 pub struct Lack {
     /// The last entry it would have.
     pub last: u64,
+    /// That entry's term.
+    pub term: u64,
     /// Entries the leader has told of that are not here.
     pub entries: u64,
     /// How long ago the state was as new as the leader's; none: it never was, since this member runs.
@@ -48,10 +50,10 @@ impl Group {
 
     /// What an heir of this member would lack.
     pub fn lack(&self) -> Lack {
-        let last = self.0.log.last().map_or(0, |id| id.index);
+        let (term, last) = self.0.log.last().map_or((0, 0), |id| (term_of(&id), id.index));
         let entries = self.0.inbox.freshness.reached().saturating_sub(last);
         let age = self.as_of().map(|as_of| Instant::now().saturating_duration_since(as_of));
-        Lack { last, entries, age }
+        Lack { last, term, entries, age }
     }
 
     /// Writes the beginning of an heir in this `cluster` to the disk. This member goes on as if nothing had happened.

@@ -30,7 +30,7 @@ use crate::wal::writer::UNFINISHED;
 const WITNESS_SERVICE: u8 = 8;
 /// The file, beside the log's segments.
 const FILE: &str = "witness";
-/// Starts of this node that it remembers. A witness that knows only an earlier one is believed to be right.
+/// Starts of this node that it remembers. A witness that knows only an earlier one accuses nobody.
 const MAX_RUNS: usize = 32;
 /// Nodes that it is a witness of.
 const MAX_SEEN: usize = 1024;

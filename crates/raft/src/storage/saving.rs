@@ -4,7 +4,7 @@
 //! Counted is the log of all members together, because that is what the files hold: a member with a single entry in the
 //! oldest file keeps all files. So all members are saved in turn, and the log is compared with all their snapshots together:
 //! however many there are, snapshots write half as much as the log does, or less: a small cache that turns over in seconds would
-//! be writing snapshots all the time, so where the disk has room to spare the log may grow longer.
+//! be writing snapshots all the time, so where the disk has room to spare the log may grow longer, until the writes cease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::member::inside::Inside;
-use crate::storage::retention::{Lacking, spare};
+use crate::storage::retention::{self, Lacking};
 use crate::wal::Key;
 use crate::wal::log::Wal;
 
@@ -24,6 +24,8 @@ const GROWTH: u64 = 2;
 const SPARE_GROWTH: u64 = 8;
 /// But not beyond so many entries: a restart takes the longer the more they are.
 const SPARE_ENTRIES: u64 = 1 << 19;
+/// A log that has taken so long for this part of `GroupOptions::log_bytes` is quiet: snapshots are in nobody's way then.
+const QUIET: (Duration, u64) = (Duration::from_secs(2), 64);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(500);
 /// After a snapshot that could not be written.
@@ -43,13 +45,15 @@ pub struct Saving {
     task: Option<tokio::task::JoinHandle<bool>>,
     /// Where the log stood when the one being written was cut.
     cut_at: u64,
+    /// When the log was last seen to grow by its part of [`QUIET`], and where it stood then.
+    busy: (Instant, u64),
 }
 
 impl Saving {
     /// Of a member that starts `now`.
     pub fn new(now: Instant) -> Saving {
         let (since, covered, released, next_look, task) = Default::default();
-        Saving { since, covered, released, next_look, begins: now + START, task, cut_at: 0 }
+        Saving { since, covered, released, next_look, begins: now + START, task, cut_at: 0, busy: (now, 0) }
     }
 
     /// Looks whether a snapshot has come to the disk, and whether one should.
@@ -67,13 +71,23 @@ impl Saving {
             }
         }
         self.cover(inside, wal, cut_at);
-        self.release(inside, (wal, key), lacking);
+        let least = inside.options.log_bytes;
+        if wal.written() > self.busy.1 + least as u64 / QUIET.1 {
+            self.busy = (now, wal.written());
+        }
+        let snapshots = snapshot_bytes(inside);
+        let usual = (least as u64).max(GROWTH * snapshots);
+        let spare = retention::spare(least, wal.free()).min(if now < self.busy.0 + QUIET.0 {
+            u64::MAX
+        } else {
+            usual
+        });
+        self.release(inside, (wal, key), lacking, spare);
         let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
         let grown = wal.written().saturating_sub(since);
-        let (least, snapshots) = (inside.options.log_bytes, snapshot_bytes(inside));
-        let roomy = (SPARE_GROWTH * snapshots).min(spare(least, wal.free()));
-        let roomy = if uncovered_entries(inside) < SPARE_ENTRIES { roomy } else { 0 };
-        let is_long = grown > (least as u64).max(GROWTH * snapshots).max(roomy);
+        let roomy =
+            if uncovered_entries(inside) < SPARE_ENTRIES { (SPARE_GROWTH * snapshots).min(spare) } else { 0 };
+        let is_long = grown > usual.max(roomy);
         // Not what is still there: a follower may hold files back that the newest snapshot covers already.
         let has_news = wal.since(key, self.covered.map_or(0, |covered| covered + 1)) > 0;
         if self.task.is_none() && now >= self.begins && is_long && has_news {
@@ -92,12 +106,16 @@ impl Saving {
         }
     }
 
-    /// Lets the files go that the newest snapshot covers, but for those from which a follower can still catch up.
-    fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), lacking: &Lacking) {
+    /// Lets the files go that the newest snapshot covers, but for those from which a follower can still catch up: `spare` bytes at
+    /// most for one that is silent.
+    fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), lacking: &Lacking, spare: u64) {
         let Some(covered) = self.covered.filter(|_| self.covered > self.released) else { return };
-        let (readable, most) = (wal.readable(key), spare(inside.options.log_bytes, wal.free()));
+        let (readable, most) = (wal.readable(key), retention::spare(inside.options.log_bytes, wal.free()));
+        let is_awaited = |index: &u64| lacking.prompt.contains(index) || lacking.cuts.contains(index);
+        let most = |index: &u64| if is_awaited(index) { most } else { spare };
         let has_room = inside.log.takes_entries();
-        let is_held = |index: &u64| has_room && readable.contains(index) && wal.since(key, *index) <= most;
+        let is_held =
+            |index: &u64| has_room && readable.contains(index) && wal.since(key, *index) <= most(index);
         let kept = lacking.all().filter(is_held).fold(covered + 1, u64::min);
         if let Some(upto) = kept.checked_sub(1).filter(|upto| Some(*upto) > self.released) {
             self.released = Some(upto);

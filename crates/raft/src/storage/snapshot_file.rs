@@ -155,6 +155,14 @@ impl SnapshotDir {
         self.read(&newest.name, |chunk| staged.take(chunk)).map(Some)
     }
 
+    /// Whether this member has a whole file, be it that of an heir that was never started.
+    pub fn has_any(&self) -> Result<bool, SnapshotError> {
+        Ok(self
+            .files()?
+            .iter()
+            .any(|file| file.member == self.member && (file.index.is_some() || file.name.ends_with(HEIR))))
+    }
+
     /// This member's newest file.
     pub(crate) fn newest(&self) -> Result<Option<Named>, SnapshotError> {
         let own = self.files()?.into_iter().filter(|file| file.member == self.member && file.index.is_some());

@@ -78,7 +78,7 @@ fn object(
     key: &[u8],
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let (slot, now) = (slot_of(key), context.clock.machine());
+    let (slot, now) = (slot_of(key), context.time_of(slot_of(key)));
     let shards = context.keyspaces.load();
     let owner = context.view().map(|view| view.topology.slots.owner(slot));
     let first = match owner {

@@ -37,7 +37,7 @@ impl Shard {
     }
 
     /// Drops what a transfer has brought so far.
-    fn refuse_transfer(&self, id: TransferId) {
+    pub(crate) fn refuse_transfer(&self, id: TransferId) {
         self.keyspace.vacate(self.ownership.refuse(id).iter());
         let mut arrived = self.arrived.lock();
         if arrived.0 == id {
