@@ -132,6 +132,7 @@ mod tests {
         assert_eq!(stamp.now(), 1_010);
         stamp.advance(LogTime(2_000));
         assert_eq!((stamp.now(), stamp.departs().0), (2_000, 2_000), "never before the log's time");
+        stamp.arrived(LogTime(2_000));
         advance(Duration::from_millis(51)).await;
         assert_eq!(stamp.now(), 2_050, "and on from there");
     }

@@ -521,7 +521,10 @@ mod tests {
                     let what = format!(
                         "{sync:?}, {times} times {kind:?} (half {half}) from operation {at}: {past:?}"
                     );
-                    assert!(past.distrusted.is_none() && past.doubted.is_none() || entries == 0, "{what}");
+                    // After an error the page cache may show what never came to the disk.
+                    let is_fair = |why: &str| sync == Sync::Background && why.contains("disk had failed");
+                    let is_believed = past.distrusted.is_none() && past.doubted.is_none_or(is_fair);
+                    assert!(is_believed || entries == 0, "{what}");
                     let found = indexes(&past, A);
                     assert!(found.len() as u64 >= entries, "{entries} acknowledged; {what}");
                     assert_eq!(found, (0..found.len() as u64).collect::<Vec<_>>(), "{what}");

@@ -186,10 +186,10 @@ async fn a_stalled_follower_keeps_no_log_alive_and_gets_a_snapshot_when_it_is_ba
     let mut most = 0;
     for block in 0..47 {
         write_all(&leader, (block * 64..(block + 1) * 64).map(|n| numbered(n, 1000))).await;
-        sleep(Duration::from_millis(40)).await;
+        sleep(Duration::from_millis(120)).await;
         most = most.max(leader.state().borrow().log_bytes);
     }
-    // It may grow for the second that the stream's patience lasts.
+    // It may grow for the three seconds that the stream's patience lasts.
     becomes(&leader, "the log to be purged", |state| state.log_bytes <= LOG).await;
     assert!(most < 2 << 20, "{most} bytes of log kept");
     let healthy = [11, 12, 13].into_iter().find(|id| *id != leader.member() && *id != stalled).unwrap();

@@ -24,6 +24,7 @@ const OWN: &[&str] = &[
     "client|stamp",
     "cluster|arrange",
     "cluster|promote",
+    "cluster|recover",
     "cluster|health",
     "invalidations",
     "invalidations|ack",
