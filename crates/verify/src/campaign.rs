@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
+use crate::absence;
 use crate::calm::Calm;
 use crate::clock;
 use crate::cluster::Cluster;
@@ -15,6 +16,8 @@ use crate::probe::Probes;
 
 /// After a fault is undone, all must be well within this.
 pub const RECOVERY: Duration = Duration::from_secs(60);
+/// While nodes are only far apart, no shard is without a write for longer: time for an election or two on a busy machine.
+const FAR_GAP: Duration = Duration::from_secs(5);
 /// A second fault begins while the first lasts, so often.
 const TWICE: f64 = 0.2;
 /// Between a recovery and the next fault.
@@ -53,6 +56,8 @@ impl Campaign<'_> {
     pub async fn run(&self, seed: u64) -> (Vec<Past>, Option<String>) {
         let mut rng = SmallRng::seed_from_u64(seed);
         let (mut past, mut calm_at) = (Vec::new(), Duration::ZERO);
+        // Each kind has its turn before any has a second one, so a long campaign leaves none out.
+        let mut turns = Vec::new();
         self.calm.begins(self.cluster.pids());
         while self.time() < self.lasts {
             let rest = rng.random_range(REST);
@@ -61,10 +66,12 @@ impl Campaign<'_> {
                 calm_at = self.time() + CALM_EVERY;
             }
             sleep(rest).await;
-            if self.kinds.is_empty() {
-                continue;
+            if turns.is_empty() {
+                turns = self.kinds.to_vec();
+                turns.shuffle(&mut rng);
             }
-            match one(self, &mut rng).await {
+            let Some(kind) = turns.pop() else { continue };
+            match one(self, kind, &mut rng).await {
                 Ok(fault) => past.push(fault),
                 Err(why) => return (past, Some(why)),
             }
@@ -77,9 +84,9 @@ impl Campaign<'_> {
     }
 }
 
-async fn one(campaign: &Campaign<'_>, rng: &mut SmallRng) -> Result<Past, String> {
-    let Campaign { cluster, probes, kinds, calm, .. } = campaign;
-    let faults = draw(kinds, cluster, rng);
+async fn one(campaign: &Campaign<'_>, kind: Kind, rng: &mut SmallRng) -> Result<Past, String> {
+    let Campaign { cluster, probes, calm, .. } = campaign;
+    let faults = draw(campaign, kind, rng);
     let delay = rng.random_range(Duration::ZERO..Duration::from_secs(1));
     let led = cluster.leads().await.unwrap_or_default();
     // Now, as a node may have another address afterwards.
@@ -111,7 +118,11 @@ async fn one(campaign: &Campaign<'_>, rng: &mut SmallRng) -> Result<Past, String
         .filter(|fault| !fault.kind.hits_caches())
         .filter_map(|fault| {
             probes.gap(
-                |slot| fault.kind.hits_all() || fault.kind == Kind::Shards || leads(fault.victim, slot),
+                |slot| {
+                    fault.kind.hits_all()
+                        || matches!(fault.kind, Kind::Shards | Kind::OldDir)
+                        || leads(fault.victim, slot)
+                },
                 begin,
                 end,
             )
@@ -126,6 +137,11 @@ async fn one(campaign: &Campaign<'_>, rng: &mut SmallRng) -> Result<Past, String
         gap.map_or("-".into(), |gap| gap.as_millis().to_string())
     );
     settled.map_err(|why| format!("{told}: {why}"))?;
+    // A node that is very far away need not serve its own shard.
+    let must_serve = |slot| kind == Kind::Far || kind == Kind::FarNode && !leads(faults[0].victim, slot);
+    if let Some(gap) = probes.gap(must_serve, begin, undone).filter(|gap| *gap > FAR_GAP) {
+        return Err(format!("{told}: a shard acknowledged no write for {} ms", gap.as_millis()));
+    }
     calm.begins(cluster.pids());
     let name = faults.iter().map(|fault| fault.kind.name()).collect::<Vec<_>>().join("+");
     Ok(Past { name, gap })
@@ -133,15 +149,18 @@ async fn one(campaign: &Campaign<'_>, rng: &mut SmallRng) -> Result<Past, String
 
 /// One fault, or two at different nodes. Where keys live in memory, at most one of them ends a process: two nodes lost
 /// at once are too many.
-fn draw(kinds: &[Kind], cluster: &Cluster, rng: &mut SmallRng) -> Vec<Fault> {
-    let Some(kind) = kinds.choose(rng).copied() else { return Vec::new() };
+fn draw(campaign: &Campaign<'_>, kind: Kind, rng: &mut SmallRng) -> Vec<Fault> {
+    let Campaign { cluster, kinds, lasts, .. } = campaign;
+    let absence = absence::length(*lasts, kinds.len());
     let nodes = cluster.nodes.len();
     let victim = rng.random_range(0..nodes);
-    let mut faults = vec![Fault::draw(kind, victim, rng)];
+    let mut faults = vec![Fault::draw(kind, victim, absence, rng)];
     // The same holds for one that lost power, until it votes again.
     let loses = cluster.forgets || kind == Kind::Power && cluster.mistrusts;
     let fits = |other: &Kind| match other {
-        other if other.hits_all() => false,
+        other if other.comes_alone() => false,
+        // Two wrong clocks may be a majority, which is believed.
+        other if other.sets_a_clock() && kind.sets_a_clock() => false,
         // While a node leaves there may be only two copies, and one of two is no majority.
         other if other.empties_a_node() && kind.changes_members() => false,
         Kind::Leave if kind.empties_a_node() => false,
@@ -151,10 +170,10 @@ fn draw(kinds: &[Kind], cluster: &Cluster, rng: &mut SmallRng) -> Vec<Fault> {
         other => !(loses && other.ends_a_life()),
     };
     let second: Vec<Kind> = kinds.iter().copied().filter(fits).collect();
-    let twice = rng.random_bool(TWICE) && !kind.hits_all();
+    let twice = rng.random_bool(TWICE) && !kind.comes_alone();
     if let Some(second) = second.choose(rng).copied().filter(|_| twice) {
         let other = (victim + rng.random_range(1..nodes)) % nodes;
-        faults.push(Fault::draw(second, other, rng));
+        faults.push(Fault::draw(second, other, absence, rng));
     }
     faults
 }

@@ -29,6 +29,8 @@ pub struct Cluster {
     pub forgets: bool,
     /// Whether a node that lost power comes back as a new member.
     pub mistrusts: bool,
+    /// Whether the nodes have little memory.
+    pub evicts: bool,
     /// Whether copies and shards come and go, so that it is in good health only when no step is left.
     pub is_rearranged: bool,
     /// For near caches.
@@ -76,6 +78,7 @@ impl Cluster {
             network,
             forgets,
             mistrusts,
+            evicts: launch.evicts(),
             is_rearranged: false,
             cache_pause,
             returning,

@@ -3,7 +3,7 @@
 //! The deadline is counted from a moment between the request and the reply, so a read is judged only if it lies on one
 //! side of it for certain.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rand::Rng;
 use slotcast_wire::frame::Frame;
@@ -11,7 +11,6 @@ use slotcast_wire::frame::Frame;
 use crate::client::{Called, Client, Outcome};
 use crate::clock;
 use crate::connection::request;
-use crate::faults::Kind;
 use crate::records::Records;
 use crate::workload::Stop;
 
@@ -24,8 +23,12 @@ const EARLY: Duration = Duration::from_millis(20);
 /// Reads happen no later than the oldest entry under way was stamped, and under two faults at once it may be under way
 /// until its write is given up as uncertain.
 const LATE: Duration = Duration::from_millis(5_000);
-/// A clock jumps so far at most, and so far a leader may be behind the one before it.
-const JUMP: Duration = Duration::from_secs(62);
+/// So often a deadline is given as a time of day, which shows a shard whose time is wrong though it runs at the right pace.
+const ABSOLUTE: f64 = 0.3;
+/// Keys that live long, so that each shard has some whenever a clock jumps,
+const LASTING_KEYS: usize = 32;
+/// and how long: less than any jump.
+const LASTING: Duration = Duration::from_secs(600);
 
 /// How far from its deadline a key may expire.
 #[derive(Clone, Copy, Debug)]
@@ -35,11 +38,8 @@ pub struct Tolerance {
 }
 
 impl Tolerance {
-    /// Under faults of these kinds.
-    pub fn under(kinds: &[Kind]) -> Tolerance {
-        let jump = if kinds.contains(&Kind::Clock) { JUMP } else { Duration::ZERO };
-        Tolerance { early: EARLY + jump, late: LATE + jump }
-    }
+    /// Under any fault, a wrong clock too.
+    pub const USUAL: Tolerance = Tolerance { early: EARLY, late: LATE };
 
     /// Where keys with a deadline may be evicted, at any time before it.
     pub fn with_eviction(self) -> Tolerance {
@@ -58,25 +58,66 @@ struct Written {
 pub async fn watch(mut client: Client, tolerance: Tolerance, records: Records, stop: Stop) {
     client.refresh().await;
     while !stop.get() {
-        let (value, lives) = (records.value(), client.rng.random_range(LIVES));
-        let key = format!("timed:{value}");
-        let set = request(&["SET", &key, &value.to_string(), "PX", &lives.to_string()]);
-        let called = client.call(&key, &[set]).await;
-        records.count(&called.outcome);
-        let Outcome::Answer(_) = called.outcome else { continue };
-        let lives = Duration::from_millis(lives);
-        let written = Written { invoked: called.invoked, returned: called.returned, lives };
-        let over = written.returned + (lives + tolerance.late.min(LATE) + PACE).as_nanos() as u64;
+        let lives = Duration::from_millis(client.rng.random_range(LIVES));
+        let Some((key, written)) = write(&mut client, lives, &records).await else { continue };
+        let over = written.returned + (lives + tolerance.late + PACE).as_nanos() as u64;
         while clock::now() < over && !stop.get() {
-            client.think(PACE).await;
-            let called = client.call(&key, &[request(&["GET", &key])]).await;
-            records.count(&called.outcome);
-            if let Some(why) = untimely(&written, &called, tolerance) {
-                records.blame(format!("{key}, written to live {lives:?}, {why}"));
+            if !is_timely(&mut client, &key, &written, tolerance, &records).await {
                 break;
             }
         }
     }
+}
+
+/// Keeps some keys that live long, and reads them in turn.
+pub async fn watch_lasting(mut client: Client, tolerance: Tolerance, records: Records, stop: Stop) {
+    client.refresh().await;
+    let mut keys = std::collections::VecDeque::new();
+    while !stop.get() {
+        if keys.len() < LASTING_KEYS {
+            keys.extend(write(&mut client, LASTING, &records).await);
+        }
+        let Some((key, written)) = keys.pop_front() else { continue };
+        let over = written.returned + (LASTING + tolerance.late).as_nanos() as u64;
+        let is_last_read = clock::now() > over;
+        if is_timely(&mut client, &key, &written, tolerance, &records).await && !is_last_read {
+            keys.push_back((key, written));
+        }
+    }
+}
+
+/// A new key, if its write was acknowledged.
+async fn write(client: &mut Client, lives: Duration, records: &Records) -> Option<(String, Written)> {
+    let (value, begun) = (records.value(), clock::now());
+    let key = format!("timed:{value}");
+    let is_absolute = client.rng.random_bool(ABSOLUTE);
+    let (option, time) = match is_absolute {
+        true => ("PXAT", SystemTime::UNIX_EPOCH.elapsed().ok()? + lives),
+        false => ("PX", lives),
+    };
+    let set = request(&["SET", &key, &value.to_string(), option, &time.as_millis().to_string()]);
+    let called = client.call(&key, &[set]).await;
+    records.count(&called.outcome);
+    let invoked = if is_absolute { begun } else { called.invoked };
+    let written = Written { invoked, returned: called.returned, lives };
+    matches!(called.outcome, Outcome::Answer(_)).then_some((key, written))
+}
+
+/// Reads a key after a pause, and notes what is wrong.
+async fn is_timely(
+    client: &mut Client,
+    key: &str,
+    written: &Written,
+    tolerance: Tolerance,
+    records: &Records,
+) -> bool {
+    client.think(PACE).await;
+    let called = client.call(key, &[request(&["GET", key])]).await;
+    records.count(&called.outcome);
+    let Some(why) = untimely(written, &called, tolerance) else { return true };
+    let at = written.invoked as f64 / 1e9;
+    records.blame(format!("{key}, written at {at:.1} s to live {:?}, {why}", written.lives));
+    false
 }
 
 /// What is wrong with a read of a key that nobody else writes.
@@ -107,7 +148,7 @@ mod tests {
                 returned: ms(returned),
                 outcome: Outcome::Answer(vec![reply]),
             };
-            untimely(&written, &read, Tolerance::under(&[])).is_some()
+            untimely(&written, &read, Tolerance::USUAL).is_some()
         };
         assert!(wrong(false, 300, 1_000));
         assert!(!wrong(false, 300, 1_100));

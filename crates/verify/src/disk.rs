@@ -78,6 +78,11 @@ impl Disk {
         self.run("rm -f MOUNT/full MOUNT/rest").await
     }
 
+    /// Syncs it, and lets the image shrink to what is in use: a copy takes the longer the larger it is.
+    pub async fn trim(&self) -> Result<(), String> {
+        self.run("sync -f MOUNT && { fstrim MOUNT || true; }").await
+    }
+
     fn boot_anew(&self) -> Result<(), String> {
         let id: u128 = SmallRng::from_os_rng().random();
         let hex = format!("{id:032x}");

@@ -8,11 +8,13 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use tokio::time::{sleep, timeout};
 
+use crate::absence;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::connection::{ask, request};
 use crate::disk::fail_syncs;
 use crate::members;
+use crate::mishaps;
 use crate::network::Sender;
 use crate::node::{Node, STOP};
 use crate::slots;
@@ -23,6 +25,11 @@ const FLOOD_BYTES: usize = 200 << 10;
 const FLOOD_KEYS: usize = 12;
 /// and how often one does.
 const FLOOD_PACE: Duration = Duration::from_millis(10);
+
+/// A round trip at which voters work with default settings,
+const FAR: Duration = Duration::from_millis(80);
+/// and one at which a node must not hold up the others.
+const VERY_FAR: Duration = Duration::from_millis(300);
 
 /// Slots that have not moved by then are left where they are.
 const RESHARDING: Duration = Duration::from_secs(10);
@@ -79,8 +86,22 @@ pub enum Kind {
     Replace,
     /// Another number of shards, and the former one again.
     Shards,
-    /// The wall clock jumps, and back again.
+    /// The wall clock jumps by an hour or a year, and back again.
     Clock,
+    /// The same, and meanwhile SIGKILL and a restart.
+    ClockBoot,
+    /// SIGKILL, and a restart after much has been written.
+    Away,
+    /// All nodes are far from each other.
+    Far,
+    /// One node is very far from the others.
+    FarNode,
+    /// A node's directory is put back from an old copy.
+    OldDir,
+    /// A node runs with another election timeout than the others.
+    Unequal,
+    /// A node has no file descriptors left.
+    NoFiles,
     /// Nothing more fits on the disk.
     DiskFull,
     /// The disk does not confirm any more; then the process is started anew.
@@ -92,7 +113,7 @@ pub enum Kind {
 }
 
 /// All kinds, by name.
-pub const KINDS: [(&str, Kind); 26] = [
+pub const KINDS: [(&str, Kind); 33] = [
     ("kill", Kind::Kill),
     ("restart", Kind::Restart),
     ("term", Kind::Term),
@@ -115,6 +136,13 @@ pub const KINDS: [(&str, Kind); 26] = [
     ("replace", Kind::Replace),
     ("shards", Kind::Shards),
     ("clock", Kind::Clock),
+    ("clockboot", Kind::ClockBoot),
+    ("away", Kind::Away),
+    ("far", Kind::Far),
+    ("farnode", Kind::FarNode),
+    ("olddir", Kind::OldDir),
+    ("unequal", Kind::Unequal),
+    ("nofiles", Kind::NoFiles),
     ("diskfull", Kind::DiskFull),
     ("fsync", Kind::Fsync),
     ("cachecut", Kind::CacheCut),
@@ -131,6 +159,22 @@ impl Kind {
     pub fn needs_network(self) -> bool {
         matches!(self, Kind::Isolate | Kind::Split | Kind::OneWay | Kind::Loss | Kind::CacheCut)
             || self.changes_addresses()
+            || self.delays()
+    }
+
+    /// Whether packets take longer.
+    pub fn delays(self) -> bool {
+        matches!(self, Kind::Far | Kind::FarNode)
+    }
+
+    /// Whether a clock is wrong.
+    pub fn sets_a_clock(self) -> bool {
+        matches!(self, Kind::Clock | Kind::ClockBoot)
+    }
+
+    /// Whether no second fault goes with it: it needs all nodes, or the others must go on serving.
+    pub fn comes_alone(self) -> bool {
+        self.hits_all() || matches!(self, Kind::Away | Kind::FarNode | Kind::OldDir | Kind::Unequal)
     }
 
     /// Whether it is done to near caches, and to no node.
@@ -141,6 +185,7 @@ impl Kind {
     /// Whether the node's process ends.
     pub fn ends_a_life(self) -> bool {
         matches!(self, Kind::Kill | Kind::Restart | Kind::Term | Kind::Rolling | Kind::KillAll | Kind::Fsync)
+            || matches!(self, Kind::ClockBoot | Kind::Away | Kind::OldDir | Kind::Unequal)
             || self.ends_power()
             || self.empties_a_node()
             || self.changes_addresses()
@@ -179,7 +224,10 @@ impl Kind {
 
     /// Whether it hits all nodes.
     pub fn hits_all(self) -> bool {
-        matches!(self, Kind::Rolling | Kind::KillAll | Kind::PowerTwice | Kind::PowerAll | Kind::MoveAll)
+        matches!(
+            self,
+            Kind::Rolling | Kind::KillAll | Kind::PowerTwice | Kind::PowerAll | Kind::MoveAll | Kind::Far
+        )
     }
 
     /// Whether it needs disks of the nodes' own.
@@ -189,7 +237,8 @@ impl Kind {
 
     /// Whether it needs nodes that keep their keys when their processes end.
     pub fn needs_keeping(self) -> bool {
-        matches!(self, Kind::Rolling | Kind::KillAll | Kind::MoveAll) || self.needs_own_disks()
+        matches!(self, Kind::Rolling | Kind::KillAll | Kind::MoveAll | Kind::Away | Kind::OldDir)
+            || self.needs_own_disks()
     }
 }
 
@@ -207,11 +256,16 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Draws what is open about a fault.
-    pub fn draw(kind: Kind, victim: usize, rng: &mut SmallRng) -> Fault {
+    /// Draws what is open about a fault. `absence`: how long a node stays away in this campaign.
+    pub fn draw(kind: Kind, victim: usize, absence: Duration, rng: &mut SmallRng) -> Fault {
         let lasts = Duration::from_millis(match kind {
             Kind::Restart | Kind::Rolling | Kind::PowerTwice | Kind::Reshard => 0,
             Kind::Leave | Kind::Join | Kind::Shards => 0,
+            Kind::Away => absence.as_millis() as u64,
+            Kind::Far | Kind::FarNode => rng.random_range(6_000..8_000),
+            Kind::Clock => rng.random_range(0..2_000),
+            Kind::ClockBoot | Kind::NoFiles => rng.random_range(2_000..5_000),
+            Kind::OldDir | Kind::Unequal => rng.random_range(1_500..3_000),
             Kind::Stop => rng.random_range(150..4_000),
             Kind::Term | Kind::Move | Kind::MoveAll | Kind::KillAll | Kind::PowerAll => {
                 rng.random_range(0..3_000)
@@ -238,14 +292,7 @@ impl Fault {
                 self.terminate(self.victim, cluster).await
             }
             Kind::MoveAll => self.move_all(cluster).await,
-            Kind::KillAll => {
-                cluster.nodes.iter().for_each(|node| node.signal(Signal::SIGKILL));
-                for node in &cluster.nodes {
-                    node.kill().await;
-                }
-                sleep(self.lasts).await;
-                (0..cluster.nodes.len()).try_for_each(|node| cluster.restart(node, false))
-            }
+            Kind::KillAll => self.kill_all(cluster).await,
             Kind::Stop => {
                 node.signal(Signal::SIGSTOP);
                 sleep(self.lasts).await;
@@ -274,14 +321,37 @@ impl Fault {
             Kind::Join => members::join(cluster, self.victim).await,
             Kind::Replace => members::replace(cluster, self.victim, self.lasts).await,
             Kind::Shards => members::divide(node, self.shards(cluster.nodes.len())).await,
-            Kind::Clock => {
-                // Up to a minute, either way.
-                node.set_clock(i64::from(self.choice % 120) - 60)?;
-                sleep(self.lasts).await;
-                node.set_clock(0)
+            Kind::Clock | Kind::ClockBoot => {
+                let (ahead, restarts) = (mishaps::jump(self.choice), self.kind == Kind::ClockBoot);
+                mishaps::wrong_clock(cluster, self.victim, ahead, restarts, self.lasts).await
             }
+            Kind::Away => absence::stay_away(cluster, self.victim, self.lasts).await,
+            Kind::Far | Kind::FarNode => self.keep_apart(cluster).await,
+            Kind::OldDir => mishaps::old_directory(cluster, self.victim, self.lasts).await,
+            Kind::Unequal => {
+                let millis = mishaps::election_timeout(self.choice);
+                mishaps::unequal_timeouts(cluster, self.victim, millis, self.lasts).await
+            }
+            Kind::NoFiles => mishaps::without_files(node, flood(cluster, self.lasts)).await,
             Kind::Power | Kind::DiskFull | Kind::Fsync => self.break_disk(cluster).await,
             Kind::PowerTwice => self.cut_power_twice(cluster).await,
+        }
+    }
+
+    async fn kill_all(&self, cluster: &Cluster) -> Result<(), String> {
+        cluster.nodes.iter().for_each(|node| node.signal(Signal::SIGKILL));
+        for node in &cluster.nodes {
+            node.kill().await;
+        }
+        sleep(self.lasts).await;
+        (0..cluster.nodes.len()).try_for_each(|node| cluster.restart(node, false))
+    }
+
+    async fn keep_apart(&self, cluster: &Cluster) -> Result<(), String> {
+        let network = cluster.network.as_ref().ok_or("there is no network to slow down")?;
+        match self.kind {
+            Kind::Far => network.keep_apart(&Vec::from_iter(0..cluster.nodes.len()), FAR, self.lasts).await,
+            _ => network.keep_apart(&[self.victim], VERY_FAR, self.lasts).await,
         }
     }
 
@@ -337,11 +407,7 @@ impl Fault {
 
     /// Tells a node to stop, and starts it again.
     async fn terminate(&self, index: usize, cluster: &Cluster) -> Result<(), String> {
-        let node = &cluster.nodes[index];
-        node.signal(Signal::SIGTERM);
-        if !node.ended(STOP).await {
-            return Err(format!("node {} does not end on SIGTERM", node.number));
-        }
+        cluster.nodes[index].terminate().await?;
         sleep(self.lasts).await;
         cluster.restart(index, false)
     }
@@ -384,10 +450,7 @@ impl Fault {
             Kind::Power => self.cut_power(self.victim, cluster).await,
             Kind::DiskFull => {
                 disk.fill().await?;
-                tokio::select! {
-                    () = flood(cluster) => {}
-                    () = sleep(self.lasts) => {}
-                }
+                flood(cluster, self.lasts).await;
                 disk.make_room().await
             }
             _ => {
@@ -453,14 +516,17 @@ impl Fault {
     }
 }
 
-/// Writes so much that what room a node's log has set aside is soon used up. Does not end.
-async fn flood(cluster: &Cluster) {
+/// For so long, writes so much that what room a node's log has set aside is soon used up, and it needs a new file.
+async fn flood(cluster: &Cluster, lasts: Duration) {
     let mut client = Client::new(u16::MAX, cluster.addresses().into(), 0);
     let value = "x".repeat(FLOOD_BYTES);
-    for key in (0..FLOOD_KEYS).cycle().map(|n| format!("flood:{n}")) {
-        client.call(&key, &[request(&["SET", &key, &value])]).await;
-        sleep(FLOOD_PACE).await;
-    }
+    let write = async {
+        for key in (0..FLOOD_KEYS).cycle().map(|n| format!("flood:{n}")) {
+            client.call(&key, &[request(&["SET", &key, &value])]).await;
+            sleep(FLOOD_PACE).await;
+        }
+    };
+    let _ = timeout(lasts, write).await;
 }
 
 /// Waits until all nodes, the one just started among them, say the same about who leads what: what a rolling restart
@@ -475,6 +541,13 @@ impl std::fmt::Display for Fault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let is_of_a_node = !self.kind.hits_all() && !self.kind.hits_caches();
         let whom = if is_of_a_node { format!(" node {}", self.victim + 1) } else { "".into() };
-        write!(f, "{}{whom}, {:.1} s", self.kind.name(), self.lasts.as_secs_f64())
+        let how = match self.kind {
+            Kind::Clock | Kind::ClockBoot => {
+                format!(" by {:+} h", mishaps::jump(self.choice) / mishaps::HOUR)
+            }
+            Kind::Unequal => format!(" with {} ms", mishaps::election_timeout(self.choice)),
+            _ => String::new(),
+        };
+        write!(f, "{}{whom}{how}, {:.1} s", self.kind.name(), self.lasts.as_secs_f64())
     }
 }

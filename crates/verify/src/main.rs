@@ -1,6 +1,7 @@
 //! A fault campaign on real slotcast processes: clients work, nodes are killed, stopped and cut off; then every
 //! acknowledged write must be there, every key's history linearizable, and no cache stale. `scripts/verify` starts it.
 
+mod absence;
 mod authors;
 mod cached;
 mod caches;
@@ -13,10 +14,12 @@ mod cluster;
 mod connection;
 mod deadlines;
 mod disk;
+mod distance;
 mod faults;
 mod freshness;
 mod full;
 mod members;
+mod mishaps;
 mod network;
 mod node;
 mod probe;
@@ -46,6 +49,7 @@ use crate::campaign::Campaign;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::deadlines::Tolerance;
+use crate::distance::Detour;
 use crate::faults::{KINDS, Kind};
 use crate::freshness::Freshness;
 use crate::full::Gauge;
@@ -153,7 +157,7 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     let kinds = kinds(&flags);
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     println!("seed {seed}, {} minutes of {}", flags.minutes, names.join(", "));
-    let mut cluster = cluster(&flags).await?;
+    let mut cluster = cluster(&flags, &kinds).await?;
     cluster.is_rearranged = kinds.iter().any(|kind| kind.rearranges());
     let leads = cluster.settled(FORMATION).await?;
     println!("{} nodes serve {} shards; logs in {}", cluster.nodes.len(), leads.len(), flags.dir.display());
@@ -165,7 +169,7 @@ async fn verify(flags: Flags) -> Result<bool, String> {
         0 => None,
         count => Some(Caches::start(count, &cluster, calm.clone())?),
     };
-    let mut tasks = start_clients(&flags, &nodes, seed, &kinds, caches.as_ref(), &records, &stop);
+    let mut tasks = start_clients(&flags, &nodes, seed, caches.as_ref(), &records, &stop);
     let gauge = flags.full.as_ref().map(|_| Gauge::default());
     if let Some(gauge) = &gauge {
         tasks.extend(nodes.iter().map(|node| spawn_local(gauge.clone().watch(*node, stop.clone()))));
@@ -210,7 +214,6 @@ fn start_clients(
     flags: &Flags,
     nodes: &Rc<[SocketAddr]>,
     seed: u64,
-    kinds: &[Kind],
     caches: Option<&Caches>,
     records: &Records,
     stop: &Stop,
@@ -224,8 +227,8 @@ fn start_clients(
     for node in 0..nodes.len() {
         tasks.push(spawn_local(workload::read_loyally(client(), node, records.clone(), stop.clone())));
     }
-    let tolerance = Tolerance::under(kinds);
-    let tolerance = if flags.full.is_some() { tolerance.with_eviction() } else { tolerance };
+    let tolerance = if flags.full.is_some() { Tolerance::USUAL.with_eviction() } else { Tolerance::USUAL };
+    tasks.push(spawn_local(deadlines::watch_lasting(client(), tolerance, records.clone(), stop.clone())));
     for _ in 0..TIMED {
         tasks.push(spawn_local(deadlines::watch(client(), tolerance, records.clone(), stop.clone())));
     }
@@ -289,9 +292,17 @@ fn kinds(flags: &Flags) -> Vec<Kind> {
         let outages = possible.extract_if(.., |kind| *kind == Kind::PowerAll).collect();
         skip(outages, "only with --durability quorum-fsync does anything outlast that");
     }
-    if flags.faults.is_empty() || faketime().is_none() {
-        let jumps = possible.extract_if(.., |kind| *kind == Kind::Clock).collect();
-        skip(jumps, "it must be asked for, and libfaketime be there");
+    if faketime().is_none() {
+        let jumps = possible.extract_if(.., |kind| kind.sets_a_clock()).collect();
+        skip(jumps, "libfaketime is not installed (Debian: faketime)");
+    }
+    if !Detour::is_possible() {
+        let delays = possible.extract_if(.., |kind| kind.delays()).collect();
+        skip(delays, "/dev/net/tun cannot be opened");
+    }
+    if std::process::Command::new("prlimit").arg("--version").output().is_err() {
+        let shortages = possible.extract_if(.., |kind| *kind == Kind::NoFiles).collect();
+        skip(shortages, "prlimit is not installed (Debian: util-linux)");
     }
     if flags.faults.is_empty() {
         let special = possible.extract_if(.., |kind| kind.must_be_asked_for()).collect();
@@ -304,7 +315,7 @@ fn kinds(flags: &Flags) -> Vec<Kind> {
     possible
 }
 
-async fn cluster(flags: &Flags) -> Result<Cluster, String> {
+async fn cluster(flags: &Flags, kinds: &[Kind]) -> Result<Cluster, String> {
     if !is_empty(&flags.dir) {
         return Err(format!("{} is not empty: give an empty folder with --dir", flags.dir.display()));
     }
@@ -318,15 +329,15 @@ async fn cluster(flags: &Flags) -> Result<Cluster, String> {
         let limit = full::MAXMEMORY.to_string();
         common.extend(["--maxmemory", &limit, "--maxmemory-policy", policy].map(str::to_owned));
     }
-    let faketime = faketime().filter(|_| flags.faults.contains(&Kind::Clock));
+    let faketime = faketime().filter(|_| kinds.iter().any(|kind| kind.sets_a_clock()));
     let launch = Launch { server: flags.server.clone(), flags: common, faketime };
     Cluster::start(flags.nodes, flags.port, &flags.dir, launch, flags.namespaces, flags.disks).await
 }
 
-/// The library that fakes a process's clock (Debian: libfaketime).
+/// The library that fakes a process's clock, in its build for processes with threads.
 fn faketime() -> Option<PathBuf> {
     let folders = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
-    let library = |folder: &str| Path::new(folder).join("faketime/libfaketime.so.1");
+    let library = |folder: &str| Path::new(folder).join("faketime/libfaketimeMT.so.1");
     folders.into_iter().map(library).find(|library| library.exists())
 }
 

@@ -4,17 +4,22 @@
 //!
 //! Made inside of namespaces that `scripts/verify` entered, so that nothing of it is left when the campaign ends.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::Output;
+use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
+use crate::distance::{DEVICE, Detour, MAX_WAITING};
+
 /// Clients' end of the bridge.
 const CLIENTS: u8 = 254;
 const TABLE: &str = "verify";
+/// The routing table that leads into the detour.
+const DETOUR_TABLE: u8 = 77;
 
 /// Who sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +46,8 @@ pub struct Network {
     drops: RefCell<BTreeMap<usize, Drops>>,
     /// One change at a time: two faults may end at the same moment, and the rules applied last must be the newest.
     applying: Mutex<()>,
+    /// Made when it is first needed.
+    detour: OnceCell<Detour>,
 }
 
 /// The address of a node, counted from 0.
@@ -92,7 +99,7 @@ impl Network {
             );
             nft(node, &chain).await?;
         }
-        Ok(Network { nodes, drops: RefCell::default(), applying: Mutex::default() })
+        Ok(Network { nodes, drops: RefCell::default(), applying: Mutex::default(), detour: OnceCell::new() })
     }
 
     /// From now on, nothing that `from` sends arrives at `to`.
@@ -115,6 +122,33 @@ impl Network {
     pub async fn lose(&self, to: usize, percent: u32) -> Result<(), String> {
         self.drops.borrow_mut().entry(to).or_default().percent = percent;
         self.apply(to).await
+    }
+
+    /// For so long, these nodes are a round trip away from all other nodes, and from each other. Clients stay near.
+    pub async fn keep_apart(
+        &self,
+        far: &[usize],
+        round_trip: Duration,
+        lasts: Duration,
+    ) -> Result<(), String> {
+        if self.detour.get().is_none() {
+            let _ = self.detour.set(detour().await?);
+        }
+        self.detour.get().into_iter().for_each(|detour| detour.set_round_trip(round_trip));
+        self.route(far, "add").await?;
+        tokio::time::sleep(lasts).await;
+        self.route(far, "del").await
+    }
+
+    async fn route(&self, far: &[usize], verb: &str) -> Result<(), String> {
+        for from in 0..self.nodes {
+            let is_far = |to: &usize| *to != from && (far.contains(&from) || far.contains(to));
+            for ip in (0..self.nodes).filter(is_far).flat_map(|to| [address(to), other_address(to)]) {
+                let inside = enter(&namespace(from));
+                run(&format!("nsenter {inside} ip route {verb} {ip} via 10.77.0.{CLIENTS}")).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Everything arrives everywhere.
@@ -143,6 +177,21 @@ impl Network {
         }
         nft(node, &rules).await
     }
+}
+
+/// Has all that nodes send by way of the clients' end of the bridge go through a detour.
+async fn detour() -> Result<Detour, String> {
+    let detour = Detour::new().map_err(|error| format!("no TUN device can be made: {error}"))?;
+    // Of this network namespace alone. Packets come back from the detour with senders that live on the bridge.
+    let unfiltered = ["all", "verify", DEVICE].map(|device| (format!("conf/{device}/rp_filter"), "0"));
+    for (name, value) in unfiltered.into_iter().chain([("ip_forward".to_owned(), "1")]) {
+        let path = format!("/proc/sys/net/ipv4/{name}");
+        std::fs::write(&path, value).map_err(|error| format!("{path}: {error}"))?;
+    }
+    run(&format!("ip link set {DEVICE} txqueuelen {MAX_WAITING} up")).await?;
+    run(&format!("ip route add default dev {DEVICE} table {DETOUR_TABLE}")).await?;
+    run(&format!("ip rule add iif verify table {DETOUR_TABLE}")).await?;
+    Ok(detour)
 }
 
 async fn nft(node: usize, rules: &str) -> Result<(), String> {

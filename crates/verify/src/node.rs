@@ -17,6 +17,10 @@ use crate::network::{cache_address, enter, other_address};
 
 /// A node that has not ended so long after SIGTERM hangs.
 pub const STOP: Duration = Duration::from_secs(20);
+/// Within this a process sees that its clock was set.
+pub const CLOCK_NOTICED: Duration = Duration::from_millis(1_100);
+/// How libfaketime is to work: it reads its file once a second, and fakes the wall clock alone.
+const FAKETIME: [&str; 3] = ["FAKETIME_CACHE_DURATION=0", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"];
 /// Where the kernel tells the id of the machine's boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Between two looks at a process.
@@ -44,6 +48,11 @@ impl Launch {
         self.durability() == Some("quorum-fsync")
     }
 
+    /// Whether a node has little memory.
+    pub fn evicts(&self) -> bool {
+        self.flags.iter().any(|flag| flag == "--maxmemory")
+    }
+
     fn durability(&self) -> Option<&str> {
         let pair = self.flags.windows(2).find(|pair| pair[0] == "--durability")?;
         Some(&pair[1])
@@ -58,6 +67,8 @@ pub struct Node {
     pub address: SocketAddr,
     /// Whether it is to call itself by its other address, from its next start on.
     pub moved: Cell<bool>,
+    /// Its `cluster-election-timeout` from its next start on, if that is not the default.
+    pub election_timeout: Cell<Option<u32>>,
     /// Where near caches reach it.
     pub cache_address: SocketAddr,
     /// Its directory.
@@ -91,6 +102,7 @@ impl Node {
             number,
             address,
             moved: Cell::new(false),
+            election_timeout: Cell::new(None),
             cache_address,
             dir,
             log,
@@ -128,17 +140,22 @@ impl Node {
                     let line = format!("mount --bind {boot} {BOOT_ID} && exec \"$@\"");
                     command.args(["unshare", "--mount", "--propagation", "slave", "sh", "-c", &line, "sh"]);
                 }
-                command.arg(&self.launch.server);
+                command.arg("env");
                 command
             }
-            None => Command::new(&self.launch.server),
+            None => Command::new("env"),
         };
         if let Some(faketime) = &self.launch.faketime {
-            self.set_clock(0).map_err(io::Error::other)?;
-            command.env("LD_PRELOAD", faketime).env("FAKETIME_TIMESTAMP_FILE", self.clock());
-            command.env("FAKETIME_CACHE_DURATION", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+            if !self.clock().exists() {
+                self.set_clock(0).map_err(io::Error::other)?;
+            }
+            command.args(FAKETIME).arg(format!("LD_PRELOAD={}", faketime.display()));
+            command.arg(format!("FAKETIME_TIMESTAMP_FILE={}", self.clock().display()));
         }
-        command.args(&self.launch.flags);
+        command.arg(&self.launch.server).args(&self.launch.flags);
+        if let Some(millis) = self.election_timeout.get() {
+            command.args(["--cluster-election-timeout", &millis.to_string()]);
+        }
         command.arg("--cluster-seeds").args(seeds.iter().map(SocketAddr::to_string));
         // The first address is the one it announces.
         let mut binds = vec![self.announced().ip(), self.address.ip(), self.cache_address.ip()];
@@ -155,19 +172,31 @@ impl Node {
         self.dir.with_extension("clock")
     }
 
-    /// Puts the process's wall clock ahead by so many seconds of the machine's; it notices within a second.
+    /// Puts its wall clock ahead of the machine's by so many seconds, also for its later processes.
     pub fn set_clock(&self, ahead: i64) -> Result<(), String> {
-        fs::write(self.clock(), format!("{ahead:+}\n")).map_err(|error| error.to_string())
+        // The process must never read half a file.
+        let next = self.dir.with_extension("next-clock");
+        let set = fs::write(&next, format!("{ahead:+}\n")).and_then(|()| fs::rename(&next, self.clock()));
+        set.map_err(|error| error.to_string())
     }
 
     /// Whether its process lives; one that has ended is reaped.
     pub fn is_running(&self) -> bool {
         let mut child = self.child.borrow_mut();
         let ended = child.as_mut().is_none_or(|child| !matches!(child.try_wait(), Ok(None)));
-        if ended {
-            *child = None;
+        if let Some(child) = child.take_if(|_| ended) {
+            self.tidy_after(&child);
         }
         !ended
+    }
+
+    /// Removes the shared memory that libfaketime leaves behind when its process is killed.
+    fn tidy_after(&self, child: &Child) {
+        if self.launch.faketime.is_some() {
+            for name in ["faketime_shm", "sem.faketime_sem"] {
+                let _ = fs::remove_file(format!("/dev/shm/{name}_{}", child.id()));
+            }
+        }
     }
 
     /// Sends a signal, if it runs.
@@ -186,6 +215,13 @@ impl Node {
     pub async fn kill(&self) {
         self.signal(Signal::SIGKILL);
         self.ended(STOP).await;
+    }
+
+    /// SIGTERM, and waits for the end.
+    pub async fn terminate(&self) -> Result<(), String> {
+        self.signal(Signal::SIGTERM);
+        let has_ended = self.ended(STOP).await;
+        has_ended.then_some(()).ok_or_else(|| format!("node {} does not end on SIGTERM", self.number))
     }
 
     /// SIGKILL, and all that it had is gone. Its directory stays: a disk may be mounted there.
@@ -233,6 +269,7 @@ impl Drop for Node {
         if let Some(mut child) = self.child.borrow_mut().take() {
             let _ = child.kill();
             let _ = child.wait();
+            self.tidy_after(&child);
         }
     }
 }
