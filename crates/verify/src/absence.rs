@@ -8,25 +8,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::statvfs::statvfs;
-use tokio::time::{sleep, sleep_until};
+use tokio::time::sleep;
 
-use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::connection::request;
+use crate::load::Load;
 use crate::node::Node;
 
 /// An absence takes no longer. Leaders keep their logs for a silent follower for a minute; this outlasts that.
 const LONGEST: Duration = Duration::from_secs(75);
-/// Bytes of a value,
-const VALUE_BYTES: usize = 256 << 10;
-/// and how often one is written, at most: 25 MB a second.
-const PACE: Duration = Duration::from_millis(10);
-/// Keys that are written again and again.
-const HOT: usize = 9;
-/// Keys that are written once, so that a snapshot takes a while: so many for each second of the absence,
-const COLD_A_SECOND: usize = 16;
+/// Megabytes that are written once, so that a snapshot takes a while: so many for each second of the absence,
+const COLD_A_SECOND: usize = 4;
 /// and at most so many, which leaves room on a node's own disk.
-const MAX_COLD: usize = 256;
+const MAX_COLD: usize = 64;
 /// A log that is beyond its bound is back within this.
 const SHRINKING: Duration = Duration::from_secs(20);
 /// Between two looks at it.
@@ -49,16 +42,12 @@ pub fn length(campaign: Duration, kinds: usize) -> Duration {
 /// Kills a node, writes for so long, and starts it again.
 pub async fn stay_away(cluster: &Cluster, index: usize, lasts: Duration) -> Result<(), String> {
     let others = || cluster.nodes.iter().filter(|node| node.number != index + 1);
-    let mut client = Client::new(u16::MAX, cluster.addresses().into(), 0);
     let cold = if cluster.evicts { 0 } else { (COLD_A_SECOND * lasts.as_secs() as usize).min(MAX_COLD) };
-    let key = |n: usize| format!("heavy:{}", if n < cold { n } else { cold + n % HOT });
-    let value = "x".repeat(VALUE_BYTES);
+    let mut load = Load::new(cluster, cold);
     cluster.nodes[index].kill().await;
-    let (until, mut written, mut longest) = (Instant::now() + lasts, 0, 0);
+    let (until, mut longest) = (Instant::now() + lasts, 0);
     while Instant::now() < until {
-        let (next, key) = (Instant::now() + PACE, key(written));
-        client.call(&key, &[request(&["SET", &key, &value])]).await;
-        written += 1;
+        load.write().await;
         for node in others() {
             match bounded(node).await {
                 Ok(log) => longest = longest.max(log),
@@ -66,18 +55,10 @@ pub async fn stay_away(cluster: &Cluster, index: usize, lasts: Duration) -> Resu
                 Err(why) => return cluster.restart(index, false).and(Err(why)),
             }
         }
-        sleep_until(next.into()).await;
     }
-    println!(
-        "{:11}{} MB written meanwhile; the longest log: {} MB",
-        "",
-        (written * VALUE_BYTES) >> 20,
-        longest >> 20
-    );
+    println!("{:11}{} MB written meanwhile; the longest log: {} MB", "", load.written() >> 20, longest >> 20);
     cluster.restart(index, false)?;
-    for key in (0..cold + HOT).map(|n| format!("heavy:{n}")) {
-        client.call(&key, &[request(&["DEL", &key])]).await;
-    }
+    load.delete().await;
     for disk in others().filter_map(|node| node.disk.as_ref()) {
         disk.trim().await?;
     }

@@ -16,8 +16,9 @@ use crate::probe::Probes;
 
 /// After a fault is undone, all must be well within this.
 pub const RECOVERY: Duration = Duration::from_secs(60);
-/// While nodes are only far apart, no shard is without a write for longer: time for an election or two on a busy machine.
-const FAR_GAP: Duration = Duration::from_secs(5);
+/// While nodes are only far apart, no shard is without a write for longer: the clients' silence, and an election or two on
+/// a busy machine.
+const FAR_GAP: Duration = Duration::from_secs(6);
 /// A second fault begins while the first lasts, so often.
 const TWICE: f64 = 0.2;
 /// Between a recovery and the next fault.

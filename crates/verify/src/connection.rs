@@ -1,5 +1,6 @@
 //! One connection to one node: requests out, their replies in, and what it means when that fails.
 
+use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,13 +10,23 @@ use slotcast_wire::args;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// A node on the same machine that takes longer is not there.
 const CONNECT: Duration = Duration::from_millis(400);
 
 /// Times that a node sent what nobody had asked for: it must never.
 static UNASKED: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// Until when no request is sent.
+    static HUSHED: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// For so long, this thread's clients send nothing: the nodes have only their heartbeats to go by.
+pub fn hush(lasts: Duration) {
+    HUSHED.set(Some(Instant::now() + lasts));
+}
 
 /// Times so far that a node sent what nobody had asked for.
 pub fn unasked() -> usize {
@@ -63,6 +74,9 @@ impl Connection {
         requests: &[Vec<String>],
         patience: Duration,
     ) -> Result<Vec<Frame>, Silence> {
+        if let Some(until) = HUSHED.get().filter(|until| *until > Instant::now()) {
+            sleep_until(until).await;
+        }
         let mut bytes = Vec::new();
         requests.iter().for_each(|words| args::encode(words.iter(), &mut bytes));
         let whole = async {

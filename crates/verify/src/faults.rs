@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::absence;
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::connection::{ask, request};
+use crate::connection::{ask, hush, request};
 use crate::disk::fail_syncs;
 use crate::members;
 use crate::mishaps;
@@ -30,6 +30,9 @@ const FLOOD_PACE: Duration = Duration::from_millis(10);
 const FAR: Duration = Duration::from_millis(80);
 /// and one at which a node must not hold up the others.
 const VERY_FAR: Duration = Duration::from_millis(300);
+
+/// While nodes are far apart, clients are silent for so long at first: under load, writes do the heartbeats' work.
+const IDLE: Duration = Duration::from_millis(1_500);
 
 /// Slots that have not moved by then are left where they are.
 const RESHARDING: Duration = Duration::from_secs(10);
@@ -262,7 +265,7 @@ impl Fault {
             Kind::Restart | Kind::Rolling | Kind::PowerTwice | Kind::Reshard => 0,
             Kind::Leave | Kind::Join | Kind::Shards => 0,
             Kind::Away => absence.as_millis() as u64,
-            Kind::Far | Kind::FarNode => rng.random_range(6_000..8_000),
+            Kind::Far | Kind::FarNode => rng.random_range(7_000..8_000),
             Kind::Clock => rng.random_range(0..2_000),
             Kind::ClockBoot | Kind::NoFiles => rng.random_range(2_000..5_000),
             Kind::OldDir | Kind::Unequal => rng.random_range(1_500..3_000),
@@ -332,7 +335,7 @@ impl Fault {
                 let millis = mishaps::election_timeout(self.choice);
                 mishaps::unequal_timeouts(cluster, self.victim, millis, self.lasts).await
             }
-            Kind::NoFiles => mishaps::without_files(node, flood(cluster, self.lasts)).await,
+            Kind::NoFiles => mishaps::without_files(cluster, self.victim, self.lasts).await,
             Kind::Power | Kind::DiskFull | Kind::Fsync => self.break_disk(cluster).await,
             Kind::PowerTwice => self.cut_power_twice(cluster).await,
         }
@@ -349,10 +352,14 @@ impl Fault {
 
     async fn keep_apart(&self, cluster: &Cluster) -> Result<(), String> {
         let network = cluster.network.as_ref().ok_or("there is no network to slow down")?;
-        match self.kind {
-            Kind::Far => network.keep_apart(&Vec::from_iter(0..cluster.nodes.len()), FAR, self.lasts).await,
-            _ => network.keep_apart(&[self.victim], VERY_FAR, self.lasts).await,
+        if self.kind == Kind::FarNode {
+            return network.keep_apart(&[self.victim], VERY_FAR, async { sleep(self.lasts).await }).await;
         }
+        let idle_then_busy = async {
+            hush(IDLE);
+            sleep(self.lasts).await;
+        };
+        network.keep_apart(&Vec::from_iter(0..cluster.nodes.len()), FAR, idle_then_busy).await
     }
 
     async fn stutter(&self, node: &Node) {
@@ -516,7 +523,7 @@ impl Fault {
     }
 }
 
-/// For so long, writes so much that what room a node's log has set aside is soon used up, and it needs a new file.
+/// For so long, writes so much that what room a node's log has set aside is soon used up.
 async fn flood(cluster: &Cluster, lasts: Duration) {
     let mut client = Client::new(u16::MAX, cluster.addresses().into(), 0);
     let value = "x".repeat(FLOOD_BYTES);

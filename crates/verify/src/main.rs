@@ -18,6 +18,7 @@ mod distance;
 mod faults;
 mod freshness;
 mod full;
+mod load;
 mod members;
 mod mishaps;
 mod network;

@@ -1,13 +1,14 @@
 //! Faults of a node's surroundings: its machine's clock, its limit of open files, its settings, and its directory.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use tokio::process::Command;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::campaign::RECOVERY;
 use crate::cluster::Cluster;
+use crate::load::Load;
 use crate::network::Sender;
 use crate::node::{CLOCK_NOTICED, Node};
 
@@ -21,6 +22,10 @@ const TIMEOUTS: [u32; 3] = [2_000, 1_000, 150];
 const USUAL_TIMEOUT: u32 = 200;
 /// A limit of open files that the standard streams use up.
 const NO_FILES: &str = "3";
+/// After so many bytes a log has needed a new file,
+const NEW_FILE: usize = 20 << 20;
+/// unless the machine is so slow that writing them takes longer than this.
+const LONGEST_SHORTAGE: Duration = Duration::from_secs(8);
 /// Within this the other nodes have on their disks that a node has started again.
 const WITNESSED: Duration = Duration::from_secs(3);
 /// For so long writes are acknowledged that the old copy of a directory lacks.
@@ -58,12 +63,21 @@ pub async fn wrong_clock(
     Ok(())
 }
 
-/// A running node can open nothing until `meanwhile` is done.
-pub async fn without_files(node: &Node, meanwhile: impl Future<Output = ()>) -> Result<(), String> {
+/// A running node can open nothing, for so long at least, and its log needs a new file.
+pub async fn without_files(cluster: &Cluster, index: usize, lasts: Duration) -> Result<(), String> {
+    let (node, mut load) = (&cluster.nodes[index], Load::new(cluster, 0));
     let usual = prlimit(node, &["--nofile", "--raw", "--noheadings", "--output=SOFT"]).await?;
     prlimit(node, &[&format!("--nofile={NO_FILES}:")]).await?;
-    meanwhile.await;
-    prlimit(node, &[&format!("--nofile={usual}:")]).await.map(|_| ())
+    let until = Instant::now() + lasts;
+    let write = async {
+        while Instant::now() < until || load.written() < NEW_FILE {
+            load.write().await;
+        }
+    };
+    let _ = timeout(LONGEST_SHORTAGE, write).await;
+    prlimit(node, &[&format!("--nofile={usual}:")]).await?;
+    load.delete().await;
+    Ok(())
 }
 
 async fn prlimit(node: &Node, words: &[&str]) -> Result<String, String> {

@@ -124,29 +124,29 @@ impl Network {
         self.apply(to).await
     }
 
-    /// For so long, these nodes are a round trip away from all other nodes, and from each other. Clients stay near.
+    /// Until `meanwhile` is done, these nodes are a round trip away from all other nodes, and from each other. Clients stay near.
     pub async fn keep_apart(
         &self,
         far: &[usize],
         round_trip: Duration,
-        lasts: Duration,
+        meanwhile: impl Future<Output = ()>,
     ) -> Result<(), String> {
         if self.detour.get().is_none() {
             let _ = self.detour.set(detour().await?);
         }
         self.detour.get().into_iter().for_each(|detour| detour.set_round_trip(round_trip));
         self.route(far, "add").await?;
-        tokio::time::sleep(lasts).await;
+        meanwhile.await;
         self.route(far, "del").await
     }
 
     async fn route(&self, far: &[usize], verb: &str) -> Result<(), String> {
         for from in 0..self.nodes {
             let is_far = |to: &usize| *to != from && (far.contains(&from) || far.contains(to));
-            for ip in (0..self.nodes).filter(is_far).flat_map(|to| [address(to), other_address(to)]) {
-                let inside = enter(&namespace(from));
-                run(&format!("nsenter {inside} ip route {verb} {ip} via 10.77.0.{CLIENTS}")).await?;
-            }
+            let ips = (0..self.nodes).filter(is_far).flat_map(|to| [address(to), other_address(to)]);
+            let routes: String = ips.map(|ip| format!("route {verb} {ip} via 10.77.0.{CLIENTS}\n")).collect();
+            let words = [&enter(&namespace(from)), "sh", "-c", r#"printf %s "$0" | ip -batch -"#, &routes];
+            judge(Command::new("nsenter").args(words).output().await, &routes)?;
         }
         Ok(())
     }
