@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rand::Rng;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Outcome};
 use crate::connection::{ask, request};
@@ -35,6 +35,8 @@ const FILL_PACE: Duration = Duration::from_millis(20);
 const FILLER_LIVES: &str = "864000";
 /// The same for a key that is about to be rewritten: less, so that `volatile-ttl` chooses it first.
 const PENDING_LIVES: &str = "86400";
+/// After the faults, a cache that has not been full yet gets so long for it.
+const FILLING_UP: Duration = Duration::from_secs(60);
 /// Between two looks at a node's figures.
 const LOOK: Duration = Duration::from_millis(200);
 /// A node that takes longer to give them is asked again.
@@ -123,6 +125,16 @@ impl Gauge {
         self.0.evicted.set(self.0.evicted.get().max(earlier + evicted));
         let used = number("used_memory").max(number("used_memory_peak")).unwrap_or(0);
         self.0.highest.set(self.0.highest.get().max(used));
+    }
+
+    /// Waits for the first eviction: on a slow machine, or with distance between the nodes, a short campaign writes too little.
+    pub async fn filled(&self) {
+        let evicted = async {
+            while self.0.evicted.get() == 0 {
+                sleep(LOOK).await;
+            }
+        };
+        let _ = timeout(FILLING_UP, evicted).await;
     }
 
     /// What is wrong with a campaign in which the cache was to be full.

@@ -181,6 +181,9 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     if let Some(network) = &cluster.network {
         network.heal().await?;
     }
+    if let Some(gauge) = &gauge {
+        gauge.filled().await;
+    }
     stop.set(true);
     for task in tasks {
         timeout(FINISH, task)
