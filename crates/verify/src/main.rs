@@ -236,7 +236,7 @@ fn start_clients(
     for _ in 0..TIMED {
         tasks.push(spawn_local(deadlines::watch(client(), tolerance, records.clone(), stop.clone())));
     }
-    for (author, caches) in (0..AUTHORS).zip(std::iter::repeat(caches).flatten()) {
+    for (author, caches) in (0..AUTHORS).filter_map(|author| Some((author, caches?))) {
         let write = authors::write(client(), author, caches.watch.clone(), records.clone(), stop.clone());
         tasks.push(spawn_local(write));
     }
