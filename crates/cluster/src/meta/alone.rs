@@ -266,6 +266,9 @@ impl NodeIdentity {
         let led: Vec<String> = led.map(|group| group.to_string()).collect();
         match led.is_empty() {
             true => Ok(()),
+            false if self.site.region.is_empty() => {
+                Err("most copies answer, or have within the last seconds: there is nothing to recover".into())
+            }
             false => Err(format!(
                 "home answers, or has within the last seconds ({}): leave FORCE out, and nothing is lost",
                 led.join(", ")

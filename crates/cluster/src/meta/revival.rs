@@ -19,8 +19,8 @@ use crate::meta::proposer::propose;
 /// What may be missing then, a sentence a shard; none: no shard needs it, or it is not for this node to see to.
 pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>, String> {
     let topology = identity.topology().borrow().clone();
-    let is_governed = identity.led(GONE).any(|group| group == GroupId::META);
-    let is_possible = is_governed && topology.version >= SINCE;
+    let is_governed = || identity.led(GONE).any(|group| group == GroupId::META);
+    let is_possible = is_governed() && topology.version >= SINCE;
     if !is_possible || region != identity.site.region || !topology.is_at_home(identity.site.me) {
         return Ok(Vec::new());
     }
@@ -36,6 +36,8 @@ pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>
         let member = topology.shards.get(&shard).and_then(|shard| shard.member_on(id)).unwrap_or_default();
         match propose(identity, &Change::Revive { shard, id, member }).await {
             Ok(()) => lines.push(sentence(&topology, shard, id, copy)),
+            // The metadata group had just lost its majority too.
+            Err(_) if !is_governed() => return Ok(Vec::new()),
             Err(why) => lines.push(format!("Shard {} may not go on yet: {why}.", shard.0)),
         }
     }
