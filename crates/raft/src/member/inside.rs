@@ -98,7 +98,7 @@ impl Inside {
                 Answer::Refused("this node cannot lead: its disk takes nothing".into())
             }
             false if !is_admitted => {
-                Answer::Refused("this member's log may lack its end: it does not vote for that".into())
+                Answer::Refused("this member's log may lack its end: it takes no part in that".into())
             }
             false if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {
                 Answer::Refused("it is not known yet whether this leader has what is committed here".into())

@@ -18,6 +18,9 @@
 //! its last change of members. One that it lacks itself, of no older term than any it had known, is a bar: such entries are on
 //! the disk before they are acknowledged, so what it has forgotten came earlier.
 //!
+//! A disk that was put back (`raft/recovery/witness`) has forgotten terms too, and with it a deposed leader would have a majority
+//! again. So such a member takes no entries until so many voters have told their terms that no election can have passed them all.
+//!
 //! [`Timing::missing_copies`]: crate::state::Timing::missing_copies
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,12 +45,25 @@ pub struct Doubt {
     pub term: u64,
     /// As if its log ended there it votes.
     pub bar: Option<End>,
+    /// How far `term` can be relied on.
+    pub terms: Terms,
+}
+
+/// What a member in doubt knows of the terms that it has been in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Terms {
+    /// Its disk has the last one.
+    Kept,
+    /// Its disk may be of an earlier time.
+    Forgotten,
+    /// The others have told it one that is no earlier than its last. Its disk may not have that yet.
+    Recalled,
 }
 
 impl Doubt {
     /// Of a member that had known terms up to this one.
     pub fn new(term: u64) -> Doubt {
-        Doubt { term, bar: None }
+        Doubt { term, bar: None, terms: Terms::Kept }
     }
 
     /// Whether it may hear this message.
@@ -57,13 +73,17 @@ impl Doubt {
                 asks_for_end(request) || self.bar.is_some_and(|bar| request.last_log_id >= bar)
             }
             Message::Transfer(_) => false,
-            _ => true,
+            _ => message.leader().is_none_or(|leader| match self.terms {
+                Terms::Kept => true,
+                Terms::Forgotten => false,
+                Terms::Recalled => leader.leader_id.term >= self.term,
+            }),
         }
     }
 
     /// Whether somebody's last change of members is a bar for this member, whose log ends at `own`.
     pub fn is_bar(&self, change: End, own: End) -> bool {
-        change > own && change.is_some_and(|id| term_of(&id) >= self.term)
+        self.terms != Terms::Forgotten && change > own && change.is_some_and(|id| term_of(&id) >= self.term)
     }
 
     /// Whether a log that ends there has all it may have lacked.
@@ -109,6 +129,23 @@ pub struct Round<'a> {
 }
 
 impl Round<'_> {
+    /// A term that is no earlier than any in which `me` has helped a leader; or whose answers are missing for that.
+    pub fn recall(
+        &self,
+        me: MemberId,
+        answers: &BTreeMap<MemberId, VoteResponse<TypeConfig>>,
+    ) -> Result<u64, BTreeSet<MemberId>> {
+        let missing: BTreeSet<MemberId> =
+            self.voters.iter().flatten().filter(|id| !answers.contains_key(id)).copied().collect();
+        let could_elect = |voters: &BTreeSet<MemberId>| {
+            voters.iter().filter(|id| **id == me || missing.contains(id)).count() > voters.len() / 2
+        };
+        if !self.most_do && !missing.is_empty() && self.voters.iter().any(could_elect) {
+            return Err(missing);
+        }
+        Ok(answers.values().map(|answer| answer.vote.leader_id.term).fold(self.term, u64::max))
+    }
+
     /// What these voters' answers come to.
     pub fn judge(&self, answers: &BTreeMap<MemberId, VoteResponse<TypeConfig>>) -> Finding {
         let leads = |(id, answer): &(&MemberId, &VoteResponse<TypeConfig>)| {
@@ -176,6 +213,16 @@ mod tests {
         doubt.bar = Some(end(7, 40));
         assert!(!doubt.admits(&vote(end(7, 39))) && doubt.admits(&vote(end(7, 40))));
         assert!(!doubt.is_over(end(7, 39)) && doubt.is_over(end(8, 3)));
+    }
+
+    #[test]
+    fn forgotten_terms_are_recalled_once_no_election_can_have_passed_all_who_answer() {
+        let voters = [BTreeSet::from([1, 2, 3])];
+        let round = |most_do| Round { term: 7, voters: &voters, promised: false, most_do };
+        let mut heard = answers([(1, Vote::new(7, 2), None), (2, Vote::new_committed(7, 2), None)]);
+        assert_eq!((round(false).recall(1, &heard), round(true).recall(1, &heard)), (Err([3].into()), Ok(7)));
+        heard.extend(answers([(3, Vote::new_committed(8, 1), None)]));
+        assert_eq!(round(false).recall(1, &heard), Ok(8));
     }
 
     #[test]

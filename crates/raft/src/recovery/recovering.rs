@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::format::wire::{Answer, Message};
 use crate::member::inside::Inside;
-use crate::recovery::doubt::{Doubt, Finding, Round, question};
+use crate::recovery::doubt::{Doubt, Finding, Round, Terms, question};
 use crate::recovery::era::{contradicts, era_of, term_of};
 use crate::rpc::client::Client;
 use crate::runtime::types::{LogId, Membership, TypeConfig, Vote};
@@ -104,7 +104,8 @@ impl Inside {
     /// Whether this member may hear a message from `node`. In doubt it first looks for a bar at a candidate (`raft/recovery/doubt`).
     pub async fn admits(self: &Arc<Self>, message: &Message, node: NodeId) -> bool {
         let eligibility = &self.outside.eligibility;
-        if matches!(message, Message::Vote(_) | Message::PreVote(_) | Message::Transfer(_)) {
+        let elects = matches!(message, Message::Vote(_) | Message::PreVote(_) | Message::Transfer(_));
+        if elects || message.leader().is_some() {
             // One that has joined while this node was away remembers nothing of it.
             if let Some(peer) = self.peer_on(node)
                 && !eligibility.consult(peer).await
@@ -121,9 +122,15 @@ impl Inside {
                 self.ask(request.vote.leader_id.voted_for, (node, None), &Message::LastChange).await
             && doubt.is_bar(change, self.log.last())
         {
-            eligibility.doubt.lock().iter_mut().for_each(|doubt| doubt.bar = Some(change));
+            self.revise(doubt, Doubt { bar: Some(change), ..doubt });
         }
         eligibility.doubt.lock().is_none_or(|doubt| doubt.admits(message))
+    }
+
+    /// Takes what was found out about a doubt, unless that has become another meanwhile.
+    fn revise(&self, before: Doubt, after: Doubt) {
+        let mut doubt = self.outside.eligibility.doubt.lock();
+        doubt.iter_mut().filter(|doubt| doubt.terms == before.terms).for_each(|doubt| *doubt = after);
     }
 
     /// A node that has a voter of this group, or that answers.
@@ -143,7 +150,8 @@ impl Inside {
                 self.options.group
             );
             self.log.note_doubt(true);
-            if eligibility.doubt.lock().replace(Doubt::new(self.log.term())).is_none() {
+            let doubt = Doubt { terms: Terms::Forgotten, ..Doubt::new(self.log.term()) };
+            if eligibility.doubt.lock().replace(doubt).is_none() {
                 tokio::spawn(resolve_doubt(self.clone()));
             }
         }
@@ -203,7 +211,15 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
         let voters = membership.get_joint_config();
         let most_do = alone >= inside.options.timing.missing_copies;
         let mut round = Round { term: doubt.term, voters, promised: false, most_do };
-        let mut finding = round.judge(&ask_all(&inside, &membership, None).await);
+        let answers = ask_all(&inside, &membership, None).await;
+        let mut finding = match (doubt.terms, round.recall(inside.options.member, &answers)) {
+            (Terms::Forgotten, Ok(term)) => {
+                inside.revise(doubt, Doubt { term, bar: None, terms: Terms::Recalled });
+                continue;
+            }
+            (Terms::Forgotten, Err(missing)) => Finding::Missing(missing),
+            _ => round.judge(&answers),
+        };
         if let Finding::Promise(term) = finding {
             round.promised = true;
             finding = round.judge(&ask_all(&inside, &membership, Some(term)).await);
@@ -211,7 +227,7 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
         match finding {
             Finding::Bar(bar) => {
                 asked = Some(Instant::now());
-                *inside.outside.eligibility.doubt.lock() = Some(Doubt { bar: Some(bar), ..doubt });
+                inside.revise(doubt, Doubt { bar: Some(bar), ..doubt });
             }
             Finding::Missing(missing) => {
                 let is_new =
