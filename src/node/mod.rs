@@ -90,17 +90,8 @@ impl Node {
         let metrics = Arc::new(Metrics::default());
         let vitals = Vitals::read();
         metrics.startup_memory.store(vitals.resident.saturating_sub(vitals.resident_files), Relaxed);
-        let clustered = config.startup.cluster_enabled;
-        let (publisher, traffic) = Publisher::new(config.clone(), metrics.clone(), clustered);
-        let publisher = Arc::new(publisher);
-        let rooms = Rooms {
-            invalidation: Arc::new(Invalidation::new(config.clone())),
-            notifications: Arc::new(Notifications::new(&config, publisher.clone())),
-            rings: Arc::default(),
-            metrics,
-            publisher,
-        };
-        let hosted = Hosted::new(rooms.observers(&config), Clock::System, rand::random());
+        let (rooms, traffic) = Rooms::new(config.clone(), metrics);
+        let hosted = Hosted::new(rooms.observers(), Clock::System, rand::random());
         let mut saved = 0;
         let cluster = match traffic {
             Some(Traffic { outgoing, incoming, inlet }) => {
@@ -117,7 +108,7 @@ impl Node {
                 None
             }
         };
-        let server = Arc::new(server(config.clone(), users, rooms, &hosted, cluster.as_ref(), certificates));
+        let server = Arc::new(server(users, rooms, &hosted, cluster.as_ref(), certificates));
         if let Some(cluster) = &cluster {
             server.context.users.replicate(cluster.changes.clone());
             tokio::spawn(follow_users(
@@ -259,7 +250,8 @@ async fn follow_users(
 }
 
 /// What is there before the connections are.
-struct Rooms {
+pub struct Rooms {
+    config: Arc<Config>,
     metrics: Arc<Metrics>,
     invalidation: Arc<Invalidation>,
     publisher: Arc<Publisher>,
@@ -268,9 +260,19 @@ struct Rooms {
 }
 
 impl Rooms {
+    /// Empty ones; and in a cluster the messages that have to be carried between nodes.
+    pub fn new(config: Arc<Config>, metrics: Arc<Metrics>) -> (Rooms, Option<Traffic>) {
+        let (publisher, traffic) =
+            Publisher::new(config.clone(), metrics.clone(), config.startup.cluster_enabled);
+        let publisher = Arc::new(publisher);
+        let invalidation = Arc::new(Invalidation::new(config.clone()));
+        let notifications = Arc::new(Notifications::new(&config, publisher.clone()));
+        (Rooms { config, metrics, invalidation, publisher, notifications, rings: Arc::default() }, traffic)
+    }
+
     /// Who hears what each copy of a shard tells.
-    fn observers(&self, config: &Arc<Config>) -> Observers {
-        let (config, metrics, rings) = (config.clone(), self.metrics.clone(), self.rings.clone());
+    pub fn observers(&self) -> Observers {
+        let (config, metrics, rings) = (self.config.clone(), self.metrics.clone(), self.rings.clone());
         let (invalidation, notifications) = (self.invalidation.clone(), self.notifications.clone());
         let observed = move |shard| {
             let (config, metrics, rings) = (config.clone(), metrics.clone(), rings.clone());
@@ -278,53 +280,72 @@ impl Rooms {
         };
         Arc::new(move |shard| Arc::new(observed(shard)))
     }
+
+    /// What session commands look at, but for a cluster's part.
+    pub fn context(&self, me: NodeId, users: Arc<Users>, hosted: &Hosted) -> Context {
+        let clock = hosted.clock;
+        Context {
+            me,
+            clock,
+            started: clock.now(),
+            run_id: NodeId::random(&mut rand::rng()),
+            config: self.config.clone(),
+            users,
+            clients: Clients::default(),
+            metrics: self.metrics.clone(),
+            subscribers: self.publisher.subscribers().clone(),
+            tracked: self.invalidation.table().clone(),
+            saves: Saves::new(clock.now()),
+            keyspaces: hosted.keyspaces.clone(),
+            groups: hosted.groups.clone(),
+            rings: self.rings.clone(),
+            homes: None,
+            gathering: Arc::default(),
+            changes: None,
+            takeovers: None,
+            cluster: None,
+        }
+    }
+
+    /// What the connections share, but for TLS and a cluster's part.
+    pub fn server(self, context: Arc<Context>, hosted: &Hosted) -> Server {
+        Server {
+            context,
+            shards: hosted.shards.clone(),
+            invalidation: self.invalidation,
+            publisher: self.publisher,
+            monitors: Default::default(),
+            routes: None,
+            handshakes: None,
+            examiner: None,
+            budget: Default::default(),
+            shutdown: Notify::new(),
+        }
+    }
 }
 
 /// What the connections share.
 fn server(
-    config: Arc<Config>,
     users: Arc<Users>,
     rooms: Rooms,
     hosted: &Hosted,
     cluster: Option<&ClusterThread>,
     certificates: Option<Arc<Certificates>>,
 ) -> Server {
-    let clock = Clock::System;
-    let context = Context {
-        me: cluster.map_or_else(|| NodeId::random(&mut rand::rng()), |cluster| cluster.me),
-        clock,
-        started: clock.now(),
-        run_id: NodeId::random(&mut rand::rng()),
-        config,
-        users,
-        clients: Clients::default(),
-        metrics: rooms.metrics,
-        subscribers: rooms.publisher.subscribers().clone(),
-        tracked: rooms.invalidation.table().clone(),
-        saves: Saves::new(clock.now()),
-        keyspaces: hosted.keyspaces.clone(),
-        groups: hosted.groups.clone(),
-        rings: rooms.rings,
-        homes: cluster.map(|cluster| cluster.homes.clone()),
-        gathering: cluster.map(|cluster| cluster.gathering.clone()).unwrap_or_default(),
-        changes: cluster.map(|cluster| cluster.changes.clone()),
-        takeovers: cluster.map(|cluster| cluster.takeovers.clone()),
-        cluster: cluster.map(|cluster| cluster.view.clone()),
+    let handshakes = certificates.map(Handshakes::new);
+    let Some(cluster) = cluster else {
+        let context = rooms.context(NodeId::random(&mut rand::rng()), users, hosted);
+        return Server { handshakes, ..rooms.server(Arc::new(context), hosted) };
     };
-    let context = Arc::new(context);
-    let examiner = cluster.map(|cluster| {
-        Examiner::begin(context.clone(), cluster.bus.clone(), cluster.disk.clone(), cluster.inspector.clone())
+    let context = Arc::new(Context {
+        homes: Some(cluster.homes.clone()),
+        gathering: cluster.gathering.clone(),
+        changes: Some(cluster.changes.clone()),
+        takeovers: Some(cluster.takeovers.clone()),
+        cluster: Some(cluster.view.clone()),
+        ..rooms.context(cluster.me, users, hosted)
     });
-    Server {
-        context,
-        shards: hosted.shards.clone(),
-        invalidation: rooms.invalidation,
-        publisher: rooms.publisher,
-        monitors: Default::default(),
-        routes: cluster.map(|cluster| cluster.changed.clone()),
-        handshakes: certificates.map(Handshakes::new),
-        examiner,
-        budget: Default::default(),
-        shutdown: Notify::new(),
-    }
+    let ClusterThread { bus, disk, inspector, changed, .. } = cluster;
+    let examiner = Some(Examiner::begin(context.clone(), bus.clone(), disk.clone(), inspector.clone()));
+    Server { routes: Some(changed.clone()), handshakes, examiner, ..rooms.server(context, hosted) }
 }

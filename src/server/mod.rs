@@ -6,7 +6,7 @@
 //! sessions, shards and tracking meet.
 
 pub(crate) mod admin;
-pub(crate) mod connection;
+pub mod connection;
 pub mod dispatch;
 pub(crate) mod memory;
 pub mod push;

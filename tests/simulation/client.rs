@@ -10,12 +10,11 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
-use slotcast_wire::redirect::Redirect;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::{sleep, timeout};
 
-use crate::messages::{Message, Request};
-use crate::node::{Door, NODES, node_of};
+use crate::connection::{self, Answer, Connection, Request};
+use crate::node::{Door, NODES};
 use crate::trace::Trace;
 
 /// A request that is not answered within a time between these (ms) is given up, with its connection.
@@ -39,11 +38,6 @@ pub enum Outcome {
     Refused,
     /// Nobody knows.
     Unknown,
-}
-
-struct Connection {
-    requests: UnboundedSender<Request>,
-    messages: UnboundedReceiver<Message>,
 }
 
 /// See the module's documentation.
@@ -109,27 +103,24 @@ impl Client {
         self.hear();
         if self.connections[node].is_none() {
             let door = self.doors.lock()[node].clone().ok_or(None)?;
-            let (requests, messages) = door.connect();
-            self.connections[node] = Some(Connection { requests, messages });
+            self.connections[node] = Some(Connection::new(door.connect(), request));
         }
-        let sent =
-            self.connections[node].as_ref().is_some_and(|there| there.requests.send(request.clone()).is_ok());
-        if !sent {
+        let Some(count) = self.connections[node].as_mut().and_then(|there| there.send(request)) else {
             self.disconnect(node);
             return Err(None);
-        }
+        };
         let patience = Duration::from_millis(self.rng.random_range(PATIENCE));
-        let answer = timeout(patience, self.answer(node)).await;
-        match answer {
-            Ok(Some(Message::Replies(replies))) => {
+        let replies = timeout(patience, self.replies(node, count)).await.ok().flatten();
+        match replies.map(|replies| connection::read(request, replies)) {
+            Some(Answer::Replies(replies)) => {
                 self.pause(1).await;
                 self.remember(node, request, &replies);
                 Ok(Outcome::Replies(replies))
             }
-            Ok(Some(Message::Redirect(Redirect::Moved { port, .. }))) => Err(Some(node_of(port))),
-            Ok(Some(Message::Uncertain)) => Ok(Outcome::Unknown),
-            Ok(Some(_)) => Err(None),
-            Ok(None) | Err(_) => {
+            Some(Answer::Moved(node)) => Err(Some(node)),
+            Some(Answer::Uncertain) => Ok(Outcome::Unknown),
+            Some(Answer::Refused) => Err(None),
+            None => {
                 self.disconnect(node);
                 self.at = self.rng.random_range(0..NODES);
                 Ok(Outcome::Unknown)
@@ -137,28 +128,57 @@ impl Client {
         }
     }
 
-    /// The next message of a node that is no push.
-    async fn answer(&mut self, node: usize) -> Option<Message> {
-        loop {
-            match self.connections[node].as_mut()?.messages.recv().await? {
-                Message::Invalidate(key) => self.invalidate(node, key),
-                message => return Some(message),
-            }
+    /// Whether WATCH is still in force at the node asked last: it ends with its connection.
+    pub fn is_watching(&mut self) -> bool {
+        self.hear();
+        self.connections[self.at].as_ref().is_some_and(|there| there.watches)
+    }
+
+    /// Ends WATCH wherever it is in force.
+    pub fn unwatch(&mut self) {
+        self.connections.iter_mut().flatten().for_each(Connection::unwatch);
+    }
+
+    /// So many replies of a node; `None`: it closes the connection.
+    async fn replies(&mut self, node: usize, count: usize) -> Option<Vec<Frame>> {
+        let mut replies = Vec::new();
+        while replies.len() < count {
+            let frame = self.connections[node].as_mut()?.stream.frames.recv().await?;
+            replies.extend(self.take(node, frame));
         }
+        Some(replies)
     }
 
     /// Takes the pushes that have come, and notes connections that have broken.
     pub fn hear(&mut self) {
         for node in 0..NODES {
             while let Some(connection) = &mut self.connections[node] {
-                match connection.messages.try_recv() {
-                    Ok(Message::Invalidate(key)) => self.invalidate(node, key),
-                    Ok(_) => {}
-                    Err(tokio::sync::mpsc::error::TryRecvError::Empty) => break,
-                    Err(tokio::sync::mpsc::error::TryRecvError::Disconnected) => self.disconnect(node),
+                match connection.stream.frames.try_recv().map(|frame| self.take(node, frame)) {
+                    Ok(Some(reply)) => {
+                        self.trace.violation(format!("node {node} answers {reply:?} to nothing"))
+                    }
+                    Ok(None) => {}
+                    Err(TryRecvError::Empty) => break,
+                    Err(TryRecvError::Disconnected) => self.disconnect(node),
                 }
             }
         }
+    }
+
+    /// Takes a frame of a node, and gives it back if it is a reply to a request.
+    fn take(&mut self, node: usize, frame: Frame) -> Option<Frame> {
+        let settings = &mut self.connections[node].as_mut()?.settings;
+        match frame {
+            Frame::Push(parts) => self.invalidate(node, parts.get(1)),
+            frame if *settings > 0 => {
+                *settings -= 1;
+                if let Some(error) = frame.as_error() {
+                    self.trace.violation(format!("node {node} refuses a setting: {error}"));
+                }
+            }
+            frame => return Some(frame),
+        }
+        None
     }
 
     fn disconnect(&mut self, node: usize) {
@@ -166,10 +186,12 @@ impl Client {
         self.cache.retain(|_, (known_from, _)| *known_from != node);
     }
 
-    fn invalidate(&mut self, node: usize, key: Option<Vec<u8>>) {
-        match key {
-            Some(key) => drop(self.cache.remove(&key)),
-            None => self.cache.retain(|_, (known_from, _)| *known_from != node),
+    fn invalidate(&mut self, node: usize, keys: Option<&Frame>) {
+        match keys {
+            Some(Frame::Array(keys)) => {
+                keys.iter().filter_map(Frame::as_bytes).for_each(|key| drop(self.cache.remove(key)));
+            }
+            _ => self.cache.retain(|_, (known_from, _)| *known_from != node),
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Nodes are killed and come back, alone or all at once, with their machines or without, or stop in order; they die at
 //! the n-th thing they do to their disk, while they run or while they start. They are paused; links are cut, in one
-//! direction or both, and slow; disks fail, run full, forget, are lost; clocks jump. Beside that the operator asks for
+//! direction or both, and slow; disks fail, run full, forget, are lost; file descriptors run out; clocks jump,
+//! all a little or one far. Beside that the operator asks for
 //! failovers and snapshots, and moves slots between shards.
 //!
 //! Where a node's copies are gone, two nodes lost at once may lose acknowledged writes, and nobody has promised otherwise.
@@ -33,6 +34,10 @@ const LONG: std::ops::Range<u64> = 2_500..6_000;
 const CLOCKS: u64 = 4;
 /// ... and are wrong by so much (ms) at most.
 const SKEW: u64 = 150;
+/// By so much (ms) one clock at a time jumps, either way: an hour, a year.
+const JUMPS: [i64; 2] = [3_600_000, 365 * 24 * 3_600_000];
+/// The round trip of a link that takes a detour (ms).
+const DETOUR: u64 = 300;
 /// A node that could not start tries again after so long (ms).
 const AGAIN: u64 = 300;
 
@@ -47,6 +52,9 @@ enum Remedy {
     Mend(usize, usize),
     SpeedUp(usize, usize),
     MakeRoom(usize),
+    ComeCloser(usize, usize),
+    FreeDescriptors(usize),
+    SetClock(usize),
 }
 
 /// See the module's documentation.
@@ -114,6 +122,9 @@ impl Faults {
             }
             Remedy::SpeedUp(from, to) => world.network.slow_down(address(from), address(to), LATENCY),
             Remedy::MakeRoom(node) => world.fill_disk(node, None),
+            Remedy::ComeCloser(one, other) => world.set_round_trip(one, other, world.round_trip),
+            Remedy::FreeDescriptors(node) => world.set_short(node, false),
+            Remedy::SetClock(node) => world.set_clock(node, 0),
         }
     }
 
@@ -146,7 +157,12 @@ impl Faults {
         if self.rng.random_ratio(1, 6) {
             return self.migrate(world, node);
         }
-        match self.rng.random_range(0..100) {
+        // It hinders nobody, so it comes on top of another fault.
+        if self.rng.random_ratio(1, 6) {
+            let wrong = if self.rng.random() { node } else { other };
+            self.jump(world, wrong, until);
+        }
+        match self.rng.random_range(0..112) {
             0..20 => self.lose(world, node, until),
             20..32 => world.pause(node, until),
             32..42 => {
@@ -166,10 +182,40 @@ impl Faults {
             85..92 => world.become_home(node, GroupId(self.rng.random_range(1..=NODES as u32))),
             92..96 => self.stop(world, node, until),
             96..98 => world.save(node),
+            98..103 if self.rng.random() => self.detour(world, node, &others, until),
+            98..103 => self.detour(world, node, &[other], until),
+            103..110 => self.run_short(world, node, until),
             _ => {
                 let most = self.skew as i64;
                 let ahead = self.rng.random_range(-most..=most);
                 world.set_clock(node, ahead);
+            }
+        }
+    }
+
+    /// A clock is far off, unless another is. It stays so for a while after `until`, when its node may have restarted.
+    fn jump(&mut self, world: &mut World, node: usize, until: u64) {
+        if self.open.iter().any(|(_, remedy)| matches!(remedy, Remedy::SetClock(_))) {
+            return;
+        }
+        let by = JUMPS[self.rng.random_range(0..JUMPS.len())];
+        world.set_clock(node, if self.rng.random() { by } else { -by });
+        self.open.push((until + self.rng.random_range(SHORT), Remedy::SetClock(node)));
+    }
+
+    fn detour(&mut self, world: &mut World, node: usize, others: &[usize], until: u64) {
+        for other in others {
+            world.set_round_trip(node, *other, DETOUR);
+            self.open.push((until, Remedy::ComeCloser(node, *other)));
+        }
+    }
+
+    /// A node has no file descriptors left, or several have none.
+    fn run_short(&mut self, world: &mut World, first: usize, until: u64) {
+        for node in (first..).take(self.rng.random_range(1..=NODES)).map(|node| node % NODES) {
+            if world.nodes()[node].is_some() {
+                world.set_short(node, true);
+                self.open.push((until, Remedy::FreeDescriptors(node)));
             }
         }
     }

@@ -9,7 +9,7 @@ use rand::Rng;
 use slotcast_session::context::Context;
 
 use crate::client::Client;
-use crate::messages::Request;
+use crate::connection::Request;
 use crate::workload::{FILLER_TAGS, command, filler_key};
 use crate::world::World;
 
@@ -36,7 +36,8 @@ pub fn is_full(seed: u64) -> bool {
 pub fn configuration(seed: u64, node: usize) -> String {
     let policy = ["volatile-adaptive", "volatile-lru", "volatile-ttl"][seed as usize / 15 % 3];
     if is_full(seed) {
-        format!("maxmemory {}\nmaxmemory-policy {policy}", LIMITS[node])
+        // A share of so little would not hold one connection.
+        format!("maxmemory {}\nmaxmemory-policy {policy}\nmaxmemory-clients 0", LIMITS[node])
     } else {
         String::new()
     }
@@ -55,11 +56,11 @@ pub async fn fill(mut client: Client, stop: Arc<AtomicBool>) -> Client {
     client
 }
 
-/// Soon after the filling has stopped every node is within the lowest limit; how many keys were evicted. Only then, since the
-/// simulation's server lets no write wait for room.
+/// Soon after the filling has stopped every node is within the lowest limit; how many keys were evicted. Only then, since
+/// writes wait for room only some way beyond a limit.
 pub fn check(world: &mut World, seed: u64) -> u64 {
     let most = |world: &World, figure: fn(&Context) -> u64| {
-        world.nodes().iter().flatten().map(|node| figure(&node.server.whole.context)).max().unwrap_or(0)
+        world.nodes().iter().flatten().map(|node| figure(&node.server.context)).max().unwrap_or(0)
     };
     let fits = |world: &World| !is_full(seed) || most(world, Context::used_memory) <= LIMITS[1];
     world.step_until(CATCHES_UP, fits);

@@ -48,8 +48,6 @@ struct Machine {
     clock: &'static AtomicU64,
     /// By how much (ms) it is wrong.
     ahead: i64,
-    /// By how much the node's own is, which does not go back within one life.
-    told: i64,
     rng: StdRng,
 }
 
@@ -68,7 +66,6 @@ impl Machines {
             // A run is a process: that is not much.
             clock: Box::leak(Box::new(AtomicU64::new(EPOCH))),
             ahead: 0,
-            told: 0,
             rng: StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(node as u64)),
         };
         Machines { durability, machines: std::array::from_fn(machine) }
@@ -97,7 +94,7 @@ impl Machines {
         &self.machines[node].disk
     }
 
-    /// A machine's clock.
+    /// The clock of a process that begins now on a machine.
     pub fn clock(&self, node: usize) -> Clock {
         Clock::told(self.machines[node].clock)
     }
@@ -105,21 +102,18 @@ impl Machines {
     /// It is `now` (ms).
     pub fn advance(&self, now: u64) {
         for machine in &self.machines {
-            machine.clock.store((EPOCH + now).saturating_add_signed(machine.told), Ordering::Relaxed);
+            machine.clock.store((EPOCH + now).saturating_add_signed(machine.ahead), Ordering::Relaxed);
         }
     }
 
     /// From now on a machine's clock is wrong by so much (ms).
     pub fn set_clock(&mut self, node: usize, ahead: i64) {
         self.machines[node].ahead = ahead;
-        self.machines[node].told = ahead.max(self.machines[node].told);
     }
 
     /// The node's process has died; the kernel has what it wrote.
     pub fn process_died(&mut self, node: usize) {
-        let machine = &mut self.machines[node];
-        machine.disk.kill();
-        machine.told = machine.ahead;
+        self.machines[node].disk.kill();
     }
 
     /// The machine has died, and what was not synced with it, or half of that.

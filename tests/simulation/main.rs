@@ -1,6 +1,7 @@
 //! A cluster of three nodes in virtual time, with everything going wrong that a seed says; then what must hold.
 //!
-//! One seed is one run: formation; [`story::CHAOS`] of clients at work while [`faults`] happen; healing, and bounded time
+//! One seed is one run: formation; at times a prelude ([`setting`]);
+//! [`story::CHAOS`] of clients at work while [`faults`] happen; healing, and bounded time
 //! to be in good health; rest; a loss of all power; the checks ([`invariants`], a file each); and where acknowledged writes may
 //! be lost with the power, that ([`outage`]). A third of the seeds
 //! keep their logs in memory, the others on disks of their [`machines`]. Each run has a process of its own, since some of
@@ -9,29 +10,31 @@
 //! `SIMULATION_SEED=n cargo test --test simulation one_seed -- --nocapture` shows seed n, event by event;
 //! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on.
 
+mod absence;
 mod client;
+mod connection;
 mod entropy;
 mod faults;
-mod feeding;
 mod full;
 mod invariants;
 mod machines;
-mod messages;
 mod near;
 mod node;
 mod outage;
+mod put_back;
 mod runs;
-mod server;
+mod setting;
 mod story;
 mod trace;
+mod wire;
 mod workload;
 mod world;
 
 use std::time::{Duration, Instant};
 
 use crate::runs::{Broken, Run, number, run, run_all};
-use crate::server::Fault;
 use crate::trace::Trace;
+use crate::wire::Lie;
 
 /// Seeds run if nothing else is said.
 const SEEDS: u64 = 40;
@@ -47,15 +50,14 @@ const LOOK: Duration = Duration::from_millis(5);
 
 #[test]
 fn one_seed() {
-    let fault = std::env::var("SIMULATION_FAULT").ok();
-    let fault =
-        fault.and_then(|name| Fault::ALL.iter().find(|(known, _)| *known == name)).map(|(_, fault)| *fault);
+    let lie = std::env::var("SIMULATION_LIE").ok();
+    let lie = lie.and_then(|name| Lie::ALL.iter().find(|(known, ..)| *known == name)).map(|(_, lie, _)| *lie);
     let shown = std::env::var("SIMULATION_QUIET").is_err() && number("SIMULATION_SEED").is_some();
     let seed = number("SIMULATION_SEED").unwrap_or(1);
     let trace = Trace::new(shown);
     let telling = std::thread::spawn({
         let trace = trace.clone();
-        move || story::tell(seed, fault, &trace)
+        move || story::tell(seed, lie, &trace)
     });
     let (mut now, mut since) = (0, Instant::now());
     while !telling.is_finished() {
@@ -93,21 +95,23 @@ fn a_seed_replays_exactly() {
     }
 }
 
-/// Rules of the nodes' part that the simulation has for itself ([`server`]).
+/// What the wire to the clients falsifies ([`wire`]).
 #[test]
-fn broken_rules_are_noticed() {
-    Fault::ALL.iter().for_each(|(name, _)| assert_noticed(Broken::Here(name)));
+fn lies_are_noticed() {
+    Lie::ALL.iter().for_each(|(name, _, words)| assert_noticed(Broken::Wire(name), words));
 }
 
 /// Rules of the server's own code. With `--features broken` only: `scripts/verify --prove`.
 #[test]
 #[cfg(feature = "broken")]
 fn broken_rules_of_the_server_are_noticed() {
-    slotcast_base::broken::ALL.iter().for_each(|(name, _)| assert_noticed(Broken::Server(name)));
+    slotcast_base::broken::ALL.iter().for_each(|(name, _)| assert_noticed(Broken::Server(name), ""));
 }
 
-fn assert_noticed(broken: Broken) {
-    let noticed = (1..=NOTICED_WITHIN).map(|seed| run(seed, broken)).find(|run| !run.passed);
+/// Some seed fails, and says these words.
+fn assert_noticed(broken: Broken, words: &str) {
+    let says = |run: &Run| !run.passed && run.output.contains(words);
+    let noticed = (1..=NOTICED_WITHIN).map(|seed| run(seed, broken)).find(says);
     let Some(run) = noticed else { panic!("{broken:?} is not noticed within {NOTICED_WITHIN} seeds") };
     println!("{broken:?} is noticed with seed {}: {}", run.seed, run.violation());
 }

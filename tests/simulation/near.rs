@@ -21,11 +21,11 @@ use slotcast_wire::position::Position;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Doors, Outcome};
-use crate::feeding::Stream;
+use crate::connection::Request;
 use crate::invariants::staleness::{Held, Staleness};
-use crate::messages::Request;
 use crate::node::NODES;
 use crate::trace::Trace;
+use crate::wire::Stream;
 use crate::workload::{OBJECTS, Records, command, key, set_stamped};
 
 /// Between two things a user does (ms), at most.
@@ -201,7 +201,7 @@ pub async fn follow(near: Near, seed: u64) {
     loop {
         let door = near.doors.lock()[node].clone();
         if let Some(door) = door {
-            let mut following = Following { near: &near, rng: &mut rng, stream: door.follow(), node };
+            let mut following = Following { near: &near, rng: &mut rng, stream: door.connect(), node };
             let why = following.run().await.unwrap_err();
             near.trace.note(format!("near cache {} leaves node {node}: {why}", near.number));
         }
@@ -224,7 +224,9 @@ impl Following<'_> {
         let begun = self.near.now();
         let mut answered = begun;
         let mut asked: VecDeque<Duration> = VecDeque::new();
+        self.ask(command(&["HELLO", "3"]))?;
         self.ask(self.subscription())?;
+        self.frame().await?;
         let Frame::Map(shards) = self.frame().await? else { return Err("an answer that does not fit") };
         for (shard, subscribed) in &shards {
             self.begin(shard, subscribed).ok_or("an answer that does not fit")?;
@@ -251,7 +253,7 @@ impl Following<'_> {
     }
 
     fn ask(&self, request: OwnedArgs) -> Result<(), &'static str> {
-        self.stream.requests.send(request).map_err(|_| "it is gone")
+        self.stream.send(&[request]).then_some(()).ok_or("it is gone")
     }
 
     /// The next frame, after its travel.

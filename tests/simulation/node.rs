@@ -8,21 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
-use slotcast::node::hosted::{Hosted, Observers};
-use slotcast::node::housekeeping::{begin_histories, limit_logs};
+use slotcast::node::Rooms;
+use slotcast::node::hosted::Hosted;
+use slotcast::node::housekeeping::keep;
 use slotcast::node::memory::hot_keys::share;
 use slotcast::node::memory::reclaimer::reclaim;
 use slotcast::node::migration::migrate;
-use slotcast::node::vouching::Vouching;
-use slotcast::server::push::invalidation::Invalidation;
-use slotcast::server::push::notifications::Notifications;
-use slotcast::server::push::observed::Observed;
-use slotcast::server::push::publisher::Publisher;
+use slotcast::server::Server;
+use slotcast::server::connection::listener::serve_wire;
 use slotcast_base::id::GroupId;
-use slotcast_base::metrics::Metrics;
+use slotcast_base::log_clock::LogClock;
 use slotcast_cluster::Cluster;
 use slotcast_cluster::options::{ClusterOptions, SeedAddress};
 use slotcast_cluster::shards::Factory;
@@ -31,36 +26,30 @@ use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::simulated::Network;
 use slotcast_raft::machine::{Cut, InstallError, Local, Machine, Staged, Stager, TooNew};
 use slotcast_raft::state::Timing;
+use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_session::context::Context;
-use slotcast_session::shared::clients::Clients;
-use slotcast_session::shared::saves::Saves;
 use slotcast_session::table::vocabulary;
 use slotcast_session::users::{Rules, Users};
 use slotcast_shard::Shard;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::Wanted;
-use slotcast_tracking::rings::Rings;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::Notify;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-use crate::feeding::{Followed, Stream};
 use crate::full;
 use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
-use crate::machines::Machines;
-use crate::messages::{Message, Request};
-use crate::server::{Fault, Server, serve};
+use crate::machines::{Durability, Machines};
+use crate::setting::election_timeout;
+use crate::wire::{self, Lie, Stream};
 
 /// Nodes, and shards, and copies of each.
 pub const NODES: usize = 3;
 /// Small, so that a node that was away for a second gets entries out of the files, or a snapshot.
-const LOG_BYTES: usize = 8 << 10;
+pub const LOG_BYTES: usize = 8 << 10;
 /// Longer than anybody is away while no acknowledged write may be lost.
 pub const MISSING_COPIES: Duration = Duration::from_secs(8);
-const UPKEEP: Duration = Duration::from_millis(100);
 const CLIENT_PORT: u16 = 7001;
 const BUS_PORT: u16 = 17_001;
 /// A window so short that a cache which was away for long has missed something.
@@ -76,6 +65,11 @@ pub fn node_of(port: u16) -> usize {
     usize::from(port.wrapping_sub(CLIENT_PORT))
 }
 
+/// What a shard's log may take in a run.
+pub fn log_bytes(seed: u64, durability: Durability) -> usize {
+    if full::is_full(seed) && durability == Durability::Memory { full::LOG_BYTES } else { LOG_BYTES }
+}
+
 /// See the module's documentation.
 pub struct Node {
     runtime: Runtime,
@@ -84,6 +78,8 @@ pub struct Node {
     reached: u64,
     pub cluster: Arc<Cluster>,
     pub server: Arc<Server>,
+    /// Where clients come in.
+    pub door: Door,
 }
 
 /// What starts a node.
@@ -97,7 +93,7 @@ pub struct Setup<'a> {
     pub replicas: &'a Replicas,
     pub staleness: &'a Staleness,
     pub machines: &'a Machines,
-    pub fault: Option<Fault>,
+    pub lie: Option<Lie>,
 }
 
 impl Node {
@@ -107,38 +103,34 @@ impl Node {
         let seed = setup.seed.wrapping_mul(1_000).wrapping_add(setup.life);
         let started = runtime.block_on(async {
             let start = Instant::now();
-            let clock = setup.machines.clock(setup.node);
-            let rooms = Rooms::new(&full::configuration(setup.seed, setup.node));
-            let hosted = Hosted::new(rooms.observers(), clock, seed);
-            let options = options(setup, seed);
-            let cluster = Arc::new(Cluster::start(options, factory(setup, &hosted)).await?);
-            let config = rooms.config.clone();
-            let server = Arc::new(Server {
-                whole: Arc::new(rooms.server(setup, &hosted, &cluster)),
-                hosted,
-                view: cluster.view(),
-                changed: cluster.changed(),
-                rng: Mutex::new(SmallRng::seed_from_u64(seed)),
-                fault: setup.fault,
-                machine: setup.machines.disk(setup.node).clone(),
-            });
-            let (follower, opened, view) = (server.clone(), cluster.opened(), cluster.view());
-            tokio::spawn(async move { follower.hosted.follow(opened, view).await });
-            let (mover, moved) = (cluster.clone(), server.hosted.clone());
-            tokio::spawn(async move { migrate(&mover, &moved, config).await });
-            tokio::spawn(upkeep(server.clone()));
-            tokio::spawn(reclaim(server.whole.clone(), Some(cluster.bus().clone()), Arc::default()));
-            tokio::spawn(share(server.whole.clone(), cluster.bus().clone()));
-            Ok((cluster, server, start))
+            let text = format!("{CONFIG}\n{}", full::configuration(setup.seed, setup.node));
+            let config = Arc::new(Config::from_text("simulation", &text).unwrap());
+            // Nobody publishes, so there is no traffic to carry.
+            let (rooms, _) = Rooms::new(config.clone(), Arc::default());
+            let hosted = Hosted::new(rooms.observers(), setup.machines.clock(setup.node), seed);
+            let cluster = Arc::new(Cluster::start(options(setup, seed), factory(setup, &hosted)).await?);
+            let users = Users::new(&config, vocabulary(), Rules::new());
+            let context = Context {
+                gathering: cluster.gathering(),
+                cluster: Some(cluster.view()),
+                ..rooms.context(setup.machines.owner(setup.node), users, &hosted)
+            };
+            let server =
+                Server { routes: Some(cluster.changed()), ..rooms.server(Arc::new(context), &hosted) };
+            let server = Arc::new(server);
+            let (follower, opened, view) = (hosted.clone(), cluster.opened(), cluster.view());
+            tokio::spawn(async move { follower.follow(opened, view).await });
+            let mover = cluster.clone();
+            tokio::spawn(async move { migrate(&mover, &hosted, config).await });
+            tokio::spawn(keep(server.clone()));
+            tokio::spawn(reclaim(server.clone(), Some(cluster.bus().clone()), Arc::default()));
+            tokio::spawn(share(server.clone(), cluster.bus().clone()));
+            io::Result::Ok((cluster, server, start))
         });
-        started.map(|(cluster, server, start)| Node {
-            runtime,
-            begun: setup.now,
-            start,
-            reached: setup.now,
-            cluster,
-            server,
-        })
+        let (cluster, server, start) = started?;
+        let (handle, machine) = (runtime.handle().clone(), setup.machines.disk(setup.node).clone());
+        let door = Door { handle, server: server.clone(), machine, lie: setup.lie };
+        Ok(Node { runtime, begun: setup.now, start, reached: setup.now, cluster, server, door })
     }
 
     /// Stops in order; when that is done its process ends.
@@ -186,79 +178,6 @@ impl Node {
         });
         self.reached = now;
     }
-
-    /// Where clients come in.
-    pub fn door(&self) -> Door {
-        Door { handle: self.runtime.handle().clone(), server: self.server.clone() }
-    }
-}
-
-/// What is there before the cluster is: as in `slotcast::node`.
-struct Rooms {
-    config: Arc<Config>,
-    metrics: Arc<Metrics>,
-    invalidation: Arc<Invalidation>,
-    publisher: Arc<Publisher>,
-    rings: Arc<Rings>,
-}
-
-impl Rooms {
-    fn new(configuration: &str) -> Rooms {
-        let config =
-            Arc::new(Config::from_text("simulation", &format!("{CONFIG}\n{configuration}")).unwrap());
-        let (metrics, rings) = (Arc::<Metrics>::default(), Arc::default());
-        let invalidation = Arc::new(Invalidation::new(config.clone()));
-        let (publisher, _) = Publisher::new(config.clone(), metrics.clone(), false);
-        Rooms { config, metrics, invalidation, publisher: Arc::new(publisher), rings }
-    }
-
-    fn observers(&self) -> Observers {
-        let notifications = Arc::new(Notifications::new(&self.config, self.publisher.clone()));
-        let (config, metrics) = (self.config.clone(), self.metrics.clone());
-        let (told, rings) = (self.invalidation.clone(), self.rings.clone());
-        let observed = move |shard| {
-            let (config, metrics) = (config.clone(), metrics.clone());
-            Observed::new(config, metrics, told.clone(), notifications.clone(), rings.clone(), shard)
-        };
-        Arc::new(move |shard| Arc::new(observed(shard)))
-    }
-
-    fn server(self, setup: &Setup<'_>, hosted: &Hosted, cluster: &Cluster) -> slotcast::server::Server {
-        let me = setup.machines.owner(setup.node);
-        let context = Context {
-            me,
-            clock: setup.machines.clock(setup.node),
-            started: 0,
-            run_id: me,
-            users: Users::new(&self.config, vocabulary(), Rules::new()),
-            config: self.config,
-            clients: Clients::default(),
-            metrics: self.metrics,
-            subscribers: self.publisher.subscribers().clone(),
-            tracked: self.invalidation.table().clone(),
-            saves: Saves::new(0),
-            keyspaces: hosted.keyspaces.clone(),
-            groups: hosted.groups.clone(),
-            rings: self.rings,
-            homes: None,
-            gathering: cluster.gathering(),
-            changes: None,
-            takeovers: None,
-            cluster: Some(cluster.view()),
-        };
-        slotcast::server::Server {
-            context: Arc::new(context),
-            shards: hosted.shards.clone(),
-            invalidation: self.invalidation,
-            publisher: self.publisher,
-            monitors: Default::default(),
-            routes: Some(cluster.changed()),
-            handshakes: None,
-            examiner: None,
-            budget: Default::default(),
-            shutdown: Notify::new(),
-        }
-    }
 }
 
 /// Where clients come in. It may be that nobody lives behind it any more.
@@ -266,26 +185,16 @@ impl Rooms {
 pub struct Door {
     handle: Handle,
     server: Arc<Server>,
+    machine: SimulatedDisk,
+    lie: Option<Lie>,
 }
 
 impl Door {
     /// A new connection.
-    pub fn connect(&self) -> (UnboundedSender<Request>, UnboundedReceiver<Message>) {
-        let (requests, incoming) = unbounded_channel();
-        let (outgoing, messages) = unbounded_channel();
-        self.handle.spawn(serve(self.server.clone(), incoming, outgoing));
-        (requests, messages)
-    }
-
-    /// A new connection that is to follow the invalidation logs.
-    pub fn follow(&self) -> Stream {
-        let (requests, incoming) = unbounded_channel();
-        let (outgoing, frames) = unbounded_channel();
-        let Server { whole, machine, fault, .. } = &*self.server;
-        let (server, machine) = (whole.clone(), machine.clone());
-        let followed = Followed { server, machine, fault: *fault, requests: incoming, frames: outgoing };
-        self.handle.spawn(followed.serve());
-        Stream { requests, frames }
+    pub fn connect(&self) -> Stream {
+        let (stream, end) = wire::pair(self.machine.clone(), self.lie);
+        self.handle.spawn(serve_wire(Box::new(end), self.server.clone()));
+        stream
     }
 }
 
@@ -293,6 +202,8 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
     let seed_address =
         |node| SeedAddress { host: address(node).ip().to_string(), port: address(node).port() };
     let durable = setup.machines.durable(setup.node, seed);
+    let usual = Timing { missing_copies: MISSING_COPIES, ..Timing::default() };
+    let election_min = election_timeout(setup.seed, setup.life).unwrap_or(usual.election_min);
     ClusterOptions {
         me: setup.machines.owner(setup.node),
         host: address(setup.node).ip().to_string(),
@@ -305,24 +216,13 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
         seeds: (0..NODES).map(seed_address).collect(),
         shards: NODES,
         copies: NODES,
-        timing: Timing { missing_copies: MISSING_COPIES, ..Timing::default() },
+        timing: Timing { election_min, election_max: election_min * 2, ..usual },
         replace_after: Duration::from_secs(15),
-        log_bytes: if full::is_full(setup.seed) && durable.is_none() { full::LOG_BYTES } else { LOG_BYTES },
+        log_bytes: log_bytes(setup.seed, setup.machines.durability),
         transport: setup.network.host(address(setup.node)),
         secret: Secret::none(),
         durable,
         seed,
-    }
-}
-
-async fn upkeep(server: Arc<Server>) {
-    let (begun, mut vouching) = (Instant::now(), Vouching::default());
-    loop {
-        sleep(UPKEEP).await;
-        vouching.look(&server.whole);
-        server.whole.count_uses();
-        begin_histories(&server.whole);
-        limit_logs(&server.whole.context, begun.elapsed());
     }
 }
 
@@ -359,6 +259,10 @@ impl Machine for Witnessed {
         (term, &**bytes).hash(&mut hasher);
         self.replicas.applied(self.node, self.group, (term, index), hasher.finish(), &self.shard.keyspace);
         Ok(())
+    }
+
+    fn clock(&self) -> Option<Arc<LogClock>> {
+        self.machine.clock()
     }
 
     fn begin_era(&mut self, index: u64) {

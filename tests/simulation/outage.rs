@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 use slotcast_base::id::GroupId;
 
 use crate::client::Client;
+use crate::connection::Request;
 use crate::invariants::health::{PATIENCE, recover};
 use crate::invariants::near;
 use crate::invariants::staleness::Weather;
@@ -116,11 +117,11 @@ fn overtake(world: &mut World, seed: u64) -> Option<()> {
         for round in 0..ROUNDS {
             for object in 0..OBJECTS {
                 let set = command(&["SET", &key(object, 0), &format!("{round}")]);
-                writer.request(&crate::messages::Request::Commands(vec![set])).await;
+                writer.request(&Request::Commands(vec![set])).await;
             }
         }
     });
-    if world.wait_for(writing, PATIENCE).is_none() {
+    if world.wait_for(writing, PATIENCE + (ROUNDS * OBJECTS) as u64 * world.round_trip).is_none() {
         world.trace.violation("writing takes for ever".into());
         return None;
     }

@@ -42,8 +42,8 @@ pub fn number(variable: &str) -> Option<u64> {
 #[derive(Clone, Copy, Debug)]
 pub enum Broken {
     Nothing,
-    /// See [`crate::server::Fault`].
-    Here(&'static str),
+    /// See [`crate::wire::Lie`].
+    Wire(&'static str),
     /// See `slotcast_base::broken`; in a build with that feature.
     #[cfg_attr(not(feature = "broken"), expect(dead_code, reason = "in a build with the feature only"))]
     Server(&'static str),
@@ -56,7 +56,7 @@ pub fn run(seed: u64, broken: Broken) -> Run {
     command.env("SIMULATION_SEED", seed.to_string()).env("SIMULATION_QUIET", "1");
     match broken {
         Broken::Nothing => &mut command,
-        Broken::Here(name) => command.env("SIMULATION_FAULT", name),
+        Broken::Wire(name) => command.env("SIMULATION_LIE", name),
         Broken::Server(name) => command.env("SLOTCAST_BROKEN", name),
     };
     let ended = command.output().unwrap();

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use slotcast_raft::groups::seed_elections;
 use slotcast_topology::migrations::State;
+use tokio::task::JoinHandle;
 
 use crate::client::Client;
 use crate::entropy;
@@ -17,11 +18,12 @@ use crate::invariants::{acknowledged, caches, expiry, linearizable, near, owners
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
 use crate::node::NODES;
-use crate::outage;
-use crate::server::Fault;
+use crate::setting::{Prelude, prelude};
 use crate::trace::Trace;
+use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
 use crate::world::World;
+use crate::{absence, outage, put_back};
 
 /// How long things go wrong (ms).
 pub const CHAOS: u64 = 5_000;
@@ -31,10 +33,10 @@ const CALM: u64 = 500;
 pub const REST: u64 = 1_200;
 
 /// Runs a seed; what it did in one line, or what went wrong and the events before. To be called on a new thread.
-pub fn tell(seed: u64, fault: Option<Fault>, trace: &Trace) -> Result<String, String> {
+pub fn tell(seed: u64, lie: Option<Lie>, trace: &Trace) -> Result<String, String> {
     entropy::seed(seed);
     seed_elections(seed);
-    let mut world = World::new(seed, fault, trace.clone());
+    let mut world = World::new(seed, lie, trace.clone());
     let summary = live(&mut world, seed);
     match summary.filter(|_| trace.violations().is_empty()) {
         Some(summary) => Ok(format!("seed {seed}: trace {:016x}, {} ms, {summary}", trace.hash(), world.now)),
@@ -49,24 +51,18 @@ pub fn tell(seed: u64, fault: Option<Fault>, trace: &Trace) -> Result<String, St
 /// `None`: it does not come to an end.
 fn live(world: &mut World, seed: u64) -> Option<String> {
     recover(world, seed)?;
+    let mut first = match prelude(seed) {
+        Some(Prelude::Absence) => absence::tell(world, seed)?,
+        _ => "no prelude".into(),
+    };
     let (records, stop) = (Records::default(), Arc::new(AtomicBool::new(false)));
-    let client = |number| Client::new(number, seed, world.doors.clone(), world.trace.clone());
-    let workers = (0..CLIENTS).map(|number| world.spawn(work(client(number), records.clone(), stop.clone())));
-    let readers = (CLIENTS..CLIENTS + NODES)
-        .map(|number| world.spawn(read_loyally(client(number), records.clone(), stop.clone())));
-    let caches: Vec<Near> = (0..KINDS.len())
-        .map(|number| Near::new(number, world.staleness.clone(), world.doors.clone(), world.trace.clone()))
-        .collect();
-    let users = caches.iter().map(|near| {
-        world.spawn(follow(near.clone(), seed));
-        world.spawn(keep_using(near.clone(), client(40 + near.number), records.clone(), stop.clone()))
-    });
-    let filler = full::is_full(seed).then(|| world.spawn(full::fill(client(50), stop.clone())));
-    let clients: Vec<_> = workers.chain(readers).chain(users).chain(filler).collect();
-
+    let (caches, clients) = begin_work(world, seed, &records, &stop);
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
     world.staleness.set_weather(Weather::Storm);
+    if prelude(seed) == Some(Prelude::PutBack) && world.durability() != Durability::Memory {
+        first = put_back::tell(world, seed)?;
+    }
     let mut faults = Faults::new(seed);
     let end = world.now + CHAOS;
     while world.now < end {
@@ -100,11 +96,8 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     acknowledged::check(world, &records, seed);
     replicas::check(world);
     owners::check(world);
-    linearizable::check(
-        &records,
-        &Pair { mended, skew: faults.skew, evicts: full::is_full(seed) },
-        &world.trace,
-    );
+    let pair = Pair { mended, skew: faults.skew, round_trip: world.round_trip, evicts: full::is_full(seed) };
+    linearizable::check(&records, &pair, &world.trace);
 
     let outage = match world.durability() {
         Durability::Quorum => outage::tell(world, seed, &records, &caches)?,
@@ -113,13 +106,36 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
 
     let ((calls, unknown), (installed, compared)) = (records.counts(), world.replicas.counts());
     Some(format!(
-        "{} faults, {}, {calls} calls ({unknown} without an answer), {} leaderships, {installed} snapshots, \
+        "{first}, {} faults, {}, {calls} calls ({unknown} without an answer), {} leaderships, {installed} snapshots, \
          {evicted} evicted, {compared} digests, {tracked} tracked values, {near} near, {}, healthy after {recovery} ms, {after}, {outage}",
         faults.count,
         migrated(world),
         world.leaders.count(),
         told(world, &caches),
     ))
+}
+
+/// Starts the near caches, and clients that work until they are told to `stop`.
+fn begin_work(
+    world: &World,
+    seed: u64,
+    records: &Records,
+    stop: &Arc<AtomicBool>,
+) -> (Vec<Near>, Vec<JoinHandle<Client>>) {
+    let client = |number| Client::new(number, seed, world.doors.clone(), world.trace.clone());
+    let workers = (0..CLIENTS).map(|number| world.spawn(work(client(number), records.clone(), stop.clone())));
+    let readers = (CLIENTS..CLIENTS + NODES)
+        .map(|number| world.spawn(read_loyally(client(number), records.clone(), stop.clone())));
+    let caches: Vec<Near> = (0..KINDS.len())
+        .map(|number| Near::new(number, world.staleness.clone(), world.doors.clone(), world.trace.clone()))
+        .collect();
+    let users = caches.iter().map(|near| {
+        world.spawn(follow(near.clone(), seed));
+        world.spawn(keep_using(near.clone(), client(40 + near.number), records.clone(), stop.clone()))
+    });
+    let filler = full::is_full(seed).then(|| world.spawn(full::fill(client(50), stop.clone())));
+    let clients = workers.chain(readers).chain(users).chain(filler).collect();
+    (caches, clients)
 }
 
 /// How many migrations of slots have ended, and how many of them well.

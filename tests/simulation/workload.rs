@@ -10,8 +10,8 @@ use slotcast_wire::frame::Frame;
 use slotcast_wire::slot::slot_of;
 
 use crate::client::{Client, Outcome};
+use crate::connection::Request;
 use crate::invariants::linearizable::{Field, Op, Timed};
-use crate::messages::Request;
 use crate::node::NODES;
 use slotcast_verify::linearizability::Call;
 
@@ -206,7 +206,10 @@ impl Worker<'_> {
             70..75 => self.pipeline(field, value).await,
             75..79 => self.set_both().await,
             79..83 => self.get_both().await,
-            83..90 => self.swap(field, value).await,
+            83..90 => {
+                self.swap(field, value).await;
+                self.client.unwatch();
+            }
             _ => self.keep(value).await,
         }
     }
@@ -251,7 +254,7 @@ impl Worker<'_> {
     /// WATCH, GET, and a transaction that must not happen if somebody was faster.
     async fn swap(&mut self, field: Field, to: i64) {
         let key = key(self.object, field);
-        let watch = Request::Watch(key.clone().into_bytes());
+        let watch = Request::Watch(key.clone());
         if !matches!(self.client.request(&watch).await, Outcome::Replies(_)) {
             return;
         }
@@ -259,6 +262,9 @@ impl Worker<'_> {
         let Ok(Outcome::Replies(replies)) = self.client.request_here(&get).await else { return };
         let from = integer(replies.first());
         self.client.pause(THINK).await;
+        if !self.client.is_watching() {
+            return;
+        }
         let request = Request::Transaction(vec![command(&["SET", &key, &to.to_string()])]);
         let (moment, now) = (self.client.trace.moment(), self.client.trace.now());
         let outcome = self.client.request_here(&request).await.unwrap_or(Outcome::Refused);

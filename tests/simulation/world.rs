@@ -7,26 +7,41 @@ use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_net::bus::simulated::Network;
-use slotcast_raft::wal::simulated::{Crash, Failure};
+use slotcast_raft::wal::simulated::{Crash, Failure, SimulatedDisk};
 use slotcast_topology::migrations::Wanted;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Doors;
+use crate::invariants::disks;
 use crate::invariants::leaders::Leaders;
 use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
 use crate::invariants::votes::Votes;
 use crate::machines::{Durability, Machines};
 use crate::node::{NODES, Node, Setup, address};
-use crate::server::Fault;
+use crate::setting::round_trip;
 use crate::trace::Trace;
+use crate::wire::Lie;
 use crate::workload::{object_keys, slots};
+
+/// What has happened to a node's disk in its present life. Each outweighs those before it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Trouble {
+    #[default]
+    None,
+    /// It has been out of file descriptors.
+    Shortage,
+    /// It has a reason to give its disk up, or is known to have.
+    Failure,
+}
 
 /// See the module's documentation.
 pub struct World {
     pub now: u64,
+    /// What every round trip between nodes takes more than in one rack (ms).
+    pub round_trip: u64,
     pub trace: Trace,
     pub doors: Doors,
     pub replicas: Replicas,
@@ -35,7 +50,7 @@ pub struct World {
     pub network: Network,
     votes: Votes,
     seed: u64,
-    fault: Option<Fault>,
+    lie: Option<Lie>,
     machines: Machines,
     nodes: Vec<Option<Node>>,
     paused_until: [u64; NODES],
@@ -43,6 +58,7 @@ pub struct World {
     stopping: [Option<JoinHandle<()>>; NODES],
     /// Whether the machine dies with the process that its disk makes crash.
     loses_power: [bool; NODES],
+    troubles: [Trouble; NODES],
     lives: u64,
     clients: Runtime,
     start: Instant,
@@ -50,7 +66,7 @@ pub struct World {
 
 impl World {
     /// Three nodes that have just been started.
-    pub fn new(seed: u64, fault: Option<Fault>, trace: Trace) -> World {
+    pub fn new(seed: u64, lie: Option<Lie>, trace: Trace) -> World {
         let clients = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let start = clients.block_on(async { Instant::now() });
         let machines = Machines::new(seed);
@@ -58,24 +74,29 @@ impl World {
         let has_died = move |host| disks.iter().any(|(at, disk)| *at == host && disk.has_crashed());
         let mut world = World {
             now: 0,
+            round_trip: round_trip(seed),
             replicas: Replicas::new(trace.clone(), slots()),
-            staleness: Staleness::new(trace.clone(), object_keys()),
+            staleness: Staleness::new(trace.clone(), object_keys(), round_trip(seed)),
             trace,
             doors: Doors::default(),
             leaders: Leaders::default(),
             votes: Votes::default(),
             seed,
-            fault,
+            lie,
             network: Network::new(seed, has_died),
             machines,
             nodes: (0..NODES).map(|_| None).collect(),
             paused_until: [0; NODES],
             stopping: Default::default(),
             loses_power: [false; NODES],
+            troubles: Default::default(),
             lives: 0,
             clients,
             start,
         };
+        for (one, other) in (0..NODES).flat_map(|one| (0..one).map(move |other| (one, other))) {
+            world.set_round_trip(one, other, world.round_trip);
+        }
         (0..NODES).for_each(|node| assert!(world.start(node)));
         world
     }
@@ -112,8 +133,18 @@ impl World {
             };
         }
         if let Some(node) = &self.nodes[number] {
-            self.leaders.look(number, node, &self.trace);
-            self.votes.look(number, node, &self.trace);
+            for group in node.cluster.groups() {
+                let state = group.state();
+                let state = state.borrow();
+                self.leaders.look(number, &group, &state, &self.trace);
+                self.votes.look(number, &group, &state, &self.trace);
+            }
+            if self.troubles[number] == Trouble::Shortage
+                && let Some(what) = disks::given_up(node)
+            {
+                self.trace.violation(format!("for want of file descriptors node {number} gives up {what}"));
+                self.troubles[number] = Trouble::Failure;
+            }
         }
         if self.stopping[number].as_ref().is_some_and(JoinHandle::is_finished) {
             self.note(number, "has stopped in order");
@@ -160,11 +191,11 @@ impl World {
             replicas: &self.replicas,
             staleness: &self.staleness,
             machines: &self.machines,
-            fault: self.fault,
+            lie: self.lie,
         };
         match Node::start(&setup) {
             Ok(started) => {
-                self.doors.lock()[node] = Some(started.door());
+                self.doors.lock()[node] = Some(started.door.clone());
                 self.nodes[node] = Some(started);
                 self.paused_until[node] = 0;
                 true
@@ -187,6 +218,7 @@ impl World {
         self.machines.process_died(node);
         self.nodes[node] = None;
         self.stopping[node] = None;
+        self.troubles[node] = Trouble::None;
     }
 
     /// Kills a node with its machine: what it has not synced may be gone.
@@ -229,6 +261,7 @@ impl World {
     /// Lets something fail that a node does to its disk, after so many other things.
     pub fn fail_disk(&mut self, node: usize, after: u64, half: bool) {
         self.note(node, &format!("has a disk that fails after {after} operations"));
+        self.troubles[node] = Trouble::Failure;
         let at = self.machines.disk(node).operations() + after;
         let failure = Failure { at, times: 1, kind: std::io::ErrorKind::Other, half };
         self.machines.disk(node).fail(Some(failure));
@@ -239,6 +272,42 @@ impl World {
         self.note(node, &format!("has {room:?} bytes of room"));
         let disk = self.machines.disk(node);
         disk.limit(room.map(|room| disk.used() + room));
+    }
+
+    /// Lets a node's process run out of file descriptors, or have some again.
+    pub fn set_short(&mut self, node: usize, is_short: bool) {
+        self.note(node, if is_short { "has no file descriptors left" } else { "has file descriptors" });
+        self.machines.disk(node).set_short(is_short);
+        if is_short {
+            self.troubles[node] = self.troubles[node].max(Trouble::Shortage);
+        }
+    }
+
+    /// A copy of a node's disk as it is now.
+    pub fn copy_disk(&self, node: usize) -> SimulatedDisk {
+        self.note(node, "has its directory copied");
+        self.machines.disk(node).copy()
+    }
+
+    /// Kills a node and gives it the files of a copy.
+    pub fn put_back(&mut self, node: usize, copy: &SimulatedDisk) {
+        for group in self.nodes[node].iter().flat_map(|node| node.cluster.groups()) {
+            self.votes.put_back(&group);
+        }
+        self.kill(node, false);
+        self.note(node, "has its directory put back");
+        self.machines.disk(node).put_back(copy);
+    }
+
+    /// Bytes of a node's files.
+    pub fn disk_used(&self, node: usize) -> u64 {
+        self.machines.disk(node).used()
+    }
+
+    /// Puts two nodes so far apart (ms, there and back).
+    pub fn set_round_trip(&self, one: usize, other: usize, round_trip: u64) {
+        self.note(one, &format!("is a round trip of {round_trip} ms from node {other}"));
+        self.network.set_distance(address(one), address(other), round_trip / 2);
     }
 
     /// Sets a node's clock wrong by so much (ms).

@@ -110,6 +110,14 @@ pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
     Ok(())
 }
 
+/// Serves a simulated client until its connection closes.
+pub async fn serve_wire(wire: Box<dyn socket::Wire>, server: Arc<Server>) {
+    let (context, nowhere) = (&server.context, SocketAddr::from(([127, 0, 0, 1], 0)));
+    let client = context.clients.register(nowhere, nowhere, context.clock.now());
+    let session = Session::new(client, PortKind::default(), &context.users);
+    Connection::new(server, socket::Socket::Simulated(wire), session).run().await;
+}
+
 /// Agrees on TLS with a client, then serves it.
 async fn secure(server: Arc<Server>, stream: TcpStream, client: Arc<Client>, port: PortKind) {
     let Some(handshakes) = &server.handshakes else { return server.context.clients.forget(client.id) };

@@ -11,9 +11,9 @@
 pub(crate) mod batch;
 pub(crate) mod handshakes;
 mod input;
-pub(crate) mod listener;
+pub mod listener;
 mod refused;
-pub(crate) mod socket;
+pub mod socket;
 
 use std::cell::RefCell;
 use std::io;
@@ -70,7 +70,7 @@ thread_local! {
 }
 
 /// See the module's documentation.
-pub struct Connection {
+pub(crate) struct Connection {
     pub(super) server: Arc<Server>,
     pub(super) socket: Socket,
     pub(super) session: Session,
@@ -181,6 +181,7 @@ impl Connection {
             match &mut self.socket {
                 Socket::Plain(stream) => hear_out(stream).await,
                 Socket::Secure(stream) => hear_out(&mut **stream).await,
+                Socket::Simulated(wire) => hear_out(wire).await,
             }
         };
         tokio::select! {

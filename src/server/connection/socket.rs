@@ -1,5 +1,5 @@
 //! A client's socket, with TLS or without. Both are read and written alike; without, it costs one branch that is always
-//! taken the same way.
+//! taken the same way. A simulation brings a [`Wire`] instead.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -21,12 +21,20 @@ pub type Secure = TlsStream<UnbufferedServerConnection, TcpStream>;
 /// How often a wait that may last for ever looks whether its client is still there, if that cannot be told otherwise.
 pub(crate) const ABANDONED_CHECK: Duration = Duration::from_secs(1);
 
+/// What stands in for a socket in a simulation.
+pub trait Wire: AsyncRead + AsyncWrite + Send + Sync + Unpin {
+    /// Whether the client has closed its end.
+    fn is_abandoned(&self) -> bool;
+}
+
 /// See the module's documentation.
 pub enum Socket {
     /// Bytes as they are.
     Plain(TcpStream),
     /// Encrypted ones.
     Secure(Box<Secure>),
+    /// Bytes that never leave the process.
+    Simulated(Box<dyn Wire>),
 }
 
 impl Socket {
@@ -40,6 +48,7 @@ impl Socket {
         match self {
             Self::Plain(stream) => Pin::new(stream).poll_read(task, buffer),
             Self::Secure(stream) => Pin::new(&mut **stream).poll_read(task, buffer),
+            Self::Simulated(wire) => Pin::new(wire).poll_read(task, buffer),
         }
     }
 
@@ -49,6 +58,7 @@ impl Socket {
         match self {
             Self::Plain(stream) => Pin::new(stream).poll_write(task, bytes),
             Self::Secure(stream) => Pin::new(&mut **stream).poll_write(task, bytes),
+            Self::Simulated(wire) => Pin::new(wire).poll_write(task, bytes),
         }
     }
 
@@ -56,21 +66,27 @@ impl Socket {
     #[inline]
     pub fn bytes(&self) -> usize {
         match self {
-            Self::Plain(_) => 0,
+            Self::Plain(_) | Self::Simulated(_) => 0,
             Self::Secure(stream) => size_of::<Secure>() + stream.buffered(),
         }
     }
 
-    fn stream(&self) -> &TcpStream {
+    /// The system's socket, or what stands in for it.
+    fn stream(&self) -> Result<&TcpStream, &dyn Wire> {
         match self {
-            Self::Plain(stream) => stream,
-            Self::Secure(stream) => stream.socket(),
+            Self::Plain(stream) => Ok(stream),
+            Self::Secure(stream) => Ok(stream.socket()),
+            Self::Simulated(wire) => Err(&**wire),
         }
     }
 
     /// Whether the client has closed its end, as of now.
     pub fn is_abandoned(&self) -> bool {
-        let (stream, would_block) = (self.stream(), || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        let stream = match self.stream() {
+            Ok(stream) => stream,
+            Err(wire) => return wire.is_abandoned(),
+        };
+        let would_block = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
         match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
             Ok(0) => true,
             // It has sent more requests, and may have closed behind them.
@@ -90,7 +106,9 @@ impl Socket {
     /// Ends when the client has closed its end.
     pub async fn gone(&self) {
         while !self.is_abandoned() {
-            let _ = self.stream().ready(Interest::READABLE).await;
+            if let Ok(stream) = self.stream() {
+                let _ = stream.ready(Interest::READABLE).await;
+            }
             if self.is_abandoned() {
                 return;
             }

@@ -8,7 +8,7 @@ use crate::world::World;
 pub fn check(world: &World) {
     for (number, node) in world.nodes().iter().enumerate() {
         let Some(node) = node else { continue };
-        for (group, keyspace) in &*node.server.hosted.keyspaces.load_full() {
+        for (group, keyspace) in &*node.server.context.keyspaces.load_full() {
             let kept = keyspace.usage().volatile;
             if kept != 0 {
                 world

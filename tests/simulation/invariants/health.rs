@@ -14,11 +14,15 @@ use crate::world::World;
 pub const PATIENCE: u64 = 20_000;
 /// And then it takes a write to every shard within this.
 const WRITES: u64 = 1_000;
+/// Between two looks (ms).
+const EVERY: u64 = 10;
 
 /// Waits until the cluster is in good health, and tries whether it is; how long that took (ms). `None`: never.
 pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
     let begun = world.now;
-    if !world.step_until(PATIENCE, |world| missing(world.nodes()).is_none()) {
+    if !world
+        .step_until(PATIENCE, |world| world.now.is_multiple_of(EVERY) && missing(world.nodes()).is_none())
+    {
         let why = missing(world.nodes());
         world.trace.violation(format!("not in good health after {PATIENCE} ms: {why:?}"));
         return None;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_raft::group::Group;
+use slotcast_raft::state::GroupState;
 
-use crate::node::Node;
 use crate::trace::Trace;
 
 /// Who led when.
@@ -14,22 +15,18 @@ pub struct Leaders {
 }
 
 impl Leaders {
-    /// Looks at what a node thinks of itself.
-    pub fn look(&mut self, node: usize, life: &Node, trace: &Trace) {
-        for group in life.cluster.groups() {
-            let state = group.state();
-            let state = state.borrow();
-            if !state.am_leader {
-                continue;
-            }
-            let (id, me) = (group.id(), group.member());
-            let first = *self.by_term.entry((id, state.term)).or_insert_with(|| {
-                trace.note(format!("node {node} leads {id} in term {} (member {me})", state.term));
-                me
-            });
-            if first != me {
-                trace.violation(format!("{id}: members {first} and {me} both lead in term {}", state.term));
-            }
+    /// Looks at what a node's member thinks of itself.
+    pub fn look(&mut self, node: usize, group: &Group, state: &GroupState, trace: &Trace) {
+        if !state.am_leader {
+            return;
+        }
+        let (id, me) = (group.id(), group.member());
+        let first = *self.by_term.entry((id, state.term)).or_insert_with(|| {
+            trace.note(format!("node {node} leads {id} in term {} (member {me})", state.term));
+            me
+        });
+        if first != me {
+            trace.violation(format!("{id}: members {first} and {me} both lead in term {}", state.term));
         }
     }
 

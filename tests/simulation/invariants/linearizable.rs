@@ -76,8 +76,10 @@ pub struct Cell {
 pub struct Pair {
     /// Until then (ms) things go wrong.
     pub mended: u64,
-    /// Clocks are wrong by so much (ms), at most.
+    /// Most clocks are wrong by so much (ms), at most.
     pub skew: u64,
+    /// What round trips between nodes take more than in one rack (ms).
+    pub round_trip: u64,
     /// Keys with a deadline may be evicted before it.
     pub evicts: bool,
 }
@@ -91,7 +93,7 @@ const LATE: u64 = 100;
 impl Pair {
     /// While things go wrong an entry may be under way for as long as they do.
     fn late(&self, invoked: u64) -> u64 {
-        if invoked <= self.mended { CHAOS } else { LATE }
+        if invoked <= self.mended { CHAOS } else { LATE + self.round_trip }
     }
 
     /// Each way to see a field at a call's time: alive, or expired.

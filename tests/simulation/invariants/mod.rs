@@ -2,10 +2,12 @@
 
 pub mod acknowledged;
 pub mod caches;
+pub mod disks;
 pub mod expiry;
 pub mod health;
 pub mod leaders;
 pub mod linearizable;
+pub mod logs;
 pub mod near;
 pub mod owners;
 pub mod replicas;

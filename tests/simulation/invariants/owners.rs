@@ -9,7 +9,7 @@ pub fn check(world: &World) {
         let Some(node) = node else { continue };
         let view = node.cluster.view().load_full();
         for slot in slots() {
-            for (group, shard) in &*node.server.hosted.shards.load_full() {
+            for (group, shard) in &*node.server.shards.load_full() {
                 if shard.ownership.is_staged(slot) {
                     continue; // What it could not be told to remove goes with the next transfer.
                 }

@@ -110,11 +110,11 @@ impl Replicas {
 pub fn check(world: &World) {
     let nodes = || world.nodes().iter().flatten();
     let Some(first) = nodes().next() else { return };
-    for (group, keyspace) in &*first.server.hosted.keyspaces.load_full() {
+    for (group, keyspace) in &*first.server.context.keyspaces.load_full() {
         let held = world.replicas.digest(keyspace);
         let same = |keyspace: &_| world.replicas.digest(keyspace) == held;
         if !nodes()
-            .all(|node| node.server.hosted.keyspaces.load().get(group).is_some_and(|other| same(other)))
+            .all(|node| node.server.context.keyspaces.load().get(group).is_some_and(|other| same(other)))
         {
             world.trace.violation(format!("the copies of {group} differ at rest"));
         }

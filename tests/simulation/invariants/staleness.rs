@@ -21,7 +21,7 @@ use slotcast_wire::slot::slot_of;
 use crate::node::NODES;
 use crate::trace::Trace;
 
-/// While nothing goes wrong, what was overtaken is served for so long (ms) at most.
+/// While nothing goes wrong, what was overtaken is served for so long (ms) at most, and a round trip between nodes.
 const CALM: u64 = 100;
 /// Ages are told in whole milliseconds, and rounded on the way.
 const SLACK: u64 = 3;
@@ -48,6 +48,7 @@ struct Seen {
     acknowledged: BTreeMap<GroupId, Vec<(u64, u64)>>,
     caches: Vec<Cache>,
     weather: Weather,
+    round_trip: u64,
     /// Values that are taken in before (ms) may be of a history that is lost.
     unknown_until: u64,
     counts: Counts,
@@ -111,12 +112,12 @@ pub struct Held {
 
 impl Staleness {
     /// Nothing has happened to these keys yet.
-    pub fn new(trace: Trace, keys: impl Iterator<Item = String>) -> Staleness {
+    pub fn new(trace: Trace, keys: impl Iterator<Item = String>, round_trip: u64) -> Staleness {
         let shards: Vec<GroupId> = (1..=NODES as u32).map(GroupId).collect();
         let slots = SlotMap::even(&shards);
         let keys: Vec<Vec<u8>> = keys.map(String::into_bytes).collect();
         let owners = keys.iter().map(|key| (key.clone(), slots.owner(slot_of(key)).unwrap())).collect();
-        let seen = Seen { owners, ..Seen::default() };
+        let seen = Seen { owners, round_trip, ..Seen::default() };
         Staleness { trace, keys: Arc::new(keys), seen: Arc::new(Mutex::new(seen)) }
     }
 
@@ -274,7 +275,7 @@ impl Seen {
         let stale = now - at;
         self.counts.stale += usize::from(stale > 0);
         self.counts.longest = self.counts.longest.max(stale);
-        let limit = if self.weather == Weather::Calm { CALM } else { *bound };
+        let limit = if self.weather == Weather::Calm { CALM + self.round_trip } else { *bound };
         match stale > limit + SLACK {
             true => Err(format!(
                 "it is of entry {index}, and entry {by}, acknowledged {stale} ms ago, has overtaken it ({:?})",

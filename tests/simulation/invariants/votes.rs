@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_raft::group::Group;
+use slotcast_raft::state::GroupState;
 
-use crate::node::Node;
 use crate::trace::Trace;
 
 /// The last term of each member there ever was, and its votes.
@@ -16,31 +17,28 @@ pub struct Votes {
 }
 
 impl Votes {
-    /// Looks at what a node's members say.
-    pub fn look(&mut self, node: usize, life: &Node, trace: &Trace) {
-        for group in life.cluster.groups() {
-            let (term, vote) = {
-                let state = group.state();
-                let state = state.borrow();
-                (state.term, state.voted_for)
-            };
-            let (id, me) = (group.id(), group.member());
-            if term == 0 {
-                continue; // It has not said anything yet.
-            }
-            let before = self.terms.insert((id, me), term).unwrap_or(0);
-            if before > term {
-                trace.violation(format!(
-                    "node {node}, {id}: member {me} is back in term {term} after {before}"
-                ));
-            }
-            let Some(vote) = vote else { continue };
-            let given = *self.given.entry((id, me, term)).or_insert(vote);
-            if given != vote {
-                trace.violation(format!(
-                    "node {node}, {id}: member {me} gives its vote of term {term} to {given} and to {vote}"
-                ));
-            }
+    /// A member's disk is put back, and its term with it. It must not vote twice even so.
+    pub fn put_back(&mut self, group: &Group) {
+        self.terms.remove(&(group.id(), group.member()));
+    }
+
+    /// Looks at what a node's member says.
+    pub fn look(&mut self, node: usize, group: &Group, state: &GroupState, trace: &Trace) {
+        let (term, vote) = (state.term, state.voted_for);
+        let (id, me) = (group.id(), group.member());
+        if term == 0 {
+            return; // It has not said anything yet.
+        }
+        let before = self.terms.insert((id, me), term).unwrap_or(0);
+        if before > term {
+            trace.violation(format!("node {node}, {id}: member {me} is back in term {term} after {before}"));
+        }
+        let Some(vote) = vote else { return };
+        let given = *self.given.entry((id, me, term)).or_insert(vote);
+        if given != vote {
+            trace.violation(format!(
+                "node {node}, {id}: member {me} gives its vote of term {term} to {given} and to {vote}"
+            ));
         }
     }
 }

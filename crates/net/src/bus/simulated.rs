@@ -51,6 +51,8 @@ struct Wires {
     rng: SmallRng,
     /// Milliseconds a chunk takes at most, from a host to another; what is not here takes [`LATENCY`].
     latency: BTreeMap<(SocketAddr, SocketAddr), u64>,
+    /// Milliseconds that every chunk takes beyond that.
+    distance: BTreeMap<(SocketAddr, SocketAddr), u64>,
     has_died: HasDied,
     hosts: BTreeMap<SocketAddr, Door>,
     /// Directions in which nothing passes.
@@ -148,7 +150,7 @@ impl Wires {
 
     fn delay(&mut self, from: SocketAddr, to: SocketAddr) -> u64 {
         let latency = self.latency.get(&(from, to)).copied().unwrap_or(LATENCY);
-        self.rng.random_range(0..=latency)
+        self.distance.get(&(from, to)).copied().unwrap_or(0) + self.rng.random_range(0..=latency)
     }
 
     fn drop_end(&mut self, id: u64, end: impl Fn(&mut Pipe)) {
@@ -168,6 +170,7 @@ impl Network {
             now: 0,
             rng: SmallRng::seed_from_u64(seed),
             latency: BTreeMap::new(),
+            distance: BTreeMap::new(),
             has_died: Box::new(has_died),
             hosts: BTreeMap::new(),
             cuts: Vec::new(),
@@ -217,6 +220,11 @@ impl Network {
     /// A chunk from one host to another takes up to so many milliseconds from now on.
     pub fn slow_down(&self, from: SocketAddr, to: SocketAddr, latency: u64) {
         self.0.lock().latency.insert((from, to), latency);
+    }
+
+    /// Every chunk between two hosts takes so many milliseconds more from now on, in either direction.
+    pub fn set_distance(&self, one: SocketAddr, other: SocketAddr, distance: u64) {
+        self.0.lock().distance.extend([((one, other), distance), ((other, one), distance)]);
     }
 
     /// Holds back all bytes from one host to another.

@@ -1,0 +1,135 @@
+//! A client's connection: the commands that a request is sent as, and what their replies mean.
+
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::frame::Frame;
+use slotcast_wire::redirect::Redirect;
+
+use crate::node::node_of;
+use crate::wire::Stream;
+use crate::workload::command;
+
+/// What a client sends. All keys of a request are in one slot.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// Commands, one behind the other.
+    Commands(Vec<OwnedArgs>),
+    /// WATCH.
+    Watch(String),
+    /// MULTI, these, EXEC.
+    Transaction(Vec<OwnedArgs>),
+    /// A command of a connection with CLIENT STAMP ON; any copy may answer it, if `anywhere` (READONLY).
+    Stamped { command: OwnedArgs, anywhere: bool },
+}
+
+/// What the replies to a request come to.
+#[derive(Clone, Debug)]
+pub enum Answer {
+    /// It was done. Of a transaction, what EXEC has answered.
+    Replies(Vec<Frame>),
+    /// Nothing was done: it belongs to this node.
+    Moved(usize),
+    /// Nothing was done: nobody leads the slot, or memory is full.
+    Refused,
+    /// Nobody knows what became of it, or a part was done.
+    Uncertain,
+}
+
+/// See the module's documentation. It tracks what it reads, unless its first request is a stamped one.
+pub struct Connection {
+    pub stream: Stream,
+    /// Replies to come that are to settings, and must be no errors.
+    pub settings: usize,
+    /// Whether WATCH is in force.
+    pub watches: bool,
+    is_readonly: bool,
+}
+
+impl Connection {
+    /// One that is set up for requests like `first`.
+    pub fn new(stream: Stream, first: &Request) -> Connection {
+        let mut connection = Connection { stream, settings: 0, watches: false, is_readonly: false };
+        connection.set(&["HELLO", "3"]);
+        connection.set(&[
+            "CLIENT",
+            if matches!(first, Request::Stamped { .. }) { "STAMP" } else { "TRACKING" },
+            "ON",
+        ]);
+        connection
+    }
+
+    fn set(&mut self, words: &[&str]) {
+        // If the node is gone, the request behind it finds out.
+        self.stream.send(&[command(words)]);
+        self.settings += 1;
+    }
+
+    /// Ends what WATCH began, if no transaction has.
+    pub fn unwatch(&mut self) {
+        if std::mem::take(&mut self.watches) {
+            self.set(&["UNWATCH"]);
+        }
+    }
+
+    /// Sends a request; how many replies it gets. `None`: the node is gone.
+    pub fn send(&mut self, request: &Request) -> Option<usize> {
+        let commands = match request {
+            Request::Commands(all) => all.clone(),
+            Request::Watch(key) => {
+                self.watches = true;
+                vec![command(&["WATCH", key])]
+            }
+            Request::Transaction(all) => {
+                self.watches = false;
+                [&[command(&["MULTI"])], &all[..], &[command(&["EXEC"])]].concat()
+            }
+            Request::Stamped { command, anywhere } => {
+                if std::mem::replace(&mut self.is_readonly, *anywhere) != *anywhere {
+                    self.set(&[if *anywhere { "READONLY" } else { "READWRITE" }]);
+                }
+                vec![command.clone()]
+            }
+        };
+        self.stream.send(&commands).then_some(commands.len())
+    }
+}
+
+/// What the replies to a request mean. An error that a client need not expect is among the [`Answer::Replies`].
+pub fn read(request: &Request, mut replies: Vec<Frame>) -> Answer {
+    let refusals: Vec<Option<Answer>> = replies.iter().map(refusal).collect();
+    let first = refusals.iter().flatten().next().cloned();
+    if refusals.iter().any(|refusal| matches!(refusal, Some(Answer::Uncertain))) {
+        return Answer::Uncertain;
+    }
+    match (request, first) {
+        (Request::Transaction(_), first) => match (replies.pop().unwrap_or(Frame::Null), first) {
+            (last, Some(first)) if last.as_error().is_some() => first,
+            (_, Some(_)) => {
+                Answer::Replies(vec![Frame::Error("that a spoilt transaction was executed".into())])
+            }
+            (Frame::Array(replies), None) => Answer::Replies(replies),
+            (last, None) => Answer::Replies(vec![last]),
+        },
+        (Request::Commands(all), Some(first)) => {
+            let has_written = |(sent, refusal): (&OwnedArgs, &Option<Answer>)| {
+                refusal.is_none() && sent.as_args().name() != b"GET"
+            };
+            if all.iter().zip(&refusals).any(has_written) { Answer::Uncertain } else { first }
+        }
+        (_, first) => first.unwrap_or(Answer::Replies(replies)),
+    }
+}
+
+/// What a reply says instead of a result, if it is an error that clients must expect.
+fn refusal(reply: &Frame) -> Option<Answer> {
+    if let Frame::Attributed(_, reply) = reply {
+        return refusal(reply);
+    }
+    let error = reply.as_error()?;
+    match Redirect::parse(&error) {
+        Some(Redirect::Moved { port, .. }) => Some(Answer::Moved(node_of(port))),
+        Some(Redirect::ClusterDown(_) | Redirect::TryAgain) => Some(Answer::Refused),
+        None if error.contains("OOM command not allowed") => Some(Answer::Refused),
+        None if error.starts_with("UNCERTAIN") => Some(Answer::Uncertain),
+        _ => None,
+    }
+}
