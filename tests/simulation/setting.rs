@@ -1,10 +1,12 @@
 //! What a run is like from its beginning, by its seed. The moduli share no factor with each other, nor with those that choose
-//! the durability and a full cache: so every combination occurs.
+//! the durability and a full cache: so settings occur together.
 
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+
+use crate::full::is_full;
 
 /// Between nodes that are far from each other (ms).
 const FAR: u64 = 80;
@@ -20,9 +22,10 @@ pub enum Prelude {
     PutBack,
 }
 
-/// What every round trip between two nodes takes more than in one rack (ms).
+/// What every round trip between two nodes takes more than in one rack (ms). Not with a full cache: a client would write too
+/// slowly to fill it.
 pub fn round_trip(seed: u64) -> u64 {
-    if seed % 7 == 6 { FAR } else { 0 }
+    if seed % 7 == 6 && !is_full(seed) { FAR } else { 0 }
 }
 
 /// A run's prelude, if it has one.

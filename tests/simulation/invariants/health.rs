@@ -12,7 +12,7 @@ use crate::world::World;
 
 /// A cluster forms, and is in good health again after all faults, within this (ms).
 pub const PATIENCE: u64 = 20_000;
-/// And then it takes a write to every shard within this.
+/// And then it takes a write to every shard within this, and the round trips that these writes take one after the other.
 const WRITES: u64 = 1_000;
 /// Between two looks (ms).
 const EVERY: u64 = 10;
@@ -37,8 +37,9 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
         }
         true
     });
-    if world.wait_for(probing, WRITES) != Some(true) {
-        world.trace.violation(format!("healthy, and yet not all writes succeed within {WRITES} ms"));
+    let limit = WRITES + CLIENTS as u64 * world.round_trip;
+    if world.wait_for(probing, limit) != Some(true) {
+        world.trace.violation(format!("healthy, and yet not all writes succeed within {limit} ms"));
         return None;
     }
     Some(healthy - begun)
