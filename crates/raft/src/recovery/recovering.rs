@@ -44,8 +44,9 @@ impl Inside {
         }
         match self.log.committed().filter(|id| era_of(term_of(id)) != era_of(term)) {
             None => descent.followed.store(term, Ordering::Release),
-            // One that has been deposed lacks what came after it, and that says nothing against this member.
-            Some(_) if term < self.log.term() => return false,
+            // One that has been deposed lacks what came after it, and that says nothing against this member. openraft takes
+            // nothing of it, and tells it the later term: it may hear of that from nobody else.
+            Some(_) if term < self.log.term() => {}
             Some(_) if !descent.asking.swap(true, Ordering::AcqRel) => {
                 tokio::spawn(self.clone().ask_for_committed(*leader, node));
                 return false;
@@ -104,6 +105,9 @@ impl Inside {
     /// Whether this member may hear a message from `node`. In doubt it first looks for a bar at a candidate (`raft/recovery/doubt`).
     pub async fn admits(self: &Arc<Self>, message: &Message, node: NodeId) -> bool {
         let eligibility = &self.outside.eligibility;
+        if message.leader().is_some_and(|leader| leader.leader_id.term < self.log.term()) {
+            return true; // openraft tells it that it is deposed.
+        }
         let elects = matches!(message, Message::Vote(_) | Message::PreVote(_) | Message::Transfer(_));
         if elects || message.leader().is_some() {
             // One that has joined while this node was away remembers nothing of it.
