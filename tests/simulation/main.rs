@@ -40,8 +40,9 @@ use crate::wire::Lie;
 const SEEDS: u64 = 40;
 /// And these, which have failed once: a member that came back when its life was over; a follower for which there was
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
-/// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only.
-const ONCE_FAILED: [u64; 7] = [526, 1773, 388, 439, 1270, 10, 592];
+/// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; one whose deposed
+/// leader was never told.
+const ONCE_FAILED: [u64; 8] = [526, 1773, 388, 439, 1270, 10, 592, 76];
 /// A broken rule is noticed within so many seeds.
 const NOTICED_WITHIN: u64 = 100;
 /// A millisecond that takes so long never ends.

@@ -17,9 +17,12 @@ pub struct Votes {
 }
 
 impl Votes {
-    /// A member's disk is put back, and its term with it. It must not vote twice even so.
+    /// A member's disk is put back, and its term with it. What it has voted for others binds it even so: they can tell it. Of a
+    /// vote for itself nobody may have heard, and that candidacy has ended with its process.
     pub fn put_back(&mut self, group: &Group) {
-        self.terms.remove(&(group.id(), group.member()));
+        let me = (group.id(), group.member());
+        self.terms.remove(&me);
+        self.given.retain(|(id, member, _), vote| (*id, *member) != me || vote != member);
     }
 
     /// Looks at what a node's member says.
