@@ -12,13 +12,17 @@ use crate::world::World;
 
 /// A cluster forms, and is in good health again after all faults, within this (ms).
 pub const PATIENCE: u64 = 20_000;
-/// And then it takes a write to every shard within this.
+/// And then it takes a write to every shard within this, and the round trips that these writes take one after the other.
 const WRITES: u64 = 1_000;
+/// Between two looks (ms).
+const EVERY: u64 = 10;
 
 /// Waits until the cluster is in good health, and tries whether it is; how long that took (ms). `None`: never.
 pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
     let begun = world.now;
-    if !world.step_until(PATIENCE, |world| missing(world.nodes()).is_none()) {
+    if !world
+        .step_until(PATIENCE, |world| world.now.is_multiple_of(EVERY) && missing(world.nodes()).is_none())
+    {
         let why = missing(world.nodes());
         world.trace.violation(format!("not in good health after {PATIENCE} ms: {why:?}"));
         return None;
@@ -33,8 +37,9 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
         }
         true
     });
-    if world.wait_for(probing, WRITES) != Some(true) {
-        world.trace.violation(format!("healthy, and yet not all writes succeed within {WRITES} ms"));
+    let limit = WRITES + CLIENTS as u64 * world.round_trip;
+    if world.wait_for(probing, limit) != Some(true) {
+        world.trace.violation(format!("healthy, and yet not all writes succeed within {limit} ms"));
         return None;
     }
     Some(healthy - begun)
