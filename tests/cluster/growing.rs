@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::migrations::id;
-use crate::nodes::{Cluster, LIMIT, PATIENT, ask};
+use crate::nodes::{Cluster, LIMIT, PATIENT, ask, is_arranged};
 use crate::writer::Writer;
 
 /// Waits until a node says so.
@@ -15,12 +15,6 @@ fn until(cluster: &Cluster, n: usize, what: &str, holds: impl Fn(u16) -> bool) {
         assert!(begun.elapsed() < LIMIT, "{what}: {shown:?}");
         std::thread::sleep(Duration::from_millis(20));
     }
-}
-
-/// Nothing is left to be done, and all copies have the log.
-fn is_arranged(port: u16) -> bool {
-    let says = |words: &[&str], expected: &str| ask(port, words).is_ok_and(|answer| answer == expected);
-    says(&["CLUSTER", "ARRANGE"], "*0") && says(&["CLUSTER", "HEALTH"], "*1")
 }
 
 /// The slots of a node, as another one says.

@@ -49,8 +49,9 @@ fn health_names_a_node_that_is_down_and_what_to_do() {
     );
     until(other, is_named);
     cluster.kill(1);
-    let said = until(asked, |said| said[0] == "down" && said.iter().any(|line| line.contains("it takes 2")));
-    assert!(said.iter().any(|line| line.contains("it may be this node that is cut off")), "{said:#?}");
+    let said =
+        until(asked, |said| said.iter().any(|line| line.contains("it may be this node that is cut off")));
+    assert!(said[0] == "down" && said.iter().any(|line| line.contains("it takes 2")), "{said:#?}");
     cluster.run(1);
     cluster.run(2);
     assert_eq!(until(asked, |said| said[0] == "good"), ["good"]);

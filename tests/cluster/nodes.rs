@@ -342,3 +342,18 @@ impl Connection {
         line.trim_end().to_owned()
     }
 }
+
+/// Nothing is left to be done, and all copies have the log. Health may remark that there are few of them.
+pub fn is_arranged(port: u16) -> bool {
+    let health = || -> std::io::Result<Vec<String>> {
+        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        stream.write_all(b"CLUSTER HEALTH\r\nQUIT\r\n")?;
+        BufReader::new(stream).lines().collect()
+    };
+    let is_content = |line: &String| {
+        line.starts_with(['*', '$', '+']) || line == "good" || line.contains("bear no loss of a node")
+    };
+    ask(port, &["CLUSTER", "ARRANGE"]).is_ok_and(|steps| steps == "*0")
+        && health().is_ok_and(|lines| lines.contains(&"good".into()) && lines.iter().all(is_content))
+}

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Cluster, Connection, LIMIT, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, ask, is_arranged};
 use crate::writer::Writer;
 
 const KEYS: usize = 30;
@@ -31,11 +31,6 @@ fn lines(port: u16, request: &str) -> Vec<String> {
     let mut client = Connection::open(port);
     client.send(&format!("{request}\r\nPING\r\n"));
     std::iter::from_fn(|| Some(client.line()).filter(|line| line != "+PONG")).collect()
-}
-
-fn is_arranged(port: u16) -> bool {
-    let says = |words: &[&str], expected: &str| ask(port, words).is_ok_and(|answer| answer == expected);
-    says(&["CLUSTER", "ARRANGE"], "*0") && says(&["CLUSTER", "HEALTH"], "*1")
 }
 
 /// A cluster with keys, followed by nodes 3 and 4.

@@ -69,7 +69,7 @@ pub async fn divide(node: &Node, shards: usize) -> Result<(), String> {
 /// Why an operator who asks this node would still wait: a step that is left, or what is wrong.
 pub async fn unarranged(node: &Node) -> Option<String> {
     match objection(node, "ARRANGE", |lines| lines.is_empty()).await {
-        None => objection(node, "HEALTH", |lines| lines == "good").await,
+        None => objection(node, "HEALTH", |lines| lines.starts_with("good")).await,
         why => why,
     }
 }
