@@ -172,9 +172,7 @@ impl Cluster {
 
     /// SIGKILL.
     pub fn kill(&mut self, n: usize) {
-        let mut child = self.nodes[n].take().unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
+        end(&mut self.nodes[n].take().unwrap());
     }
 
     pub fn stop(&mut self, n: usize) {
@@ -285,12 +283,18 @@ impl Cluster {
     }
 }
 
+/// Kills a node, and removes the shared memory that libfaketime, if it ran with that, leaves behind.
+fn end(child: &mut Child) {
+    let _ = child.kill();
+    let _ = child.wait();
+    for name in ["faketime_shm", "sem.faketime_sem"] {
+        let _ = std::fs::remove_file(format!("/dev/shm/{name}_{}", child.id()));
+    }
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for child in self.nodes.iter_mut().flatten() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.nodes.iter_mut().flatten().for_each(end);
         if std::thread::panicking() {
             (0..self.ports.len()).for_each(|n| eprintln!("node {n}:\n{}", self.log(n)));
         }

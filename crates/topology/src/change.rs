@@ -369,6 +369,17 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_that_is_being_revived_is_not_stranded_again() {
+        let ((mut topology, ids), shard) = (formed(), GroupId(1));
+        let copy = crate::alone::Survivor { last: 7, term: 1, lacks: 0, age_millis: None };
+        let answers = BTreeMap::from([(ids[1], BTreeMap::from([(shard, Some(copy))]))]);
+        assert_eq!(topology.stranded(&answers).get(&shard), Some(&Some((ids[1], copy))));
+        let member = topology.shards[&shard].member_on(ids[1]).unwrap();
+        assert!(topology.revive(6, shard, ids[1], member));
+        assert_eq!(topology.stranded(&answers).get(&shard), None);
+    }
+
+    #[test]
     fn forming_gives_each_node_a_shard_and_each_member_an_id_of_its_own() {
         let (topology, ids) = formed();
         assert_eq!(topology.epoch, 5);

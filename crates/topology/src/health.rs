@@ -163,8 +163,7 @@ impl Case<'_> {
             let lost: BTreeSet<NodeId> = shard.voting().filter(|node| !self.lives(*node)).collect();
             let wanted = shard.voting().count();
             let living = wanted - lost.len();
-            // This node goes on calling itself the leader for a moment after it has lost its majority.
-            match self.leader(*id).filter(|leader| *leader != self.view.me || living > wanted / 2) {
+            match self.leader(*id) {
                 None => found.push((State::Down, self.leaderless(*id, shard, &lost))),
                 Some(leader) => {
                     found.extend(self.lagging(*id, leader));

@@ -30,6 +30,10 @@ impl Topology {
         answers: &BTreeMap<NodeId, Copies>,
     ) -> BTreeMap<GroupId, Option<(NodeId, Survivor)>> {
         let stranded = |(group, shard): (&GroupId, &Shard)| {
+            let is_reviving = shard.leadership.is_none() && shard.bequeather_on(shard.home).is_some();
+            if is_reviving && answers.contains_key(&shard.home) {
+                return None;
+            }
             let holders = answers.iter().filter(|(id, _)| shard.member_on(**id).is_some());
             let said = holders.filter_map(|(id, copies)| Some(copies.get(group)?.map(|copy| (*id, copy))));
             let mut left: Vec<(NodeId, Survivor)> = said.collect::<Option<_>>()?;

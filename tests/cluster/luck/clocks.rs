@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
-use std::process::Command;
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use slotcast_testkit::ports::next_port;
@@ -28,8 +28,11 @@ fn is_about(seconds: i64, wanted: i64) -> bool {
 
 /// Nodes, yet to be run, whose clocks can be set. One alone is no cluster.
 fn planned(nodes: usize, name: &str) -> Cluster {
-    let found = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
-    let library = String::from_utf8(found.expect("faketime is needed for this test").stdout).unwrap();
+    // Not by asking the program faketime: it fails if a killed process with its id has left a semaphore behind.
+    let folders = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
+    let libraries = folders.map(|folder| format!("{folder}/faketime/libfaketimeMT.so.1"));
+    let library =
+        libraries.iter().find(|library| Path::new(library).exists()).expect("libfaketime is needed");
     let mut cluster = Cluster::planned(nodes, name, &[]);
     cluster.file = (nodes == 1).then_some("");
     std::fs::create_dir_all(&cluster.dir).unwrap();
@@ -38,7 +41,7 @@ fn planned(nodes: usize, name: &str) -> Cluster {
         std::fs::write(&file, "+0\n").unwrap();
         let line = [
             "env".to_owned(),
-            format!("LD_PRELOAD={}", library.trim()),
+            format!("LD_PRELOAD={library}"),
             format!("FAKETIME_TIMESTAMP_FILE={}", file.display()),
             "FAKETIME_CACHE_DURATION=1".to_owned(),
             "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
