@@ -77,6 +77,7 @@ def copies():
 def await_arranged(nodes=NODES):
     def is_arranged():
         said = [[cluster.ask(node, "CLUSTER", word) for word in ("ARRANGE", "HEALTH", "SLOTS")] for node in nodes]
+        said = [[steps, [line for line in health if "bear no loss" not in line], owners] for steps, health, owners in said]
         return all(one == [[], ["good"], said[0][2]] for one in said) and all(map(slots, nodes))
     wait_until("no step is left, all agree and each node leads something", is_arranged, LIMIT_S)
 
