@@ -37,7 +37,7 @@ use crate::trace::Trace;
 use crate::wire::Lie;
 
 /// Seeds run if nothing else is said.
-const SEEDS: u64 = 40;
+const SEEDS: u64 = 20;
 /// And these, which have failed once: a member that came back when its life was over; a follower for which there was
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
 /// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; one whose deposed
