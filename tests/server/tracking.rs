@@ -241,9 +241,11 @@ fn keys_that_are_evicted_are_told() {
     for n in 0..5_000 {
         writer.ask(&format!("SET other:{n} {value}"));
     }
+    // Eviction goes on after the last write, so the pushes are taken after the keys have been looked at.
+    let mut stale = cache.held.clone();
+    stale.retain(|key, held| writer.ask(&format!("GET {key}")) != *held);
     cache.settle();
-    let stale: Vec<_> =
-        cache.held.iter().filter(|(key, held)| writer.ask(&format!("GET {key}")) != **held).collect();
-    assert_eq!(stale.len(), 0, "{:?}", stale.first());
+    stale.retain(|key, _| cache.held.contains_key(key));
+    assert_eq!(stale.len(), 0, "{:?}", stale.keys().next());
     assert!(cache.held.len() < 900, "{} keys are still held", cache.held.len());
 }
