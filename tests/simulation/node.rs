@@ -35,7 +35,7 @@ use slotcast_topology::change::Change;
 use slotcast_topology::migrations::Wanted;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::full;
 use crate::invariants::replicas::Replicas;
@@ -52,6 +52,8 @@ pub const LOG_BYTES: usize = 8 << 10;
 pub const MISSING_COPIES: Duration = Duration::from_secs(8);
 const CLIENT_PORT: u16 = 7001;
 const BUS_PORT: u16 = 17_001;
+/// A node whose disk fails while it sets damaged files aside waits for its operator, who ends it after so long.
+const STANDS_STILL: Duration = Duration::from_secs(10);
 /// A window so short that a cache which was away for long has missed something.
 const CONFIG: &str = "cluster-enabled yes\ncluster-seeds a:1 b:2 c:3\ninvalidation-window-seconds 2";
 
@@ -108,7 +110,8 @@ impl Node {
             // Nobody publishes, so there is no traffic to carry.
             let (rooms, _) = Rooms::new(config.clone(), Arc::default());
             let hosted = Hosted::new(rooms.observers(), setup.machines.clock(setup.node), seed);
-            let cluster = Arc::new(Cluster::start(options(setup, seed), factory(setup, &hosted)).await?);
+            let starting = Cluster::start(options(setup, seed), factory(setup, &hosted));
+            let cluster = Arc::new(timeout(STANDS_STILL, starting).await??);
             let users = Users::new(&config, vocabulary(), Rules::new());
             let context = Context {
                 gathering: cluster.gathering(),
