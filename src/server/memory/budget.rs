@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::GroupId;
 use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
 use slotcast_shard::Shard;
+use slotcast_topology::migrations::State;
 use slotcast_topology::view::View;
 use tokio::sync::Notify;
 
@@ -135,15 +136,16 @@ impl<'a> Replicas<'a> {
     pub fn counted(self, shard: &Shard, peer: Option<&Report>) -> u64 {
         let bytes: i64 = shard.keyspace.databases().map(|keyspace| keyspace.usage().bytes).sum();
         let holds = |id| peer.map_or(self.shards.contains_key(id), |peer| peer.shards.contains_key(id));
-        let open = self.view.into_iter().flat_map(|view| &view.topology.migrations.open);
-        let doubled = open.filter(|migration| migration.to == shard.id && holds(&migration.from)).find_map(
-            |migration| {
-                let (transfer, bytes) = *shard.arrived.lock();
-                let source = self.shards.get(&migration.from);
-                let is_over = source.map_or(shard, |source| source).ownership.has_come_to(transfer);
-                (transfer.migration == migration.id && !is_over).then_some(bytes)
-            },
-        );
+        let (transfer, arrived) = *shard.arrived.lock();
+        // The source's replica here may lag, and still have the slots when the topology calls the migration done.
+        let migrations = self.view.into_iter().map(|view| &view.topology.migrations);
+        let mut known = migrations
+            .flat_map(|all| all.open.iter().chain(all.over.iter().filter(|over| over.state == State::Done)));
+        let migration = known.find(|migration| migration.id == transfer.migration);
+        let doubled = migration.filter(|migration| holds(&migration.from)).and_then(|migration| {
+            let source = self.shards.get(&migration.from).map_or(shard, |source| source);
+            (!source.ownership.has_come_to(transfer)).then_some(arrived)
+        });
         (bytes - doubled.unwrap_or(0)).max(0) as u64
     }
 

@@ -62,7 +62,11 @@ impl ShardMachine {
                 }
             }
             TransferStep::Thaw => ownership.thaw(id),
-            TransferStep::Release => keyspace.vacate(ownership.release(id).iter()),
+            TransferStep::Release => {
+                // In this order: once the transfer is over, the task that evicts counts the keys in both shards.
+                keyspace.vacate(ownership.frozen_by(id).iter());
+                ownership.release(id);
+            }
             TransferStep::Take { number, pieces } => drop(self.take(entry, (id, number), pieces)),
             TransferStep::Adopt { number, clock, pieces } => {
                 if self.take(entry, (id, number), pieces) {

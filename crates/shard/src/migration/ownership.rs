@@ -158,6 +158,13 @@ impl Ownership {
         state.over.as_ref().is_some_and(|over| over.slots.contains(slot)) && self.serves(slot)
     }
 
+    /// Giver: the slots that a transfer has frozen, while it is open.
+    pub fn frozen_by(&self, id: TransferId) -> Slots {
+        let state = self.state.lock();
+        let open = state.open.as_ref().filter(|open| open.id == id && open.taken.is_none());
+        open.map(|open| open.slots.clone()).unwrap_or_default()
+    }
+
     /// Whether this copy knows how a transfer has ended.
     pub fn has_come_to(&self, id: TransferId) -> bool {
         self.state.lock().decided >= id
