@@ -2,6 +2,7 @@
 
 pub(crate) mod kept;
 pub(crate) mod log_store;
+mod records;
 pub(crate) mod retention;
 pub(crate) mod saving;
 pub(crate) mod snapshot_file;

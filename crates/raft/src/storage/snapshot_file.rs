@@ -1,8 +1,7 @@
 //! A member's snapshots on disk: files named `<group>-<member>-<index>-<cluster>.snap`; before version 5, without the cluster.
 //!
-//! A file is a sequence of records, each with its length and a checksum over its number, its length and its bytes:
-//! first who it belongs to, then the snapshot's chunks, last what the snapshot covers. So a file that was torn,
-//! shortened, lengthened or changed anywhere is refused as a whole. It is written under another name, synced as it
+//! A file is a sequence of records (`raft/storage/records`): first who it belongs to, then the snapshot's chunks, last what the
+//! snapshot covers. One that was changed anywhere is refused as a whole. It is written under another name, synced as it
 //! grows (one sync of gigabytes would hold up the log's), and renamed once it is all on disk; then older ones go. That of an
 //! *heir* (`raft/recovery/heir`) ends in `.heir` until it is started, and has the rest of a log behind the chunks.
 //!
@@ -23,9 +22,9 @@ use tokio::task::spawn_blocking;
 use crate::format::encoding::{Malformed, put_snapshot_meta, snapshot_meta};
 use crate::format::stored::{decode_payload, encode_payload};
 use crate::machine::{Cut, CutLost, InstallError, Staged, pull_all};
-use crate::proposal::MAX_PROPOSAL;
 use crate::runtime::types::{Entry, SnapshotMeta};
 use crate::state::GroupOptions;
+use crate::storage::records::{self, Records, Unreadable};
 use crate::wal::disk::{Disk, DiskFile, SHORTAGE_PAUSE, is_shortage};
 
 /// What a file begins with: the format and its version.
@@ -35,10 +34,6 @@ const MAGIC: &[u8] = b"slotcast snapshot 1\n";
 const PAUSE: Duration = Duration::from_millis(2);
 /// Bytes written between two syncs.
 const SYNC_EVERY: usize = 8 << 20;
-/// Bytes of a record, at most: an entry with its place in the log. Chunks and memberships are smaller.
-const MAX_RECORD: usize = MAX_PROPOSAL + 32;
-/// Length and checksum.
-const RECORD_HEAD: usize = 8;
 
 /// What the name of a file ends with ...
 const SNAPSHOT: &str = ".snap";
@@ -176,25 +171,31 @@ impl SnapshotDir {
         mut take: impl FnMut(&Bytes) -> Result<(), InstallError>,
     ) -> Result<(SnapshotMeta, Vec<Entry>), SnapshotError> {
         let file = self.disk.open(name).map_err(|error| self.failed(name, error))?;
-        let mut records = Records { file, dir: self, name, at: 0, number: 0 };
+        let mut records = Records::new(file);
+        let unreadable = |error| match error {
+            Unreadable::Io(error) => self.failed(name, error),
+            Unreadable::Damaged(why) => SnapshotError::Damaged(self.disk.place(name), why),
+        };
         let owner = [MAGIC, &self.group.0.to_le_bytes(), &self.member.to_le_bytes()].concat();
         let unfit = |error| SnapshotError::Unfit(self.disk.place(name), error);
-        match records.next()? {
+        match records.next().map_err(unreadable)? {
             (OWNER, body) if *body == owner => {}
             (OWNER, body) if !body.starts_with(MAGIC) => {
                 return Err(unfit(InstallError("it has an unknown form".into())));
             }
-            _ => return Err(records.damaged("it is no snapshot of this member")),
+            _ => return Err(unreadable(records.damaged("it is no snapshot of this member"))),
         }
         let mut rest = Vec::new();
         loop {
-            match records.next()? {
+            match records.next().map_err(unreadable)? {
                 (CHUNK, chunk) => take(&chunk).map_err(unfit)?,
-                (ENTRY, body) => {
-                    rest.push(entry(body).map_err(|error| records.damaged(&error.to_string()))?);
+                (ENTRY, body) => rest.push(entry(body).map_err(|error| unreadable(records.damaged(error)))?),
+                (END, mut body) => {
+                    let meta =
+                        snapshot_meta(&mut body).map_err(|error| unreadable(records.damaged(error)))?;
+                    return records.end().map(|()| (meta, rest)).map_err(unreadable);
                 }
-                (END, body) => return Ok((records.end(body)?, rest)),
-                _ => return Err(records.damaged("an unknown kind of record")),
+                _ => return Err(unreadable(records.damaged("an unknown kind of record"))),
             }
         }
     }
@@ -404,9 +405,7 @@ impl Unfinished {
     }
 
     fn append(&mut self, kind: u8, body: &[u8]) -> Result<(), SnapshotError> {
-        let length = body.len() as u32 + 1;
-        let crc = checksum(self.records, length, kind, body);
-        let record = [&length.to_le_bytes(), &crc.to_le_bytes(), &[kind][..], body].concat();
+        let record = records::encode(self.records, kind, body);
         let written = self.file.write_at(self.length, &record);
         self.records += 1;
         self.length += record.len() as u64;
@@ -478,65 +477,6 @@ impl Finished {
         let (disk, name) = (&self.dir.disk, self.dir.name(self.index).replace(SNAPSHOT, ending));
         let renamed = disk.rename(&self.part.name, &name).and_then(|()| disk.sync_names());
         renamed.map_err(|error| self.dir.failed(&name, error))
-    }
-}
-
-fn checksum(number: u32, length: u32, kind: u8, body: &[u8]) -> u32 {
-    let mut head = [0; 9];
-    head[..4].copy_from_slice(&number.to_le_bytes());
-    head[4..8].copy_from_slice(&length.to_le_bytes());
-    head[8] = kind;
-    crc32c::crc32c_append(crc32c::crc32c(&head), body)
-}
-
-/// A file's records as they are read.
-struct Records<'a> {
-    file: Arc<dyn DiskFile>,
-    dir: &'a SnapshotDir,
-    name: &'a str,
-    at: u64,
-    number: u32,
-}
-
-impl Records<'_> {
-    /// The next record: its kind and the rest.
-    fn next(&mut self) -> Result<(u8, Bytes), SnapshotError> {
-        let head = self.read(RECORD_HEAD + 1)?;
-        let [l0, l1, l2, l3, c0, c1, c2, c3, kind] = head[..] else {
-            return Err(self.damaged("it ends too early"));
-        };
-        let (length, crc) = (u32::from_le_bytes([l0, l1, l2, l3]), u32::from_le_bytes([c0, c1, c2, c3]));
-        if length == 0 || length as usize > MAX_RECORD {
-            return Err(self.damaged("an impossible length"));
-        }
-        let body = self.read(length as usize - 1)?;
-        if checksum(self.number, length, kind, &body) != crc {
-            return Err(self.damaged("the checksum does not match"));
-        }
-        self.number += 1;
-        Ok((kind, body.into()))
-    }
-
-    /// What the file covers, out of its last record.
-    fn end(&mut self, body: Bytes) -> Result<SnapshotMeta, SnapshotError> {
-        let meta = snapshot_meta(&mut body.clone()).map_err(|error| self.damaged(&error.to_string()))?;
-        match self.file.length().map_err(|error| self.dir.failed(self.name, error))? {
-            length if length == self.at => Ok(meta),
-            _ => Err(self.damaged("bytes after its end")),
-        }
-    }
-
-    fn read(&mut self, length: usize) -> Result<Vec<u8>, SnapshotError> {
-        let bytes = self.file.read_at(self.at, length).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => self.damaged("it ends too early"),
-            _ => self.dir.failed(self.name, error),
-        })?;
-        self.at += length as u64;
-        Ok(bytes)
-    }
-
-    fn damaged(&self, why: &str) -> SnapshotError {
-        SnapshotError::Damaged(self.dir.disk.place(self.name), format!("record {}: {why}", self.number))
     }
 }
 

@@ -200,14 +200,12 @@ impl Ownership {
         state.decided = id;
     }
 
-    /// Giver: the taker has the slots. Those whose keys are to be removed.
-    pub fn release(&self, id: TransferId) -> Slots {
+    /// Giver: the taker has the slots.
+    pub fn release(&self, id: TransferId) {
         let mut state = self.state.lock();
-        let Some(open) = state.open.take_if(|open| open.id == id && open.taken.is_none()) else {
-            return Slots::default();
-        };
-        state.go_over(id, &open.slots);
-        open.slots
+        if let Some(open) = state.open.take_if(|open| open.id == id && open.taken.is_none()) {
+            state.go_over(id, &open.slots);
+        }
     }
 
     /// Taker: whether a piece is the next one of its transfer; then it counts as taken. With it come slots whose keys are
@@ -400,7 +398,8 @@ mod tests {
         assert_eq!(taker.join(id, 1), Some(Slots::default()));
         assert_eq!(taker.adopt(id), slots(&[7]));
         assert_eq!((served(), taker.has_got(7)), ((false, true), true));
-        assert_eq!((giver.release(id), giver.release(id)), (slots(&[7]), Slots::default()));
+        giver.release(id);
+        giver.release(id);
         assert_eq!(served(), (false, true));
         assert_eq!(giver.went_over(1), Some((id, slots(&[7]))));
         assert_eq!(
