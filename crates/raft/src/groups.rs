@@ -249,15 +249,16 @@ impl Groups {
             Some(error) => durable.wal.fail(error),
             None => {}
         }
-        let Some(is_doubted) = Option::as_ref(&found).map(|found| found.doubted) else { return restored };
+        let Some(found) = Option::as_ref(&found) else { return restored };
         // It may have promised a leader not to vote for another within the lease, and has forgotten when.
         sleep_until(self.bus.begun() + options.timing.election_max.max(durable.promised)).await;
         let (adapter, log) = restored?;
         eligibility.restored(durable.witnesses.clone());
         match options.group {
-            _ if !is_doubted => {}
+            _ if !found.doubted => {}
+            _ if found.forgetful => *eligibility.doubt.lock() = Some(Doubt::forgetful(log.term())),
             // All that the metadata group has acknowledged was on the disk.
-            GroupId::META => log.note_doubt(false),
+            GroupId::META => log.note_forgetful(false),
             _ => *eligibility.doubt.lock() = Some(Doubt::new(log.term())),
         }
         Ok((adapter, log))

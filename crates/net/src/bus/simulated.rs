@@ -57,6 +57,8 @@ struct Wires {
     hosts: BTreeMap<SocketAddr, Door>,
     /// Directions in which nothing passes.
     cuts: Vec<(SocketAddr, SocketAddr)>,
+    /// Who may open no connection to whom.
+    bars: Vec<(SocketAddr, SocketAddr)>,
     pipes: BTreeMap<u64, Pipe>,
     next_pipe: u64,
 }
@@ -174,6 +176,7 @@ impl Network {
             has_died: Box::new(has_died),
             hosts: BTreeMap::new(),
             cuts: Vec::new(),
+            bars: Vec::new(),
             pipes: BTreeMap::new(),
             next_pipe: 0,
         })))
@@ -232,6 +235,11 @@ impl Network {
         self.0.lock().cuts.push((from, to));
     }
 
+    /// One host can open no connection to another any more, as behind a firewall; the other still can.
+    pub fn bar(&self, from: SocketAddr, to: SocketAddr) {
+        self.0.lock().bars.push((from, to));
+    }
+
     /// Cuts a host off from all others, in both directions.
     pub fn isolate(&self, host: SocketAddr) {
         let mut wires = self.0.lock();
@@ -277,7 +285,7 @@ impl Network {
     /// Both ends of a new connection, once somebody says yes or no.
     fn open(&self, from: SocketAddr, to: SocketAddr) -> Option<io::Result<Halves>> {
         let mut wires = self.0.lock();
-        if wires.is_cut(from, to) || wires.is_cut(to, from) {
+        if wires.is_cut(from, to) || wires.is_cut(to, from) || wires.bars.contains(&(from, to)) {
             return None;
         }
         let refused = || Some(Err(io::ErrorKind::ConnectionRefused.into()));

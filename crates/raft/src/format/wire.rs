@@ -53,7 +53,7 @@ pub enum Message {
         request: AppendEntriesRequest<TypeConfig>,
         /// The leader's lease was valid when it was sent.
         under_lease: Option<FreshnessGrant>,
-        /// What the log's clock said on the leader. Since version 5.
+        /// What the log's clock said on the leader (0: it has none), if that held a lease. Since version 5.
         time: Option<LogTime>,
     },
     /// Vote for me.
@@ -93,6 +93,11 @@ pub enum Message {
 }
 
 impl Message {
+    /// Whether it is of a leader that held a lease, and so was the latest.
+    pub fn is_leased(&self) -> bool {
+        matches!(self, Message::Append { time: Some(_), .. })
+    }
+
     /// The claim of whoever sends it as a leader.
     pub fn leader(&self) -> Option<&Vote> {
         match self {

@@ -19,7 +19,8 @@
 //! the disk before they are acknowledged, so what it has forgotten came earlier.
 //!
 //! A disk that was put back (`raft/recovery/witness`) has forgotten terms too, and with it a deposed leader would have a majority
-//! again. So such a member takes no entries until so many voters have told their terms that no election can have passed them all.
+//! again. So such a member takes no entries until a leader has a lease without it, or so many voters have told their terms that no
+//! election can have passed them all. Who the voters are its disk says, which counts only if nobody knows of a later change.
 //!
 //! [`Timing::missing_copies`]: crate::state::Timing::missing_copies
 
@@ -64,6 +65,16 @@ impl Doubt {
     /// Of a member that had known terms up to this one.
     pub fn new(term: u64) -> Doubt {
         Doubt { term, bar: None, terms: Terms::Kept }
+    }
+
+    /// Of one whose disk says so, but may be of an earlier time.
+    pub fn forgetful(term: u64) -> Doubt {
+        Doubt { terms: Terms::Forgotten, ..Doubt::new(term) }
+    }
+
+    /// Of one that has been told a term that is no earlier than its last.
+    pub fn recalled(term: u64) -> Doubt {
+        Doubt { terms: Terms::Recalled, ..Doubt::new(term) }
     }
 
     /// Whether it may hear this message.
@@ -140,10 +151,16 @@ impl Round<'_> {
         let could_elect = |voters: &BTreeSet<MemberId>| {
             voters.iter().filter(|id| **id == me || missing.contains(id)).count() > voters.len() / 2
         };
-        if !self.most_do && !missing.is_empty() && self.voters.iter().any(could_elect) {
+        let is_enough = missing.is_empty() || !self.voters.iter().any(could_elect);
+        if !is_enough && !self.do_without(&missing) {
             return Err(missing);
         }
         Ok(answers.values().map(|answer| answer.vote.leader_id.term).fold(self.term, u64::max))
+    }
+
+    /// Whether the others are a majority, and that is enough by now.
+    fn do_without(&self, missing: &BTreeSet<MemberId>) -> bool {
+        self.most_do && self.voters.iter().all(|voters| voters.difference(missing).count() > voters.len() / 2)
     }
 
     /// What these voters' answers come to.
@@ -164,9 +181,7 @@ impl Round<'_> {
         let all: BTreeSet<MemberId> = self.voters.iter().flatten().copied().collect();
         let missing: BTreeSet<MemberId> =
             all.iter().filter(|id| !answers.contains_key(id)).copied().collect();
-        let most = |voters: &BTreeSet<MemberId>| voters.difference(&missing).count() > voters.len() / 2;
-        let enough = missing.is_empty() || self.most_do && self.voters.iter().all(most);
-        if !enough {
+        if !missing.is_empty() && !self.do_without(&missing) {
             return Finding::Missing(missing);
         }
         if self.promised {
@@ -223,6 +238,8 @@ mod tests {
         assert_eq!((round(false).recall(1, &heard), round(true).recall(1, &heard)), (Err([3].into()), Ok(7)));
         heard.extend(answers([(3, Vote::new_committed(8, 1), None)]));
         assert_eq!(round(false).recall(1, &heard), Ok(8));
+        heard.retain(|id, _| *id == 1);
+        assert_eq!(round(true).recall(1, &heard), Err([2, 3].into()), "its own answer is no majority");
     }
 
     #[test]

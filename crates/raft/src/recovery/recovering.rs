@@ -19,7 +19,7 @@ use crate::member::inside::Inside;
 use crate::recovery::doubt::{Doubt, Finding, Round, Terms, question};
 use crate::recovery::era::{contradicts, era_of, term_of};
 use crate::rpc::client::Client;
-use crate::runtime::types::{LogId, Membership, TypeConfig, Vote};
+use crate::runtime::types::{LogId, Membership, StoredMembership, TypeConfig, Vote};
 use crate::state::Member;
 
 /// Between two looks at the log, and two rounds of questions.
@@ -110,15 +110,17 @@ impl Inside {
         }
         let elects = matches!(message, Message::Vote(_) | Message::PreVote(_) | Message::Transfer(_));
         if elects || message.leader().is_some() {
-            // One that has joined while this node was away remembers nothing of it.
-            if let Some(peer) = self.peer_on(node)
-                && !eligibility.consult(peer).await
-            {
+            if !self.consults(message, node).await {
                 return false;
             }
             self.heed_witnesses();
         }
         let Some(doubt) = *eligibility.doubt.lock() else { return true };
+        // By then the lease cannot rest on anything that this member has answered.
+        let is_latest = message.is_leased() && self.inbox.heard().elapsed() > self.outside.promises;
+        if let Some(leader) = message.leader().filter(|_| is_latest && doubt.terms == Terms::Forgotten) {
+            self.revise(doubt, Doubt::recalled(leader.leader_id.term));
+        }
         if let Message::Vote(request) | Message::PreVote(request) = message
             && !doubt.admits(message)
             && request.last_log_id > self.log.last()
@@ -129,6 +131,25 @@ impl Inside {
             self.revise(doubt, Doubt { bar: Some(change), ..doubt });
         }
         eligibility.doubt.lock().is_none_or(|doubt| doubt.admits(message))
+    }
+
+    /// Asks the sender of a message as a witness; whether that is settled. A leader that cannot be called is followed all the same
+    /// if it has a lease, or has been waited for like a missing copy.
+    async fn consults(&self, message: &Message, node: NodeId) -> bool {
+        let (eligibility, term) =
+            (&self.outside.eligibility, message.leader().map(|vote| vote.leader_id.term));
+        if term == Some(eligibility.unconsulted.load(Ordering::Relaxed)) {
+            return true;
+        }
+        // One that has joined while this node was away remembers nothing of it.
+        let Some(peer) = self.peer_on(node) else { return true };
+        if eligibility.consult(peer).await {
+            return true;
+        }
+        let has_waited = self.inbox.heard().elapsed() >= self.options.timing.missing_copies;
+        let Some(term) = term.filter(|_| message.is_leased() || has_waited) else { return false };
+        eligibility.unconsulted.fetch_max(term, Ordering::Relaxed);
+        true
     }
 
     /// Takes what was found out about a doubt, unless that has become another meanwhile.
@@ -153,9 +174,8 @@ impl Inside {
                  This copy asks the others what it lacks before it votes",
                 self.options.group
             );
-            self.log.note_doubt(true);
-            let doubt = Doubt { terms: Terms::Forgotten, ..Doubt::new(self.log.term()) };
-            if eligibility.doubt.lock().replace(doubt).is_none() {
+            self.log.note_forgetful(true);
+            if eligibility.doubt.lock().replace(Doubt::forgetful(self.log.term())).is_none() {
                 tokio::spawn(resolve_doubt(self.clone()));
             }
         }
@@ -201,7 +221,7 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
             return;
         }
         if doubt.is_over(inside.log.last()) {
-            inside.log.note_doubt(false);
+            inside.log.note_forgetful(false);
             *inside.outside.eligibility.doubt.lock() = None;
             inside.wake.notify_one();
             return tracing::info!("{}: this node's copy is whole again", inside.options.group);
@@ -211,14 +231,17 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
         if doubt.bar.is_some() && (tried || alone < ANOTHER_BAR) {
             continue;
         }
-        let membership = inside.raft.metrics().borrow_watched().membership_config.membership().clone();
+        let known = inside.raft.metrics().borrow_watched().membership_config.clone();
+        let membership = known.membership().clone();
         let voters = membership.get_joint_config();
         let most_do = alone >= inside.options.timing.missing_copies;
         let mut round = Round { term: doubt.term, voters, promised: false, most_do };
         let answers = ask_all(&inside, &membership, None).await;
         let mut finding = match (doubt.terms, round.recall(inside.options.member, &answers)) {
             (Terms::Forgotten, Ok(term)) => {
-                inside.revise(doubt, Doubt { term, bar: None, terms: Terms::Recalled });
+                if most_do || is_last_change(&inside, &known, answers.keys()).await {
+                    inside.revise(doubt, Doubt::recalled(term));
+                }
                 continue;
             }
             (Terms::Forgotten, Err(missing)) => Finding::Missing(missing),
@@ -244,6 +267,20 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
             Finding::Promise(_) | Finding::Wait => {}
         }
     }
+}
+
+/// Whether all of these members say that they know of no later change of members.
+async fn is_last_change(
+    inside: &Inside,
+    known: &StoredMembership,
+    members: impl Iterator<Item = &MemberId>,
+) -> bool {
+    let agrees = async |id: &MemberId| {
+        let Some(Member { node, addr }) = known.membership().get_node(id).cloned() else { return false };
+        let answer = inside.ask(*id, (node, Some(addr)), &Message::LastChange).await;
+        matches!(answer, Some(Answer::LastChange(change)) if change <= *known.log_id())
+    };
+    join_all(members.filter(|id| **id != inside.options.member).map(agrees)).await.into_iter().all(|it| it)
 }
 
 fn tell(inside: &Inside, membership: &Membership, missing: &BTreeSet<MemberId>) {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -225,6 +225,8 @@ pub struct Eligibility {
     pub doubt: Mutex<Option<Doubt>>,
     /// Whom it has to consult: nobody if it is new, or has heeded an accusation.
     witnesses: Mutex<Option<Arc<Witnesses>>>,
+    /// The last term whose leader it follows without having been able to consult it.
+    pub unconsulted: AtomicU64,
 }
 
 impl Eligibility {

@@ -11,7 +11,7 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId};
-use slotcast_base::log_clock::{LogClock, Offsets};
+use slotcast_base::log_clock::{LogClock, LogTime, Offsets};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer, PendingAnswer};
 use tokio::time::{Instant, timeout};
@@ -68,7 +68,7 @@ impl Outside {
     /// version and taken to be like it.
     pub fn backing(&self, sent: Instant, promise: Option<Promise>) -> Backing {
         let clocks = match (&self.clock, promise) {
-            (Some(log), Some(promise)) => log.offsets(promise.clock, sent.elapsed().as_millis() as u64 + 1),
+            (Some(log), Some(promise)) => log.heard(promise.clock, sent.elapsed().as_millis() as u64 + 1),
             (Some(log), None) => log.own(),
             (None, _) => Offsets { least: 0, most: 0 },
         };
@@ -113,7 +113,8 @@ impl Client {
         let reached = self.outside.reached.load(Ordering::Acquire);
         let leased = self.outside.lease.is_valid(Instant::now());
         let under_lease = echo.filter(|_| leased).map(|echo| FreshnessGrant { echo, reached });
-        let time = self.outside.clock.as_ref().filter(|_| leased).and_then(|clock| clock.now());
+        let time =
+            self.outside.clock.as_ref().map_or(Some(LogTime(0)), |clock| clock.now()).filter(|_| leased);
         Message::Append { request, under_lease, time }
     }
 

@@ -245,10 +245,13 @@ impl LogStore {
         )
     }
 
-    /// Notes for the next start whether its end may be missing.
-    pub fn note_doubt(&self, is_doubted: bool) {
+    /// Notes for the next start whether its end and its last votes may be missing, or nothing is.
+    pub fn note_forgetful(&self, is_forgetful: bool) {
         if let Some((wal, key)) = &self.durable {
-            wal.append([Record::new(Kind::Doubt, *key, 0, is_doubted.into())], Box::new(drop));
+            wal.append(
+                [Record::new(Kind::Doubt, *key, is_forgetful.into(), is_forgetful.into())],
+                Box::new(drop),
+            );
         }
     }
 

@@ -43,7 +43,7 @@ pub enum Kind {
     Forget = 9,
     /// The node's own: nothing before this counts any more.
     Cleared = 10,
-    /// The end of its log may be missing (`index` 1), or is known to be there again (0).
+    /// The end of its log may be missing (`index` 1), or is known to be there again (0). `term` 1: so may its last votes.
     Doubt = 11,
 }
 

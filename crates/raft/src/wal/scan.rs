@@ -27,6 +27,8 @@ pub struct Found {
     pub entries: Entries,
     /// Whether there may have been more of them, which others counted on.
     pub doubted: bool,
+    /// Whether there may have been later votes, too.
+    pub forgetful: bool,
 }
 
 /// The log cannot be what was written.
@@ -178,7 +180,7 @@ impl Scan {
                 member.base = Some((term, index));
             }
             Kind::Committed => member.committed = member.committed.max(Some((term, index))),
-            Kind::Doubt => member.doubted = index == 1,
+            Kind::Doubt => (member.doubted, member.forgetful) = (index == 1, term == 1),
             _ => {}
         }
     }

@@ -55,6 +55,7 @@ struct Head {
     committed: Option<(u64, u64)>,
     base: Option<(u64, u64)>,
     doubted: bool,
+    forgetful: bool,
 }
 
 /// Encoded records that wait for room, and who is to be told.
@@ -107,8 +108,8 @@ impl Writer {
         note: Option<Vec<u8>>,
     ) -> io::Result<Writer> {
         let head = |found: &Found| {
-            let Found { vote, committed, base, doubted, .. } = *found;
-            Head { vote, committed, base, doubted }
+            let Found { vote, committed, base, doubted, forgetful, .. } = *found;
+            Head { vote, committed, base, doubted, forgetful }
         };
         let heads = members.iter().map(|(key, found)| (*key, head(found))).collect();
         let file = disk.create(&name(header.number))?;
@@ -163,7 +164,7 @@ impl Writer {
                 put(Record::new(Kind::Committed, *key, term, index));
             }
             if head.doubted {
-                put(Record::new(Kind::Doubt, *key, 0, 1));
+                put(Record::new(Kind::Doubt, *key, head.forgetful.into(), 1));
             }
         }
         let mut tail = Tail::new(file, self.sizes.room);
@@ -303,7 +304,10 @@ impl Writer {
                 Kind::Vote => self.head(key).vote = Some((term, index, body[1] == [1])),
                 Kind::Committed => self.head(key).committed = Some((term, index)),
                 Kind::Purge => self.head(key).base = Some((term, index)),
-                Kind::Doubt => self.head(key).doubted = index == 1,
+                Kind::Doubt => {
+                    let head = self.head(key);
+                    (head.doubted, head.forgetful) = (index == 1, term == 1);
+                }
                 Kind::Forget => {
                     self.heads.remove(&key);
                     self.ledger.forget(key);

@@ -45,8 +45,9 @@ pub struct Life {
 
 /// Three nodes in a network in memory, and one more that has not been started.
 pub struct Machines {
-    network: Network,
-    disks: [SimulatedDisk; 4],
+    pub network: Network,
+    pub disks: [SimulatedDisk; 4],
+    starts: u64,
     boots: [u128; 4],
     sync: Sync,
     lives: [Option<Life>; 4],
@@ -56,7 +57,7 @@ impl Machines {
     pub async fn start(seed: u64, sync: Sync) -> Machines {
         seed_elections(seed);
         let (disks, lives) = Default::default();
-        let mut machines = Machines { network: network(seed), disks, boots: [1; 4], sync, lives };
+        let mut machines = Machines { network: network(seed), disks, starts: 0, boots: [1; 4], sync, lives };
         machines.start_all().await;
         let members = (0..3).map(|n| (11 + n as u64, machines.life(n).node.as_member())).collect();
         machines.life(0).group.initialize(members).await.unwrap();
@@ -91,7 +92,8 @@ impl Machines {
         let bus = Bus::start(id, Secret::none(), addr, self.network.host(addr)).await.unwrap();
         // As a node does with all that its topology names.
         bus.keep(&(1..=self.lives.len() as u8).map(host).filter(|other| *other != addr).collect());
-        let groups = Groups::durable(bus.clone(), wal, past.members, Duration::ZERO, 7);
+        self.starts += 1;
+        let groups = Groups::durable(bus.clone(), wal, past.members, Duration::ZERO, self.starts);
         let node = Node { id, bus, groups };
         let (group, journal) = node.join(11 + n as u64, LOG).await;
         self.lives[n] = Some(Life { node, group, journal, flusher });
@@ -100,6 +102,12 @@ impl Machines {
 
     /// The fourth machine gets the place of a member that does not lead, and that one's machine is switched off.
     pub async fn replace(&mut self, n: usize) {
+        self.vote_out(n).await;
+        self.kill(n).await;
+    }
+
+    /// The same, but it goes on running.
+    pub async fn vote_out(&mut self, n: usize) {
         self.start_one(3).await.unwrap();
         let leader = self.life(self.leader().await).group.clone();
         leader.add_learner(14, self.life(3).node.as_member()).await.unwrap();
@@ -108,7 +116,13 @@ impl Machines {
         })
         .await;
         leader.change_voters((11..=14).filter(|member| *member != 11 + n as u64).collect()).await.unwrap();
-        self.kill(n).await;
+    }
+
+    /// Lets all that live tell each other how far their disks have come, and keep what they are told.
+    pub async fn witness(&self) {
+        let lives = self.lives.iter().flatten();
+        let all = futures::future::join_all(lives.map(|life| life.node.groups.clone().keep_witnesses()));
+        assert!(tokio::time::timeout(Duration::from_secs(5), all).await.is_err());
     }
 
     /// The process dies.
