@@ -42,7 +42,7 @@ const SEEDS: u64 = 20;
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
 /// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; one whose deposed
 /// leader was never told.
-const ONCE_FAILED: [u64; 8] = [526, 1773, 388, 439, 1270, 10, 592, 76];
+const ONCE_FAILED: [u64; 11] = [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638];
 /// A broken rule is noticed within so many seeds.
 const NOTICED_WITHIN: u64 = 100;
 /// A millisecond that takes so long never ends.

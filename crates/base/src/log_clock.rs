@@ -2,7 +2,8 @@
 //!
 //! It runs by the process's monotonic time, from the latest time that it has seen in the log. No single machine's clock moves
 //! it. The leader moves it forward as far as a majority's clocks agree. Where a majority says that it is ahead, only a log entry
-//! can put it back, together with every deadline: a [`Shift`].
+//! can put it back, together with every deadline: a [`Shift`]. A shift also makes up for time that it has lacked while it was in use,
+//! because the clocks disagreed: a jump would take that time from the keys that were written meanwhile.
 
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
@@ -87,8 +88,17 @@ pub struct LogClock {
     clock: Clock,
     /// Its time less the process's. On a leader it only grows.
     offset: AtomicI64,
-    /// The last setback, and what a majority has said last.
-    known: Mutex<(Setback, Option<Offsets>)>,
+    known: Mutex<Known>,
+}
+
+/// What decides between a jump and a shift.
+#[derive(Clone, Copy, Debug, Default)]
+struct Known {
+    setback: Setback,
+    /// What a majority has said last.
+    agreed: Option<Offsets>,
+    /// Milliseconds by which the clock may have been behind when it was last in use.
+    lag: i64,
 }
 
 impl LogClock {
@@ -128,11 +138,12 @@ impl LogClock {
 
     /// The leader's clock has said so. It does not count before the shifts that it has seen are applied here.
     pub fn follow(&self, leader: LogTime) {
-        let (_no_shift_meanwhile, process) = (self.known.lock(), self.clock.now() + 1);
+        let (mut known, process) = (self.known.lock(), self.clock.now() + 1);
         let own = self.at(process);
         if leader.shifts() != own.shifts() {
             return;
         }
+        known.lag = self.clock.machine() as i64 - leader.millis() as i64;
         // Monotonic clocks differ in rate, the more so while a time server corrects one. What this one has gained must not
         // expire keys here, nor everywhere once it leads.
         match own.0 > leader.0.saturating_add_signed(SLACK) {
@@ -147,6 +158,13 @@ impl LogClock {
         Offsets { least, most: least + age as i64 }
     }
 
+    /// The same of another machine's. If that may be about what this one's says, it is taken to be as near to it as it can: else
+    /// a first answer that is slow would leave the log's clock behind, and the jump with the next would expire keys early.
+    pub fn heard(&self, machine: Millis, age: Millis) -> Offsets {
+        let (Offsets { least, most }, own) = (self.offsets(machine, age), self.own().least);
+        Offsets { least: if own <= most + SLACK { own.clamp(least, most) } else { least }, most }
+    }
+
     /// Of this machine's clock.
     pub fn own(&self) -> Offsets {
         let before = self.clock.now();
@@ -157,22 +175,24 @@ impl LogClock {
     /// A majority's clocks say that it is no earlier than the one, and a majority's that it is no later than the other.
     pub fn agree(&self, agreed: Offsets) {
         let mut known = self.known.lock();
-        known.1 = Some(agreed);
-        // What undoes a setback is left to the shift; the rest is time that has passed.
-        let undone = self.shift_for(known.0, agreed).map_or(0, |shift| shift.by.max(0));
+        known.agreed = Some(agreed);
+        // What a shift will make up for is left to it; the rest is time that has passed.
+        let shifted = self.shift_for(*known).map_or(0, |shift| shift.by.max(0));
         let process = self.clock.now();
-        let earliest = process.saturating_add_signed(agreed.least.saturating_sub(undone));
+        let earliest = process.saturating_add_signed(agreed.least.saturating_sub(shifted));
         self.raise(self.at(process).at(earliest), process);
+        if agreed.most != i64::MAX {
+            known.lag = process as i64 + agreed.most - self.at(process).millis() as i64;
+        }
     }
 
     /// The shift that the leader has to propose.
     pub fn wanted_shift(&self) -> Option<Shift> {
-        let (setback, agreed) = *self.known.lock();
-        self.shift_for(setback, agreed?)
+        self.shift_for(*self.known.lock())
     }
 
-    fn shift_for(&self, setback: Setback, agreed: Offsets) -> Option<Shift> {
-        let time = self.now()?;
+    fn shift_for(&self, Known { setback, agreed, lag }: Known) -> Option<Shift> {
+        let (time, agreed) = self.now().zip(agreed)?;
         let offset = time.millis() as i64 - self.clock.now() as i64;
         let (behind, ahead) = (agreed.least.saturating_sub(offset), offset.saturating_sub(agreed.most));
         let is_undone = setback.by > 0
@@ -180,7 +200,8 @@ impl LogClock {
             && behind > (setback.by as i64 - TOLERANCE).max(TOLERANCE / 2);
         let by = match ahead > TOLERANCE {
             true => -ahead,
-            false if is_undone => behind.min(setback.by as i64),
+            false if is_undone => behind.min(lag.max(setback.by as i64)),
+            false if behind.min(lag) > SLACK => behind.min(lag),
             false => return None,
         };
         Some(Shift { after: time.shifts(), by })
@@ -188,13 +209,16 @@ impl LogClock {
 
     /// The last setback.
     pub fn setback(&self) -> Setback {
-        self.known.lock().0
+        self.known.lock().setback
     }
 
     /// A shift, or a snapshot, has brought the log to this time.
     pub fn restart(&self, time: LogTime, setback: Setback) {
         let mut known = self.known.lock();
-        known.0 = setback;
+        known.setback = setback;
+        if self.now().is_some_and(|before| before.shifts() < time.shifts()) {
+            known.lag = 0;
+        }
         self.reach(time);
     }
 
@@ -234,6 +258,30 @@ mod tests {
         assert_eq!((clock.now(), clock.wanted_shift()), (Some(LogTime(NOW + 101)), None));
         clock.agree(between(-HOUR, 0));
         assert_eq!((clock.now(), clock.wanted_shift()), (Some(LogTime(NOW + 101)), None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_answer_of_a_clock_that_agrees_leaves_it_no_jump_to_make() {
+        let clock = clock();
+        assert_eq!(clock.heard(NOW - 80, 100), between(0, 20));
+        assert_eq!(clock.heard(NOW - 120, 100), between(-20, -20), "a little behind");
+        assert_eq!(clock.heard(NOW - HOUR as u64, 100), between(-HOUR, 100 - HOUR), "either may be wrong");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_that_it_lacked_while_in_use_is_made_up_for_by_a_shift() {
+        let (leader, follower) = (clock(), clock());
+        leader.reach(LogTime(NOW - 60_000 + 1));
+        leader.agree(between(-HOUR, 0));
+        follower.follow(LogTime(NOW - 60_000 + 1));
+        for clock in [leader, follower] {
+            clock.agree(between(0, 0));
+            let (time, shift) = clock.now().zip(clock.wanted_shift()).unwrap();
+            assert!(time.millis().abs_diff(NOW - 60_000) <= 1 && shift.by.abs_diff(60_000) <= 1, "{shift:?}");
+            clock.restart(time.shifted(shift).unwrap(), Setback::default());
+            clock.agree(between(HOUR, HOUR));
+            assert_eq!((clock.now().unwrap().millis(), clock.wanted_shift()), (NOW + HOUR as u64, None));
+        }
     }
 
     #[tokio::test(start_paused = true)]

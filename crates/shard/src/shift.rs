@@ -1,4 +1,4 @@
-//! Putting a shard's time right when a majority's clocks say that it is ahead ([`Shift`]).
+//! Putting a shard's time right when a majority's clocks say that it is wrong, and a jump will not do ([`Shift`]).
 //!
 //! The decision is the leader's (or the single node's). The shift is a write like any other, so every replica moves the same
 //! deadlines at the same place in the log.
