@@ -20,6 +20,7 @@ mod messagepack;
 mod numbers;
 mod packing;
 mod pattern;
+pub mod script;
 pub mod sources;
 
 /// The stack of a thread that runs scripts: values within values are read and written by functions that call themselves, up to

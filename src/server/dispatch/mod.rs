@@ -4,6 +4,8 @@
 //! transaction, the session's own commands; then, for data, its slots, the route, and who executes it. What cannot
 //! be finished at once comes back as a [`Step`] for the connection to wait on. It doesn't know sockets.
 
+mod attending;
+mod counting;
 mod databases;
 pub mod moving;
 pub(crate) mod piece;
@@ -12,15 +14,12 @@ mod subscribing;
 pub(crate) mod transaction;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::Guard;
 use slotcast_base::id::GroupId;
-use slotcast_base::metrics::calls::{Calls, Figures, SAMPLED};
-use slotcast_base::metrics::latency::Event;
-use slotcast_base::metrics::slow::{Slow, shortened};
+use slotcast_base::metrics::calls::Figures;
 use slotcast_base::time::Millis;
 use slotcast_base::version::NEWEST;
 use slotcast_command::access::permit;
@@ -33,7 +32,7 @@ use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::{Lookups, Needs};
 use slotcast_session::entry::Entry;
 use slotcast_session::rights::NO_AUTH;
-use slotcast_session::state::migration::{Migration, secret_positions};
+use slotcast_session::state::migration::Migration;
 use slotcast_session::state::reading::Reading;
 use slotcast_session::state::transaction::{Queued, Watched};
 use slotcast_session::table::entry_of;
@@ -554,110 +553,5 @@ impl<'a> Dispatch<'a> {
         self.server.context.metrics.note_error(&text);
         self.reply().error(&text);
         Step::Done
-    }
-}
-
-/// What is held back besides writes, as in Redis, where copies hear of it too.
-const HEARD_BY_COPIES: [&str; 3] = ["pfcount", "publish", "spublish"];
-
-/// Whether a request may change something.
-fn changes(entry: &Entry) -> bool {
-    let Command { flags, .. } = entry.command;
-    let may_write = flags.has(Flags::WRITE) || entry.command.runs_scripts() && !flags.has(Flags::READONLY);
-    may_write || HEARD_BY_COPIES.contains(&entry.name)
-}
-
-/// What comes before a request executes, while somebody has asked for it: it is held back (CLIENT PAUSE), or shown to others
-/// (MONITOR).
-impl Dispatch<'_> {
-    /// Shows a request to whoever looks on; false: it is held back.
-    #[cold]
-    fn lets_pass(&self, entry: &Entry, args: Args<'_>) -> bool {
-        let changes = match entry.name {
-            "exec" => self.session.transaction.requests().any(|args| entry_of(args).is_ok_and(changes)),
-            _ => changes(entry),
-        };
-        // Who has paused the others must be able to end it.
-        let waits =
-            !entry.name.starts_with("client|") && self.server.context.clients.pause.holds(changes, self.now);
-        if !waits {
-            self.show(entry, args);
-        }
-        !waits
-    }
-
-    /// Shows a request to those who look on. What may hold a password is not shown, and neither are administrators' commands,
-    /// as in Redis.
-    fn show(&self, entry: &Entry, args: Args<'_>) {
-        let hidden = Flags::ADMIN.or(Flags::SKIP_MONITOR).or(Flags::NO_AUTH);
-        if entry.command.flags.0 & hidden.0 != 0 || !self.session.login.is_authenticated() {
-            return;
-        }
-        let micros = self.server.context.clock.machine_micros();
-        let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
-        let mut line =
-            format!("+{seconds}.{rest:06} [{} {}]", self.session.database, self.session.client.addr);
-        let secrets = if entry.name == "migrate" { secret_positions(args) } else { Vec::new() };
-        for (at, arg) in args.iter().enumerate() {
-            let arg = if secrets.binary_search(&at).is_ok() { b"(redacted)" } else { arg };
-            let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
-        }
-        line.push_str("\r\n");
-        let limit = self.server.context.config.live().client_output_buffer_limit.pubsub.hard;
-        self.server.monitors.show(line.as_bytes(), limit);
-    }
-}
-
-/// Counting and timing requests as they execute: INFO's commandstats, errorstats and latencystats, SLOWLOG and LATENCY.
-impl Dispatch<'_> {
-    /// A request begins: counts it, and looks at the clock if it is to be timed.
-    #[inline]
-    fn begin(&self, entry: &Entry) -> Option<Instant> {
-        let before = Calls::of(self.calls, entry.number).call();
-        (entry.may_be_slow || before.is_multiple_of(SAMPLED) || self.times_all).then(Instant::now)
-    }
-
-    /// It is over, and was timed or answered with an error: at `mark`, after `noted` errors were counted.
-    #[cold]
-    fn end(&mut self, entry: &Entry, args: Args<'_>, begun: Option<Instant>, (mark, noted): (usize, u64)) {
-        let figures = Calls::of(self.calls, entry.number);
-        if let Some(took) = begun.map(|begun| begun.elapsed()) {
-            figures.took(took, !entry.may_be_slow && !self.times_all);
-            if took >= self.notes_from && !self.notes_from.is_zero() {
-                let event = if entry.may_be_slow { Event::Command } else { Event::FastCommand };
-                self.server.context.metrics.latencies.note(
-                    event,
-                    took,
-                    self.notes_from,
-                    self.server.context.clock.machine() / 1000,
-                );
-            }
-            // The session's own may hold passwords.
-            if took >= self.slower_than && entry.session.is_none() {
-                self.note_slow(args, took);
-            }
-        }
-        let reply = self.out.get(mark..).unwrap_or_default();
-        if let Some(error) = reply.strip_prefix(b"-") {
-            figures.fail();
-            if self.errors_noted == noted {
-                // A data command's own: those of the dispatcher are counted where they arise.
-                let line = error.split(|byte| *byte == b'\r').next().unwrap_or_default();
-                self.server.context.metrics.note_error(&String::from_utf8_lossy(line));
-            }
-        }
-    }
-
-    fn note_slow(&self, args: Args<'_>, took: Duration) {
-        let (context, client) = (&self.server.context, &self.session.client);
-        let slow = Slow {
-            id: 0,
-            at: context.clock.machine() / 1000,
-            took,
-            args: shortened(args.iter()),
-            address: client.addr.to_string(),
-            name: client.profile.lock().name.clone(),
-        };
-        context.metrics.slow.note(slow, context.config.live().slowlog_max_len);
     }
 }
