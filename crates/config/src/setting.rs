@@ -118,6 +118,8 @@ pub struct Live {
     pub save: Vec<SavePoint>,
     /// Zero: nothing is noted.
     pub latency_monitor_threshold: Duration,
+    /// How long a script runs before others are answered with BUSY. Zero: they never are.
+    pub busy_reply_threshold: Duration,
     /// How long a node that is told to stop waits for copies that lag.
     pub shutdown_timeout: Duration,
     /// What was given for directives that mean nothing here (see `config::unused`).

@@ -199,6 +199,11 @@ pub static DIRECTIVES: &[Directive] = &[
     live("latency-monitor-threshold", "0", Field::Millis(|s| &mut s.latency_monitor_threshold, 0, MINUTE_MS),
         "Milliseconds from which on LATENCY notes what took so long. 0: nothing is noted."),
 
+    live("busy-reply-threshold", "5000", Field::Millis(|s| &mut s.busy_reply_threshold, 0, i64::MAX as u64),
+        "Milliseconds that a script may run before the requests that wait for it are answered with BUSY. 0: they never are."),
+    live("lua-time-limit", "5000", Field::Millis(|s| &mut s.busy_reply_threshold, 0, i64::MAX as u64),
+        "The older name of busy-reply-threshold."),
+
     // Cluster
     startup("cluster-enabled", "no", Field::YesNo(|s| &mut s.cluster_enabled),
         "yes: this node is one of a cluster. no: it serves all slots alone."),

@@ -39,7 +39,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("set-max-listpack-value", "64"), ("zset-max-listpack-entries", "128"), ("zset-max-listpack-value", "64"),
     ("zset-max-ziplist-entries", "128"), ("zset-max-ziplist-value", "64"), ("hll-sparse-max-bytes", "3000"),
     ("stream-node-max-bytes", "4096"), ("stream-node-max-entries", "100"),
-    ("lua-time-limit", "5000"), ("busy-reply-threshold", "5000"), ("propagation-error-behavior", "ignore"), ("ignore-warnings", ""),
+    ("propagation-error-behavior", "ignore"), ("ignore-warnings", ""),
     ("latency-tracking", "yes"), ("latency-tracking-info-percentiles", "50 99 99.9"), ("shutdown-on-sigint", "default"),
     ("shutdown-on-sigterm", "default"),
     ("tls-session-caching", "yes"), ("tls-session-cache-size", "20480"), ("tls-session-cache-timeout", "300"),
