@@ -1,11 +1,8 @@
 //! What comes before a request executes, while somebody has asked for it: it is held back (CLIENT PAUSE), or shown to others
 //! (MONITOR).
 
-use std::fmt::Write as _;
-
 use slotcast_command::spec::{Command, Flags};
 use slotcast_session::entry::Entry;
-use slotcast_session::state::migration::secret_positions;
 use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
 
@@ -38,24 +35,10 @@ impl Dispatch<'_> {
         !waits
     }
 
-    /// Shows a request to those who look on. What may hold a password is not shown, and neither are administrators' commands,
-    /// as in Redis.
+    /// Shows a request to the monitors, unless its sender has yet to authenticate.
     fn show(&self, entry: &Entry, args: Args<'_>) {
-        let hidden = Flags::ADMIN.or(Flags::SKIP_MONITOR).or(Flags::NO_AUTH);
-        if entry.command.flags.0 & hidden.0 != 0 || !self.session.login.is_authenticated() {
-            return;
+        if self.session.login.is_authenticated() {
+            self.server.show_call(self.session.database, &self.session.client.addr, entry, args);
         }
-        let micros = self.server.context.clock.machine_micros();
-        let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
-        let mut line =
-            format!("+{seconds}.{rest:06} [{} {}]", self.session.database, self.session.client.addr);
-        let secrets = if entry.name == "migrate" { secret_positions(args) } else { Vec::new() };
-        for (at, arg) in args.iter().enumerate() {
-            let arg = if secrets.binary_search(&at).is_ok() { b"(redacted)" } else { arg };
-            let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
-        }
-        line.push_str("\r\n");
-        let limit = self.server.context.config.live().client_output_buffer_limit.pubsub.hard;
-        self.server.monitors.show(line.as_bytes(), limit);
     }
 }

@@ -1,10 +1,16 @@
 //! MONITOR: the connections that are shown every request as it begins. Costs a look at one flag a turn while there are none.
 
+use std::fmt::{Display, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
+use slotcast_command::spec::Flags;
+use slotcast_session::entry::Entry;
+use slotcast_session::state::migration::secret_positions;
+use slotcast_wire::args::Args;
 
+use crate::server::Server;
 use crate::server::push::outbox::Outbox;
 
 /// See the module's documentation.
@@ -34,7 +40,7 @@ impl Monitors {
     }
 
     /// Shows a line to all. One that doesn't read is closed, like a subscriber with more than `limit` bytes waiting.
-    pub fn show(&self, line: &[u8], limit: u64) {
+    fn show(&self, line: &[u8], limit: u64) {
         for outbox in &*self.outboxes.lock() {
             // Closing it is all there is to do.
             let _ = outbox.deliver_line(line, limit);
@@ -46,5 +52,28 @@ impl Monitors {
         outboxes.retain(|outbox| outbox.client().id != id);
         outboxes.extend(outbox);
         self.some.store(!outboxes.is_empty(), Relaxed);
+    }
+}
+
+impl Server {
+    /// Shows the monitors, if there are any, a command that `who` calls: a client's address, or `lua`. Commands that may hold a
+    /// password are not shown, and neither are administrators' commands, as in Redis.
+    pub fn show_call(&self, database: u32, who: &dyn Display, entry: &Entry, args: Args<'_>) {
+        // Not SKIP_MONITOR: Redis's scripts have that flag because they show themselves, ahead of their calls.
+        let hidden = Flags::ADMIN.or(Flags::NO_AUTH);
+        if !self.monitors.look_on() || entry.command.flags.0 & hidden.0 != 0 {
+            return;
+        }
+        let micros = self.context.clock.machine_micros();
+        let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
+        let mut line = format!("+{seconds}.{rest:06} [{database} {who}]");
+        let secrets = if entry.name == "migrate" { secret_positions(args) } else { Vec::new() };
+        for (at, arg) in args.iter().enumerate() {
+            let arg = if secrets.binary_search(&at).is_ok() { b"(redacted)" } else { arg };
+            let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
+        }
+        line.push_str("\r\n");
+        let limit = self.context.config.live().client_output_buffer_limit.pubsub.hard;
+        self.monitors.show(line.as_bytes(), limit);
     }
 }
