@@ -90,6 +90,9 @@ pub struct Session {
     pub client: Arc<Client>,
 }
 
+// Scripts take their session to other threads.
+const _: fn(Session) -> Box<dyn Send> = |session| Box::new(session);
+
 /// Which replies are sent (CLIENT REPLY).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replies {
@@ -117,9 +120,22 @@ impl Replies {
 impl Session {
     /// The state a connection begins with.
     pub fn new(client: Arc<Client>, port: PortKind, users: &Users) -> Self {
+        Self::logged_in(client, port, Login::begin(users))
+    }
+
+    /// The session in which a script of this one calls commands: the same user, client, port and database, and otherwise as a
+    /// connection begins. Takes no lock. Set its `proto` and `database` directly: the methods would show them in CLIENT LIST.
+    pub fn of_script(&self) -> Self {
+        Self {
+            database: self.database,
+            ..Self::logged_in(self.client.clone(), self.port, self.login.clone())
+        }
+    }
+
+    fn logged_in(client: Arc<Client>, port: PortKind, login: Login) -> Self {
         Self {
             proto: Proto::Resp2,
-            login: Login::begin(users),
+            login,
             port,
             database: 0,
             readonly: false,

@@ -160,6 +160,11 @@ impl Session {
         self.admit_in(context, "multi", entry, args)
     }
 
+    /// Asks for a command that a script calls.
+    pub fn admit_in_script(&self, context: &Context, entry: &Entry, args: Args<'_>) -> Result<(), Denied> {
+        self.admit_in(context, "lua", entry, args)
+    }
+
     /// The same without a note.
     pub fn admits(&self, entry: &Entry, args: Args<'_>) -> Result<(), Denied> {
         if self.login.is_unlimited() {

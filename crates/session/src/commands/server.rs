@@ -41,10 +41,10 @@ pub const ROWS: &[Row] = &[
         .docs("server", "2.8.12", "O(1)", "Returns the node's role, master, and the nodes that hold copies of what it leads."),
     Row::new("lolwut", -1, lolwut).flags(Flags::READONLY.or(Flags::FAST))
         .docs("server", "5.0.0", "", "Returns slotcast's version."),
-    Row::new("wait", 3, wait).flags(Flags::NOSCRIPT).categories(&["@connection"])
+    Row::new("wait", 3, wait).categories(&["@connection"])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs("generic", "3.0.0", "O(1)", "Waits until as many replicas hold the connection's writes; returns how many do."),
-    Row::new("waitaof", 4, waitaof).flags(Flags::NOSCRIPT).categories(&["@connection"])
+    Row::new("waitaof", 4, waitaof).categories(&["@connection"])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs("generic", "7.2.0", "O(1)", "Waits until the connection's writes are on this node's disk and on as many replicas' disks; returns on how many they are."),
     Row::container("memory", MEMORY)

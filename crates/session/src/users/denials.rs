@@ -24,7 +24,7 @@ pub struct Denial {
     pub count: u64,
     /// `command`, `key`, `channel` or `auth`.
     pub reason: &'static str,
-    /// `toplevel` or `multi`.
+    /// `toplevel`, `multi` or `lua`.
     pub context: &'static str,
     /// The command's name, the key, the channel.
     pub object: Vec<u8>,

@@ -5,10 +5,13 @@ use std::sync::Arc;
 use crate::users::user::{User, hash};
 use crate::users::{DEFAULT, Known, Users};
 
-/// See the module's documentation.
+/// The user that a connection acts as. A clone shares the name and the rights.
+#[derive(Clone)]
 pub struct Login {
-    name: Vec<u8>,
-    known: Known,
+    name: Arc<[u8]>,
+    /// [`Known::since`].
+    since: u64,
+    user: Arc<User>,
     /// It has given a password, or none was needed when it connected.
     authenticated: bool,
     /// Of the table it was looked up in.
@@ -18,6 +21,7 @@ pub struct Login {
 }
 
 /// How somebody came in while the node's users [were behind](crate::users::Table::is_behind) the cluster's.
+#[derive(Clone)]
 enum Early {
     WithoutPassword,
     /// Its hash.
@@ -48,7 +52,15 @@ impl Login {
 
     fn new(name: &[u8], known: Known, authenticated: bool, version: u64) -> Self {
         let unlimited = authenticated && known.user.is_unlimited();
-        Self { name: name.to_vec(), known, authenticated, version, unlimited, early: None }
+        Self {
+            name: name.into(),
+            since: known.since,
+            user: known.user,
+            authenticated,
+            version,
+            unlimited,
+            early: None,
+        }
     }
 
     /// Whether the table of users has changed since it was looked into.
@@ -61,9 +73,9 @@ impl Login {
     /// caught up, and not before: the tables in between are old ones, which may refuse a password that is right.
     pub fn renew(&mut self, users: &Users) -> Result<(), Gone> {
         let (version, table) = (users.version(), users.table());
-        let name = std::mem::take(&mut self.name);
+        let name = self.name.clone();
         let mut known =
-            table.users.get(&name).filter(|known| known.since == self.known.since || name == DEFAULT);
+            table.users.get(&*name).filter(|known| known.since == self.since || *name == *DEFAULT);
         let (mut authenticated, mut early) = (self.authenticated, self.early.take());
         if table.is_behind && !authenticated {
             // The next lines may let it in.
@@ -77,7 +89,7 @@ impl Login {
             None => {}
         }
         let authenticated =
-            known.is_some_and(|known| authenticated || (name == DEFAULT && is_free(&known.user)));
+            known.is_some_and(|known| authenticated || (*name == *DEFAULT && is_free(&known.user)));
         *self =
             Self { early, ..Self::new(&name, known.cloned().unwrap_or_default(), authenticated, version) };
         known.map(drop).ok_or(Gone)
@@ -101,7 +113,7 @@ impl Login {
 
     /// What it may do.
     pub fn user(&self) -> &Arc<User> {
-        &self.known.user
+        &self.user
     }
 }
 

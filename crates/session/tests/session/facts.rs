@@ -15,6 +15,8 @@ const ON_PURPOSE: &[(&str, &str, &str)] = &[
     // Since 7.2 they take WITHSCORE.
     ("zrank", "arity", "-3"),
     ("zrevrank", "arity", "-3"),
+    // Since 7.2 a script may call it.
+    ("wait", "flags", "-"),
 ];
 
 /// What Redis doesn't have.
