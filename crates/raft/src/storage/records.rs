@@ -15,7 +15,7 @@ use crate::wal::disk::DiskFile;
 /// Bytes of a record, at most: an entry with its place in the log. Chunks and memberships are smaller.
 const MAX_RECORD: usize = MAX_PROPOSAL + 32;
 /// Length and checksum.
-const RECORD_HEAD: usize = 8;
+pub const RECORD_HEAD: usize = 8;
 
 /// Why there is no record.
 pub enum Unreadable {

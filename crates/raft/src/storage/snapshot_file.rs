@@ -495,6 +495,7 @@ mod tests {
     use crate::machine::gathering;
     use crate::proposal::Proposal;
     use crate::runtime::types::{LogId, TypeConfig};
+    use crate::storage::records::RECORD_HEAD;
     use crate::wal::disk::Directory;
 
     /// A directory of the test's own, gone with it.
