@@ -113,6 +113,17 @@ impl Default for Keyspace {
     }
 }
 
+/// Bytes of keys that the last owner of a keyspace frees itself. That may be the Raft thread.
+const FREED_IN_PLACE: i64 = 1 << 20;
+
+impl Drop for Keyspace {
+    fn drop(&mut self) {
+        if self.usage().bytes > FREED_IN_PLACE {
+            discard(std::mem::take(&mut self.slots));
+        }
+    }
+}
+
 impl Keyspace {
     /// An empty keyspace. Its hash seed is drawn at random, against crafted collisions; nothing that replicas must
     /// agree on depends on it.
