@@ -14,8 +14,9 @@ use slotcast_base::time::Clock;
 use slotcast_cluster::shards::{Factory, OpenShards};
 use slotcast_keyspace::Keyspace;
 use slotcast_raft::group::Group;
+use slotcast_raft::workers::Workers;
 use slotcast_shard::Shard;
-use slotcast_shard::apply::machine::ShardMachine;
+use slotcast_shard::apply::replica::Replica;
 use slotcast_shard::log::proposer::Proposer;
 use slotcast_shard::observer::Observer;
 use slotcast_topology::view::View;
@@ -35,6 +36,8 @@ pub struct Hosted {
     observers: Observers,
     /// Where their time comes from.
     pub clock: Clock,
+    /// Who applies their entries, and cuts and moves them. By default the caller, as a simulation needs it.
+    pub workers: Workers,
     /// The next shard's seed.
     seed: Arc<AtomicU64>,
     /// The shards made last. Their groups' machines hold them, from before they run until they have ended.
@@ -52,7 +55,7 @@ impl Hosted {
     pub fn new(observers: Observers, clock: Clock, seed: u64) -> Self {
         let (seed, made) = (Arc::new(AtomicU64::new(seed)), Arc::default());
         let (shards, keyspaces, groups) = Default::default();
-        Self { observers, clock, seed, made, shards, keyspaces, groups }
+        Self { observers, clock, workers: Workers::default(), seed, made, shards, keyspaces, groups }
     }
 
     /// The shard made last for a group, whether it runs already or not.
@@ -73,7 +76,7 @@ impl Hosted {
     /// Makes the machines the cluster asks for.
     pub fn factory(&self) -> Factory {
         let this = self.clone();
-        Arc::new(move |group| Box::new(ShardMachine::new(this.make(group))))
+        Arc::new(move |group| Box::new(Replica::new(this.make(group), this.workers.clone())))
     }
 
     /// Follows the groups that run here, for ever. `view`: the cluster as this node sees it.

@@ -9,7 +9,7 @@
 //!
 //! Steps for the taker go to the node that leads it, over the bus, one after the other; they may get lost or come twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use slotcast_cluster::Cluster;
 use slotcast_config::Config;
 use slotcast_config::setting::EvictionPolicy;
 use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_raft::workers::Workers;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::log::mailbox::ReturnAddress;
@@ -63,6 +64,9 @@ const HURRY: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(100);
 /// A migration that has got nowhere for so long is given up.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Why a worker has not answered.
+const STOPPING: &str = "this node is stopping";
 
 /// Carries migrations out whose giver this node leads, and takes what others bring; for ever.
 pub async fn migrate(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
@@ -108,22 +112,15 @@ struct Giver<'a> {
     since: Option<(u64, Instant)>,
 }
 
-/// Looks at what is noted of slots that leave, when no entry is being applied: that may take long, on another thread.
-async fn departing<R>(shard: &Shard, mut look: impl FnMut(&mut Option<Departure>) -> R) -> R {
-    loop {
-        if let Some(mut departure) = shard.departure.try_lock() {
-            return look(&mut departure);
-        }
-        sleep(Duration::from_millis(1)).await;
-    }
-}
-
-/// The same, where there must be something.
-async fn noted<R>(
-    shard: &Shard,
-    mut look: impl FnMut(&mut Departure) -> Result<R, &'static str>,
+/// Has a worker look at what is noted of slots that leave, between two entries.
+async fn noted<R: Send + 'static>(
+    workers: &Workers,
+    shard: &Arc<Shard>,
+    look: impl FnOnce(&mut Departure, &Shard) -> Result<R, &'static str> + Send + 'static,
 ) -> Result<R, &'static str> {
-    departing(shard, |departure| departure.as_mut().map_or(Err("nobody has noted changes"), &mut look)).await
+    let shard = shard.clone();
+    let look = move || look(shard.departure.lock().as_mut().ok_or("nobody has noted changes")?, &shard);
+    workers.call(look).await.ok_or(STOPPING)?
 }
 
 /// The last transfer whose slots have gone over, if the topology does not say so yet.
@@ -188,10 +185,10 @@ impl Giver<'_> {
         let (mut departure, _puller) = Departure::new(id);
         let topology = self.cluster.topology().borrow().clone();
         departure.lends_functions = !topology.slots.ranges().iter().any(|range| range.shard == migration.to);
-        let mut departure = Some(departure);
-        departing(giver, |place| *place = departure.take()).await;
+        let (workers, shard) = (&self.hosted.workers, giver.clone());
+        workers.call(move || *shard.departure.lock() = Some(departure)).await.ok_or(STOPPING)?;
         let (number, mut rest) = self.copy(giver, migration.to, id, slots).await?;
-        let frozen = noted(giver, |departure| Ok(departure.slots().clone())).await?;
+        let frozen = noted(workers, giver, |departure, _| Ok(departure.slots().clone())).await?;
         if giver.due_shift().is_some() {
             return Err("its time is about to be put right".into());
         }
@@ -200,7 +197,7 @@ impl Giver<'_> {
         if giver.ownership.giving() != Some(id) {
             return Err("it does not freeze them".into());
         }
-        rest.extend_from_slice(&noted(giver, Departure::pull).await?);
+        rest.extend_from_slice(&noted(workers, giver, |departure, _| departure.pull()).await?);
         // Requests wait meanwhile. If something long has come just before the freeze, another attempt is better.
         let standing = match rest.len() <= STEP_BYTES {
             true => {
@@ -231,20 +228,21 @@ impl Giver<'_> {
         id: TransferId,
         slots: Slots,
     ) -> Result<(u32, Vec<u8>), String> {
-        let mut slots = slots.iter().peekable();
+        let mut slots: VecDeque<u16> = slots.iter().collect();
         let (mut number, mut bytes, mut rounds, at_once) = (0, 0, 0, self.at_once);
         loop {
-            let pieces = noted(giver, |departure| {
+            let copied = noted(&self.hosted.workers, giver, move |departure, giver| {
                 while departure.waiting() < STEP_BYTES
                     && bytes < at_once
-                    && let Some(slot) = slots.next()
+                    && let Some(slot) = slots.pop_front()
                 {
                     bytes += departure.copy(&giver.keyspace, slot);
                 }
-                departure.pull()
+                Ok((departure.pull()?, slots, bytes))
             });
-            let pieces = pieces.await?;
-            let is_all = slots.peek().is_none() || bytes >= at_once;
+            let pieces;
+            (pieces, slots, bytes) = copied.await?;
+            let is_all = slots.is_empty() || bytes >= at_once;
             if is_all && pieces.len() <= REST_BYTES && number > 0 {
                 return Ok((number, pieces));
             }

@@ -1,8 +1,8 @@
 //! One node: what the process is made of, started in order and stopped in order.
 //!
 //! Threads: one per `io-threads`, each with a current-thread runtime that owns the connections given to it; the
-//! calling thread accepts and keeps the house; in a cluster one more runs the Raft groups and the bus, so that a
-//! slow command of a client cannot hold up a heartbeat.
+//! calling thread accepts and keeps the house; in a cluster one more runs the Raft groups and the bus, and leaves
+//! all keys to its workers, so that no command can hold up a heartbeat.
 
 mod descriptors;
 mod dump;

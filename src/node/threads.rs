@@ -1,4 +1,4 @@
-//! The threads: those that own connections, and the one that runs the node's part of the cluster.
+//! The threads: those that own connections, the one that runs the node's part of the cluster, and its workers.
 
 use std::io;
 use std::path::Path;
@@ -21,12 +21,13 @@ use slotcast_net::bus::tls::Tls;
 use slotcast_net::bus::transport::{Tcp, Transport};
 use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::wal::flush::Condition;
+use slotcast_raft::workers::Workers;
 use slotcast_session::shared::proposed::{PROPOSALS, Proposed, Takeover};
 use slotcast_shard::log::mailbox::deliver_here;
 use slotcast_topology::Shape;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::view::View;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::mpsc::{self, Receiver, Sender, channel};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
@@ -129,9 +130,11 @@ impl ClusterThread {
         let (takeovers, partings) = mpsc::channel(1);
         let (started, running) = oneshot::channel();
         let (catching_up, caught_up) = watch::channel(None);
-        let runtime = Builder::new_current_thread().thread_stack_size(STACK).enable_all().build();
+        let runtime =
+            Builder::new_current_thread().thread_name("worker").thread_stack_size(STACK).enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
-        let (config, hosted) = (config.clone(), hosted.clone());
+        let (config, mut hosted) = (config.clone(), hosted.clone());
+        hosted.workers = workers(runtime.handle().clone());
         let wanted = Wanted { started, catching_up, wishes, proposals, partings, stopping };
         let transport = transport(&config, certificates);
         let body = move || runtime.block_on(live(config, hosted, carrier, transport, wanted));
@@ -162,6 +165,12 @@ impl ClusterThread {
             let _ = stopped.await;
         }
     }
+}
+
+/// The threads that apply, cut and move shards: the cluster runtime's pool for blocking work. It starts a thread whenever all are
+/// busy, so one shard's long entry holds up no other. Whatever takes its place needs stacks of [`STACK`] bytes, for scripts.
+fn workers(runtime: Handle) -> Workers {
+    Workers::new(move |work| drop(runtime.spawn_blocking(work)))
 }
 
 /// What the thread gives out; see [`ClusterThread`].

@@ -210,6 +210,23 @@ fn a_slow_read_behind_a_write_causes_no_election() {
 }
 
 #[test]
+fn a_write_that_waits_for_a_slow_reader_of_its_slot_causes_no_election() {
+    let cluster = Cluster::start("large-reader", &["--io-threads", "2"]);
+    let (port, before) = (leader(&cluster, "{tag}"), elections(&cluster));
+    let (mut reader, mut writer) = (Connection::open(port), Connection::open(port));
+    assert_eq!([reader.ask("SADD {tag}set a b"), writer.ask("PING")], [":2", "+PONG"]);
+    reader.send("SRANDMEMBER {tag}set -20000000\r\n");
+    thread::scope(|scope| {
+        let read = scope.spawn(|| reader.line());
+        while !read.is_finished() {
+            writer.ask("INCR {tag}count");
+        }
+    });
+    assert_eq!(cluster.ask(&["SET", "{tag}a", "2"]), "+OK");
+    assert_eq!(elections(&cluster), before, "an election");
+}
+
+#[test]
 fn nothing_is_pushed_into_a_backup() {
     let cluster = Cluster::start("large-backup", &[]);
     // More than sockets hold, so that the message comes while the file is being sent.

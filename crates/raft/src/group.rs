@@ -108,20 +108,48 @@ impl Group {
         self.0.outside.clock.as_deref()
     }
 
-    /// Whether a member's disk has the log up to an index that is committed: waits for that disk, up to [`FLUSH_TIMEOUT`].
+    /// How many followers have the log up to an index, as far as this member knows while it leads.
+    pub fn holders(&self, index: u64) -> usize {
+        self.holding(&self.0.raft.metrics().borrow_watched(), index).count()
+    }
+
+    /// Waits until they are so many; false: this member has stopped.
+    pub async fn until_held(&self, index: u64, followers: usize) -> bool {
+        self.until_replicated(|metrics| self.holding(metrics, index).count() >= followers).await
+    }
+
+    fn holding(&self, metrics: &RaftMetrics<TypeConfig>, index: u64) -> impl Iterator<Item = MemberId> {
+        let all = metrics.replication.iter().flatten();
+        let holding = all.filter(move |(_, matched)| matched.is_some_and(|matched| matched.index >= index));
+        holding.map(|(id, _)| *id).filter(|id| *id != self.member())
+    }
+
+    /// By openraft's own figures, which change with each answer of a follower: [`Group::state`] is published by a timer.
+    async fn until_replicated(&self, is_enough: impl Fn(&RaftMetrics<TypeConfig>) -> bool) -> bool {
+        let mut metrics = self.0.raft.metrics();
+        while !is_enough(&metrics.borrow_watched()) {
+            self.0.outside.is_awaited.store(true, Ordering::Relaxed);
+            if metrics.changed().await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether a member's disk has the log up to an index that is committed. Waits until the member has the entry, and then for
+    /// its disk, up to [`FLUSH_TIMEOUT`].
     pub async fn is_on_disk(&self, member: MemberId, index: u64) -> bool {
         if member == self.member() {
             return self.0.log.is_on_disk(index).await;
         }
-        let state = self.state();
-        let (peer, matched) = {
-            let state = state.borrow();
-            let node = state.voters.get(&member).or(state.learners.get(&member)).cloned();
-            (node, state.followers.get(&member).and_then(|follower| follower.matched))
-        };
-        let Some(peer) = peer.filter(|_| matched.is_some_and(|matched| matched >= index)) else {
+        if !self.until_replicated(|metrics| self.holding(metrics, index).any(|id| id == member)).await {
             return false;
+        }
+        let peer = {
+            let state = self.0.state.borrow();
+            state.voters.get(&member).or(state.learners.get(&member)).cloned()
         };
+        let Some(peer) = peer else { return false };
         let peer = Peer { node: Some(peer.node), addr: peer.addr };
         let client = Client { outside: self.0.outside.clone(), target: member, peer, lane: Lane::Bulk };
         let answer = client.call(Lane::Control, &Message::Flush(index), FLUSH_TIMEOUT).await;
@@ -155,7 +183,13 @@ impl Group {
             }
         };
         match timeout(limit, confirmed).await {
-            Ok(Ok(())) => Ok(()),
+            // openraft has only waited until the entries were handed over.
+            Ok(Ok(())) => {
+                match self.0.applier.call(|applier| applier.progress().outdated().is_none()).await {
+                    Some(true) => Ok(()),
+                    _ => Err(GroupError::Stopped("its machine applies nothing more".into())),
+                }
+            }
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(leader)))) => {
                 Err(not_leader(leader))
             }

@@ -35,6 +35,7 @@ use crate::rpc::network::{Factory, SNAPSHOTS_AT_ONCE};
 use crate::runtime;
 use crate::runtime::types::Entry;
 use crate::state::{GroupError, GroupOptions, GroupState, Timing};
+use crate::storage::applier::{Applier, Progress};
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_file::{self, SnapshotDir};
@@ -154,34 +155,21 @@ impl Groups {
             .validate()
             .map_err(|error| refused(format!("these timings do not go together: {error}")))?;
         let _starting = self.durable.as_ref().map(|durable| durable.starting.try_read());
-        let reached = Arc::new(AtomicU64::new(0));
+        let progress = Arc::<Progress>::default();
         let kept = Arc::new(Kept::new(SnapshotDir::of(&options), self.wal(), self.sending.clone()));
-        let outside = Arc::new(Outside {
-            bus: self.bus.clone(),
-            group: options.group,
-            member: options.member,
-            floor: AtomicU64::new(0),
-            cuts: Mutex::default(),
-            kept: kept.clone(),
-            transfers: AtomicU64::new(0),
-            lease: Lease::new(Instant::now()),
-            promises: options.timing.election_max,
-            clock: machine.clock(),
-            eligibility: Eligibility::default(),
-            answered: Mutex::default(),
-            reached: reached.clone(),
-            echoes: Mutex::default(),
-        });
-        let (network, stager, outdated) = (Factory(outside.clone()), machine.stager(), Arc::default());
+        let outside = Arc::new(self.outside(&options, &*machine, kept.clone(), progress.clone()));
+        let (network, inbox) =
+            (Factory(outside.clone()), Inbox::new(machine.stager(), machine.workers(), kept.clone()));
         if let Some(later) = self.later_member(&options) {
             let why =
                 format!("member {later} of {} was here since: this topology is an old one", options.group);
             return Err(refused(why));
         }
-        let (there, told, stopping) = (kept.clone(), reached, Arc::clone(&outdated));
-        let opening = move || Adapter::open(machine, there, told, stopping).map_err(RestoreError::from);
-        let (adapter, log) = self.restored(&options, &outside.eligibility, opening).await?;
-        let inbox = Inbox::new(stager, kept.clone());
+        let there = kept.clone();
+        let opening = move || Applier::open(machine, &there, progress).map_err(RestoreError::from);
+        let (applier, log) = self.restored(&options, &outside.eligibility, opening).await?;
+        let adapter = Adapter::new(applier, kept.clone());
+        let applier = adapter.applier.clone();
         let raft = Raft::new(options.member, Arc::new(config), network, log.clone(), adapter).await;
         let raft = raft.map_err(|error| GroupError::Stopped(error.to_string()))?;
         kept.run();
@@ -199,7 +187,7 @@ impl Groups {
             stopped: AtomicBool::new(false),
             rests: AtomicBool::new(false),
             descent: Descent::default(),
-            outdated,
+            applier,
             inbox,
             kept,
             saving: self.saving.clone(),
@@ -215,26 +203,52 @@ impl Groups {
         Ok(Group(inside))
     }
 
+    fn outside(
+        &self,
+        options: &GroupOptions,
+        machine: &dyn Machine,
+        kept: Arc<Kept>,
+        progress: Arc<Progress>,
+    ) -> Outside {
+        Outside {
+            bus: self.bus.clone(),
+            group: options.group,
+            member: options.member,
+            floor: AtomicU64::new(0),
+            cuts: Mutex::default(),
+            kept,
+            transfers: AtomicU64::new(0),
+            lease: Lease::new(Instant::now()),
+            promises: options.timing.election_max,
+            clock: machine.clock(),
+            eligibility: Eligibility::default(),
+            answered: Mutex::default(),
+            progress,
+            is_awaited: AtomicBool::new(false),
+            echoes: Mutex::default(),
+        }
+    }
+
     /// A member's state and log: as they were when it stopped, or empty. `eligibility` is told whether the log may lack its end.
     async fn restored(
         &self,
         options: &GroupOptions,
         eligibility: &Eligibility,
-        open: impl FnOnce() -> Result<(Adapter, Vec<Entry>), RestoreError> + Send + 'static,
-    ) -> Result<(Adapter, LogStore), RestoreError> {
+        open: impl FnOnce() -> Result<(Applier, Vec<Entry>), RestoreError> + Send + 'static,
+    ) -> Result<(Applier, LogStore), RestoreError> {
         let Some(durable) = &self.durable else { return Ok((open()?.0, LogStore::default())) };
         let (wal, key) = (durable.wal.clone(), (options.group, options.member));
         wal.succeed(key);
         let found = Arc::new(durable.past.lock().remove(&key));
         let (blocks, there) = (wal.blocks(), found.clone());
         let work = move || {
-            let (mut adapter, rest) = open()?;
+            let (mut applier, rest) = open()?;
             let log = restore(
-                (&mut adapter, rest),
+                (&mut applier, rest),
                 (wal, key),
                 Option::as_ref(&there).unwrap_or(&Found::default()),
             )?;
-            Ok((adapter, log))
+            Ok((applier, log))
         };
         let restored: Result<_, RestoreError> = match blocks {
             true => {
@@ -252,7 +266,7 @@ impl Groups {
         let Some(found) = Option::as_ref(&found) else { return restored };
         // It may have promised a leader not to vote for another within the lease, and has forgotten when.
         sleep_until(self.bus.begun() + options.timing.election_max.max(durable.promised)).await;
-        let (adapter, log) = restored?;
+        let (applier, log) = restored?;
         eligibility.restored(durable.witnesses.clone());
         match options.group {
             _ if !found.doubted => {}
@@ -261,7 +275,7 @@ impl Groups {
             GroupId::META => log.note_forgetful(false),
             _ => *eligibility.doubt.lock() = Some(Doubt::new(log.term())),
         }
-        Ok((adapter, log))
+        Ok((applier, log))
     }
 
     /// Member ids are handed out in ascending order: one that is lower than one that was here is over and forgotten.

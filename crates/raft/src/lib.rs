@@ -21,6 +21,7 @@ mod runtime;
 pub mod state;
 mod storage;
 pub mod wal;
+pub mod workers;
 
 /// What the log lines of the Raft library itself are marked with; it tells every step, so a log filter wants to
 /// treat them apart.

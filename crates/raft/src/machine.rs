@@ -3,10 +3,11 @@
 use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
+
+use crate::workers::Workers;
 
 /// Bytes in one snapshot chunk, at most; a machine cuts its snapshot into pieces of this size or less.
 pub const MAX_SNAPSHOT_CHUNK: usize = 1 << 20;
@@ -15,7 +16,7 @@ pub const MAX_SNAPSHOT_CHUNK: usize = 1 << 20;
 pub type Local = Arc<dyn Any + Send + Sync>;
 
 /// A machine's state at one moment, as chunks of at most [`MAX_SNAPSHOT_CHUNK`] bytes; after an error nothing more
-/// comes. An empty one: not now, an entry is being applied on another thread. Dropping it before its end costs nothing.
+/// comes. Dropping it before its end costs nothing.
 /// Its `size_hint` counts the chunks that are made already and wait in memory.
 pub type Cut = Box<dyn Iterator<Item = Result<Bytes, CutLost>> + Send>;
 
@@ -44,15 +45,14 @@ pub trait Machine: Send + 'static {
     /// The entry at `index` is the first of another era: entries that were acknowledged may be missing before it.
     fn begin_era(&mut self, _index: u64) {}
 
-    /// Whether applying this entry may hold its thread up for longer than a heartbeat can wait. It is applied on another one
-    /// then. Asked of every entry, so it must be quick.
-    fn may_take_long(&self, _bytes: &Bytes, _local: Option<&Local>) -> bool {
-        false
+    /// The threads on which it is called, and its cuts and staged states. By default that is the Raft thread: then every call
+    /// must be short.
+    fn workers(&self) -> Workers {
+        Workers::default()
     }
 
-    /// The state as it is now; it must return at once. Later applies must not show in it. Each `next` is called on
-    /// the raft thread, between applies, and must be short (about half a millisecond). `None`: an earlier cut is
-    /// still being pulled, ask again later.
+    /// The state as it is now; it must return at once. Later applies, which may run beside the cut's `next`, must not show in it.
+    /// `None`: an earlier cut is still being pulled, ask again later.
     fn snapshot(&mut self) -> Option<Cut>;
 
     /// What makes the states in which snapshots from elsewhere are put together. It outlives the borrow: chunks come
@@ -74,10 +74,10 @@ pub fn apply_each<M: Machine + ?Sized>(
 
 /// A state that is being put together from a snapshot's chunks, to replace that of the machine it was made by.
 pub trait Staged: Send {
-    /// Takes the next chunk in; must be short, since it runs on the raft thread.
+    /// Takes the next chunk in, while entries are applied.
     fn take(&mut self, chunk: &Bytes) -> Result<(), InstallError>;
 
-    /// Replaces the machine's whole state; called between two applies, and short too. On an error the member stops
+    /// Replaces the machine's whole state; called between two applies. On an error the member stops
     /// ([`crate::state::GroupState::failed`]) and must be replaced by a new one.
     fn install(self: Box<Self>) -> Result<(), InstallError>;
 }
@@ -98,43 +98,6 @@ impl fmt::Display for TooNew {
 }
 
 impl std::error::Error for TooNew {}
-
-/// Chunks that wait in a cut and are taken along with the next.
-const MAX_WAITING: usize = 16;
-/// Between two looks whether the machine is still busy.
-const BUSY_PAUSE: Duration = Duration::from_millis(1);
-
-/// As [`pull`], with the chunks that wait behind it: a cut that is pulled more slowly than the state changes holds ever more of
-/// them. Empty: that was all.
-pub async fn pull_all(cut: &mut Cut, pause: Duration) -> Result<Vec<Bytes>, CutLost> {
-    let Some(first) = pull(cut, pause).await else { return Ok(Vec::new()) };
-    // And one more, so that the cut gets on.
-    let more = match cut.size_hint().0 {
-        0 => 0,
-        waiting => (waiting + 1).min(MAX_WAITING),
-    };
-    let mut chunks = vec![first?];
-    for chunk in cut.take(more) {
-        chunks.extend(Some(chunk?).filter(|chunk| !chunk.is_empty()));
-    }
-    Ok(chunks)
-}
-
-/// The next chunk of a cut, after a pause (without one: after the thread's other tasks have run). A cut is pulled on the
-/// raft thread, which carries heartbeats and applies entries: so it is pulled in short slices, and the thread is to be
-/// free for longer than they take.
-pub async fn pull(cut: &mut Cut, mut pause: Duration) -> Option<Result<Bytes, CutLost>> {
-    loop {
-        match pause.is_zero() {
-            true => tokio::task::yield_now().await,
-            false => tokio::time::sleep(pause).await,
-        }
-        match cut.next() {
-            Some(Ok(chunk)) if chunk.is_empty() => pause = BUSY_PAUSE,
-            next => return next,
-        }
-    }
-}
 
 /// Stages small states: keeps all chunks and has `install` take them at once.
 pub fn gathering(

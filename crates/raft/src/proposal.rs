@@ -40,7 +40,8 @@ pub enum Outcome {
     Unknown,
 }
 
-/// Gets a proposal's outcome; called exactly once, on the raft thread: it must be short and must not block.
+/// Gets a proposal's outcome; called exactly once. `Applied` is told by the thread that has applied the entry, before it applies
+/// the next; anything else may be told on the Raft thread. So it must be short and must not block.
 pub type Done = Box<dyn FnOnce(Outcome) + Send>;
 
 impl fmt::Debug for Proposal {

@@ -49,24 +49,12 @@ impl Connection {
     async fn holding(&mut self, wanted: usize, until: Option<Instant>) -> usize {
         let Some((group, index)) = self.last_written() else { return self.replicas() };
         let Some(group) = group else { return 0 };
-        let mut state = group.state();
         loop {
-            let holding = {
-                let state = state.borrow_and_update();
-                let holds = |at: Option<u64>| at.is_some_and(|at| at >= index);
-                state.followers.values().filter(|follower| holds(follower.matched)).count()
-            };
-            if holding >= wanted {
-                return holding;
-            }
             let look = Instant::now() + ABANDONED_CHECK;
             let next = until.map_or(look, |until| until.min(look));
-            let goes_on = match timeout_at(next, state.changed()).await {
-                Ok(changed) => changed.is_ok(),
-                Err(_) => until != Some(next) && !self.socket.is_abandoned(),
-            };
-            if !goes_on {
-                return holding;
+            let is_over = timeout_at(next, group.until_held(index, wanted)).await.is_ok();
+            if is_over || until == Some(next) || self.socket.is_abandoned() {
+                return group.holders(index);
             }
         }
     }

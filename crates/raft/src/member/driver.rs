@@ -69,6 +69,7 @@ pub async fn drive(inside: Arc<Inside>) {
             }
             Ok(()) = reachability.changed() => false,
             () = driver.inside.wake.notified() => false,
+            () = driver.inside.outside.progress.stops.notified() => false,
             changed = roles.changed() => {
                 runs = changed.is_ok();
                 false
@@ -79,8 +80,8 @@ pub async fn drive(inside: Arc<Inside>) {
         let now = Instant::now();
         let (purge, lacking) = {
             let metrics = metrics.borrow_watched();
-            if let Err(error) = &metrics.running_state {
-                driver.fail(error.to_string());
+            if let Some(why) = driver.stopped(&metrics) {
+                driver.fail(why);
                 break;
             }
             driver.observe(&metrics, looks, now);
@@ -96,6 +97,7 @@ pub async fn drive(inside: Arc<Inside>) {
             continue;
         }
         driver.inside.heed_witnesses();
+        driver.inside.outside.is_awaited.store(false, Ordering::Relaxed);
         driver.inside.inbox.forget_stale(now);
         driver.set_floor(purge.as_ref());
         if let Some(purge) = purge {
@@ -280,7 +282,7 @@ impl Driver {
             leader,
             am_leader: metrics.state == ServerState::Leader,
             ready,
-            last_applied: metrics.last_applied.map_or(0, |id| id.index),
+            last_applied: self.inside.outside.progress.applied(),
             last_log: metrics.last_log_index.unwrap_or(0),
             joint: membership.get_joint_config().len() > 1,
             members_committed: *metrics.membership_config.log_id() <= metrics.last_applied,
@@ -353,9 +355,15 @@ impl Driver {
         }
     }
 
+    /// Why openraft's core or the machine has stopped.
+    fn stopped(&self, metrics: &Metrics) -> Option<String> {
+        let machine = self.inside.outside.progress.outdated().map(ToString::to_string);
+        machine.or_else(|| metrics.running_state.as_ref().err().map(ToString::to_string))
+    }
+
     fn fail(&self, why: String) {
         let group = self.inside.options.group;
-        let outdated = self.inside.outdated.get().cloned();
+        let outdated = self.inside.outside.progress.outdated().cloned();
         if !self.inside.stopped.load(Ordering::Acquire) && outdated.is_none() {
             tracing::error!(%group, why, "a raft member has stopped");
         }

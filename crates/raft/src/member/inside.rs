@@ -1,9 +1,8 @@
 //! One member's inside: what its handle, its driver and its inbox share.
 
 use std::collections::BTreeMap;
-use std::future::ready;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +16,6 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::format::wire::{self, Answer, Message};
-use crate::machine::{Cut, CutLost, TooNew};
 use crate::member::queue::Queue;
 use crate::reads::lease::{Backing, Lease};
 use crate::recovery::doubt::asks_for_end;
@@ -26,16 +24,16 @@ use crate::rpc::client::Outside;
 use crate::rpc::inbox::{Inbox, Receiver};
 use crate::runtime::types::{SnapshotMeta, TypeConfig};
 use crate::state::{GroupError, GroupOptions, GroupState};
+use crate::storage::applier::Applier;
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
+use crate::storage::pulling::{GAVE_WAY, Pulling};
 use crate::storage::snapshot_file::SnapshotError;
 use crate::storage::state_machine::Adapter;
+use crate::workers::Strand;
 
 /// Between two attempts to have a cut while another is being pulled.
 const ANOTHER_CUT: Duration = Duration::from_millis(50);
-
-/// Why a file is begun again.
-const GAVE_WAY: CutLost = CutLost("a follower needs one");
 
 /// The members on this node, by group.
 pub type Members = RwLock<BTreeMap<GroupId, Arc<Inside>>>;
@@ -62,8 +60,8 @@ pub struct Inside {
     /// Whether nothing has come since the driver looked last.
     pub rests: AtomicBool,
     pub descent: Descent,
-    /// What its machine has not understood, if that is why it has stopped.
-    pub outdated: Arc<OnceLock<TooNew>>,
+    /// Its machine; a job runs behind the entries that openraft has handed over.
+    pub applier: Strand<Applier>,
     pub inbox: Inbox,
     pub kept: Arc<Kept>,
     /// Leave to write a snapshot because the log has grown; the node's: one at a time.
@@ -166,8 +164,12 @@ impl Inside {
         };
         let mut gives_way = true;
         loop {
-            let (meta, cut) = self.cut().await?;
-            match dir.save(&meta, if gives_way { self.giving_way(cut) } else { cut }).await {
+            let (meta, mut cut) = self.cut().await?;
+            if gives_way {
+                let kept = self.kept.clone();
+                cut.gives_way = Some(Box::new(move || kept.is_follower_waiting()));
+            }
+            match dir.save(&meta, cut).await {
                 Ok(()) => {
                     let index = meta.last_log_id.map_or(0, |id| id.index);
                     self.kept.note(index);
@@ -180,22 +182,16 @@ impl Inside {
     }
 
     /// A cut for a file, as soon as it can be had.
-    pub async fn cut(&self) -> Result<(SnapshotMeta, Cut), GroupError> {
+    pub async fn cut(&self) -> Result<(SnapshotMeta, Pulling), GroupError> {
         loop {
             if !self.kept.is_follower_waiting() {
-                let cut = self.raft.with_state_machine(|adapter| Box::pin(ready(adapter.cut()))).await;
+                let cut = self.raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await;
                 if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
                     return Ok(cut);
                 }
             }
             tokio::time::sleep(ANOTHER_CUT).await;
         }
-    }
-
-    /// A cut that ends as soon as a follower needs one.
-    fn giving_way(&self, cut: Cut) -> Cut {
-        let kept = self.kept.clone();
-        Box::new(cut.map(move |chunk| if kept.is_follower_waiting() { Err(GAVE_WAY) } else { chunk }))
     }
 
     /// How a majority is known to stand behind this member, if it leads. The log's clock hears what their clocks say, so nothing

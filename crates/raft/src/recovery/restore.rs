@@ -18,9 +18,9 @@ use crate::recovery::era::term_of;
 use crate::recovery::heir::first_vote;
 use crate::runtime::types::{Entry, LogId, Vote};
 use crate::state::GroupError;
+use crate::storage::applier::Applier;
 use crate::storage::log_store::{Log, LogStore};
 use crate::storage::snapshot_file::SnapshotError;
-use crate::storage::state_machine::Adapter;
 use crate::wal::Key;
 use crate::wal::disk::is_shortage;
 use crate::wal::log::Wal;
@@ -104,20 +104,20 @@ impl From<SnapshotError> for RestoreError {
     }
 }
 
-/// Brings `adapter`, which holds the snapshot, up to the last entry known to be committed; the log from the snapshot on.
+/// Brings `applier`, which holds the snapshot, up to the last entry known to be committed; the log from the snapshot on.
 /// `rest`: entries that belong to the snapshot. Blocking.
 pub fn restore(
-    (adapter, rest): (&mut Adapter, Vec<Entry>),
+    (applier, rest): (&mut Applier, Vec<Entry>),
     (wal, key): (Wal, Key),
     found: &Found,
 ) -> Result<LogStore, RestoreError> {
-    rest.into_iter().try_for_each(|entry| adapter.apply_one(entry)).map_err(RestoreError::Outdated)?;
-    let snapshot = adapter.applied();
+    rest.into_iter().try_for_each(|entry| applier.apply(entry)).map_err(RestoreError::Outdated)?;
+    let snapshot = applier.applied();
     if !found.follows(snapshot.map(|id| id.index)) {
         return Err(RestoreError::Hole { snapshot: snapshot.map(|id| id.index) });
     }
     let vote = |(term, member, committed)| Vote { leader_id: RaftLeaderId::new(term, member), committed };
-    let begins = snapshot.filter(|_| adapter.is_alone(key.1)).map(first_vote);
+    let begins = snapshot.filter(|_| applier.is_alone(key.1)).map(first_vote);
     let vote = found.vote.map(vote).or(begins);
     let mut log = Log::after(vote, snapshot);
     // A log that disagrees with the snapshot was about to be given up for it.
@@ -137,17 +137,17 @@ pub fn restore(
         let first = run.first.max(begin);
         let bodies = &bodies[(first - run.first) as usize..];
         let committed = bodies.len().min(uncommitted.saturating_sub(first) as usize);
-        apply(adapter, (run.term, first), &bodies[..committed])?;
+        apply(applier, (run.term, first), &bodies[..committed])?;
         if run.end() + KEPT_ENTRIES <= uncommitted {
-            log.skip_to(adapter.applied());
+            log.skip_to(applier.applied());
             continue;
         }
         for (index, body) in (first..).zip(bodies) {
             log.push(decode(run.term, index, body)?).map_err(RestoreError::Gap)?;
         }
-        log.shrink(KEPT_BYTES, adapter.applied().map_or(0, |id| id.index));
+        log.shrink(KEPT_BYTES, applier.applied().map_or(0, |id| id.index));
     }
-    log.committed = adapter.applied();
+    log.committed = applier.applied();
     if let Some(last) = log.last() {
         let (group, applied) = (key.0, log.committed.map_or(0, |id| id.index));
         tracing::info!(
@@ -160,15 +160,15 @@ pub fn restore(
 
 /// Applies committed entries of one term; proposals that follow each other, together.
 fn apply(
-    adapter: &mut Adapter,
+    applier: &mut Applier,
     (term, mut index): (u64, u64),
     mut bodies: &[&[u8]],
 ) -> Result<(), RestoreError> {
     while let Some(body) = bodies.first() {
         let proposals: Vec<&[u8]> = bodies.iter().map_while(|body| proposal_in(body)).collect();
         let applied = match proposals.is_empty() {
-            true => adapter.apply_one(decode(term, index, body)?),
-            false => adapter.replay(index, term, &proposals),
+            true => applier.apply(decode(term, index, body)?),
+            false => applier.replay(index, term, &proposals),
         };
         applied.map_err(RestoreError::Outdated)?;
         let taken = proposals.len().max(1);
@@ -225,10 +225,10 @@ mod tests {
         let options = WalOptions { disk, sync: Sync::Background, boot, draw: 1, sizes: Default::default() };
         let (wal, _, mut past) = open(options).unwrap();
         let kept = Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))));
-        let (mut adapter, _) = Adapter::open(Box::new(Stateless), kept, Arc::default(), Arc::default())?;
+        let (mut applier, _) = Applier::open(Box::new(Stateless), &kept, Arc::default())?;
         let state = vec![Entry { log_id: log_id_of(2, 5), payload: EntryPayload::Blank }];
         let found = past.members.remove(&KEY).unwrap_or_default();
-        let log = restore((&mut adapter, state), (wal.clone(), KEY), &found)?;
+        let log = restore((&mut applier, state), (wal.clone(), KEY), &found)?;
         Ok((wal, log))
     }
 

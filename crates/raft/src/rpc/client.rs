@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use crate::reads::freshness::{ClockEcho, FreshnessGrant};
 use crate::reads::lease::{Answered, Backing, Lease, Promise};
 use crate::recovery::witness::Eligibility;
 use crate::runtime::types::TypeConfig;
+use crate::storage::applier::Progress;
 use crate::storage::kept::Kept;
 
 /// What openraft wants to hear from a call.
@@ -44,8 +45,10 @@ pub struct Outside {
     pub eligibility: Eligibility,
     /// What of this member's appends the others have answered.
     pub answered: Mutex<Answered>,
-    /// The last entry that is being applied or was; nothing after it has been acknowledged by this member.
-    pub reached: Arc<AtomicU64>,
+    /// How far its machine has come.
+    pub progress: Arc<Progress>,
+    /// Whether somebody has waited for a follower since the driver looked last.
+    pub is_awaited: AtomicBool,
     /// The last that each member has said of its clock; one a member, so there are few.
     pub echoes: Mutex<BTreeMap<MemberId, ClockEcho>>,
     /// Entries before this index are wanted away now: a follower that needs them gets a snapshot.
@@ -110,7 +113,7 @@ impl Client {
     pub fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Message {
         let echo = self.outside.echoes.lock().get(&self.target).copied();
         // In this order: what nobody else can have acknowledged while the lease lasts includes all up to the echo.
-        let reached = self.outside.reached.load(Ordering::Acquire);
+        let reached = self.outside.progress.reached();
         let leased = self.outside.lease.is_valid(Instant::now());
         let under_lease = echo.filter(|_| leased).map(|echo| FreshnessGrant { echo, reached });
         let time =

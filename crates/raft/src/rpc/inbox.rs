@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::Raft;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
@@ -22,6 +21,7 @@ use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_file::{Finished, SnapshotError, Unfinished};
 use crate::storage::state_machine::{Adapter, RaftSnapshot, SnapshotBody};
+use crate::workers::{Strand, Workers};
 
 /// Bytes of a snapshot taken in, at most; a longer one is refused.
 const MAX_SNAPSHOT: usize = 64 << 30;
@@ -31,6 +31,9 @@ const STALE: Duration = Duration::from_secs(30);
 
 /// After the disk could not take a snapshot others are refused for so long, before a byte of them is taken.
 const DISK_PAUSE: Duration = Duration::from_secs(5);
+
+/// Why nothing more of a snapshot is taken.
+const GIVEN_UP: &str = "the snapshot has been given up";
 
 /// A member's inbox.
 pub struct Inbox {
@@ -43,6 +46,7 @@ pub struct Inbox {
     /// When a leader's last message was taken.
     heard: Mutex<Instant>,
     stager: Stager,
+    workers: Workers,
     kept: Arc<Kept>,
 }
 
@@ -60,9 +64,12 @@ struct Incoming {
     last_chunk: Instant,
     chunks: u32,
     bytes: usize,
-    staged: Box<dyn Staged>,
+    staged: IncomingState,
     file: Option<IncomingFile>,
 }
+
+/// The state is gone after a chunk that it could not take.
+type IncomingState = Strand<Option<Box<dyn Staged>>>;
 
 /// The chunks of the file are written one after the other, in the order in which they asked for the lock; it is gone
 /// after a failure.
@@ -70,10 +77,10 @@ type IncomingFile = Arc<tokio::sync::Mutex<Option<Unfinished>>>;
 
 impl Inbox {
     /// An empty one.
-    pub fn new(stager: Stager, kept: Arc<Kept>) -> Inbox {
+    pub fn new(stager: Stager, workers: Workers, kept: Arc<Kept>) -> Inbox {
         let now = Instant::now();
         let (freshness, heard) = (Freshness::new(now, rand::random()), Mutex::new(now));
-        Inbox { incoming: Mutex::default(), disk: Mutex::default(), freshness, heard, stager, kept }
+        Inbox { incoming: Mutex::default(), disk: Mutex::default(), freshness, heard, stager, workers, kept }
     }
 
     /// Answers a message.
@@ -122,8 +129,7 @@ impl Inbox {
                 return Err("the entries wait for the disk".into());
             }
             if let Some(word) = under_lease {
-                let applied = raft.metrics().borrow_watched().last_applied.map_or(0, |id| id.index);
-                self.freshness.told(word, applied);
+                self.freshness.told(word, outside.progress.applied());
             }
             outside.clock.iter().zip(time).for_each(|(clock, time)| clock.follow(time));
         }
@@ -141,22 +147,24 @@ impl Inbox {
     }
 
     async fn take_chunk(&self, transfer: (MemberId, u64), number: u32, chunk: Bytes) -> Result<(), String> {
-        match self.stage_chunk(transfer, number, &chunk)? {
-            Some(file) => write(&file, chunk).await.map_err(|error| {
-                self.incoming.lock().take_if(|snapshot| snapshot.transfer == transfer);
-                self.note_disk(&error)
-            }),
-            None => Ok(()),
+        let (staged, file) = self.admit(transfer, number, &chunk)?;
+        let give_up = || drop(self.incoming.lock().take_if(|snapshot| snapshot.transfer == transfer));
+        // Both are asked before anything is waited for, so that chunks keep their order.
+        let copy = chunk.clone();
+        let taken = staged.call(move |staged| stage(staged, &copy));
+        if let Some(file) = file {
+            write(&file, chunk).await.inspect_err(|_| give_up()).map_err(|error| self.note_disk(&error))?;
         }
+        taken.await.unwrap_or_else(|| Err(GIVEN_UP.into())).inspect_err(|_| give_up())
     }
 
-    /// Takes a chunk into the state; the file it belongs into as well.
-    fn stage_chunk(
+    /// Counts a chunk, if it is the next one; the state and the file that it belongs into.
+    fn admit(
         &self,
         transfer: (MemberId, u64),
         number: u32,
         chunk: &Bytes,
-    ) -> Result<Option<IncomingFile>, String> {
+    ) -> Result<(IncomingState, Option<IncomingFile>), String> {
         let mut incoming = self.incoming.lock();
         if number == 0 {
             *incoming = Some(self.begin(transfer)?);
@@ -172,15 +180,10 @@ impl Inbox {
                 snapshot.bytes
             ));
         }
-        if let Err(error) = snapshot.staged.take(chunk) {
-            *incoming = None;
-            tracing::error!(%error, "a snapshot from another member: are the nodes of different versions?");
-            return Err(error.to_string());
-        }
         snapshot.last_chunk = Instant::now();
         snapshot.bytes += chunk.len();
         snapshot.chunks += 1;
-        Ok(snapshot.file.clone())
+        Ok((snapshot.staged.clone(), snapshot.file.clone()))
     }
 
     fn begin(&self, transfer: (MemberId, u64)) -> Result<Incoming, String> {
@@ -195,7 +198,7 @@ impl Inbox {
             last_chunk: Instant::now(),
             chunks: 0,
             bytes: 0,
-            staged: (self.stager)(),
+            staged: Strand::new(Some((self.stager)()), self.workers.clone()),
             file: file.map(|file| Arc::new(tokio::sync::Mutex::new(Some(file)))),
         })
     }
@@ -213,13 +216,14 @@ impl Inbox {
         meta: SnapshotMeta,
         complete: Incoming,
     ) -> Result<Answer, String> {
+        let staged = complete.staged.call(Option::take).await.flatten().ok_or(GIVEN_UP)?;
         let file = match &complete.file {
             Some(file) => Some(self.finish(file, &meta).await?),
             None => None,
         };
         let bytes = complete.bytes;
         tracing::info!(bytes, upto = ?meta.last_log_id.map(|id| id.index), "installing a snapshot");
-        let snapshot = RaftSnapshot { meta, snapshot: SnapshotBody::Received(complete.staged, file) };
+        let snapshot = RaftSnapshot { meta, snapshot: SnapshotBody::Received(staged, file) };
         let installed: Result<_, Fatal<TypeConfig>> = raft.install_full_snapshot(vote, snapshot).await;
         installed.map(|response| Answer::Installed(response.vote)).map_err(|error| error.to_string())
     }
@@ -242,6 +246,14 @@ fn stopped(error: RaftError<TypeConfig>) -> String {
     format!("the member has stopped: {error}")
 }
 
+fn stage(staged: &mut Option<Box<dyn Staged>>, chunk: &Bytes) -> Result<(), String> {
+    staged.as_mut().ok_or(GIVEN_UP)?.take(chunk).map_err(|error| {
+        *staged = None;
+        tracing::error!(%error, "a snapshot from another member: are the nodes of different versions?");
+        error.to_string()
+    })
+}
+
 async fn write(file: &IncomingFile, chunk: Bytes) -> Result<(), SnapshotError> {
     let mut held = file.lock().await;
     if let Some(file) = held.take() {
@@ -254,6 +266,7 @@ async fn write(file: &IncomingFile, chunk: Bytes) -> Result<(), SnapshotError> {
 mod tests {
     use std::io;
 
+    use futures::FutureExt;
     use slotcast_base::id::GroupId;
     use tokio::sync::Semaphore;
 
@@ -271,11 +284,22 @@ mod tests {
             *installed.lock() = chunks;
             Ok(())
         });
-        (Inbox::new(stager, Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))))), seen)
+        (
+            Inbox::new(
+                stager,
+                Workers::default(),
+                Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1)))),
+            ),
+            seen,
+        )
     }
 
     fn take(inbox: &Inbox, transfer: (MemberId, u64), number: u32, text: &'static str) -> Result<(), String> {
-        inbox.stage_chunk(transfer, number, &Bytes::from_static(text.as_bytes())).map(drop)
+        inbox.take_chunk(transfer, number, Bytes::from_static(text.as_bytes())).now_or_never().unwrap()
+    }
+
+    fn install(complete: Incoming) {
+        complete.staged.post(|staged| staged.take().unwrap().install().unwrap());
     }
 
     #[test]
@@ -286,7 +310,7 @@ mod tests {
         assert!(take(&inbox, (1, 1), 3, "d").is_err());
         assert!(take(&inbox, (2, 1), 2, "c").is_err());
         assert!(inbox.complete((1, 1), 3).is_err());
-        inbox.complete((1, 1), 2).unwrap().staged.install().unwrap();
+        install(inbox.complete((1, 1), 2).unwrap());
         assert_eq!(*seen.lock(), ["a", "b"]);
         assert!(inbox.complete((1, 1), 2).is_err(), "taken once");
     }
@@ -297,7 +321,7 @@ mod tests {
         take(&inbox, (1, 1), 0, "old").unwrap();
         take(&inbox, (1, 2), 0, "new").unwrap();
         assert!(take(&inbox, (1, 1), 1, "old").is_err());
-        inbox.complete((1, 2), 1).unwrap().staged.install().unwrap();
+        install(inbox.complete((1, 2), 1).unwrap());
         assert_eq!(*seen.lock(), ["new"]);
     }
 
@@ -330,6 +354,6 @@ mod tests {
     fn an_oversized_chunk_is_refused() {
         let (inbox, _) = inbox();
         let big = Bytes::from(vec![0; MAX_SNAPSHOT_CHUNK + 1]);
-        assert!(inbox.stage_chunk((1, 1), 0, &big).err().unwrap().contains("too much"));
+        assert!(inbox.admit((1, 1), 0, &big).err().unwrap().contains("too much"));
     }
 }

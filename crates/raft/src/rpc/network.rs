@@ -24,12 +24,12 @@ use slotcast_net::bus::call::{Lane, Peer, PendingAnswer};
 use tokio::time::{Instant, timeout};
 
 use crate::format::wire::{Answer, Message};
-use crate::machine::{Cut, pull};
 use crate::rpc::client::{Client, KeptFrom, Outside, RpcResult, understood, unexpected, unreachable};
 use crate::rpc::pipeline::{Pipeline, stream_result};
 use crate::runtime::allow;
 use crate::runtime::types::{LogId, TypeConfig, Vote};
 use crate::state::Member;
+use crate::storage::pulling::Pulling;
 use crate::storage::state_machine::{RaftSnapshot, SnapshotBody};
 
 /// For a vote, which the voter writes to its disk before it answers. Disks that others write to much may take seconds.
@@ -224,7 +224,7 @@ impl Client {
         }
     }
 
-    async fn send_chunks(&self, transfer: (MemberId, u64), mut cut: Cut) -> Result<u32, AnyError> {
+    async fn send_chunks(&self, transfer: (MemberId, u64), mut cut: Pulling) -> Result<u32, AnyError> {
         let mut under_way = VecDeque::new();
         let mut number = 0;
         let taken = |answer: PendingAnswer| async {
@@ -232,19 +232,23 @@ impl Client {
             understood(bytes.map_err(|error| AnyError::new(&error))?)
         };
         let pause = |number: u32| if number.is_multiple_of(2) { CHUNK_PAUSE } else { Duration::ZERO };
-        // Chunks that wait take memory, and cost nothing to pull.
-        while let pause = if cut.size_hint().0 > 0 { Duration::ZERO } else { pause(number) }
-            && let Some(chunk) = pull(&mut cut, pause).await
-        {
-            let chunk = chunk.map_err(|error| AnyError::new(&error))?;
-            if under_way.len() >= SNAPSHOT_WINDOW
-                && let Some(answer) = under_way.pop_front()
-            {
-                taken(answer).await?;
+        loop {
+            let pause = if cut.has_backlog { Duration::ZERO } else { pause(number) };
+            let chunks = cut.pull(pause).await.map_err(|error| AnyError::new(&error))?;
+            if chunks.is_empty() {
+                break;
             }
-            let (answer, _) = self.submit(Lane::Bulk, &Message::SnapshotChunk { transfer, number, chunk });
-            under_way.push_back(answer);
-            number += 1;
+            for chunk in chunks {
+                if under_way.len() >= SNAPSHOT_WINDOW
+                    && let Some(answer) = under_way.pop_front()
+                {
+                    taken(answer).await?;
+                }
+                let (answer, _) =
+                    self.submit(Lane::Bulk, &Message::SnapshotChunk { transfer, number, chunk });
+                under_way.push_back(answer);
+                number += 1;
+            }
         }
         for answer in under_way {
             taken(answer).await?;

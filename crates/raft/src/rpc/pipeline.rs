@@ -7,9 +7,9 @@
 //! openraft tells of each commit in a request of its own. While entries follow each other that doubles the messages, so
 //! such a request is held back for a moment: the next one with entries says the same.
 //!
-//! A write waits for a quorum only. A follower whose last answer came when its entries were applied already is not part of
+//! A write waits for a quorum only. A follower whose last answer came when its entries were committed already is not part of
 //! that quorum, so it gets what has gathered in the same moment, in one request. As soon as an answer of its own comes in time,
-//! because another follower is slow or gone, it gets each entry at once again.
+//! because another follower is slow or gone, it gets each entry at once again. So it does while clients wait for more than a quorum.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -159,8 +159,9 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         self.bytes -= front.bytes;
         self.sent.pop_front();
         if last != prev {
-            let reached = self.client.outside.reached.load(Ordering::Acquire);
-            let is_spare = last.is_some_and(|last| last.index <= reached);
+            let outside = &self.client.outside;
+            let is_spare = last.is_some_and(|last| last.index <= outside.progress.reached())
+                && !outside.is_awaited.load(Ordering::Relaxed);
             self.paused_until = is_spare.then(|| self.end_of_wait());
         }
         let answer = answered.map_err(|error| AnyError::new(&error)).and_then(understood);

@@ -1,7 +1,9 @@
 //! A member's log and snapshots, as openraft sees them and as they are kept.
 
+pub(crate) mod applier;
 pub(crate) mod kept;
 pub(crate) mod log_store;
+pub(crate) mod pulling;
 mod records;
 pub(crate) mod retention;
 pub(crate) mod saving;

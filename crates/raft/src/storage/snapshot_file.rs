@@ -5,7 +5,7 @@
 //! grows (one sync of gigabytes would hold up the log's), and renamed once it is all on disk; then older ones go. That of an
 //! *heir* (`raft/recovery/heir`) ends in `.heir` until it is started, and has the rest of a log behind the chunks.
 //!
-//! Files are written by blocking threads if the disk blocks; the chunks come from the raft thread, paced. What is in the
+//! Files are written by blocking threads if the disk blocks; the chunks are pulled at a set pace. What is in the
 //! chunks is the machine's business.
 
 use std::collections::BTreeMap;
@@ -21,9 +21,10 @@ use tokio::task::spawn_blocking;
 
 use crate::format::encoding::{Malformed, put_snapshot_meta, snapshot_meta};
 use crate::format::stored::{decode_payload, encode_payload};
-use crate::machine::{Cut, CutLost, InstallError, Staged, pull_all};
+use crate::machine::{CutLost, InstallError, Staged};
 use crate::runtime::types::{Entry, SnapshotMeta};
 use crate::state::GroupOptions;
+use crate::storage::pulling::Pulling;
 use crate::storage::records::{self, Records, Unreadable};
 use crate::wal::disk::{Disk, DiskFile, SHORTAGE_PAUSE, is_shortage};
 
@@ -94,17 +95,16 @@ impl SnapshotDir {
         Some(SnapshotDir::new(options.snapshots.clone()?, options.cluster, options.group, options.member))
     }
 
-    /// Writes a cut, paced, and puts it in the place of earlier ones; `meta` says what it covers. To be called on the
-    /// raft thread.
-    pub async fn save(&self, meta: &SnapshotMeta, cut: Cut) -> Result<(), SnapshotError> {
+    /// Writes a cut, paced, and puts it in the place of earlier ones; `meta` says what it covers.
+    pub async fn save(&self, meta: &SnapshotMeta, cut: Pulling) -> Result<(), SnapshotError> {
         self.written(cut).await?.finish(meta.clone()).await?.publish().await
     }
 
     /// A file with all chunks of a cut.
-    async fn written(&self, mut cut: Cut) -> Result<Unfinished, SnapshotError> {
+    async fn written(&self, mut cut: Pulling) -> Result<Unfinished, SnapshotError> {
         let mut file = self.begin()?;
         loop {
-            let chunks = pull_all(&mut cut, PAUSE).await.map_err(SnapshotError::Lost)?;
+            let chunks = cut.pull(PAUSE).await.map_err(SnapshotError::Lost)?;
             if chunks.is_empty() {
                 return Ok(file);
             }
@@ -114,7 +114,12 @@ impl SnapshotDir {
 
     /// Writes the first one of a member that may never be, with entries behind it: it counts when that member is started, and is
     /// nothing to others.
-    pub async fn found(&self, meta: &SnapshotMeta, cut: Cut, rest: Vec<Entry>) -> Result<(), SnapshotError> {
+    pub async fn found(
+        &self,
+        meta: &SnapshotMeta,
+        cut: Pulling,
+        rest: Vec<Entry>,
+    ) -> Result<(), SnapshotError> {
         let mut file = self.written(cut).await?;
         for entry in rest {
             file = file.add(ENTRY, vec![placed(&entry)]).await?;
@@ -492,11 +497,12 @@ mod tests {
 
     use super::*;
     use crate::format::encoding::log_id_of;
-    use crate::machine::gathering;
+    use crate::machine::{Cut, gathering};
     use crate::proposal::Proposal;
     use crate::runtime::types::{LogId, TypeConfig};
     use crate::storage::records::RECORD_HEAD;
     use crate::wal::disk::Directory;
+    use crate::workers::Workers;
 
     /// A directory of the test's own, gone with it.
     struct Scratch(PathBuf);
@@ -536,9 +542,9 @@ mod tests {
         SnapshotMeta { last_log_id, ..SnapshotMeta::default() }
     }
 
-    fn cut(chunks: &[&'static str]) -> Cut {
+    fn cut(chunks: &[&'static str]) -> Pulling {
         let chunks: Vec<_> = chunks.iter().map(|chunk| Ok(Bytes::from_static(chunk.as_bytes()))).collect();
-        Box::new(chunks.into_iter())
+        Pulling::new(Box::new(chunks.into_iter()), Workers::default())
     }
 
     /// What is loaded: the meta and the chunks.
@@ -608,6 +614,7 @@ mod tests {
         let scratch = Scratch::new();
         let dir = scratch.dir();
         let lost: Cut = Box::new([Ok(Bytes::from_static(b"a")), Err(CutLost("for a test"))].into_iter());
+        let lost = Pulling::new(lost, Workers::default());
         assert!(matches!(dir.save(&meta(5), lost).await, Err(SnapshotError::Lost(_))));
         drop(dir.begin().unwrap().write(Bytes::from_static(b"a")).await.unwrap());
         assert_eq!(scratch.names(), Vec::<String>::new());

@@ -1,36 +1,35 @@
-//! Between openraft and a [`Machine`]: applies entries, cuts and installs snapshots, remembers what openraft wants
-//! remembered (last applied entry, membership).
+//! openraft's state machine, on the Raft thread: hands committed entries and snapshots to the [`Applier`].
+//!
+//! It does not wait for ordinary entries. The worker that applies one also tells its outcome, so a batch costs one wake-up of
+//! another thread and none of this one. openraft's "last applied" thus means "handed over". It is true of the entries by which
+//! leadership and membership are judged, a leader's first and every change of members: those are waited for.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
-use parking_lot::Mutex;
 use slotcast_base::id::MemberId;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::format::encoding::log_id_of;
-use crate::machine::{Cut, CutLost, Machine, Staged, TooNew};
-use crate::proposal::Proposal;
-use crate::recovery::era::{era_of, term_of};
-use crate::runtime::types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::machine::Staged;
+use crate::runtime::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::state::Member;
+use crate::storage::applier::{Applier, Progress};
 use crate::storage::kept::Kept;
-use crate::storage::snapshot_file::{Finished, SnapshotError};
+use crate::storage::log_store::entry_bytes;
+use crate::storage::pulling::Pulling;
+use crate::storage::snapshot_file::Finished;
+use crate::workers::Strand;
 
-/// Applying yields to the other tasks of its thread (heartbeats among them) after this long.
-const APPLY_SLICE: Duration = Duration::from_millis(2);
+/// Bytes of entries that are handed over and not applied. Further ones stay in the log until there is room.
+const MAX_BACKLOG: usize = 8 << 20;
 
 /// A snapshot on its way.
 pub enum SnapshotBody {
     /// A cut of the machine, to be sent, and the leave to do so.
-    Cut(Cut, OwnedSemaphorePermit),
+    Cut(Pulling, OwnedSemaphorePermit),
     /// All of one, received: the state it makes, and its file where snapshots are kept on disk.
     Received(Box<dyn Staged>, Option<Finished>),
     /// No cut now: the machine has one for a file.
@@ -45,113 +44,33 @@ pub type RaftSnapshot =
 
 /// The adapter.
 pub struct Adapter {
-    /// Only ever reached through `&mut self`, also where another thread applies an entry.
-    machine: Arc<Mutex<Box<dyn Machine>>>,
-    applied: Option<LogId>,
-    /// The index of the last entry that is being applied or was.
-    reached: Arc<AtomicU64>,
-    membership: StoredMembership,
+    /// Its jobs run in the order of the log.
+    pub applier: Strand<Applier>,
+    progress: Arc<Progress>,
+    /// What the state covers once the applier has done all that it was handed.
+    handed: SnapshotMeta,
+    /// What is left of [`MAX_BACKLOG`].
+    room: Arc<Semaphore>,
     kept: Arc<Kept>,
-    /// Why it has stopped, if an entry is of a newer version.
-    outdated: Arc<OnceLock<TooNew>>,
 }
 
 impl Adapter {
-    /// Around an empty machine, which first takes in the newest snapshot that is kept on disk. Blocking.
-    /// `reached` is told of every entry, before anybody else is; `outdated` of one that is too new. With it come the entries
-    /// that an heir begins with (`raft/recovery/heir`).
-    pub fn open(
-        machine: Box<dyn Machine>,
-        kept: Arc<Kept>,
-        reached: Arc<AtomicU64>,
-        outdated: Arc<OnceLock<TooNew>>,
-    ) -> Result<(Adapter, Vec<Entry>), SnapshotError> {
-        let (meta, rest) = kept.load(&machine.stager())?.unwrap_or_default();
-        let (applied, membership) = (meta.last_log_id, meta.last_membership);
-        reached.store(applied.map_or(0, |id| id.index), Ordering::Release);
-        let machine = Arc::new(Mutex::new(machine));
-        Ok((Adapter { machine, applied, reached, membership, kept, outdated }, rest))
+    /// From here on only its workers touch the machine.
+    pub fn new(applier: Applier, kept: Arc<Kept>) -> Adapter {
+        let (progress, handed, workers) = (applier.progress(), applier.meta(), applier.workers());
+        let room = Arc::new(Semaphore::new(MAX_BACKLOG));
+        Adapter { applier: Strand::new(applier, workers), progress, handed, room, kept }
     }
 
-    /// The state as it is now and what it covers; `None` while an earlier cut is being pulled. Called between applies.
-    pub fn cut(&mut self) -> Option<(SnapshotMeta, Cut)> {
-        let cut = self.machine.lock().snapshot()?;
-        Some((self.meta(), self.patient(cut)))
+    /// The state behind all that was handed over, and what it covers; `None` while an earlier cut is being pulled.
+    pub async fn cut(&mut self) -> Option<(SnapshotMeta, Pulling)> {
+        let cut = self.applier.call(Applier::cut).await.flatten()?;
+        Some((self.handed.clone(), cut))
     }
 
-    /// Pulled beside an entry that is applied on another thread, a cut would make its own thread wait for that.
-    fn patient(&self, cut: Cut) -> Cut {
-        Box::new(Patient { cut, machine: self.machine.clone() })
-    }
-
-    /// Whether a member is the only one, as far as the state says.
-    pub fn is_alone(&self, member: MemberId) -> bool {
-        let mut nodes = self.membership.nodes().map(|(id, _)| *id);
-        nodes.next() == Some(member) && nodes.next().is_none()
-    }
-
-    /// The last entry in the state.
-    pub fn applied(&self) -> Option<LogId> {
-        self.applied
-    }
-
-    /// Applies the entry after it, which is committed.
-    pub fn apply_one(&mut self, entry: Entry) -> Result<(), TooNew> {
-        let id = entry.log_id;
-        self.reach(id);
-        match entry.payload {
-            EntryPayload::Normal(proposal) => {
-                let applied = apply(&self.machine, id, proposal);
-                applied.inspect_err(|why| drop(self.outdated.set(why.clone())))?;
-            }
-            EntryPayload::Membership(membership) => {
-                self.membership = StoredMembership::new(Some(id), membership);
-            }
-            EntryPayload::Blank => {}
-        }
-        self.applied = Some(id);
-        Ok(())
-    }
-
-    /// The same for proposals of one term, at least one, that a member finds in its log when it comes back.
-    pub fn replay(&mut self, first: u64, term: u64, proposals: &[&[u8]]) -> Result<(), TooNew> {
-        self.reach(log_id_of(term, first));
-        let last = log_id_of(term, first + proposals.len() as u64 - 1);
-        self.reached.store(last.index, Ordering::Release);
-        self.machine.lock().replay(first, term, proposals)?;
-        self.applied = Some(last);
-        Ok(())
-    }
-
-    /// Applies an entry on another thread, if it may take long: heartbeats go on meanwhile.
-    async fn apply_aside(&mut self, entry: Entry) -> Result<(), io::Error> {
-        let id = entry.log_id;
-        let proposal = match entry.payload {
-            EntryPayload::Normal(proposal)
-                if self.machine.lock().may_take_long(&proposal.bytes, proposal.local.as_ref()) =>
-            {
-                proposal
-            }
-            payload => return self.apply_one(Entry { log_id: id, payload }).map_err(io::Error::other),
-        };
-        self.reach(id);
-        let machine = self.machine.clone();
-        let applied = tokio::task::spawn_blocking(move || apply(&machine, id, proposal)).await?;
-        applied.inspect_err(|why| drop(self.outdated.set(why.clone()))).map_err(io::Error::other)?;
-        self.applied = Some(id);
-        Ok(())
-    }
-
-    /// The next entry is about to be applied.
-    fn reach(&mut self, id: LogId) {
-        self.reached.store(id.index, Ordering::Release);
-        if self.applied.is_some_and(|before| era_of(term_of(&before)) != era_of(term_of(&id))) {
-            self.machine.lock().begin_era(id.index);
-        }
-    }
-
-    fn meta(&self) -> SnapshotMeta {
-        SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
+    /// An error ends openraft's core.
+    fn check(&self) -> Result<(), io::Error> {
+        self.progress.outdated().map_or(Ok(()), |why| Err(io::Error::other(why.clone())))
     }
 }
 
@@ -160,35 +79,42 @@ impl RaftStateMachine<TypeConfig> for Adapter {
     type SnapshotBuilder = Possible;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        Ok((self.applied, self.membership.clone()))
+        Ok((self.handed.last_log_id, self.handed.last_membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut slice_end = Instant::now() + APPLY_SLICE;
-        let mut is_first = true;
-        while let Some(item) = entries.next().await {
-            let (entry, responder) = item?;
-            if std::mem::take(&mut is_first) && responder.is_none() {
-                // Nobody waits for it here. The leader waits for the answer to the entries that came with its commit: that goes first.
-                tokio::task::yield_now().await;
-            }
-            self.apply_aside(entry).await?;
-            if let Some(responder) = responder {
-                responder.send(());
-            }
-            if Instant::now() >= slice_end {
-                tokio::task::yield_now().await;
-                slice_end = Instant::now() + APPLY_SLICE;
-            }
+        let batch: Vec<_> = entries.try_collect().await?;
+        if batch.first().is_some_and(|(_, responder)| responder.is_none()) {
+            // Nobody waits for it here. The leader waits for the answer to the entries that came with its commit: that goes first.
+            tokio::task::yield_now().await;
         }
-        Ok(())
+        let bytes = batch.iter().map(|(entry, _)| entry_bytes(entry)).sum::<usize>().min(MAX_BACKLOG);
+        let room = self.room.clone().acquire_many_owned(bytes as u32).await.map_err(io::Error::other)?;
+        let is_ordinary = batch.iter().all(|(entry, _)| matches!(entry.payload, EntryPayload::Normal(_)));
+        if let Some((last, _)) = batch.last() {
+            self.handed.last_log_id = Some(last.log_id);
+            self.progress.reach(last.log_id.index);
+        }
+        self.applier.post(move |applier| {
+            for (entry, responder) in batch {
+                if applier.apply(entry).is_err() {
+                    break;
+                }
+                responder.into_iter().for_each(|responder| responder.send(()));
+            }
+            drop(room);
+        });
+        if !is_ordinary {
+            self.handed = self.applier.call(|applier| applier.meta()).await.ok_or_else(ended)?;
+        }
+        self.check()
     }
 
     async fn get_snapshot_builder(&mut self) -> Possible {
-        Possible(self.meta())
+        Possible(self.handed.clone())
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, body: SnapshotBody) -> Result<(), io::Error> {
@@ -198,52 +124,31 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         if let Some(file) = file {
             self.kept.publish(file).await.map_err(io::Error::other)?;
         }
-        staged.install().map_err(io::Error::other)?;
-        self.reached.store(meta.last_log_id.map_or(0, |id| id.index), Ordering::Release);
-        self.applied = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
-        Ok(())
+        self.handed = meta.clone();
+        let meta = meta.clone();
+        let installed = self.applier.call(move |applier| applier.install(meta, staged)).await;
+        installed.ok_or_else(ended)?.map_err(io::Error::other)
     }
 
-    /// Called between applies: a fresh cut, whenever a follower needs one. While none can be had (as many as may be
-    /// are being sent, or this machine's last one is still being pulled) the sender finds nothing to send, and openraft
-    /// asks again after a while. `None` would be the end of this member.
+    /// A fresh cut, whenever a follower needs one. While none can be had (as many as may be are being sent, or this machine's
+    /// last one is still being pulled) the sender finds nothing to send, and openraft asks again after a while. `None` would be
+    /// the end of this member.
     async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, io::Error> {
-        if self.applied.is_none() {
+        if self.handed.last_log_id.is_none() {
             return Ok(None); // Asked once at the start, when there is nothing to restore from.
         }
-        let body = self.kept.leave_to_send().map(|leave| {
-            let cut = self.machine.lock().snapshot();
-            cut.map_or(SnapshotBody::Busy, |cut| SnapshotBody::Cut(self.patient(cut), leave))
-        });
-        Ok(Some(Snapshot { meta: self.meta(), snapshot: body.unwrap_or(SnapshotBody::Possible) }))
+        let snapshot = match self.kept.leave_to_send() {
+            Some(leave) => {
+                self.cut().await.map_or(SnapshotBody::Busy, |(_, cut)| SnapshotBody::Cut(cut, leave))
+            }
+            None => SnapshotBody::Possible,
+        };
+        Ok(Some(Snapshot { meta: self.handed.clone(), snapshot }))
     }
 }
 
-/// See [`Adapter::patient`].
-struct Patient {
-    cut: Cut,
-    machine: Arc<Mutex<Box<dyn Machine>>>,
-}
-
-impl Iterator for Patient {
-    type Item = Result<Bytes, CutLost>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        match self.machine.try_lock() {
-            Some(_idle) => self.cut.next(),
-            None => Some(Ok(Bytes::new())),
-        }
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.machine.try_lock().map_or(0, |_idle| self.cut.size_hint().0), None)
-    }
-}
-
-fn apply(machine: &Mutex<Box<dyn Machine>>, id: LogId, proposal: Proposal) -> Result<(), TooNew> {
-    let term = id.committed_leader_id().term;
-    machine.lock().apply(id.index, term, &proposal.bytes, proposal.local)
+fn ended() -> io::Error {
+    io::Error::other("the threads that apply entries have ended")
 }
 
 /// "Builds" a snapshot that is only cut when a follower needs it.
@@ -259,12 +164,18 @@ impl RaftSnapshotBuilder<TypeConfig> for Possible {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::{Receiver, channel};
+    use std::sync::mpsc::{Receiver, Sender, channel};
+    use std::time::Duration;
 
-    use tokio::sync::Semaphore;
+    use bytes::Bytes;
+    use futures::{FutureExt, stream};
 
     use super::*;
-    use crate::machine::{Local, Stager, gathering};
+    use crate::format::encoding::log_id_of;
+    use crate::machine::{Cut, Local, Machine, Stager, TooNew, gathering};
+    use crate::proposal::Proposal;
+    use crate::runtime::types::Entry;
+    use crate::workers::Workers;
 
     /// Applies an entry as soon as it is told to.
     struct Slow(Receiver<()>);
@@ -274,8 +185,8 @@ mod tests {
             self.0.recv_timeout(Duration::from_secs(20)).map_err(|error| TooNew(error.to_string()))
         }
 
-        fn may_take_long(&self, _: &Bytes, _: Option<&Local>) -> bool {
-            true
+        fn workers(&self) -> Workers {
+            Workers::new(|work| drop(std::thread::spawn(work)))
         }
 
         fn snapshot(&mut self) -> Option<Cut> {
@@ -287,17 +198,42 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn heartbeats_go_on_while_an_entry_takes_long() {
+    fn slow() -> (Adapter, Sender<()>) {
         let (go, told) = channel();
         let kept = Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))));
-        let (mut adapter, _) = Adapter::open(Box::new(Slow(told)), kept, Arc::default(), Arc::default())
-            .unwrap_or_else(|_| panic!());
-        let payload = EntryPayload::Normal(Proposal { bytes: Bytes::new(), local: None });
-        let entry = Entry { log_id: log_id_of(1, 1), payload };
-        let another_task = async { go.send(()).unwrap() };
-        let (applied, ()) = futures::future::join(adapter.apply_aside(entry), another_task).await;
-        applied.unwrap();
-        assert_eq!(adapter.applied(), Some(log_id_of(1, 1)));
+        let (applier, _) = Applier::open(Box::new(Slow(told)), &kept, Arc::default()).unwrap();
+        (Adapter::new(applier, kept), go)
+    }
+
+    /// Hands over a proposal of so many bytes, or a leader's first entry.
+    async fn hand(adapter: &mut Adapter, index: u64, bytes: Option<usize>) -> Result<(), io::Error> {
+        let proposal = |bytes| EntryPayload::Normal(Proposal { bytes: vec![0; bytes].into(), local: None });
+        let entry =
+            Entry { log_id: log_id_of(1, index), payload: bytes.map_or(EntryPayload::Blank, proposal) };
+        adapter.apply(stream::iter([Ok((entry, None))])).await
+    }
+
+    #[tokio::test]
+    async fn a_leaders_first_entry_is_waited_for_and_others_only_beyond_the_backlog() {
+        for next in [None, Some(MAX_BACKLOG)] {
+            let (mut adapter, go) = slow();
+            let progress = adapter.progress.clone();
+            hand(&mut adapter, 1, Some(1)).await.unwrap();
+            let mut second = std::pin::pin!(hand(&mut adapter, 2, next));
+            assert!((0..3).all(|_| second.as_mut().now_or_never().is_none()));
+            assert_eq!(progress.applied(), 0);
+            go.send(()).unwrap();
+            second.await.unwrap();
+            assert_eq!(progress.applied(), if next.is_none() { 2 } else { 1 });
+        }
+    }
+
+    #[tokio::test]
+    async fn nothing_is_applied_behind_an_entry_that_stops_the_machine() {
+        let (mut adapter, go) = slow();
+        hand(&mut adapter, 1, Some(1)).await.unwrap();
+        drop(go);
+        assert!(hand(&mut adapter, 2, None).await.is_err());
+        assert_eq!(adapter.progress.applied(), 0);
     }
 }

@@ -51,6 +51,23 @@ async fn three_members_agree_on_ten_thousand_entries_and_go_on_without_their_lea
     new_leader.read_barrier().await.unwrap();
 }
 
+#[test]
+fn who_waits_for_followers_hears_of_them_before_the_state_is_published() {
+    in_virtual_time(async {
+        let network = network(1);
+        let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
+        let leader = cluster.leader(&[11, 12, 13]).await;
+        let mut unpublished = 0;
+        for _ in 0..20 {
+            let Outcome::Applied { index } = write(&leader, "lock").await else { panic!("not applied") };
+            assert!(leader.until_held(index, 2).await);
+            assert_eq!((leader.holders(index), leader.holders(index + 1)), (2, 0));
+            unpublished += usize::from(leader.state().borrow().last_log < index);
+        }
+        assert!(unpublished >= 10, "{unpublished}");
+    });
+}
+
 #[tokio::test]
 async fn a_new_member_catches_up_by_snapshot_and_takes_the_place_of_a_lost_one() {
     const LOG: usize = 256 << 10;

@@ -23,7 +23,6 @@ use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
 
 use crate::Shard;
-use crate::apply::effort::may_take_long;
 use crate::apply::lookahead::{Lookahead, Parsed};
 use crate::apply::snapshot;
 use crate::asker::{Asker, Occasion, PieceReply};
@@ -300,11 +299,6 @@ impl ShardMachine {
 }
 
 impl Machine for ShardMachine {
-    fn may_take_long(&self, bytes: &Bytes, local: Option<&Local>) -> bool {
-        let pieces = local.and_then(|local| local.downcast_ref::<Pieces>()).map(Mutex::lock);
-        may_take_long(&self.shard.keyspace, bytes, pieces.as_ref().map_or(&[], |pieces| pieces.as_slice()))
-    }
-
     fn apply(&mut self, index: u64, term: u64, bytes: &Bytes, local: Option<Local>) -> Result<(), TooNew> {
         let pieces = local.as_ref().and_then(|local| local.downcast_ref::<Pieces>());
         let whole = self.unfinished.lock().take(term, bytes);

@@ -1,6 +1,6 @@
 //! The shard's state machine: committed entries and snapshots into the keyspace.
 
-mod effort;
 pub(crate) mod lookahead;
 pub mod machine;
+pub mod replica;
 mod snapshot;

@@ -140,8 +140,9 @@ impl Staged for StagedShard {
         let keyspace = self.reader.take().and_then(|reader| reader.finish().ok()).ok_or_else(unfit)?;
         *self.there.lock() = std::mem::take(&mut self.unfinished);
         self.shard.stamp.restart(time, setback);
-        // What was noted of slots that leave doesn't go on here.
-        *self.shard.departure.lock() = None;
+        // What was noted of slots that leave doesn't go on here, and none is copied before the keys are replaced.
+        let mut departure = self.shard.departure.lock();
+        *departure = None;
         // Whoever reads asks before whether what has come is here, and behind it whether what has gone was.
         self.shard.ownership.prepare(&self.ownership);
         self.shard.keyspace.succeed_by(keyspace);

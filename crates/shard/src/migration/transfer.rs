@@ -108,19 +108,6 @@ pub fn read_step(mut from: &[u8]) -> Result<(TransferId, TransferStep<'_>), Malf
     if from.is_empty() { Ok((id, step)) } else { Err(Malformed) }
 }
 
-/// What has been executed elsewhere, and comes with a step.
-pub fn entries(step: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut pieces: &[u8] = match read_step(step) {
-        Ok((_, TransferStep::Take { pieces, .. } | TransferStep::Adopt { pieces, .. })) => pieces,
-        _ => &[],
-    };
-    let pieces = std::iter::from_fn(move || Piece::read(&mut pieces).ok());
-    pieces.filter_map(|piece| match piece {
-        Piece::Entry { entry, .. } => Some(entry),
-        _ => None,
-    })
-}
-
 /// A part of what a taker takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece<'a> {

@@ -1,0 +1,166 @@
+//! A member's [`Machine`] with its place in the log: applies entries, cuts and installs snapshots.
+//!
+//! Everything here may take long, and runs on the machine's workers. The Raft thread sees only the [`Progress`].
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use openraft::EntryPayload;
+use slotcast_base::id::MemberId;
+use tokio::sync::Notify;
+
+use crate::format::encoding::log_id_of;
+use crate::machine::{InstallError, Machine, Staged, TooNew};
+use crate::recovery::era::{era_of, term_of};
+use crate::runtime::types::{Entry, LogId, SnapshotMeta, StoredMembership};
+use crate::storage::kept::Kept;
+use crate::storage::pulling::Pulling;
+use crate::storage::snapshot_file::SnapshotError;
+use crate::workers::Workers;
+
+/// How far a machine has come, for other threads.
+#[derive(Default)]
+pub struct Progress {
+    reached: AtomicU64,
+    applied: AtomicU64,
+    outdated: OnceLock<TooNew>,
+    /// Wakes the driver when the machine has stopped.
+    pub stops: Notify,
+}
+
+impl Progress {
+    /// The last entry that is applied, or handed over to be; this member has acknowledged nothing after it.
+    pub fn reached(&self) -> u64 {
+        self.reached.load(Ordering::Acquire)
+    }
+
+    /// Entries up to this one are about to be handed over.
+    pub fn reach(&self, index: u64) {
+        self.reached.fetch_max(index, Ordering::AcqRel);
+    }
+
+    /// The last entry that is applied. openraft's figure of that name is the last one that it has handed over.
+    pub fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    /// Why the machine applies nothing more.
+    pub fn outdated(&self) -> Option<&TooNew> {
+        self.outdated.get()
+    }
+}
+
+/// A machine, and what a snapshot of it has to say of the log.
+pub struct Applier {
+    machine: Box<dyn Machine>,
+    applied: Option<LogId>,
+    membership: StoredMembership,
+    progress: Arc<Progress>,
+}
+
+impl Applier {
+    /// Around an empty machine, which first takes in the newest snapshot that is kept on disk. Blocking. With it come the entries
+    /// that an heir begins with (`raft/recovery/heir`).
+    pub fn open(
+        machine: Box<dyn Machine>,
+        kept: &Kept,
+        progress: Arc<Progress>,
+    ) -> Result<(Applier, Vec<Entry>), SnapshotError> {
+        let (meta, rest) = kept.load(&machine.stager())?.unwrap_or_default();
+        let mut applier = Applier { machine, applied: None, membership: meta.last_membership, progress };
+        applier.arrive(meta.last_log_id);
+        Ok((applier, rest))
+    }
+
+    /// Where the machine wants to run.
+    pub fn workers(&self) -> Workers {
+        self.machine.workers()
+    }
+
+    /// What other threads see of it.
+    pub fn progress(&self) -> Arc<Progress> {
+        self.progress.clone()
+    }
+
+    /// Whether a member is the only one, as far as the state says.
+    pub fn is_alone(&self, member: MemberId) -> bool {
+        let mut nodes = self.membership.nodes().map(|(id, _)| *id);
+        nodes.next() == Some(member) && nodes.next().is_none()
+    }
+
+    /// The last entry in the state.
+    pub fn applied(&self) -> Option<LogId> {
+        self.applied
+    }
+
+    /// What a snapshot would cover now.
+    pub fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
+    }
+
+    /// Applies the next entry, which is committed. After an error nothing is applied any more.
+    pub fn apply(&mut self, entry: Entry) -> Result<(), TooNew> {
+        let id = entry.log_id;
+        self.enter(id)?;
+        match entry.payload {
+            EntryPayload::Normal(proposal) => {
+                let applied = self.machine.apply(id.index, term_of(&id), &proposal.bytes, proposal.local);
+                applied.inspect_err(|why| self.stop(why))?;
+            }
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(id), membership);
+            }
+            EntryPayload::Blank => {}
+        }
+        self.arrive(Some(id));
+        Ok(())
+    }
+
+    /// The same for proposals of one term, at least one, that a member finds in its log when it comes back.
+    pub fn replay(&mut self, first: u64, term: u64, proposals: &[&[u8]]) -> Result<(), TooNew> {
+        self.enter(log_id_of(term, first))?;
+        self.machine.replay(first, term, proposals)?;
+        self.arrive(Some(log_id_of(term, first + proposals.len() as u64 - 1)));
+        Ok(())
+    }
+
+    /// The state as it is now. `None` while an earlier cut is being pulled, or if the machine has stopped inside an entry.
+    pub fn cut(&mut self) -> Option<Pulling> {
+        if self.progress.outdated().is_some() {
+            return None;
+        }
+        Some(Pulling::new(self.machine.snapshot()?, self.machine.workers()))
+    }
+
+    /// Replaces the state by a snapshot's.
+    pub fn install(&mut self, meta: SnapshotMeta, staged: Box<dyn Staged>) -> Result<(), InstallError> {
+        staged.install()?;
+        self.membership = meta.last_membership;
+        self.arrive(meta.last_log_id);
+        Ok(())
+    }
+
+    /// The next entry is about to be applied.
+    fn enter(&mut self, id: LogId) -> Result<(), TooNew> {
+        if let Some(why) = self.progress.outdated() {
+            return Err(why.clone());
+        }
+        if self.applied.is_some_and(|before| era_of(term_of(&before)) != era_of(term_of(&id))) {
+            self.machine.begin_era(id.index);
+        }
+        Ok(())
+    }
+
+    /// The state is the one after this entry.
+    fn arrive(&mut self, id: Option<LogId>) {
+        self.applied = id;
+        let index = id.map_or(0, |id| id.index);
+        self.progress.reach(index);
+        self.progress.applied.store(index, Ordering::Release);
+    }
+
+    fn stop(&self, why: &TooNew) {
+        let _ = self.progress.outdated.set(why.clone());
+        self.progress.stops.notify_one();
+    }
+}

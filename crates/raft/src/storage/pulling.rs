@@ -1,0 +1,56 @@
+//! Pulls the chunks of a [`Cut`] on its machine's workers, beside the entries that are applied meanwhile.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::machine::{Cut, CutLost};
+use crate::workers::{Strand, Workers};
+
+/// Chunks that wait in a cut and are taken along with the next.
+const MAX_WAITING: usize = 16;
+
+/// Why a file is begun again.
+pub const GAVE_WAY: CutLost = CutLost("a follower needs one");
+
+/// A cut that the Raft thread may hold.
+pub struct Pulling {
+    cut: Strand<Cut>,
+    /// Whether chunks waited in it at the last pull. They take memory, and cost nothing to pull.
+    pub has_backlog: bool,
+    /// Tells whether a follower needs a cut; this one ends then.
+    pub gives_way: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+}
+
+impl Pulling {
+    /// Nothing is pulled yet.
+    pub fn new(cut: Cut, workers: Workers) -> Pulling {
+        Pulling { cut: Strand::new(cut, workers), has_backlog: false, gives_way: None }
+    }
+
+    /// After a pause, the next chunk with those that wait behind it: a cut that is pulled more slowly than the state changes holds
+    /// ever more of them. Empty: that was all.
+    pub async fn pull(&mut self, pause: Duration) -> Result<Vec<Bytes>, CutLost> {
+        match pause.is_zero() {
+            true => tokio::task::yield_now().await,
+            false => tokio::time::sleep(pause).await,
+        }
+        if self.gives_way.as_ref().is_some_and(|is_needed| is_needed()) {
+            return Err(GAVE_WAY);
+        }
+        let pulled = self.cut.call(|cut| (next_chunks(cut), cut.size_hint().0 > 0)).await;
+        let (chunks, has_backlog) = pulled.ok_or(CutLost("the node is stopping"))?;
+        self.has_backlog = has_backlog;
+        chunks
+    }
+}
+
+fn next_chunks(cut: &mut Cut) -> Result<Vec<Bytes>, CutLost> {
+    let Some(first) = cut.next() else { return Ok(Vec::new()) };
+    // And one more, so that the cut gets on.
+    let more = match cut.size_hint().0 {
+        0 => 0,
+        waiting => (waiting + 1).min(MAX_WAITING),
+    };
+    std::iter::once(first).chain(cut.take(more)).collect()
+}
