@@ -22,7 +22,7 @@ use slotcast_cluster::Cluster;
 use slotcast_config::Config;
 use slotcast_config::setting::EvictionPolicy;
 use slotcast_net::bus::call::{Lane, Peer};
-use slotcast_raft::workers::Workers;
+use slotcast_raft::workers::{Strand, Workers};
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::log::mailbox::ReturnAddress;
@@ -30,7 +30,7 @@ use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::put_transfer;
 use slotcast_shard::migration::departure::Departure;
 use slotcast_shard::migration::ownership::TransferState;
-use slotcast_shard::migration::transfer::{TransferStep, read_step};
+use slotcast_shard::migration::transfer::{MORE_SINCE, TransferStep, read_step};
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::{Migration, Ranges, State, each};
@@ -48,6 +48,10 @@ const MIGRATION_SERVICE: u8 = 5;
 const AT_ONCE: usize = 16 << 20;
 /// Bytes brought over in one step, about.
 const STEP_BYTES: usize = 256 << 10;
+/// A slot of more bytes goes over alone, in many steps, once all nodes know how. Until then it is one step.
+const LARGE_SLOT: usize = 4 << 20;
+/// Bytes of it in a step, about: with a further slice or two it still fits into one entry.
+const LARGE_STEP_BYTES: usize = 512 << 10;
 /// Slots are frozen when so few bytes are left.
 const REST_BYTES: usize = 64 << 10;
 /// Steps with what happens meanwhile, at most; then changes come too fast, and fewer slots are tried at once.
@@ -123,6 +127,11 @@ async fn noted<R: Send + 'static>(
     workers.call(look).await.ok_or(STOPPING)?
 }
 
+/// Tells which slots go over in many steps, in a cluster of this version.
+fn is_large(version: u16) -> impl Fn(&Shard, u16) -> bool + Copy + Send + 'static {
+    move |shard, slot| version >= MORE_SINCE && shard.keyspace.slot_exceeds(slot, LARGE_SLOT)
+}
+
 /// The last transfer whose slots have gone over, if the topology does not say so yet.
 fn unpublished(giver: &Shard, topology: &Topology, migration: &Migration) -> Option<(TransferId, Slots)> {
     let is_here = |slot| topology.slots.owner(slot) == Some(migration.from);
@@ -185,9 +194,23 @@ impl Giver<'_> {
         let (mut departure, _puller) = Departure::new(id);
         let topology = self.cluster.topology().borrow().clone();
         departure.lends_functions = !topology.slots.ranges().iter().any(|range| range.shard == migration.to);
-        let (workers, shard) = (&self.hosted.workers, giver.clone());
+        let (hosted, shard) = (self.hosted, giver.clone());
+        let workers = &hosted.workers;
         workers.call(move || *shard.departure.lock() = Some(departure)).await.ok_or(STOPPING)?;
-        let (number, mut rest) = self.copy(giver, migration.to, id, slots).await?;
+        let is_large = is_large(topology.version);
+        let first = slots.iter().next().ok_or("there are none")?;
+        let begun = match noted(workers, giver, move |_, giver| Ok(is_large(giver, first))).await? {
+            false => (0, slots.iter().collect()),
+            true => match self.copy_large(giver, migration, id, first).await? {
+                Some(steps) => (steps, VecDeque::new()),
+                // No failure, however long the snapshot takes.
+                None => {
+                    sleep(PAUSE).await;
+                    return Ok(());
+                }
+            },
+        };
+        let (number, mut rest) = self.copy(giver, (migration.to, id), begun, is_large).await?;
         let frozen = noted(workers, giver, |departure, _| Ok(departure.slots().clone())).await?;
         if giver.due_shift().is_some() {
             return Err("its time is about to be put right".into());
@@ -220,23 +243,56 @@ impl Giver<'_> {
         Ok(())
     }
 
-    /// Copies slots to the taker, and what happens there meanwhile, until little is left. That, and how many steps there were.
+    /// Copies a large slot to the taker as it is now; how many steps that took. `None`: not while a snapshot is being written.
+    async fn copy_large(
+        &self,
+        giver: &Arc<Shard>,
+        migration: &Migration,
+        id: TransferId,
+        slot: u16,
+    ) -> Result<Option<u32>, String> {
+        let (workers, theirs) = (&self.hosted.workers, self.hosted.workers.clone());
+        let begun = noted(workers, giver, move |departure, giver| {
+            let copy = departure.copy_large(&giver.keyspace, slot).map(|copy| Strand::new(copy, theirs));
+            Ok((copy, departure.pull()?))
+        });
+        let (Some(copy), mut pieces) = begun.await? else { return Ok(None) };
+        let mut number = 0;
+        while !pieces.is_empty() {
+            // Written while the last ones are on their way.
+            let next = copy.call(|copy| copy.pull(LARGE_STEP_BYTES));
+            number = self.hand((migration.to, id), number, pieces).await?;
+            pieces = next.await.ok_or(STOPPING)??;
+            noted(workers, giver, |departure, _| departure.check()).await?;
+            let view = self.cluster.view().load_full();
+            let is_wanted = |open: &Migration| open.id == migration.id && open.state != State::Cancelled;
+            if !view.serves(migration.from) || !view.topology.migrations.open.iter().any(is_wanted) {
+                return Err("it is cancelled, or another node leads".into());
+            }
+        }
+        Ok(Some(number))
+    }
+
+    /// Copies slots to the taker, which has had `number` steps, and what happens there meanwhile, until little is left. That, and
+    /// how many steps there were. It stops before a large slot.
     async fn copy(
         &mut self,
         giver: &Arc<Shard>,
-        to: GroupId,
-        id: TransferId,
-        slots: Slots,
+        transfer: (GroupId, TransferId),
+        (mut number, mut slots): (u32, VecDeque<u16>),
+        is_large: impl Fn(&Shard, u16) -> bool + Copy + Send + 'static,
     ) -> Result<(u32, Vec<u8>), String> {
-        let mut slots: VecDeque<u16> = slots.iter().collect();
-        let (mut number, mut bytes, mut rounds, at_once) = (0, 0, 0, self.at_once);
+        let (mut bytes, mut rounds, at_once) = (0, 0, self.at_once);
         loop {
             let copied = noted(&self.hosted.workers, giver, move |departure, giver| {
                 while departure.waiting() < STEP_BYTES
                     && bytes < at_once
                     && let Some(slot) = slots.pop_front()
                 {
-                    bytes += departure.copy(&giver.keyspace, slot);
+                    match bytes > 0 && is_large(giver, slot) {
+                        true => slots.clear(),
+                        false => bytes += departure.copy(&giver.keyspace, slot),
+                    }
                 }
                 Ok((departure.pull()?, slots, bytes))
             });
@@ -251,15 +307,25 @@ impl Giver<'_> {
                 self.at_once = (self.at_once / 2).max(1);
                 return Err("changes come faster than they can be brought over".into());
             }
-            match self.tell(to, id, &TransferStep::Take { number, pieces: &pieces }, ANSWER).await? {
-                TransferState::Open(taken) if taken == number + 1 => number = taken,
-                TransferState::Ended(false) => {
-                    return Err(format!(
-                        "{to} refuses what has changed meanwhile: does it have the same functions?"
-                    ));
-                }
-                standing => return Err(format!("{to} won't have them ({standing:?})")),
+            number = self.hand(transfer, number, pieces).await?;
+        }
+    }
+
+    /// Has the taker take the pieces of a step; the next step's number.
+    async fn hand(
+        &self,
+        (to, id): (GroupId, TransferId),
+        number: u32,
+        pieces: Vec<u8>,
+    ) -> Result<u32, String> {
+        let units = move || units_of(id, &TransferStep::Take { number, pieces: &pieces });
+        let units = self.hosted.workers.call(units).await.ok_or(STOPPING)?;
+        match self.send(to, &units, ANSWER).await? {
+            TransferState::Open(taken) if taken == number + 1 => Ok(taken),
+            TransferState::Ended(false) => {
+                Err(format!("{to} refuses what has changed meanwhile: does it have the same functions?"))
             }
+            standing => Err(format!("{to} won't have them ({standing:?})")),
         }
     }
 
@@ -317,8 +383,11 @@ impl Giver<'_> {
         step: &TransferStep<'_>,
         limit: Duration,
     ) -> Result<TransferState, String> {
-        let mut units = Vec::new();
-        put_transfer(id, step, &mut units);
+        self.send(to, &units_of(id, step), limit).await
+    }
+
+    /// The same for a step that is encoded.
+    async fn send(&self, to: GroupId, units: &[u8], limit: Duration) -> Result<TransferState, String> {
         let length = u32::try_from(units.len()).map_err(|_| "a slot has more than 4 GB")?;
         let limit = limit + time_for(units.len());
         let view = self.cluster.view().load_full();
@@ -346,6 +415,7 @@ impl Giver<'_> {
             if standing.is_err() {
                 break;
             }
+            tokio::task::yield_now().await; // Parts for this node itself wait for nothing.
         }
         standing
     }
@@ -373,7 +443,7 @@ impl Taker {
             return Err(format!("{} has no room for them (maxmemory)", shard.id));
         }
         let limit = ANSWER + time_for(units.len());
-        submit(&shard, units, limit).await?;
+        submit(&self.hosted.workers, &shard, units, limit).await?;
         Ok(shard.ownership.standing(id))
     }
 
@@ -395,7 +465,9 @@ impl Taker {
         let mut coming = self.coming.lock();
         let so_far = coming.entry((from, shard)).or_default();
         if offset == 0 {
-            so_far.clear();
+            *so_far = Vec::new();
+            // At once, because growing would copy it.
+            so_far.try_reserve_exact(length).map_err(|_| "there is no memory for it")?;
         }
         if so_far.len() != offset || offset + body.len() > length {
             return Err("a part of it is missing".into());
@@ -415,16 +487,23 @@ fn time_for(bytes: usize) -> Duration {
 
 /// Brings a step into the log of a shard that this node leads, and waits until it is applied.
 async fn log(shard: &Shard, id: TransferId, step: &TransferStep<'_>, limit: Duration) -> Result<(), String> {
-    let mut units = Vec::new();
-    put_transfer(id, step, &mut units);
-    submit(shard, units, limit).await
+    submit(&Workers::default(), shard, units_of(id, step), limit).await
 }
 
-async fn submit(shard: &Shard, units: Vec<u8>, limit: Duration) -> Result<(), String> {
+fn units_of(id: TransferId, step: &TransferStep<'_>) -> Vec<u8> {
+    let mut units = Vec::new();
+    put_transfer(id, step, &mut units);
+    units
+}
+
+/// `workers` cut a long step into parts.
+async fn submit(workers: &Workers, shard: &Shard, units: Vec<u8>, limit: Duration) -> Result<(), String> {
     let proposer = shard.proposer().ok_or("its group is not open")?;
     let (reply, answer) = ReturnAddress::here();
     let steps = vec![PieceStep::Logged];
-    proposer.submit(Piece { asker: Asker::default(), proto: Proto::Resp2, steps, reply }, units);
+    workers.start(move || {
+        proposer.submit(Piece { asker: Asker::default(), proto: Proto::Resp2, steps, reply }, units)
+    });
     match timeout(limit, answer).await {
         Ok(Ok(PieceReply::Applied { .. })) => Ok(()),
         Ok(Ok(_)) => Err(format!("{} has another leader", shard.id)),

@@ -1,5 +1,6 @@
 //! Values of the greatest length are carried without an election, while others go on; what is longer is refused.
 
+use std::cell::Cell;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::slot::slot_of;
 
+use crate::migrations::id;
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
 
 /// As `proto-max-bulk-len` has it.
@@ -223,6 +226,29 @@ fn a_write_that_waits_for_a_slow_reader_of_its_slot_causes_no_election() {
         }
     });
     assert_eq!(cluster.ask(&["SET", "{tag}a", "2"]), "+OK");
+    assert_eq!(elections(&cluster), before, "an election");
+}
+
+#[test]
+fn a_large_slot_moves_while_it_is_written_to() {
+    let cluster = Cluster::start("large-slot", &["--enable-debug-command", "yes"]);
+    let port = leader(&cluster, "{tag}");
+    let (before, element) = (elections(&cluster), vec![b'x'; 100_000]);
+    for n in 0..100 {
+        cluster.ask(&["SETRANGE", &format!("{{tag}}{n}"), "100000", "x"]);
+        assert_eq!(send(port, &[b"RPUSH", b"{tag}list", &element]), format!(":{}", n + 1));
+    }
+    let (target, slot) =
+        (*cluster.ports.iter().find(|other| **other != port).unwrap(), slot_of(b"tag").to_string());
+    let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &slot, &slot, "NODE", &id(target)];
+    assert_eq!(ask(port, &words).unwrap(), "+OK");
+    let pushed = Cell::new(100);
+    cluster.eventually("it arrives", || {
+        pushed.set(pushed.get() + 1);
+        assert_eq!(cluster.ask(&["LPUSH", "{tag}list", "new"]), format!(":{}", pushed.get()));
+        ask(target, &["STRLEN", "{tag}99"]).unwrap() == ":100001"
+    });
+    cluster.has_equal_copies();
     assert_eq!(elections(&cluster), before, "an election");
 }
 

@@ -30,7 +30,7 @@ impl fmt::Display for Lost {
 /// How much at a time, and how much at all.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
-    /// Bytes written in one slice, about; one slot, or one string, may be longer.
+    /// Bytes written in one slice, about; a few slots, or one string, may be longer.
     pub slice: usize,
     /// Bytes held back; more end the cut.
     pub held: usize,
@@ -41,6 +41,10 @@ pub struct Limits {
 pub struct Ahead {
     limits: Limits,
     form: Form,
+    /// The one slot that is cut; none: all are.
+    only: Option<u16>,
+    /// The large slot that is being walked, and the version up to which its records are written.
+    passed: Option<(u16, u32)>,
     /// The versions at the cut of slots that have changed since and are not written.
     changed: HashMap<u16, Versions>,
     /// Records written ahead, in blocks of about a slice.
@@ -51,7 +55,7 @@ pub struct Ahead {
     flushed: Vec<Flushed>,
     /// Large collections as they were at the cut. They take memory only for blocks that have changed since.
     large: Vec<Large>,
-    /// Keys written ahead of a change that then did not come.
+    /// Keys written ahead of a change that gave them no newer version: it did not come, or they were staged.
     unchanged: HashSet<Box<[u8]>>,
     lost: Option<Lost>,
 }
@@ -60,6 +64,7 @@ pub struct Ahead {
 struct Flushed {
     number: u16,
     versions: Versions,
+    passed: Option<u32>,
     records: IntoIter<Record>,
 }
 
@@ -86,8 +91,17 @@ impl Large {
 
 impl Ahead {
     /// Nothing yet.
-    pub fn new(limits: Limits, form: Form) -> Self {
-        Self { limits, form, ..Self::default() }
+    pub fn new(limits: Limits, form: Form, only: Option<u16>) -> Self {
+        Self { limits, form, only, ..Self::default() }
+    }
+
+    /// Whether it still has to hear of a slot's changes.
+    pub fn watches(&self, number: u16) -> bool {
+        self.lost.is_none() && self.only.is_none_or(|only| only == number)
+    }
+
+    fn passed(&self, number: u16) -> Option<u32> {
+        self.passed.filter(|(walked, _)| *walked == number).map(|(_, version)| version)
     }
 
     /// Bytes written ahead that wait to be pulled.
@@ -122,7 +136,7 @@ impl Ahead {
         {
             (self.form.slot)(flushed.number, flushed.versions, out);
             while let Some(record) = flushed.records.next() {
-                if is_due(&mut self.unchanged, flushed.versions, &record) {
+                if is_due(&mut self.unchanged, (flushed.passed, flushed.versions), &record) {
                     self.put((flushed.number, flushed.versions), &record, out);
                 }
                 if out.len() >= self.limits.slice {
@@ -159,11 +173,41 @@ impl Ahead {
             return; // Nothing had ever happened to it.
         }
         (self.form.slot)(number, versions, out);
+        let passed = self.passed(number);
         for record in slot.iter_fetching() {
-            if is_due(&mut self.unchanged, versions, record) {
+            if is_due(&mut self.unchanged, (passed, versions), record) {
                 self.put((number, versions), record, out);
             }
         }
+    }
+
+    /// Writes about a slice of a large slot, its oldest records first: so a record's version tells whether it is written.
+    /// `unwritten` has the versions and hashes of its records, the oldest last; `find` gives those that are still as they were.
+    pub fn write_part<'s>(
+        &mut self,
+        (number, slot): (u16, &Slot),
+        unwritten: &mut Vec<(u32, u64)>,
+        find: impl Fn(u32, u64) -> Option<&'s Record>,
+        out: &mut Vec<u8>,
+    ) {
+        let (versions, passed) =
+            (*self.changed.entry(number).or_insert(slot.versions()), self.passed(number));
+        (self.form.slot)(number, versions, out);
+        let mut looked_at = 0;
+        while let Some((version, hash)) = unwritten.pop() {
+            if let Some(record) = find(version, hash)
+                && is_due(&mut self.unchanged, (passed, versions), record)
+            {
+                self.put((number, versions), record, out);
+            }
+            looked_at += 1;
+            let is_enough = out.len().max(looked_at) >= self.limits.slice || self.has_large();
+            if is_enough && unwritten.last().is_some_and(|(next, _)| *next != version) {
+                self.passed = Some((number, version));
+                return;
+            }
+        }
+        self.changed.remove(&number);
     }
 
     /// Writes a whole slot ahead.
@@ -176,7 +220,7 @@ impl Ahead {
     pub fn write_record_ahead(&mut self, number: u16, slot: &Slot, record: Option<&Record>) {
         let versions = *self.changed.entry(number).or_insert(slot.versions());
         if let Some(record) = record
-            && record.version() <= versions.0
+            && is_unwritten((self.passed(number), versions), record)
             && !self.unchanged.contains(record.key())
         {
             self.write(|this, out| {
@@ -186,7 +230,7 @@ impl Ahead {
         }
     }
 
-    /// The change that a record was written ahead of did not come.
+    /// The change that a record was written ahead of has given it no newer version.
     pub fn not_changed(&mut self, key: &[u8]) {
         self.unchanged.insert(key.into());
     }
@@ -195,7 +239,12 @@ impl Ahead {
     pub fn keep(&mut self, number: u16, versions: Versions, table: HashTable<Record>) {
         let versions = self.changed.remove(&number).unwrap_or(versions);
         if versions != (0, 0) {
-            self.flushed.push(Flushed { number, versions, records: table.into_iter() });
+            self.flushed.push(Flushed {
+                number,
+                versions,
+                passed: self.passed(number),
+                records: table.into_iter(),
+            });
         }
     }
 
@@ -219,7 +268,12 @@ impl Ahead {
     }
 }
 
-/// Whether a record belongs to a cut at these versions and has not been written ahead.
-fn is_due(unchanged: &mut HashSet<Box<[u8]>>, (version, _): Versions, record: &Record) -> bool {
-    record.version() <= version && (unchanged.is_empty() || !unchanged.remove(record.key()))
+/// Whether a record belongs to a cut at these versions, and a walk that has passed some version has not come to it.
+fn is_unwritten((passed, (version, _)): (Option<u32>, Versions), record: &Record) -> bool {
+    record.version() <= version && Some(record.version()) > passed
+}
+
+/// Whether it has not been written ahead either.
+fn is_due(unchanged: &mut HashSet<Box<[u8]>>, bounds: (Option<u32>, Versions), record: &Record) -> bool {
+    is_unwritten(bounds, record) && (unchanged.is_empty() || !unchanged.remove(record.key()))
 }

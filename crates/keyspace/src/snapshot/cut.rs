@@ -15,8 +15,10 @@
 //! A large collection is only cloned under the lock, which shares its blocks (`collection`), and is written in slices afterwards.
 //! Like flushed tables, clones do not count towards the quarter, or a keyspace of a few busy queues could never be saved. At worst
 //! they hold what the keyspace held at the cut, as a fork would.
-//! A slot is walked as a whole: one with millions of keys (one hash tag) is locked for as long as copying them takes.
+//!
+//! A large slot (one hash tag) is written in slices too. The walk lists its records, 16 bytes each, and goes through them by version.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -29,13 +31,16 @@ use crate::memory::discard::discard;
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
 use crate::snapshot::ahead::{Ahead, Large, Limits, Lost};
-use crate::snapshot::item::{Form, ITEMS};
+use crate::snapshot::item::{Form, ITEMS, RESUMABLE};
 
 /// Bytes held back for a slow puller, at least; if a quarter of the keyspace is more, that.
 const MIN_HELD: usize = 64 << 20;
 
 /// Bytes in a chunk, at most. It is written in about a third of a millisecond.
 pub const MAX_CHUNK: usize = 128 << 10;
+
+/// A slot of more than so many slices is not written at once.
+const LARGE_SLOT: usize = 4;
 
 /// Cuts a keyspace. To be called between two changes, by the thread that makes them; `None` while an earlier cut is
 /// running.
@@ -45,27 +50,40 @@ pub fn cut(keyspace: &Arc<Keyspace>) -> Option<Cut> {
 
 /// The same, written in another form.
 pub fn cut_as(keyspace: &Arc<Keyspace>, form: Form) -> Option<Cut> {
-    let held = (keyspace.usage().bytes.max(0) as usize / 4).max(MIN_HELD);
-    cut_within(keyspace, Limits { slice: MAX_CHUNK, held }, form)
+    cut_within(keyspace, usual_limits(keyspace), form)
+}
+
+/// The same for one slot, without scripts. Each [slice](Cut::slice) can be [staged](Keyspace::stage_more) by itself.
+pub fn cut_slot(keyspace: &Arc<Keyspace>, number: u16) -> Option<Cut> {
+    begin(keyspace, usual_limits(keyspace), RESUMABLE, Some(number))
+}
+
+fn usual_limits(keyspace: &Keyspace) -> Limits {
+    Limits { slice: MAX_CHUNK, held: (keyspace.usage().bytes.max(0) as usize / 4).max(MIN_HELD) }
 }
 
 fn cut_within(keyspace: &Arc<Keyspace>, limits: Limits, form: Form) -> Option<Cut> {
+    begin(keyspace, limits, form, None)
+}
+
+fn begin(keyspace: &Arc<Keyspace>, limits: Limits, form: Form, only: Option<u16>) -> Option<Cut> {
     let mut running = keyspace.cut.lock();
     if running.is_some() {
         return None;
     }
-    *running = Some(Box::new(Ahead::new(limits, form)));
+    *running = Some(Box::new(Ahead::new(limits, form, only)));
     keyspace.cuts.fetch_add(1, Relaxed);
     let mut scripts = Vec::new();
     // All databases of a single node know the same.
-    if keyspace.number == 0 {
+    if keyspace.number == 0 && only.is_none() {
         keyspace.libraries.all().iter().for_each(|library| (form.functions)(&library.text, &mut scripts));
         keyspace.scripts.all().iter().for_each(|text| (form.script)(text, &mut scripts));
     }
     Some(Cut {
         keyspace: keyspace.clone(),
         slice: limits.slice,
-        next: 0,
+        slots: only.map_or(0..SLOTS as u16, |only| only..only + 1),
+        unwritten: Vec::new(),
         large: None,
         rest: scripts.into(),
         ended: false,
@@ -76,8 +94,10 @@ fn cut_within(keyspace: &Arc<Keyspace>, limits: Limits, form: Form) -> Option<Cu
 pub struct Cut {
     keyspace: Arc<Keyspace>,
     slice: usize,
-    /// The next slot of the walk.
-    next: usize,
+    /// What is left of the walk.
+    slots: Range<u16>,
+    /// If the first of them is large: versions and hashes of its records that are left, the oldest last.
+    unwritten: Vec<(u32, u64)>,
     /// The collection that is being written.
     large: Option<Large>,
     /// Of a slice that was longer than a chunk; at first, all scripts.
@@ -122,15 +142,15 @@ impl Iterator for Cut {
 }
 
 impl Cut {
-    /// The next bytes; none: that was all.
-    fn slice(&mut self) -> Result<Vec<u8>, Lost> {
+    /// The next items, whole ones however long they are; none: that was all.
+    pub fn slice(&mut self) -> Result<Vec<u8>, Lost> {
         let mut out = Vec::with_capacity(self.slice + self.slice / 4);
         while out.is_empty() {
             self.take_ahead(&mut out)?;
             match self.large.take() {
                 Some(large) => self.large = large.write(self.slice, &mut out),
                 // Other threads write ahead until the walk is over: it is all only if nothing is there after that.
-                None if self.next == SLOTS => break,
+                None if self.slots.is_empty() => break,
                 None if out.len() < self.slice / 8 * 7 => self.walk(&mut out),
                 None => {}
             }
@@ -151,19 +171,37 @@ impl Cut {
 
     /// Writes the next slots, until there is a slice or a large collection.
     fn walk(&mut self, out: &mut Vec<u8>) {
-        let mut has_large = false;
-        while out.len() < self.slice && self.next < SLOTS && !has_large {
-            let number = self.next as u16;
-            self.next += 1;
-            let slot = self.keyspace.lock(number);
-            if !self.keyspace.is_uncut(number) {
-                continue; // It was written ahead, or flushed.
+        let (keyspace, mut has_large) = (&*self.keyspace, false);
+        while out.len() < self.slice && !self.slots.is_empty() && !has_large {
+            let number = self.slots.start;
+            let slot = keyspace.lock(number);
+            // If not, it was written ahead, or flushed.
+            if keyspace.is_uncut(number) {
+                if self.unwritten.is_empty() && is_large(&slot, self.slice) {
+                    let place = |record: &Record| (record.version(), keyspace.hash(record.key()));
+                    self.unwritten = slot.iter_fetching().map(place).collect();
+                    drop(slot);
+                    self.unwritten.sort_unstable_by(|one, other| other.cmp(one));
+                    continue;
+                }
+                let find = |version, hash| {
+                    slot.find_by(hash, |record| {
+                        record.version() == version && keyspace.hash(record.key()) == hash
+                    })
+                };
+                if let Some(ahead) = keyspace.cut.lock().as_mut() {
+                    match self.unwritten.is_empty() {
+                        true => ahead.write_slot(number, &slot, out),
+                        false => ahead.write_part((number, &slot), &mut self.unwritten, find, out),
+                    }
+                    has_large = ahead.has_large();
+                }
+                if !self.unwritten.is_empty() {
+                    return;
+                }
+                keyspace.mark_cut(number);
             }
-            if let Some(ahead) = self.keyspace.cut.lock().as_mut() {
-                ahead.write_slot(number, &slot, out);
-                has_large = ahead.has_large();
-            }
-            self.keyspace.mark_cut(number);
+            (self.slots.start, self.unwritten) = (number + 1, Vec::new());
         }
     }
 
@@ -172,6 +210,15 @@ impl Cut {
             discard(self.keyspace.cut.lock().take());
         }
     }
+}
+
+/// Whether a slot is written in slices. A single collection has slices of its own.
+fn is_large(slot: &Slot, slice: usize) -> bool {
+    let mut bytes = 0;
+    slot.iter_fetching().any(|record| {
+        bytes += if record.string().is_some() { record.memory() } else { record.memory().min(slice) };
+        bytes > LARGE_SLOT * slice
+    })
 }
 
 impl Drop for Cut {
@@ -195,7 +242,7 @@ impl Keyspace {
     #[cold]
     pub(crate) fn before_change(&self, number: u16, slot: &Slot, key: &[u8]) {
         let mut running = self.cut.lock();
-        match running.as_mut().filter(|ahead| ahead.lost().is_none()) {
+        match running.as_mut().filter(|ahead| ahead.watches(number)) {
             Some(ahead) if !slot.renumbers_soon() => {
                 return ahead.write_record_ahead(number, slot, slot.find(self.hash(key), key));
             }
@@ -219,7 +266,7 @@ impl Keyspace {
             return;
         }
         self.mark_cut(number);
-        if let Some(ahead) = self.cut.lock().as_mut().filter(|ahead| ahead.lost().is_none()) {
+        if let Some(ahead) = self.cut.lock().as_mut().filter(|ahead| ahead.watches(number)) {
             ahead.keep(number, versions, table);
         }
     }
@@ -484,6 +531,63 @@ mod tests {
         assert!(restore(chunks.into_iter()) == expected);
         bench.locked(|locked| locked.flush());
         assert_eq!(bench.keyspace.usage().bytes, 0);
+    }
+
+    #[test]
+    fn a_large_slot_is_written_in_slices_while_it_changes() {
+        let (bench, limits) = (Bench::new(), Limits { slice: 1000, held: usize::MAX });
+        let name = |n: usize| format!("{{0}}{}", n % 2000).into_bytes();
+        (0..2000).for_each(|n| bench.put(&name(n), 20));
+        let expected = bench.state();
+        let mut chunks = Vec::new();
+        for (n, chunk) in cut_within(&bench.keyspace, limits, ITEMS).unwrap().enumerate() {
+            chunks.push(chunk.unwrap());
+            bench.put(&name(n * 397), 21);
+            if n == 50 {
+                bench.locked(|locked| locked.flush());
+            }
+        }
+        assert!(chunks.len() > 50 && chunks.iter().all(|chunk| chunk.len() < 2 * limits.slice));
+        let values = chunks.concat().windows(20).filter(|bytes| *bytes == [b'x'; 20]).count();
+        assert_eq!(values, 2000, "each record once");
+        assert!(restore(chunks.into_iter()) == expected);
+    }
+
+    #[test]
+    fn a_slot_is_staged_slice_by_slice_and_cuts_of_the_target_show_what_had_come() {
+        let (from, number) = (Bench::new(), slot_of(&key(0)));
+        let to_slot =
+            |locked: &mut Locked<'_>, n: u8| locked.rename(&key(n), format!("{{0}}type{n}").as_bytes());
+        (0..300).for_each(|n| from.locked(|locked| change_each_type(locked, n, None)));
+        (0..5).for_each(|n| from.locked(|locked| _ = to_slot(locked, n)));
+        (0..255).for_each(|n| from.put(&key(n), 50));
+        let (expected, mut head) = (from.state().0[0], Vec::new());
+        from.keyspace.write_versions(number, &mut head);
+        let limits = Limits { slice: 1000, held: usize::MAX };
+        let mut moving = begin(&from.keyspace, limits, RESUMABLE, Some(number)).unwrap();
+        let mut slices = Vec::new();
+        while let Some(slice) = Some(moving.slice().unwrap()).filter(|slice| !slice.is_empty()) {
+            from.put(&key((slices.len() * 7) as u8), 9);
+            slices.push(slice);
+        }
+        assert!(slices.len() > 40 && slices.iter().all(|slice| slice.len() < 20 * limits.slice));
+        for cut_at in (0..slices.len()).step_by(7) {
+            let to = Bench::new();
+            to.keyspace.stage(number, &head).unwrap();
+            slices[..cut_at].iter().for_each(|slice| to.keyspace.stage_more(number, slice).unwrap());
+            let (mut running, mut reader) =
+                (cut_within(&to.keyspace, limits, ITEMS).unwrap(), Reader::new(Keyspace::new()));
+            for slice in &slices[cut_at..] {
+                to.keyspace.stage_more(number, slice).unwrap();
+                running.next().into_iter().for_each(|chunk| reader.take(&chunk.unwrap()).unwrap());
+            }
+            running.for_each(|chunk| reader.take(&chunk.unwrap()).unwrap());
+            let restarted = reader.finish().unwrap();
+            slices[cut_at..].iter().for_each(|slice| restarted.stage_more(number, slice).unwrap());
+            assert_eq!([to.state().0[0], state(&restarted).0[0]], [expected; 2], "cut after {cut_at}");
+            to.keyspace.vacate([number].into_iter());
+            assert_eq!((to.keyspace.usage().keys, to.keyspace.usage().bytes), (0, 0));
+        }
     }
 
     #[test]

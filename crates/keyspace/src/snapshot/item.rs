@@ -39,6 +39,9 @@ pub struct Form {
 pub const ITEMS: Form =
     Form { slot: put_slot, record: put_record, slice: put_slice, functions: put_library, script: put_script };
 
+/// The same, but each slice of a collection begins with its key again.
+pub const RESUMABLE: Form = Form { slice: put_resumable, ..ITEMS };
+
 impl Default for Form {
     fn default() -> Self {
         ITEMS
@@ -68,17 +71,27 @@ pub fn put_record(record: &Record, out: &mut Vec<u8>) {
     put_slice(record, 0, usize::MAX, out);
 }
 
+fn put_head(kind: u8, record: &Record, out: &mut Vec<u8>) {
+    out.push(kind);
+    put_u32(out, record.version());
+    out.extend_from_slice(&record.expires_at().unwrap_or(u64::MAX).to_le_bytes());
+    put_bytes(out, record.key());
+}
+
+fn put_resumable(record: &Record, first: usize, bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
+    if first > 0
+        && let ValueRef::Collection(value) = record.value()
+    {
+        put_head(value.collection()?.0, record, out);
+    }
+    put_slice(record, first, bytes, out)
+}
+
 /// See [`Form::slice`].
 fn put_slice(record: &Record, first: usize, bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
-    let mut head = |kind: u8| {
-        out.push(kind);
-        put_u32(out, record.version());
-        out.extend_from_slice(&record.expires_at().unwrap_or(u64::MAX).to_le_bytes());
-        put_bytes(out, record.key());
-    };
     let value = match record.value() {
         ValueRef::Bytes(bytes) => {
-            head(STRING);
+            put_head(STRING, record, out);
             put_bytes(out, bytes);
             return None;
         }
@@ -86,7 +99,7 @@ fn put_slice(record: &Record, first: usize, bytes: usize, out: &mut Vec<u8>) -> 
     };
     let (number, collection) = value.collection()?;
     if first == 0 {
-        head(number);
+        put_head(number, record, out);
     }
     let parts = collection.parts();
     let each = collection.memory() / parts.max(1) + PART_HEAD;

@@ -32,12 +32,14 @@ pub struct Reader<K = Keyspace> {
     collection: Option<(Record, Value)>,
     /// The beginning of an item whose end has not come yet.
     rest: Vec<u8>,
+    /// The slot has records from earlier slices: a collection goes on where it ended.
+    resumes: bool,
 }
 
 impl<K: Borrow<Keyspace>> Reader<K> {
     /// Into a keyspace in which the slots that come are empty.
     pub fn new(keyspace: K) -> Self {
-        Self { keyspace, slot: None, collection: None, rest: Vec::new() }
+        Self { keyspace, slot: None, collection: None, rest: Vec::new(), resumes: false }
     }
 
     /// Takes the next bytes.
@@ -81,6 +83,7 @@ impl<K: Borrow<Keyspace>> Reader<K> {
                 self.keyspace.borrow().lock(number).set_versions(versions);
             }
             Item::String(head, value) => {
+                self.resume(head.key);
                 let mut record = Record::inline(head.key, value, head.deadline);
                 record.set_version(head.version);
                 self.keyspace.borrow().restore(self.slot.ok_or(Malformed)?, record);
@@ -88,7 +91,11 @@ impl<K: Borrow<Keyspace>> Reader<K> {
             Item::Collection(number, head) => {
                 let mut record = Record::inline(head.key, b"", head.deadline);
                 record.set_version(head.version);
-                self.collection = Some((record, Value::numbered(number).ok_or(Malformed)?));
+                let mut value = Value::numbered(number).ok_or(Malformed)?;
+                if let Some(mut begun) = self.resume(head.key) {
+                    begun.edit(|so_far| std::mem::swap(so_far, &mut value)).ok_or(Malformed)?;
+                }
+                self.collection = Some((record, value));
             }
             // One that no longer loads must not cost the keys.
             Item::Library(text) => match self.keyspace.borrow().libraries.load(text, true) {
@@ -99,6 +106,11 @@ impl<K: Borrow<Keyspace>> Reader<K> {
             Item::Slot(..) | Item::Part(..) => return Err(Malformed),
         }
         Ok(())
+    }
+
+    /// What earlier slices have brought of a key that comes now.
+    fn resume(&self, key: &[u8]) -> Option<Record> {
+        self.keyspace.borrow().reopen(self.slot.filter(|_| self.resumes)?, key)
     }
 
     /// Puts away the collection whose parts have all come.

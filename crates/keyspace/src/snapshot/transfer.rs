@@ -7,6 +7,7 @@ use slotcast_base::codec::Malformed;
 
 use crate::Keyspace;
 use crate::memory::discard::discard;
+use crate::memory::record::Record;
 use crate::memory::totals::Usage;
 use crate::snapshot::Reader;
 use crate::snapshot::item::{put_record, put_slot};
@@ -17,6 +18,17 @@ impl Keyspace {
         let slot = self.lock(number);
         put_slot(number, slot.versions(), out);
         slot.iter_fetching().for_each(|record| put_record(record, out));
+    }
+
+    /// Appends a slot without its records.
+    pub fn write_versions(&self, number: u16, out: &mut Vec<u8>) {
+        put_slot(number, self.lock(number).versions(), out);
+    }
+
+    /// Whether the records of a slot take more than so many bytes. It looks at no more of them than that.
+    pub fn slot_exceeds(&self, number: u16, bytes: usize) -> bool {
+        let slot = self.lock(number);
+        slot.iter_fetching().try_fold(bytes, |left, record| left.checked_sub(record.memory())).is_none()
     }
 
     /// The version of a slot's last change.
@@ -50,6 +62,30 @@ impl Keyspace {
         let mut reader = Reader::new(self);
         reader.take(items)?;
         reader.finish().map(drop)
+    }
+
+    /// Adds slices of [`cut_slot`](crate::snapshot::cut::cut_slot) to a staged slot. A collection that has come in part is a
+    /// record like any other meanwhile, so a snapshot needs to know nothing of this.
+    pub fn stage_more(&self, number: u16, items: &[u8]) -> Result<(), Malformed> {
+        let mut reader = Reader { slot: Some(number), resumes: true, ..Reader::new(self) };
+        reader.take(items)?;
+        reader.finish().map(drop)
+    }
+
+    /// Before a key is put into a staged slot: takes out what is there of it.
+    pub(super) fn reopen(&self, number: u16, key: &[u8]) -> Option<Record> {
+        let mut slot = self.lock(number);
+        if self.is_uncut(number) {
+            // It comes with the version that it had elsewhere, which a running cut would take for one of its own time.
+            self.before_change(number, &slot, key);
+            self.not_changed(key);
+        }
+        let before = slot.table_memory() as i64;
+        let record = slot.remove(self.hash(key), key, |key| self.hash(key))?;
+        let table = slot.table_memory() as i64 - before;
+        self.follow(number, &slot, table);
+        self.totals.add(Usage::of_bytes(table) - record.usage());
+        Some(record)
     }
 }
 

@@ -104,6 +104,7 @@ impl ShardMachine {
         let Shard { ownership, keyspace, .. } = &*self.shard;
         match Piece::read(pieces) {
             Ok(Piece::Slot(slot, items)) if ownership.stage(slot) => Ok(keyspace.stage(slot, items)),
+            Ok(Piece::More(slot, items)) if ownership.is_staged(slot) => Ok(keyspace.stage_more(slot, items)),
             Ok(Piece::Entry { slot, version, lineage, entry }) if ownership.is_staged(slot) => {
                 self.repeat(index, lineage, entry)?;
                 let is_same = version == 0 || keyspace.version(slot) == version;
@@ -262,6 +263,36 @@ mod tests {
         assert_eq!(giver.shard.keyspace.usage().keys, 1);
         giver.execute(6_000, "set {a}1 x");
         assert_eq!(giver.restored().shard.keyspace.usage().keys, 1);
+    }
+
+    #[test]
+    fn a_large_slot_comes_in_short_steps_and_then_what_has_happened_to_it() {
+        let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
+        let value = "x".repeat(10_000);
+        for n in 0..100 {
+            giver.execute(1, &format!("set {{a}}{n} {value}"));
+            giver.execute(1, &format!("rpush {{a}}list {n}{value}"));
+        }
+        let (mut departure, _puller) = Departure::new(ID);
+        let snapshot = giver.machine.snapshot();
+        assert!(departure.copy_large(&giver.shard.keyspace, slot_of(b"a")).is_none(), "one cut at a time");
+        drop(snapshot);
+        let mut large = departure.copy_large(&giver.shard.keyspace, slot_of(b"a")).unwrap();
+        *giver.shard.departure.lock() = Some(departure);
+        let (mut number, mut pieces) = (0, giver.pull().unwrap());
+        while !pieces.is_empty() {
+            assert!(pieces.len() < 300_000, "{} bytes in a step", pieces.len());
+            assert_eq!(
+                taker.step(&TransferStep::Take { number, pieces: &pieces }),
+                TransferState::Open(number + 1)
+            );
+            giver.execute(2, &format!("append {{a}}{} y", number * 7));
+            giver.execute(2, "lpop {a}list");
+            (number, pieces, taker) = (number + 1, large.pull(100_000).unwrap(), taker.restored());
+        }
+        let adopt = TransferStep::Adopt { number, clock: 2, pieces: &giver.pull().unwrap() };
+        assert_eq!(taker.step(&adopt), TransferState::Ended(true));
+        assert_eq!(taker.held(), giver.held());
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! A slot is copied as it is between two entries of the log; what is executed there from then on is noted behind it, to be
 //! repeated by the taker with the same time and seed. So the copies and the entries are one sequence, in which nothing is
 //! missing. It is pulled in pieces. Should it grow too long since nobody pulls, it is lost, and another can begin.
+//!
+//! A large slot is not copied at once: a [`LargeCopy`] writes it as it was, while the entries behind it wait here.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -15,6 +17,8 @@ use slotcast_command::spec::Command;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::reclaim::eviction::Cause;
+use slotcast_keyspace::snapshot::ahead::Lost;
+use slotcast_keyspace::snapshot::cut::{Cut, cut_slot};
 use slotcast_topology::migrations::SINCE;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -24,7 +28,8 @@ use crate::asker::{Asker, Occasion};
 use crate::log::proposal::{self, Unit};
 use crate::migration::transfer::Piece;
 
-/// Bytes of entries that wait to be pulled; beyond it the transfer begins anew.
+/// Bytes of entries that wait to be pulled; beyond it the transfer begins anew. Behind a large slot, a quarter of the shard if that
+/// is more.
 const MAX_WAITING: usize = 64 << 20;
 
 /// A request of a unit.
@@ -40,6 +45,8 @@ pub struct Departure {
     pieces: Vec<u8>,
     /// Bytes of them that are no copies.
     noted: usize,
+    /// See [`MAX_WAITING`].
+    max_noted: usize,
     /// Scripts that the taker has been given.
     lent: BTreeSet<Box<[u8]>>,
     lost: Option<&'static str>,
@@ -57,6 +64,7 @@ impl Departure {
             slots: Slots::default(),
             pieces: Vec::new(),
             noted: 0,
+            max_noted: MAX_WAITING,
             lent: BTreeSet::new(),
             lost: None,
             lends_functions: false,
@@ -73,12 +81,31 @@ impl Departure {
     pub fn copy(&mut self, keyspace: &Keyspace, slot: u16) -> usize {
         let mut items = Vec::new();
         keyspace.write_slot(slot, &mut items);
-        Piece::Slot(slot, &items).put(&mut self.pieces);
+        self.begin_slot(keyspace, slot, &items);
+        items.len()
+    }
+
+    /// Begins to copy a slot as it is now. What waits here at this moment goes first, then all of the copy, and only then what is
+    /// noted meanwhile. `None`: a snapshot is being written, and there is one cut at a time.
+    pub fn copy_large(&mut self, keyspace: &Arc<Keyspace>, slot: u16) -> Option<LargeCopy> {
+        let (cut, mut versions) = (cut_slot(keyspace, slot)?, Vec::new());
+        keyspace.write_versions(slot, &mut versions);
+        self.begin_slot(keyspace, slot, &versions);
+        self.max_noted = MAX_WAITING.max(keyspace.usage().bytes.max(0) as usize / 4);
+        Some(LargeCopy { slot, cut })
+    }
+
+    fn begin_slot(&mut self, keyspace: &Keyspace, slot: u16, items: &[u8]) {
+        Piece::Slot(slot, items).put(&mut self.pieces);
         self.slots.insert(slot);
         if std::mem::take(&mut self.lends_functions) {
             self.lend_functions(keyspace, slot);
         }
-        items.len()
+    }
+
+    /// An error if something is missing.
+    pub fn check(&self) -> Result<(), &'static str> {
+        self.lost.map_or(Ok(()), Err)
     }
 
     /// A library of the same name is one that an earlier attempt has brought.
@@ -104,7 +131,7 @@ impl Departure {
     /// What waits; an error if something is missing.
     pub fn pull(&mut self) -> Result<Vec<u8>, &'static str> {
         self.noted = 0;
-        self.lost.map_or_else(|| Ok(std::mem::take(&mut self.pieces)), Err)
+        self.check().map(|()| std::mem::take(&mut self.pieces))
     }
 
     /// The transfer has to begin anew.
@@ -174,9 +201,30 @@ impl Departure {
         let lineage = keyspace.lineage.load(Ordering::Acquire);
         Piece::Entry { slot, version, lineage, entry: &entry }.put(&mut self.pieces);
         self.noted += entry.len();
-        if self.noted > MAX_WAITING {
+        if self.noted > self.max_noted {
             self.lose("changes come faster than they can be brought over");
         }
+    }
+}
+
+/// The records that a large slot had when its copy began. They are pulled while entries are applied.
+pub struct LargeCopy {
+    slot: u16,
+    cut: Cut,
+}
+
+impl LargeCopy {
+    /// The next pieces, of about so many bytes; none: that was all.
+    pub fn pull(&mut self, bytes: usize) -> Result<Vec<u8>, &'static str> {
+        let mut pieces = Vec::new();
+        while pieces.len() < bytes {
+            let items = self.cut.slice().map_err(|Lost(why)| why)?;
+            if items.is_empty() {
+                break;
+            }
+            Piece::More(self.slot, &items).put(&mut pieces);
+        }
+        Ok(pieces)
     }
 }
 

@@ -12,6 +12,7 @@
 //! piece    = 0 | slot u16 | length u32 | items           all of a slot
 //!          | 1 | slot u16 | version u32 | lineage u64 | length u32 | entry    what has been executed there since
 //!          | 2 | slot u16 | length u32 | name | length u32 | sha    the function that the next entry calls
+//!          | 3 | slot u16 | length u32 | items           more of a slot that came without its records (since version 5)
 //! ```
 //! An entry of a piece has one unit, with the time, the seed and the lineage that it was executed with, and the version that
 //! the slot had then. If the taker comes to another one, or has another function of that name, it would not do the same, and
@@ -27,6 +28,10 @@ use crate::migration::ownership::{put_id, put_slots, read_id, read_slots};
 const SLOT: u8 = 0;
 const ENTRY: u8 = 1;
 const FUNCTION: u8 = 2;
+const MORE: u8 = 3;
+
+/// Nodes know [`Piece::More`] since this [version](slotcast_base::version).
+pub const MORE_SINCE: u16 = 5;
 
 /// What a log says of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +118,8 @@ pub fn read_step(mut from: &[u8]) -> Result<(TransferId, TransferStep<'_>), Malf
 pub enum Piece<'a> {
     /// All of a slot, as items of a snapshot.
     Slot(u16, &'a [u8]),
+    /// Further records of it, or further elements of the last one.
+    More(u16, &'a [u8]),
     /// What has been executed in a slot since it was brought.
     Entry {
         /// Which slot.
@@ -132,8 +139,8 @@ impl Piece<'_> {
     /// Appends it.
     pub fn put(&self, out: &mut Vec<u8>) {
         match self {
-            Piece::Slot(slot, items) => {
-                out.push(SLOT);
+            Piece::Slot(slot, items) | Piece::More(slot, items) => {
+                out.push(if matches!(self, Piece::Slot(..)) { SLOT } else { MORE });
                 out.extend_from_slice(&slot.to_le_bytes());
                 put_bytes(out, items);
             }
@@ -159,6 +166,7 @@ impl Piece<'_> {
         let slot = u16::from_le_bytes(take(from)?);
         match kind {
             SLOT => Ok(Piece::Slot(slot, read_bytes(from)?)),
+            MORE => Ok(Piece::More(slot, read_bytes(from)?)),
             ENTRY => Ok(Piece::Entry {
                 slot,
                 version: read_u32(from)?,
@@ -180,7 +188,8 @@ mod tests {
         let id = TransferId { migration: 1, term: 2, turn: 3 };
         let mut pieces = Vec::new();
         let entry = Piece::Entry { slot: 9, version: 4, lineage: 5, entry: b"entry" };
-        let each = [Piece::Slot(7, b"items"), Piece::Function(9, b"name", b""), entry];
+        let each =
+            [Piece::Slot(7, b"items"), Piece::More(7, b"more"), Piece::Function(9, b"name", b""), entry];
         each.iter().for_each(|piece| piece.put(&mut pieces));
         let mut from = &pieces[..];
         each.iter().for_each(|piece| assert_eq!(Piece::read(&mut from).as_ref(), Ok(piece)));
