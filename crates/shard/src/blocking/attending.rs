@@ -127,6 +127,10 @@ impl Shard {
             reply.truncate(mark);
         }
         self.conclude(&mut locked, occasion);
+        if finds && command.is_write() {
+            // It may have failed, or been served by another of its keys: then no change tells that its turn has passed on.
+            waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
+        }
         finds
     }
 }

@@ -3,8 +3,8 @@
 //! A key that is waited for has a queue, kept by the copy that leads and not replicated. When it gets elements, as many
 //! of its first waiters are *asked*: their requests are executed like anybody's, which in a cluster means through the log,
 //! ahead of what else waits there. They find an element or nothing, and never wait themselves; who finds nothing, since
-//! somebody was faster, keeps its place. Keys are looked at when somebody joins and whenever they change, which being
-//! served is too.
+//! somebody was faster, keeps its place. Keys are looked at when somebody joins, when somebody has been answered, and
+//! whenever they change.
 //!
 //! Joining and changes happen under the locks of the keys' slots, so nobody joins unseen behind an element that has just
 //! come. It doesn't know connections: whoever waits leaves the queue by itself.
