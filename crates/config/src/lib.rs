@@ -98,7 +98,21 @@ impl fmt::Display for SetError {
 }
 
 /// Directives whose values no message repeats.
-const SECRETS: [&str; 5] = ["requirepass", "cluster-secret", "masterauth", "primaryauth", "user"];
+const SECRETS: [&str; 8] = [
+    "requirepass",
+    "cluster-secret",
+    "masterauth",
+    "primaryauth",
+    "user",
+    "masteruser",
+    "tls-key-file-pass",
+    "tls-client-key-file-pass",
+];
+
+/// Whether the value of the directive with this name, in either case, must not be shown.
+pub fn is_secret(name: &[u8]) -> bool {
+    SECRETS.iter().any(|secret| name.eq_ignore_ascii_case(secret.as_bytes()))
+}
 
 /// One setting as written: the first word names the directive.
 #[derive(Clone)]

@@ -16,7 +16,7 @@ pub struct Entry {
     pub session: Option<SessionFn>,
     /// What it is counted under: see [`names`].
     pub number: u16,
-    /// It is timed on each call.
+    /// It is timed on each call, and counted when it has run: INFO doesn't count itself, and CONFIG RESETSTAT does.
     pub may_be_slow: bool,
     /// Executed even between MULTI and EXEC, not queued.
     pub at_once: bool,
@@ -46,17 +46,15 @@ pub fn names() -> Vec<&'static str> {
 impl Entry {
     /// Of a data command. Entries live as long as the process, so their parts are leaked, once each.
     pub fn of_command(command: &'static Command, help: &Row) -> Self {
-        let subcommands = command.subcommands.iter().map(|sub| Self::subcommand_of(command, sub)).collect();
+        let subcommands =
+            command.subcommands.iter().map(|sub| Self::subcommand_of(command, sub, None)).collect();
         Self::new(command.name, command, None).with_subcommands(subcommands, help)
     }
 
     /// Of a session command; `shared` are the subcommands that a container has among the data commands.
     pub fn of_row(row: &'static Row, shared: &'static [Command], help: &Row) -> Self {
-        let own = row
-            .subcommands
-            .iter()
-            .map(|sub| Self { session: sub.run, ..Self::subcommand_of(&row.command, &sub.command) });
-        let shared = shared.iter().map(|sub| Self::subcommand_of(&row.command, sub));
+        let own = row.subcommands.iter().map(|sub| Self::subcommand_of(&row.command, &sub.command, sub.run));
+        let shared = shared.iter().map(|sub| Self::subcommand_of(&row.command, sub, None));
         let subcommands = own.chain(shared).collect();
         let entry = Self {
             at_once: row.at_once,
@@ -67,14 +65,14 @@ impl Entry {
     }
 
     fn new(name: &'static str, command: &'static Command, session: Option<SessionFn>) -> Self {
-        let is_quick =
-            command.flags.has(Flags::FAST) || command.complexity.starts_with("O(1)") || name == "del";
-        let (number, may_be_slow) = (number(name), session.is_none() && !is_quick);
+        // The session's commands may take long whatever their complexity: INFO's is O(1).
+        let is_constant = session.is_none() && (command.complexity.starts_with("O(1)") || name == "del");
+        let (number, may_be_slow) = (number(name), !command.flags.has(Flags::FAST) && !is_constant);
         Self { name, command, session, number, may_be_slow, at_once: false, subcommands: &[], refused: &[] }
     }
 
-    fn subcommand_of(container: &Command, command: &'static Command) -> Self {
-        Self::new(format!("{}|{}", container.name, command.name).leak(), command, None)
+    fn subcommand_of(container: &Command, command: &'static Command, session: Option<SessionFn>) -> Self {
+        Self::new(format!("{}|{}", container.name, command.name).leak(), command, session)
     }
 
     /// Every container has HELP, which belongs to its group.
@@ -82,7 +80,7 @@ impl Entry {
         if !subcommands.is_empty() && !subcommands.iter().any(|sub| sub.command.name == "help") {
             let Command { group, categories, .. } = *self.command;
             let command = Box::leak(Box::new(Command { group, categories, ..help.command }));
-            subcommands.push(Self { session: help.run, ..Self::subcommand_of(self.command, command) });
+            subcommands.push(Self::subcommand_of(self.command, command, help.run));
         }
         subcommands.sort_by_key(|sub| sub.name);
         Self { subcommands: subcommands.leak(), ..self }

@@ -15,6 +15,7 @@ pub mod introspection;
 pub mod pubsub;
 pub mod rights;
 mod row;
+pub mod secrets;
 pub mod shared;
 pub mod state;
 pub mod table;

@@ -36,7 +36,7 @@ impl Dispatch<'_> {
     }
 
     /// Shows a request to the monitors, unless its sender has yet to authenticate.
-    fn show(&self, entry: &Entry, args: Args<'_>) {
+    pub(super) fn show(&self, entry: &Entry, args: Args<'_>) {
         if self.session.login.is_authenticated() {
             self.server.show_call(self.session.database, &self.session.client.addr, entry, args);
         }

@@ -155,8 +155,6 @@ pub struct Dispatch<'a> {
     pub(super) maxmemory_policy: EvictionPolicy,
     /// Every request is timed.
     times_all: bool,
-    /// Errors that were counted where they arose.
-    errors_noted: u64,
     /// Requests are looked at before they begin: somebody looks on, or has them held back.
     is_attended: bool,
 }
@@ -201,7 +199,6 @@ impl<'a> Dispatch<'a> {
             maxmemory: live.maxmemory,
             maxmemory_policy: live.maxmemory_policy,
             times_all: live.times_every_request(),
-            errors_noted: 0,
             is_attended: server.monitors.look_on() || server.context.clients.pause.is_on(now),
         }
     }
@@ -210,19 +207,19 @@ impl<'a> Dispatch<'a> {
     #[inline]
     pub fn prepared(&mut self, prepared: &Prepared, buf: &[u8]) -> Step {
         let args = prepared.args(buf);
-        let Some(entry) = prepared.entry else { return self.request(args) };
+        let Some(entry) = prepared.entry else { return self.malformed(args) };
         if self.is_attended && !self.lets_pass(entry, args) {
             return Step::Pause;
         }
-        let (mark, noted, begun) = (self.out.len(), self.errors_noted, self.begin(entry));
-        let step = if entry.session.is_none() && self.session.is_plain() {
+        let (mark, begun) = (self.out.len(), self.begin(entry));
+        let mut step = if entry.session.is_none() && self.session.is_plain() {
             self.session.last_command = entry.name;
             self.on_keys(entry.command, args, prepared.slot)
         } else {
             self.request(args)
         };
         if begun.is_some() || self.out.get(mark) == Some(&b'-') {
-            self.end(entry, args, begun, (mark, noted));
+            self.end(entry, args, begun, mark, &mut step);
         }
         step
     }
@@ -355,6 +352,7 @@ impl<'a> Dispatch<'a> {
             Ok(()) => self.reply().simple("QUEUED"),
             Err(_) => return self.error(&CommandError::text("ERR Transaction is too large")),
         }
+        self.count_queued(entry);
         Step::Done
     }
 
@@ -540,18 +538,13 @@ impl<'a> Dispatch<'a> {
 
     /// Answers with an error.
     pub fn error(&mut self, error: &CommandError) -> Step {
-        self.errors_noted += 1;
-        self.server.context.metrics.note_error(&error.0);
         self.reply().error(&error.0);
         Step::Done
     }
 
     /// Answers that the request belongs elsewhere.
     pub fn redirect(&mut self, redirect: &Redirect) -> Step {
-        let text = redirect.to_string();
-        self.errors_noted += 1;
-        self.server.context.metrics.note_error(&text);
-        self.reply().error(&text);
+        self.reply().error(&redirect.to_string());
         Step::Done
     }
 }

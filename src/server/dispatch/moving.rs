@@ -112,10 +112,7 @@ impl Connection {
         let mut reply = Reply::new(&mut self.output, self.session.proto);
         match changed {
             Ok(()) => reply.ok(),
-            Err(error) => {
-                self.server.context.metrics.note_error(&error.0);
-                reply.error(&error.0);
-            }
+            Err(error) => reply.error(&error.0),
         }
         Deferred::Answered { consumed: 0 }
     }
@@ -137,7 +134,6 @@ impl Connection {
             }
             Err(why) => {
                 let error = format!("ERR Nothing has happened: {why}");
-                self.server.context.metrics.note_error(&error);
                 reply.error(&error);
             }
         }

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use slotcast_base::metrics::calls::Calls;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::{Command, Flags};
 use slotcast_keyspace::locked::Needs;
@@ -96,7 +95,7 @@ impl Gather<'_, '_> {
             return None;
         }
         self.dispatch.lend_script(shard, entry.command, args);
-        let counted = || Calls::of(self.dispatch.calls, entry.number).call();
+        let counted = || self.dispatch.count_gathered(entry, args);
         if !entry.command.may_change(args) {
             counted();
             return Some(PieceStep::Read(OwnedArgs::from(args)));

@@ -67,6 +67,7 @@ impl Dispatch<'_> {
     pub(crate) fn mute(&mut self, entry: Option<&Entry>, mark: usize) {
         let confirms = entry.is_some_and(|entry| entry.command.flags.has(SUBSCRIBING));
         if self.session.is_muted() && !confirms {
+            self.count_muted(entry, mark);
             self.out.truncate(mark);
         }
         self.session.end_request();

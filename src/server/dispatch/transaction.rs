@@ -176,6 +176,7 @@ impl<'a> Dispatch<'a> {
         self.reply().array(queued.requests.len());
         let mut replies = ends.iter().scan(0, |start, end| bytes.get(std::mem::replace(start, *end)..*end));
         for (at, (entry, args)) in entries(queued).zip(&queued.requests).enumerate() {
+            let mark = self.out.len();
             match entry.session {
                 _ if queued.denied.contains_key(&at) => drop(self.error(&queued.denied[&at])),
                 None => self.out.extend_from_slice(replies.next().unwrap_or_default()),
@@ -189,6 +190,7 @@ impl<'a> Dispatch<'a> {
                     }
                 }
             }
+            self.count_executed(entry, args.as_args(), mark);
         }
         self.follow(&before);
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use parking_lot::Mutex;
 use slotcast_command::spec::Flags;
 use slotcast_session::entry::Entry;
-use slotcast_session::state::migration::secret_positions;
+use slotcast_session::secrets::redacted;
 use slotcast_wire::args::Args;
 
 use crate::server::Server;
@@ -67,9 +67,7 @@ impl Server {
         let micros = self.context.clock.machine_micros();
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
         let mut line = format!("+{seconds}.{rest:06} [{database} {who}]");
-        let secrets = if entry.name == "migrate" { secret_positions(args) } else { Vec::new() };
-        for (at, arg) in args.iter().enumerate() {
-            let arg = if secrets.binary_search(&at).is_ok() { b"(redacted)" } else { arg };
+        for arg in redacted(entry, args) {
             let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
         }
         line.push_str("\r\n");

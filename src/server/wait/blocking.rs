@@ -73,7 +73,8 @@ impl Dispatch<'_> {
         let timeout = longest_wait(args)?;
         let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
         let shard = shard.clone();
-        let place = Place { shard, waiter, asks, answer: None, timeout, has_begun: false, end: None };
+        let place =
+            Place { shard, waiter, asks, answer: None, timeout, has_begun: false, took: None, end: None };
         place.shard.join(&place.waiter)?;
         Ok(place)
     }

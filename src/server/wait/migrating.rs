@@ -58,10 +58,7 @@ impl Connection {
         match moved {
             Ok(0) => reply.simple("NOKEY"),
             Ok(_) => reply.ok(),
-            Err(error) => {
-                self.server.context.metrics.note_error(&error);
-                reply.error(&error);
-            }
+            Err(error) => reply.error(&error),
         }
     }
 

@@ -19,6 +19,8 @@ pub struct Place {
     /// How long it waits (zero: without limit), and since when that is known.
     pub(crate) timeout: Duration,
     pub(crate) has_begun: bool,
+    /// How long joining took, if it was timed: SLOWLOG is told when the wait is over.
+    pub(crate) took: Option<Duration>,
     /// Why it is about to end.
     pub(crate) end: Option<End>,
 }

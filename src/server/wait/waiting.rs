@@ -87,6 +87,7 @@ impl Connection {
         if is_blocking && !matches!(deferred, Deferred::Later) {
             self.session.client.block(false);
         }
+        self.count_settled(&pending, &deferred, mark);
         match deferred {
             Deferred::Answered { consumed } => {
                 self.input.consume(consumed);
@@ -128,7 +129,6 @@ impl Connection {
 
     pub(crate) fn answer_unblocked(&mut self) {
         let error = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-        self.server.context.metrics.note_error(error);
         Reply::new(&mut self.output, self.session.proto).error(error);
     }
 
@@ -246,7 +246,6 @@ impl Connection {
             Ok(()) => Reply::new(&mut self.output, self.session.proto).ok(),
             Err(why) => {
                 let error = format!("ERR Not saved: {why}");
-                self.server.context.metrics.note_error(&error);
                 Reply::new(&mut self.output, self.session.proto).error(&error);
             }
         }
@@ -490,10 +489,7 @@ impl Connection {
         let mut reply = Reply::new(&mut self.output, self.session.proto);
         match changed {
             Ok(change) => wish.confirm(&change, &mut reply),
-            Err(error) => {
-                self.server.context.metrics.note_error(&error.0);
-                reply.error(&error.0);
-            }
+            Err(error) => reply.error(&error.0),
         }
     }
 

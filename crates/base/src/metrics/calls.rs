@@ -18,10 +18,13 @@ const STRIPES: usize = 64;
 const BUCKETS: usize = 4 * 40;
 
 /// Of one command on one thread.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Figures {
+    /// All that began, also those that were then rejected or withdrawn.
     calls: AtomicU64,
     failures: AtomicU64,
+    rejections: AtomicU64,
+    withdrawals: AtomicU64,
     /// Nanoseconds of the calls that were timed, each as often as it stands for others.
     time: AtomicU64,
     durations: OnceLock<Box<[AtomicU64; BUCKETS]>>,
@@ -38,6 +41,8 @@ pub struct Sums {
     pub calls: u64,
     /// Of these, answered with an error.
     pub failures: u64,
+    /// Requests that were refused before they could execute; they are no calls.
+    pub rejections: u64,
     /// How long those took that were timed, and those that they stand for. It only grows.
     pub timed: Duration,
     durations: Vec<u64>,
@@ -59,6 +64,16 @@ impl Figures {
     /// A call was answered with an error.
     pub fn fail(&self) {
         add(&self.failures, 1);
+    }
+
+    /// What was counted as a call was refused before it could execute.
+    pub fn reject(&self) {
+        add(&self.rejections, 1);
+    }
+
+    /// What was counted as a call has not executed yet, and is counted again when it does.
+    pub fn withdraw(&self) {
+        add(&self.withdrawals, 1);
     }
 
     /// A call took so long. If it was one in [`SAMPLED`] it stands for those before it too.
@@ -98,15 +113,7 @@ impl Calls {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static STRIPE: usize = NEXT.fetch_add(1, Relaxed) % STRIPES);
         let stripe = STRIPE.with(|stripe| *stripe);
-        self.0[stripe].get_or_init(|| {
-            let figures = |_| Figures {
-                calls: AtomicU64::new(0),
-                failures: AtomicU64::new(0),
-                time: AtomicU64::new(0),
-                durations: OnceLock::new(),
-            };
-            (0..COMMANDS).map(figures).collect()
-        })
+        self.0[stripe].get_or_init(|| (0..COMMANDS).map(|_| Figures::default()).collect())
     }
 
     /// One command's, of the figures of a thread.
@@ -119,7 +126,11 @@ impl Calls {
     pub fn sums(&self, command: u16) -> Sums {
         let mut sums = Sums::default();
         for figures in self.0.iter().filter_map(OnceLock::get).map(|here| Self::of(here, command)) {
-            sums.calls += figures.calls.load(Relaxed);
+            let (rejections, withdrawals) =
+                (figures.rejections.load(Relaxed), figures.withdrawals.load(Relaxed));
+            // A reset may have come between a call and its withdrawal.
+            sums.calls += figures.calls.load(Relaxed).saturating_sub(rejections + withdrawals);
+            sums.rejections += rejections;
             sums.failures += figures.failures.load(Relaxed);
             sums.timed += Duration::from_nanos(figures.time.load(Relaxed));
             for (sum, count) in
@@ -134,7 +145,7 @@ impl Calls {
     /// Back to zero.
     pub fn reset(&self) {
         for figures in self.0.iter().filter_map(OnceLock::get).flat_map(|here| here.iter()) {
-            [&figures.calls, &figures.failures, &figures.time]
+            [&figures.calls, &figures.failures, &figures.rejections, &figures.withdrawals, &figures.time]
                 .iter()
                 .for_each(|figure| figure.store(0, Relaxed));
             figures
@@ -149,11 +160,16 @@ impl Calls {
 
 impl Default for Sums {
     fn default() -> Self {
-        Self { calls: 0, failures: 0, timed: Duration::ZERO, durations: vec![0; BUCKETS] }
+        Self { calls: 0, failures: 0, rejections: 0, timed: Duration::ZERO, durations: vec![0; BUCKETS] }
     }
 }
 
 impl Sums {
+    /// Whether nothing was counted.
+    pub fn is_empty(&self) -> bool {
+        self.calls == 0 && self.failures == 0 && self.rejections == 0
+    }
+
     /// How long all calls took: those that were timed stand for all.
     pub fn time(&self) -> Duration {
         let timed: u64 = self.durations.iter().sum();
@@ -164,6 +180,7 @@ impl Sums {
     pub fn take_in(&mut self, other: &Sums) {
         self.calls += other.calls;
         self.failures += other.failures;
+        self.rejections += other.rejections;
         self.timed += other.timed;
         self.durations.iter_mut().zip(&other.durations).for_each(|(sum, more)| *sum += more);
     }

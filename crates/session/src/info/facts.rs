@@ -110,7 +110,7 @@ impl Facts {
     /// With what is known of each command.
     pub fn with_calls(mut self, context: &Context) -> Self {
         let sums = |(number, name)| (name, context.metrics.calls.sums(number));
-        let mut calls: Vec<_> = (0..).zip(names()).map(sums).filter(|(_, sums)| sums.calls > 0).collect();
+        let mut calls: Vec<_> = (0..).zip(names()).map(sums).filter(|(_, sums)| !sums.is_empty()).collect();
         calls.sort_by_key(|(name, _)| *name);
         self.calls = calls;
         self

@@ -179,8 +179,9 @@ fn command_stats(facts: &Facts) -> Vec<(String, String)> {
     let line = |(name, sums): &(&str, Sums)| {
         let (calls, micros) = (sums.calls, sums.time().as_nanos() as f64 / 1000.0);
         let figures = format!(
-            "calls={calls},usec={micros:.0},usec_per_call={:.2},rejected_calls=0,failed_calls={}",
-            micros / calls as f64,
+            "calls={calls},usec={micros:.0},usec_per_call={:.2},rejected_calls={},failed_calls={}",
+            micros / calls.max(1) as f64,
+            sums.rejections,
             sums.failures
         );
         (format!("cmdstat_{name}"), figures)
