@@ -13,6 +13,7 @@ pub mod push;
 mod wait;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -20,8 +21,10 @@ use slotcast_base::id::GroupId;
 use slotcast_session::Session;
 use slotcast_session::commands::pubsub::leave_all;
 use slotcast_session::context::Context;
+use slotcast_session::entry::Entry;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Asker;
+use slotcast_wire::args::Args;
 use tokio::sync::{Notify, watch};
 use tracing::info;
 
@@ -88,6 +91,11 @@ impl Server {
                 "client closed: of all that hold more than maxmemory-clients together it holds most");
             self.context.metrics.evicted_clients.add(1);
         }
+    }
+
+    /// See [`Monitors::show_call`].
+    pub fn show_call(&self, database: u32, who: &dyn Display, entry: &Entry, args: Args<'_>) {
+        self.monitors.show_call(&self.context, (database, who), entry, args);
     }
 
     /// A connection has closed: nobody needs to know it any more.

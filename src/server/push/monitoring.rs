@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use slotcast_command::spec::Flags;
+use slotcast_session::context::Context;
 use slotcast_session::entry::Entry;
 use slotcast_session::secrets::redacted;
 use slotcast_wire::args::Args;
 
-use crate::server::Server;
 use crate::server::push::outbox::Outbox;
 
 /// See the module's documentation.
@@ -53,25 +53,29 @@ impl Monitors {
         outboxes.extend(outbox);
         self.some.store(!outboxes.is_empty(), Relaxed);
     }
-}
 
-impl Server {
     /// Shows the monitors, if there are any, a command that `who` calls: a client's address, or `lua`. Commands that may hold a
     /// password are not shown, and neither are administrators' commands, as in Redis.
-    pub fn show_call(&self, database: u32, who: &dyn Display, entry: &Entry, args: Args<'_>) {
+    pub fn show_call(
+        &self,
+        context: &Context,
+        (database, who): (u32, &dyn Display),
+        entry: &Entry,
+        args: Args<'_>,
+    ) {
         // Not SKIP_MONITOR: Redis's scripts have that flag because they show themselves, ahead of their calls.
         let hidden = Flags::ADMIN.or(Flags::NO_AUTH);
-        if !self.monitors.look_on() || entry.command.flags.0 & hidden.0 != 0 {
+        if !self.look_on() || entry.command.flags.0 & hidden.0 != 0 {
             return;
         }
-        let micros = self.context.clock.machine_micros();
+        let micros = context.clock.machine_micros();
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
         let mut line = format!("+{seconds}.{rest:06} [{database} {who}]");
         for arg in redacted(entry, args) {
             let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
         }
         line.push_str("\r\n");
-        let limit = self.context.config.live().client_output_buffer_limit.pubsub.hard;
-        self.monitors.show(line.as_bytes(), limit);
+        let limit = context.config.live().client_output_buffer_limit.pubsub.hard;
+        self.show(line.as_bytes(), limit);
     }
 }
