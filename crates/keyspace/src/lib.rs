@@ -30,6 +30,7 @@ mod walk;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use slotcast_lua::libraries::Libraries;
@@ -193,12 +194,18 @@ impl Keyspace {
 
     /// A number that grows by about one with each change, over all databases together.
     pub fn changes(self: &Arc<Self>) -> u64 {
-        let version = |keyspace: &Keyspace, slot| u64::from(keyspace.lock(slot).versions().0);
-        let of_one = |keyspace: &Arc<Keyspace>| {
-            let versions = (0..SLOTS as u16).map(|slot| version(keyspace, slot)).sum::<u64>();
-            versions.wrapping_sub(SLOTS as u64 * u64::from(first_version(keyspace.number)))
-        };
-        self.databases().map(of_one).fold(0, u64::wrapping_add)
+        self.changes_within(Duration::MAX).unwrap_or_default()
+    }
+
+    /// The same, unless some slot stays locked for longer than `patience`.
+    pub fn changes_within(self: &Arc<Self>, patience: Duration) -> Option<u64> {
+        let version = |guarded: &Guarded| Some(u64::from(guarded.slot.try_lock_for(patience)?.versions().0));
+        self.databases().try_fold(0, |sum: u64, keyspace| {
+            let versions = keyspace.slots.iter().map(version).sum::<Option<u64>>()?;
+            Some(sum.wrapping_add(
+                versions.wrapping_sub(SLOTS as u64 * u64::from(first_version(keyspace.number))),
+            ))
+        })
     }
 
     /// How many keys a slot holds (those past their deadline but not yet removed included, as in Redis).

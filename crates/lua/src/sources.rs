@@ -94,6 +94,11 @@ impl Sources {
         scripts.into_iter().map(|script| script.text.clone()).collect()
     }
 
+    /// The SHA1 of each, and the bytes of its text.
+    pub fn sizes(&self) -> Vec<(Sha, usize)> {
+        self.0.lock().scripts.iter().map(|(sha, script)| (sha.clone(), script.text.len())).collect()
+    }
+
     /// Takes the place of what is here.
     pub fn succeed_by(&self, others: &Sources) {
         std::mem::swap(&mut *self.0.lock(), &mut *others.0.lock());

@@ -1,19 +1,46 @@
 //! Freeing much memory without holding anybody up.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 /// What may wait to be freed; what comes when that many wait is freed where it is.
 const MAX_WAITING: usize = 1024;
+
+static WAITING: AtomicU64 = AtomicU64::new(0);
+static FREED: AtomicU64 = AtomicU64::new(0);
+
+/// How much was left to the freeing thread. A value counts as one, and so do all keys of a flush.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Discarded {
+    /// It has yet to free so many.
+    pub waiting: u64,
+    /// It has freed so many.
+    pub freed: u64,
+}
+
+/// As of now, in the whole process.
+pub fn discarded() -> Discarded {
+    Discarded { waiting: WAITING.load(Relaxed), freed: FREED.load(Relaxed) }
+}
 
 /// Drops `rubbish` on a thread for that; here and now if there is no thread to be had or too much waits for it.
 pub fn discard(rubbish: impl Send + 'static) {
     static FREEING: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
     let freeing = FREEING.get_or_init(|| {
         let (sender, waiting) = sync_channel::<Box<dyn Send>>(MAX_WAITING);
-        let free = move || waiting.into_iter().for_each(drop);
+        let free = move || {
+            for rubbish in waiting {
+                drop(rubbish);
+                FREED.fetch_add(1, Relaxed);
+                WAITING.fetch_sub(1, Relaxed);
+            }
+        };
         let _ = std::thread::Builder::new().name("discard".into()).spawn(free);
         sender
     });
-    let _ = freeing.try_send(Box::new(rubbish));
+    WAITING.fetch_add(1, Relaxed);
+    if freeing.try_send(Box::new(rubbish)).is_err() {
+        WAITING.fetch_sub(1, Relaxed);
+    }
 }
