@@ -23,6 +23,7 @@ use crate::bus::frame::Frame;
 use crate::bus::handshake::{Credentials, Refusal};
 use crate::bus::places::{Place, Places};
 use crate::bus::reach::Reach;
+use crate::bus::roster::{Direction, Roster};
 use crate::bus::stream::{Reader, Room, Writer};
 use crate::bus::transport::{Halves, Listener};
 
@@ -50,6 +51,7 @@ pub struct Entrance {
     services: Services,
     room: Room,
     reach: Arc<Reach>,
+    roster: Arc<Roster>,
     complaints: Complaints,
     /// By the network that somebody comes from.
     strangers: Arc<Places<IpAddr>>,
@@ -59,9 +61,24 @@ pub struct Entrance {
 
 impl Entrance {
     /// With all places free.
-    pub fn new(credentials: Credentials, services: Services, room: Room, reach: Arc<Reach>) -> Entrance {
+    pub fn new(
+        credentials: Credentials,
+        services: Services,
+        room: Room,
+        reach: Arc<Reach>,
+        roster: Arc<Roster>,
+    ) -> Entrance {
         let (strangers, nodes) = (Places::new(STRANGERS), Places::new(CONNECTIONS));
-        Entrance { credentials, services, room, reach, complaints: Complaints::default(), strangers, nodes }
+        Entrance {
+            credentials,
+            services,
+            room,
+            reach,
+            roster,
+            complaints: Complaints::default(),
+            strangers,
+            nodes,
+        }
     }
 }
 
@@ -124,6 +141,8 @@ impl Entrance {
     async fn answer(&self, halves: Halves, node: NodeId) -> io::Result<()> {
         let (mut reader, mut writer) = (Reader::new(halves.0, self.room.clone()), Writer::new(halves.1));
         let mut answering: FuturesUnordered<Answering> = FuturesUnordered::new();
+        // Answers have no queue: each is written when it is ready.
+        let _listed = self.roster.enter(node, Direction::From, Arc::default());
         let mut idle = Alarm::default();
         loop {
             while answering.len() < MAX_ANSWERING

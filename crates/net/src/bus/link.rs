@@ -21,6 +21,7 @@ use crate::bus::complaints::Complaints;
 use crate::bus::frame::Frame;
 use crate::bus::handshake::Credentials;
 use crate::bus::reach::Reach;
+use crate::bus::roster::{Direction, Roster};
 use crate::bus::stream::{Reader, Room, Writer};
 use crate::bus::transport::Transport;
 
@@ -60,6 +61,8 @@ pub struct Outgoing {
     pub room: Room,
     /// Learns who answers.
     pub reach: Arc<Reach>,
+    /// Lists the connections.
+    pub roster: Arc<Roster>,
     /// What the log was told about refusals.
     pub complaints: Complaints,
 }
@@ -256,6 +259,7 @@ impl Keeper {
 
     /// Carries calls until the connection breaks (why), or nobody can call any more (`None`).
     async fn converse(&mut self, reader: Reader, writer: Writer, node: NodeId) -> Option<io::Error> {
+        let _listed = self.outgoing.roster.enter(node, Direction::To, self.queued.clone());
         let pending = Pending::default();
         let (sight, life) = (self.sight.clone(), writer.progress());
         let ended = tokio::select! {

@@ -14,6 +14,7 @@ mod link;
 mod links;
 mod places;
 mod reach;
+pub mod roster;
 pub mod secret;
 pub mod simulated;
 mod stream;
@@ -42,6 +43,7 @@ use crate::bus::handshake::Credentials;
 use crate::bus::link::{Link, Outgoing};
 use crate::bus::links::{Links, MOST_KEPT};
 use crate::bus::reach::Reach;
+use crate::bus::roster::Roster;
 use crate::bus::secret::Secret;
 use crate::bus::stream::Room;
 use crate::bus::transport::Transport;
@@ -71,11 +73,12 @@ impl Bus {
         let listener = transport.listen(listen).await?;
         let local_addr = listener.local_addr()?;
         let (credentials, services) = (Credentials { me, secret }, Services::default());
-        let (room, reach) = (Room::new(), Arc::new(Reach::new()));
-        let entrance = Entrance::new(credentials.clone(), services.clone(), room.clone(), reach.clone());
+        let (room, reach, roster) = (Room::new(), Arc::new(Reach::new()), Arc::new(Roster::default()));
+        let entrance =
+            Entrance::new(credentials.clone(), services.clone(), room.clone(), reach.clone(), roster.clone());
         let accepting = tokio::spawn(accept::accept(listener, entrance)).abort_handle();
         let complaints = Complaints::default();
-        let outgoing = Arc::new(Outgoing { transport, credentials, room, reach, complaints });
+        let outgoing = Arc::new(Outgoing { transport, credentials, room, reach, roster, complaints });
         let (links, runtime) = (Mutex::default(), Handle::current());
         Ok(Bus(Arc::new(Inner { local_addr, services, outgoing, links, accepting, runtime })))
     }
@@ -180,6 +183,11 @@ impl Bus {
     /// node.
     pub fn reachability(&self) -> watch::Receiver<u64> {
         self.0.outgoing.reach.changes()
+    }
+
+    /// The connections that are up.
+    pub fn roster(&self) -> &Arc<Roster> {
+        &self.0.outgoing.roster
     }
 
     /// When this node started: no earlier process of it has said anything since.
