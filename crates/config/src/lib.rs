@@ -213,12 +213,17 @@ impl Config {
         let mut seen: Vec<&str> = Vec::new();
         for (name, value) in pairs {
             let name = String::from_utf8_lossy(name.as_ref()).into_owned();
-            if let (None, Some((unused, _))) = (table::find(&name), unused::find(&name)) {
-                live.unused.insert(unused, String::from_utf8_lossy(value.as_ref()).into_owned());
-                continue;
-            }
-            let row = table::find(&name).ok_or_else(|| SetError::Unknown(name.clone()))?;
             let refused = |reason: String| SetError::Refused(name.clone(), reason);
+            if unused::is_immutable(&name) {
+                return Err(refused("can't set immutable config".to_owned()));
+            }
+            let Some(row) = table::find(&name) else {
+                let value = String::from_utf8_lossy(value.as_ref()).into_owned();
+                let accepted =
+                    unused::accept(&name, &value).ok_or_else(|| SetError::Unknown(name.clone()))?;
+                live.unused.insert(accepted.map_err(refused)?, value);
+                continue;
+            };
             if seen.contains(&row.name) {
                 return Err(refused("duplicate parameter".to_owned()));
             }
@@ -304,8 +309,9 @@ fn read_line(
     let words: Vec<&str> = line.words.iter().map(String::as_str).collect();
     let Some((name, values)) = words.split_first() else { return Ok(()) };
     let Some(row) = table::find(name) else {
-        if let Some((unused, _)) = unused::find(name) {
-            live.unused.insert(unused, values.join(" "));
+        let value = values.join(" ");
+        if let Some(accepted) = unused::accept(name, &value) {
+            live.unused.insert(accepted.map_err(|reason| error(format!("'{name}': {reason}")))?, value);
             return Ok(());
         }
         let hint = table::nearest(name).map_or_else(
@@ -549,6 +555,23 @@ mod tests {
     }
 
     #[test]
+    fn what_slotcast_cannot_do_is_shown_as_off_and_cannot_be_turned_on() {
+        let config = Config::default();
+        let shown = config.matching(&["replicaof", "min-replicas-to-write"]);
+        assert_eq!(shown, [("replicaof", String::new()), ("min-replicas-to-write", "0".into())]);
+        assert_eq!(config.set(&[("min-replicas-to-write", "0")]), Ok(()));
+        let refusal = |name, value| config.set(&[(name, value)]).expect_err("bad").to_string();
+        assert!(refusal("min-replicas-to-write", "1").ends_with("accepts only the default \"0\""));
+        for (name, value) in [("daemonize", "yes"), ("Daemonize", "no"), ("replicaof", ""), ("logfile", "")] {
+            assert!(refusal(name, value).ends_with("can't set immutable config"), "{name}");
+        }
+        assert!(
+            refused("replicaof 10.0.0.1 6379").starts_with("x.conf:1: 'replicaof': slotcast has no such")
+        );
+        assert!(!refused("tls-key-file-pass hidden").contains("hidden"));
+    }
+
+    #[test]
     fn settings_are_checked_together() {
         assert!(refused("bind *").contains("requirepass"));
         assert!(Config::from_text("x", "bind *\nrequirepass s").is_ok());
@@ -577,7 +600,13 @@ mod tests {
             |patterns: &[&str]| -> Vec<_> { config.matching(patterns).into_iter().map(|x| x.0).collect() };
         assert_eq!(
             names(&["maxmemory*", "MAXMEMORY"]),
-            ["maxmemory", "maxmemory-policy", "maxmemory-samples", "maxmemory-clients"]
+            [
+                "maxmemory",
+                "maxmemory-policy",
+                "maxmemory-samples",
+                "maxmemory-clients",
+                "maxmemory-eviction-tenacity"
+            ]
         );
         assert_eq!(names(&["nosuch"]), Vec::<&str>::new());
         assert_eq!(

@@ -2,7 +2,7 @@
 //! small values are packed, the process itself. They are accepted and named once in the log, so that an existing file starts a
 //! node; CONFIG GET shows them as they were given, and CONFIG SET keeps what tools set.
 //!
-//! What would change who may do what, or where data goes, is not among them: an unknown directive is refused.
+//! Directives that would change who may do what, or where data goes, are accepted with their default only.
 
 /// Each with redis.conf's default.
 #[rustfmt::skip] // by subject
@@ -43,7 +43,11 @@ const UNUSED: &[(&str, &str)] = &[
     ("latency-tracking", "yes"), ("latency-tracking-info-percentiles", "50 99 99.9"), ("shutdown-on-sigint", "default"),
     ("shutdown-on-sigterm", "default"),
     ("tls-session-caching", "yes"), ("tls-session-cache-size", "20480"), ("tls-session-cache-timeout", "300"),
+    ("maxmemory-eviction-tenacity", "10"), ("min-replicas-max-lag", "10"), ("replica-ignore-disk-write-errors", "no"),
+    ("server-cpulist", ""), ("bio-cpulist", ""), ("aof-rewrite-cpulist", ""), ("bgsave-cpulist", ""),
+    ("cluster-announce-human-nodename", ""),
     // Older names.
+    ("min-slaves-max-lag", "10"), ("cluster-slave-no-failover", "no"),
     ("slave-serve-stale-data", "yes"), ("slave-read-only", "yes"), ("slave-priority", "100"), ("slave-lazy-flush", "no"),
     ("slave-ignore-maxmemory", "yes"), ("repl-ping-slave-period", "10"), ("cluster-slave-validity-factor", "10"),
     // Valkey's.
@@ -56,12 +60,50 @@ const UNUSED: &[(&str, &str)] = &[
     ("cluster-databases", "1"),
 ];
 
-/// The directive of this name, in either case, with its default.
-pub fn find(name: &str) -> Option<(&'static str, &'static str)> {
-    UNUSED.iter().find(|(unused, _)| unused.eq_ignore_ascii_case(name)).copied()
+/// What slotcast cannot do, each with the default that asks for nothing. Whoever sets another value would rely on it.
+#[rustfmt::skip] // by subject
+const ONLY_DEFAULT: &[(&str, &str)] = &[
+    ("replicaof", ""), ("slaveof", ""), ("masteruser", ""), ("min-replicas-to-write", "0"), ("min-slaves-to-write", "0"),
+    ("replica-announced", "yes"), ("replica-announce-ip", ""), ("replica-announce-port", "0"), ("slave-announce-ip", ""),
+    ("slave-announce-port", "0"),
+    ("unixsocket", ""), ("unixsocketperm", "0"), ("bind-source-addr", ""), ("socket-mark-id", "0"),
+    ("enable-protected-configs", "no"), ("enable-module-command", "no"),
+    ("cluster-announce-port", "0"), ("cluster-announce-tls-port", "0"), ("cluster-announce-bus-port", "0"),
+    ("cluster-announce-hostname", ""), ("cluster-preferred-endpoint-type", "ip"),
+    ("tls-protocols", ""), ("tls-ciphers", ""), ("tls-ciphersuites", ""), ("tls-prefer-server-ciphers", "no"),
+    ("tls-dh-params-file", ""), ("tls-key-file-pass", ""), ("tls-client-cert-file", ""), ("tls-client-key-file", ""),
+    ("tls-client-key-file-pass", ""),
+];
+
+/// Those that Redis reads only when it starts: CONFIG SET refuses them, whatever the value.
+#[rustfmt::skip] // by subject
+const IMMUTABLE: &[&str] = &[
+    "daemonize", "supervised", "pidfile", "always-show-logo", "set-proc-title", "io-threads-do-reads",
+    "logfile", "syslog-enabled", "syslog-ident", "syslog-facility",
+    "server_cpulist", "bio_cpulist", "aof_rewrite_cpulist", "bgsave_cpulist",
+    "server-cpulist", "bio-cpulist", "aof-rewrite-cpulist", "bgsave-cpulist",
+    "rdbchecksum", "appendfilename", "appenddirname", "cluster-config-file", "cluster-databases", "replicaof", "slaveof",
+    "unixsocket", "unixsocketperm", "socket-mark-id", "enable-protected-configs", "enable-module-command",
+];
+
+/// The name of such a directive, in either case, as it is spelt here, if it may have this value. `Err`: why not.
+pub fn accept(name: &str, value: &str) -> Option<Result<&'static str, String>> {
+    let find = |rows: &[(&'static str, &'static str)]| {
+        rows.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).copied()
+    };
+    let checked = |(known, default): (&'static str, &str)| match value.eq_ignore_ascii_case(default) {
+        true => Ok(known),
+        false => Err(format!("slotcast has no such feature, and accepts only the default \"{default}\"")),
+    };
+    find(UNUSED).map(|(known, _)| Ok(known)).or_else(|| find(ONLY_DEFAULT).map(checked))
 }
 
-/// All of them.
+/// Whether CONFIG SET refuses the directive of this name, in either case.
+pub fn is_immutable(name: &str) -> bool {
+    IMMUTABLE.iter().any(|immutable| immutable.eq_ignore_ascii_case(name))
+}
+
+/// All of them, with their defaults.
 pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
-    UNUSED.iter().copied()
+    UNUSED.iter().chain(ONLY_DEFAULT).copied()
 }
