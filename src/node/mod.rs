@@ -266,6 +266,7 @@ impl Rooms {
             Publisher::new(config.clone(), metrics.clone(), config.startup.cluster_enabled);
         let publisher = Arc::new(publisher);
         let invalidation = Arc::new(Invalidation::new(config.clone()));
+        invalidation.follow_limit();
         let notifications = Arc::new(Notifications::new(&config, publisher.clone()));
         (Rooms { config, metrics, invalidation, publisher, notifications, rings: Arc::default() }, traffic)
     }
@@ -303,6 +304,7 @@ impl Rooms {
             gathering: Arc::default(),
             changes: None,
             takeovers: None,
+            links: Arc::default(),
             cluster: None,
         }
     }
@@ -342,6 +344,7 @@ fn server(
         gathering: cluster.gathering.clone(),
         changes: Some(cluster.changes.clone()),
         takeovers: Some(cluster.takeovers.clone()),
+        links: cluster.bus.roster().clone(),
         cluster: Some(cluster.view.clone()),
         ..rooms.context(cluster.me, users, hosted)
     });

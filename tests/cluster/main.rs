@@ -19,6 +19,8 @@ mod migrations;
 mod near_cache;
 mod nodes;
 mod notifications;
+mod operator_cases;
+mod operators;
 mod pubsub;
 mod reads;
 mod regions;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use slotcast_testkit::client::{Client, LIMIT};
 
 use crate::node::Node;
+use crate::operator_cases;
 
 /// A figure of INFO.
 pub fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
@@ -14,6 +15,18 @@ pub fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
         line.strip_prefix(name)?.strip_prefix(':')
     });
     line.and_then(|figure| figure.parse().ok()).unwrap_or_else(|| panic!("no {name} in {text}"))
+}
+
+#[test]
+fn operators_see_what_redis_shows_them() {
+    let node = Node::start(&["--enable-debug-command", "yes"]);
+    operator_cases::all(node.port);
+    let mut client = node.connect();
+    let changes = figure(&mut client, "persistence", "rdb_changes_since_last_save");
+    client.ask("SETBIT n 0 0");
+    assert_eq!(figure(&mut client, "persistence", "rdb_changes_since_last_save"), changes + 1);
+    assert_eq!(client.ask("DEBUG SLEEP 0.02"), "OK");
+    assert!(client.ask("SLOWLOG GET").contains("SLEEP"));
 }
 
 #[test]
@@ -71,8 +84,9 @@ fn commands_are_counted_with_their_errors_and_slow_ones_kept() {
     assert_eq!(client.ask("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2"), "OK");
     ["GET a", "GET b", "GET c"].iter().for_each(|request| drop(client.ask(request)));
     assert_eq!(client.ask("SLOWLOG LEN"), "(integer) 2");
-    let slow = client.ask("SLOWLOG GET 1");
+    let slow = client.ask("SLOWLOG GET");
     assert!(slow.contains("\"c\"") && !slow.contains("\"b\""), "{slow}");
+    assert_eq!(client.ask("CONFIG SET slowlog-log-slower-than -1"), "OK");
     assert_eq!(
         (client.ask("SLOWLOG RESET"), client.ask("SLOWLOG GET")),
         ("OK".into(), "(empty array)".into())

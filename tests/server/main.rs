@@ -17,6 +17,8 @@ mod metrics;
 mod migrating;
 mod node;
 mod notifications;
+#[path = "../cluster/operator_cases.rs"]
+mod operator_cases;
 mod pubsub;
 mod saving;
 mod script;

@@ -10,7 +10,9 @@ use slotcast_base::time::{Clock, Millis};
 use slotcast_config::Config;
 use slotcast_config::setting::Durability;
 use slotcast_keyspace::Keyspace;
+use slotcast_net::bus::roster::Roster;
 use slotcast_raft::group::Group;
+use slotcast_topology::PortKind;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::view::View;
 use slotcast_tracking::rings::Rings;
@@ -18,7 +20,7 @@ use slotcast_tracking::table::Table;
 use tokio::sync::mpsc;
 
 use crate::pubsub::registry::Registry;
-use crate::shared::clients::Clients;
+use crate::shared::clients::{Client, Clients};
 use crate::shared::proposed::{Proposed, Takeover};
 use crate::shared::saves::Saves;
 use crate::users::Users;
@@ -62,6 +64,8 @@ pub struct Context {
     pub changes: Option<mpsc::Sender<Proposed>>,
     /// Takes a region that is to go on alone; `None` in single-node mode.
     pub takeovers: Option<mpsc::Sender<Takeover>>,
+    /// The connections to and from other nodes.
+    pub links: Arc<Roster>,
     /// The cluster as this node sees it; `None` in single-node mode.
     pub cluster: Option<Arc<ArcSwap<View>>>,
 }
@@ -82,6 +86,25 @@ impl Context {
     /// `cluster` or `standalone`, as HELLO and INFO name it.
     pub fn mode(&self) -> &'static str {
         if self.cluster.is_some() { "cluster" } else { "standalone" }
+    }
+
+    /// Whether CLIENT PAUSE holds writes back.
+    pub fn is_paused(&self) -> bool {
+        self.clients.pause.is_on(self.clock.now())
+    }
+
+    /// The connections to list and count: those at one kind of port, or all. Those that only have yet to notice that they are
+    /// killed, or that their user is deleted, are left out.
+    pub fn connections(&self, port: Option<PortKind>) -> Vec<Arc<Client>> {
+        let mut clients = self.clients.list();
+        clients.retain(|client| {
+            let profile = client.profile.lock();
+            // A name that is no UTF-8 cannot be looked up by what is shown of it.
+            let has_user = profile.user.contains(char::REPLACEMENT_CHARACTER)
+                || self.users.exists(profile.user.as_bytes());
+            has_user && !client.is_killed() && port.is_none_or(|port| port.replica == profile.at_replica_port)
+        });
+        clients
     }
 
     /// Bytes of all keyspaces together.

@@ -121,6 +121,7 @@ impl Replies {
 impl Session {
     /// The state a connection begins with.
     pub fn new(client: Arc<Client>, port: PortKind, users: &Users) -> Self {
+        client.profile.lock().at_replica_port = port.replica;
         Self::logged_in(client, port, Login::begin(users))
     }
 

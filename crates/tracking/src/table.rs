@@ -8,6 +8,7 @@
 //! While anybody tracks, every write asks for its key: a [`Filter`] says of almost all that nobody has read them, and only
 //! the others are looked up. Keys that are not long lie in the table itself.
 
+use std::cell::Cell;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -189,6 +190,14 @@ impl Table {
                 taken
             };
             taken.iter().for_each(|entry| tell(&entry.key, &entry.readers));
+        }
+    }
+
+    /// Lets keys go until there are no more than `limit`; their readers are to be told by `tell`.
+    pub fn shrink(&self, limit: usize, tell: impl FnMut(&[u8], &[u64])) {
+        let excess = Cell::new(self.len().saturating_sub(limit));
+        if excess.get() > 0 {
+            self.take_all(|_, _| excess.replace(excess.get().saturating_sub(1)) > 0, tell);
         }
     }
 

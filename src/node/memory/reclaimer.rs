@@ -91,7 +91,7 @@ pub async fn help_to_expire(server: Arc<Server>, behind: Arc<Notify>) {
     loop {
         behind.notified().await;
         let mut has_more = true;
-        while std::mem::take(&mut has_more) {
+        while std::mem::take(&mut has_more) && !server.context.is_paused() {
             for shard in server.shards.load_full().values().flat_map(Shard::databases) {
                 let due = lapsed(&shard.keyspace, shard.stamp.now(), 4 * EXPIRED_AT_ONCE);
                 shard.reclaim(&due.keys, &[]);
@@ -127,6 +127,11 @@ impl Reclaimer {
         let peers = budget.peers.load_full();
         let short = replicas.fills(live.maxmemory, &peers).filter(|fill| fill.to_evict() > 0);
         let mut full: Vec<Fill<'_>> = short.collect();
+        if server.context.is_paused() {
+            // The data stands still. But in a cluster other nodes' writes go on, and may need the room.
+            (self.rests, self.caught_up) = (now + live.upkeep_interval(), now);
+            full.retain(|_| view.is_some());
+        }
         let expires = now >= self.rests || !full.is_empty();
         full.retain(|fill| policy.is_some_and(|policy| replicas.can_evict(*fill, policy)));
         if self.survey.is_due(live.maxmemory, budget, !full.is_empty(), now) {

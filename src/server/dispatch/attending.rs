@@ -6,33 +6,69 @@ use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
 
+use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
+use crate::server::wait::pending::Deferred;
 
 /// What is held back besides writes, as in Redis, where copies hear of it too.
 const HEARD_BY_COPIES: [&str; 3] = ["pfcount", "publish", "spublish"];
 
-/// Whether a request may change something.
-fn changes(entry: &Entry) -> bool {
-    let Command { flags, .. } = entry.command;
-    let may_write = flags.has(Flags::WRITE) || entry.command.runs_scripts() && !flags.has(Flags::READONLY);
-    may_write || HEARD_BY_COPIES.contains(&entry.name)
-}
-
 impl Dispatch<'_> {
     /// Shows a request to whoever looks on; false: it is held back.
     #[cold]
-    pub(super) fn lets_pass(&self, entry: &Entry, args: Args<'_>) -> bool {
+    pub(super) fn lets_pass(&mut self, entry: &Entry, args: Args<'_>) -> bool {
         let changes = match entry.name {
-            "exec" => self.session.transaction.requests().any(|args| entry_of(args).is_ok_and(changes)),
-            _ => changes(entry),
+            "exec" => self
+                .session
+                .transaction
+                .requests()
+                .any(|args| entry_of(args).is_ok_and(|entry| self.changes(entry, args))),
+            _ => self.changes(entry, args),
         };
         // Who has paused the others must be able to end it.
         let waits =
             !entry.name.starts_with("client|") && self.server.context.clients.pause.holds(changes, self.now);
-        if !waits {
-            self.show(entry, args);
+        match waits {
+            true => self.session.last_command = entry.name,
+            false => self.show(entry, args),
         }
         !waits
+    }
+
+    /// Whether a request may change something.
+    fn changes(&self, entry: &Entry, args: Args<'_>) -> bool {
+        let Command { flags, .. } = entry.command;
+        match entry.command.runs_scripts() {
+            true => !flags.has(Flags::READONLY) && !self.declares_no_writes(entry, args),
+            false => flags.has(Flags::WRITE) || HEARD_BY_COPIES.contains(&entry.name),
+        }
+    }
+
+    /// Whether a request's script has the flag `no-writes`. Each shard has functions of its own, which may differ for a moment.
+    fn declares_no_writes(&self, entry: &Entry, args: Args<'_>) -> bool {
+        let says = |text: &[u8]| {
+            let line = text
+                .split(|byte| *byte == b'\n')
+                .next()
+                .filter(|line| line.starts_with(b"#!"))
+                .unwrap_or_default();
+            let flags = line.split(u8::is_ascii_whitespace).filter_map(|word| word.strip_prefix(b"flags="));
+            flags.flat_map(|names| names.split(|byte| *byte == b',')).any(|name| name == b"no-writes")
+        };
+        let mut keyspaces = self.shards.values().map(|shard| &shard.keyspace);
+        match entry.name {
+            "eval" => says(args.at(1)),
+            "evalsha" => keyspaces
+                .find_map(|keyspace| keyspace.scripts.find(args.at(1), false))
+                .is_some_and(|(_, text)| says(&text)),
+            _ => {
+                let found = keyspaces.filter_map(|keyspace| keyspace.libraries.find(args.at(1)));
+                found
+                    .map(|(library, at)| library.functions[at].flags.iter().any(|flag| flag == "no-writes"))
+                    .min()
+                    .unwrap_or(false)
+            }
+        }
     }
 
     /// Shows a request to the monitors, unless its sender has yet to authenticate.
@@ -40,5 +76,16 @@ impl Dispatch<'_> {
         if self.session.login.is_authenticated() {
             self.server.show_call(self.session.database, &self.session.client.addr, entry, args);
         }
+    }
+}
+
+impl Connection {
+    /// Waits for the end of a pause, as a blocked client.
+    pub(crate) async fn wait_out_pause(&mut self) -> Deferred {
+        let (context, profile) = (&self.server.context, &self.session.client.profile);
+        profile.lock().paused = true;
+        context.clients.pause.over(&context.clock).await;
+        profile.lock().paused = false;
+        Deferred::Again
     }
 }

@@ -106,6 +106,17 @@ impl Invalidation {
         Self { config, table: Arc::default(), listeners: RwLock::new(listeners), outline, moved, has_moved }
     }
 
+    /// From now on a `tracking-table-max-keys` that is lowered holds at once.
+    pub fn follow_limit(self: &Arc<Self>) {
+        // Weak, since it holds the configuration that holds this function.
+        let this = Arc::downgrade(self);
+        self.config.on_change(move |live| {
+            if let (Some(this), limit @ 1..) = (this.upgrade(), live.tracking_table_max_keys) {
+                this.table.shrink(limit, |key, readers| this.tell(readers, key, None));
+            }
+        });
+    }
+
     /// The keys that are remembered.
     pub fn table(&self) -> &Arc<Table> {
         &self.table

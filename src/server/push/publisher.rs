@@ -193,7 +193,7 @@ mod tests {
         let client = clients.register(nowhere, nowhere, 0);
         let outbox = Arc::new(Outbox::new(client.clone()));
         publisher.connect(client.id, outbox.clone());
-        publisher.subscribers().subscribe(kind, name, client.id);
+        publisher.subscribers().subscribe(kind, name, client.id, Default::default());
         outbox
     }
 

@@ -203,10 +203,7 @@ impl Connection {
             Pending::Step(Step::Examine, _) => self.tell_health().await,
             Pending::Step(Step::ChangeTopology(change), _) => self.change_topology(change).await,
             Pending::Step(Step::TakeOver(region), _) => self.take_over(region).await,
-            Pending::Step(Step::Pause, _) => {
-                self.server.context.clients.pause.over(&self.server.context.clock).await;
-                Deferred::Again
-            }
+            Pending::Step(Step::Pause, _) => self.wait_out_pause().await,
             Pending::Step(Step::AwaitRoom, _) => self.server.room_changed().map(|()| Deferred::Again).await,
             Pending::Step(Step::Queue(place), consumed) => self.wait_in_queue(place, *consumed).await,
             Pending::Step(Step::Migrate(migration), _) => {

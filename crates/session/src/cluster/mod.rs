@@ -21,6 +21,7 @@ mod status;
 use slotcast_base::id::NodeId;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
+use slotcast_net::bus::roster::{Connections, Direction};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -239,7 +240,7 @@ fn failover(
     Ok(Verdict::Replied)
 }
 
-/// Redis tells more of a link; what it tells beyond that is not known here.
+/// A link is all connections in one direction between this node and a peer that answers.
 fn links(
     _: &mut Session,
     context: &Context,
@@ -247,15 +248,26 @@ fn links(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    let peers = view.topology.nodes.keys().filter(|id| **id != view.me && !view.unreachable.contains(id));
-    let peers: Vec<&NodeId> = peers.collect();
-    reply.array(peers.len());
-    for id in peers {
-        reply.map(2);
+    let is_peer = |id: &NodeId| {
+        *id != view.me && view.topology.nodes.contains_key(id) && !view.unreachable.contains(id)
+    };
+    let links: Vec<_> = context.links.by_peer().into_iter().filter(|((id, _), _)| is_peer(id)).collect();
+    reply.array(links.len());
+    for ((id, direction), Connections { since, queued }) in links {
+        reply.map(6);
         reply.bulk(b"direction");
-        reply.bulk(b"to");
+        reply.bulk(if direction == Direction::To { b"to" } else { b"from" });
         reply.bulk(b"node");
         reply.bulk(id.to_string().as_bytes());
+        reply.bulk(b"create-time");
+        reply.integer(since as i64);
+        reply.bulk(b"events");
+        reply.bulk(if queued > 0 { b"rw" } else { b"r" });
+        // A queue of messages has no room to spare, as in Redis.
+        for name in ["send-buffer-allocated", "send-buffer-used"] {
+            reply.bulk(name.as_bytes());
+            reply.integer(queued as i64);
+        }
     }
     Ok(Verdict::Replied)
 }

@@ -199,7 +199,7 @@ fn list(
     };
     session.show();
     let now = context.clock.now();
-    let clients = context.clients.list();
+    let clients = context.connections(Some(session.port));
     let lines: String =
         clients.iter().filter(|client| filter.admits(client, now)).map(|client| line(client, now)).collect();
     reply.verbatim("txt", lines.as_bytes());
@@ -223,7 +223,8 @@ fn kill(
         return Err(CommandError(format!("ERR No such user '{user}'").into()));
     }
     let now = context.clock.now();
-    let clients = context.clients.list();
+    // At either port: whoever throws a user out must not leave it a connection at the other.
+    let clients = context.connections(None);
     let mut verdict = Verdict::Replied;
     let mut killed = 0;
     for client in clients.iter().filter(|client| filter.admits(client, now)) {

@@ -104,7 +104,7 @@ fn sunsubscribe(session: &mut Session, context: &Context, args: Args<'_>, reply:
 fn join(session: &mut Session, context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
     for name in args.from(1) {
         if session.subscriptions.add(kind, name).map_err(|_| TOO_MANY)? {
-            context.subscribers.subscribe(kind, name, session.client.id);
+            context.subscribers.subscribe(kind, name, session.client.id, session.port);
         }
         confirm(session, kind, words(kind).0, Some(name), reply);
     }
@@ -120,7 +120,7 @@ fn leave(session: &mut Session, context: &Context, kind: Kind, args: Args<'_>, r
     let names: Vec<&[u8]> = named.chain(all.iter().map(|name| &**name)).collect();
     for name in &names {
         if session.subscriptions.remove(kind, name) {
-            context.subscribers.unsubscribe(kind, name, session.client.id);
+            context.subscribers.unsubscribe(kind, name, session.client.id, session.port);
         }
         confirm(session, kind, left, Some(name), reply);
     }
@@ -148,7 +148,7 @@ pub fn leave_all(session: &mut Session, context: &Context) {
     }
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
         for name in session.subscriptions.take(kind) {
-            context.subscribers.unsubscribe(kind, &name, session.client.id);
+            context.subscribers.unsubscribe(kind, &name, session.client.id, session.port);
         }
     }
     session.show_subscriptions();
@@ -162,15 +162,15 @@ fn spublish(_: &mut Session, _: &Context, _: Args<'_>, _: &mut Reply<'_>) -> Ran
     Ok(Verdict::Publish { sharded: true })
 }
 
-fn channels(_: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
-    list(context, Kind::Channel, args, reply)
+fn channels(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+    list(session, context, Kind::Channel, args, reply)
 }
 
-fn shard_channels(_: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
-    list(context, Kind::Shard, args, reply)
+fn shard_channels(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+    list(session, context, Kind::Shard, args, reply)
 }
 
-fn list(context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+fn list(session: &Session, context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
     if args.len() > 3 {
         let word = String::from_utf8_lossy(args.at(1));
         let text =
@@ -178,32 +178,32 @@ fn list(context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) ->
         return Err(CommandError(text.into()));
     }
     let admitted = |name: &[u8]| args.get(2).is_none_or(|pattern| glob::matches(pattern, name));
-    let names = context.subscribers.list(kind, admitted);
+    let names = context.subscribers.list(kind, session.port, admitted);
     reply.array(names.len());
     names.iter().for_each(|name| reply.bulk(name));
     Ok(Verdict::Replied)
 }
 
-fn numsub(_: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
-    count(context, Kind::Channel, args, reply)
+fn numsub(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+    count(session, context, Kind::Channel, args, reply)
 }
 
-fn shard_numsub(_: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
-    count(context, Kind::Shard, args, reply)
+fn shard_numsub(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+    count(session, context, Kind::Shard, args, reply)
 }
 
 /// Names and numbers in turn, in both protocols.
-fn count(context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+fn count(session: &Session, context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
     let names = args.from(2);
     reply.array(names.len() * 2);
     for name in names {
         reply.bulk(name);
-        reply.integer(context.subscribers.subscribers(kind, name) as i64);
+        reply.integer(context.subscribers.subscribers(kind, name, session.port) as i64);
     }
     Ok(Verdict::Replied)
 }
 
-fn numpat(_: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Ran {
-    reply.integer(context.subscribers.count(Kind::Pattern) as i64);
+fn numpat(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+    reply.integer(context.subscribers.count(Kind::Pattern, Some(session.port)) as i64);
     Ok(Verdict::Replied)
 }

@@ -1,6 +1,5 @@
 //! Commands about the node and other servers: TIME, ROLE, LOLWUT, WAIT, WAITAOF, MEMORY, MIGRATE, SHUTDOWN.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_command::error::CommandError;
@@ -11,8 +10,7 @@ use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
 
 use crate::context::Context;
-use crate::info::memory::parts;
-use crate::info::vitals::Vitals;
+use crate::info::statistics::memory_statistics;
 use crate::row::{Refused, Row};
 use crate::shared::copies::Followed;
 use crate::shared::saves::AtEnd;
@@ -234,32 +232,6 @@ fn held(context: &Context) -> (u64, u64) {
     databases.map(|keyspace| keyspace.usage()).fold((0, 0), |(keys, bytes), usage| {
         (keys + usage.keys.max(0) as u64, bytes + usage.bytes.max(0) as u64)
     })
-}
-
-fn memory_statistics(
-    _: &mut Session,
-    context: &Context,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<Verdict, CommandError> {
-    let (keys, bytes) = held(context);
-    let peak = context.metrics.memory_peak.load(Relaxed).max(bytes);
-    let vitals = Vitals::read();
-    let parts = parts(context, &vitals);
-    let figures = [
-        ("peak.allocated", peak),
-        ("total.allocated", bytes),
-        ("keys.count", keys),
-        ("keys.bytes-per-key", bytes / keys.max(1)),
-        ("accounted.bytes", parts.iter().map(|part| part.bytes).sum()),
-        ("resident.bytes", vitals.resident),
-    ];
-    reply.map(figures.len() + parts.len());
-    for (name, figure) in figures.into_iter().chain(parts.iter().map(|part| (part.statistic, part.bytes))) {
-        reply.bulk(name.as_bytes());
-        reply.integer(figure as i64);
-    }
-    Ok(Verdict::Replied)
 }
 
 fn memory_report(

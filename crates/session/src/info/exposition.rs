@@ -34,7 +34,8 @@ const CLASSES: [&str; 3] = ["read", "write", "other"];
 
 /// The page, as it is now.
 pub fn page(context: &Context) -> String {
-    let (facts, durations) = (Facts::gather(context, 0, PortKind::default()), durations(context));
+    let facts = Facts::gather(context, 0, PortKind::default()).with_connections(context, None);
+    let durations = durations(context);
     let log = context.rings.all().values().map(|ring| ring.extent().bytes as f64).sum();
     let mut families = node(&facts);
     families.extend(connections(&facts));

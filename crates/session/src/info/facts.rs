@@ -1,22 +1,26 @@
 //! The figures INFO prints, collected at one go. They are read one after another, so together they are no one moment.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use slotcast_base::metrics::calls::Sums;
 use slotcast_config::setting::{Choice, Live};
+use slotcast_keyspace::memory::discard::{Discarded, discarded};
 use slotcast_topology::PortKind;
 
 use crate::context::Context;
 use crate::entry::names;
-use crate::info::memory::{Part, parts};
+use crate::info::memory::{Allocator, Part, Scripts, parts, ratio};
 use crate::info::vitals::Vitals;
 use crate::pubsub::registry::Kind;
-use crate::shared::clients::Client;
+use crate::shared::clients::Profile;
 use crate::shared::copies::{Followed, Replicas};
 use crate::shared::saves::Status;
 use crate::state::tracking::Tracking;
+
+/// How long INFO waits for a slot that is locked.
+const SLOT_PATIENCE: Duration = Duration::from_millis(1);
 
 /// See the module. Sizes in bytes.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +48,11 @@ pub struct Facts {
     pub max_clients: usize,
     pub memory: u64,
     pub memory_peak: u64,
+    pub startup_memory: u64,
     pub memory_parts: Vec<Part>,
+    pub allocator: Allocator,
+    pub scripts: Scripts,
+    pub freed: Discarded,
     /// Requests, bytes read and bytes written a second.
     pub rates: [f64; 3],
     pub client_memory: u64,
@@ -75,10 +83,9 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Collects them; `port` is the one the asking connection came in by, and `kind` says which that is.
+    /// Collects all but those of connections; `port` is the one the asking connection came in by, and `kind` says which that is.
     pub fn gather(context: &Context, port: u16, kind: PortKind) -> Self {
         let live = context.config.live();
-        let clients = context.clients.list();
         let now_micros = context.clock.machine_micros();
         Self {
             clustered: context.cluster.is_some(),
@@ -89,12 +96,8 @@ impl Facts {
             port,
             now_micros,
             uptime_seconds: context.clock.now().saturating_sub(context.started) / 1000,
-            clients: clients.len(),
-            pubsub_clients: clients.iter().filter(|client| client.profile.lock().is_subscriber()).count(),
-            blocked_clients: clients.iter().filter(|client| client.profile.lock().blocked).count(),
-            channels: context.subscribers.count(Kind::Channel),
-            patterns: context.subscribers.count(Kind::Pattern),
-            shard_channels: context.subscribers.count(Kind::Shard),
+            scripts: Scripts::of(context),
+            freed: discarded(),
             replicas: context.replicas(),
             followed: context.followed(kind),
             saves: context.saves.status().on_machine(&context.clock),
@@ -104,7 +107,17 @@ impl Facts {
         .with_settings(&live)
         .with_keys(context, kind)
         .with_counters(context)
-        .with_tracking(context, &clients)
+    }
+
+    /// What the node has allocated besides keys and values, as far as it is counted.
+    pub fn overhead(&self) -> u64 {
+        let parts = self.memory_parts.iter().filter(|part| part.is_overhead).map(|part| part.bytes);
+        parts.sum::<u64>() + self.scripts.script_bytes + self.scripts.library_bytes
+    }
+
+    /// The share of keys and values in what has been allocated since the start, in percent.
+    pub fn dataset_percentage(&self) -> f64 {
+        100.0 * ratio(self.memory, (self.memory + self.overhead()).saturating_sub(self.startup_memory))
     }
 
     /// With what is known of each command.
@@ -116,13 +129,31 @@ impl Facts {
         self
     }
 
-    fn with_tracking(mut self, context: &Context, clients: &[Arc<Client>]) -> Self {
+    /// With the connections at one kind of port, or all: added up over the addresses that CLUSTER NODES lists, each counts once.
+    pub fn with_connections(mut self, context: &Context, port: Option<PortKind>) -> Self {
+        let clients = context.connections(port);
+        let count = |is_meant: fn(&Profile) -> bool| {
+            clients.iter().filter(|client| is_meant(&client.profile.lock())).count()
+        };
+        self.clients = clients.len();
+        (self.pubsub_clients, self.blocked_clients) = (count(Profile::is_subscriber), count(Profile::waits));
+        [self.channels, self.patterns, self.shard_channels] =
+            [Kind::Channel, Kind::Pattern, Kind::Shard].map(|kind| context.subscribers.count(kind, port));
         let modes = clients.iter().map(|client| client.profile.lock().tracking.clone());
         let modes: Vec<Tracking> = modes.filter(|tracking| tracking.on).collect();
         self.tracking_clients = modes.len();
         let prefixes: BTreeSet<_> = modes.iter().flat_map(|tracking| &tracking.prefixes).collect();
         self.tracked_prefixes = prefixes.len();
         (self.tracked_keys, self.tracked_items) = (context.tracked.len(), context.tracked.items());
+        self
+    }
+
+    /// With the changes of a single node's keys up to this moment, not as of the last look. A script may hold slots, and may be
+    /// who asks: then the last look has to do.
+    pub fn with_changes(mut self, context: &Context) -> Self {
+        let first = context.keyspaces.load().values().next().filter(|_| context.cluster.is_none()).cloned();
+        self.saves.seen =
+            first.and_then(|first| first.changes_within(SLOT_PATIENCE)).unwrap_or(self.saves.seen);
         self
     }
 
@@ -138,7 +169,8 @@ impl Facts {
     /// a replica it shows the others.
     fn with_keys(mut self, context: &Context, kind: PortKind) -> Self {
         self.memory = context.used_memory();
-        self.memory_parts = parts(context, &self.vitals);
+        self.allocator = Allocator::read();
+        self.memory_parts = parts(context, &self.vitals, self.allocator);
         self.client_memory = context.clients.held();
         let keyspaces = context.keyspaces.load();
         let shown = keyspaces.iter().filter(|(shard, _)| context.leads(**shard) != kind.replica);
@@ -164,6 +196,7 @@ impl Facts {
         self.output = metrics.output_bytes.count();
         self.rates = metrics.rates.a_second();
         self.memory_peak = metrics.memory_peak.load(Relaxed).max(self.memory);
+        self.startup_memory = metrics.startup_memory.load(Relaxed);
         self.expired = metrics.expired_keys.count();
         self.evicted = metrics.evicted_keys.count();
         self.evicted_clients = metrics.evicted_clients.count();

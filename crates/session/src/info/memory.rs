@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use hashbrown::{HashMap, HashSet};
 use slotcast_keyspace::Keyspace;
 use tikv_jemalloc_ctl::{epoch, stats};
 
@@ -22,21 +23,23 @@ pub struct Part {
     pub label: &'static str,
     /// What it takes.
     pub bytes: u64,
+    /// It is allocated, and no key or value: Redis's overhead.
+    pub is_overhead: bool,
 }
 
 /// All parts, as they are now.
 #[rustfmt::skip] // a row reads as a row
-pub fn parts(context: &Context, vitals: &Vitals) -> Vec<Part> {
+pub fn parts(context: &Context, vitals: &Vitals, Allocator { allocated, active, resident }: Allocator) -> Vec<Part> {
     let keyspaces = context.keyspaces.load();
     let each = |bytes: &dyn Fn(&Keyspace) -> usize| {
         keyspaces.values().flat_map(|keyspace| keyspace.databases()).map(|keyspace| bytes(keyspace) as u64).sum()
     };
     let log = context.groups.load().values().map(|group| group.log_memory() as u64).sum();
     let invalidations = context.rings.all().values().map(|ring| ring.extent().bytes as u64).sum();
-    let [allocated, active, resident] = allocator().unwrap_or_default().map(|bytes| bytes as u64);
-    let part = |field, statistic, label, bytes| Part { field, statistic, label, bytes };
+    let part = |field, statistic, label, bytes| Part { field, statistic, label, bytes, is_overhead: true };
+    let other = |field, statistic, label, bytes| Part { field, statistic, label, bytes, is_overhead: false };
     vec![
-        part("used_memory_dataset", "dataset.bytes", "keys", context.used_memory()),
+        other("used_memory_dataset", "dataset.bytes", "keys", context.used_memory()),
         part("mem_slot_tables", "overhead.slot-tables", "slot_tables", each(&|_| Keyspace::fixed_memory())),
         part("mem_expiry_index", "overhead.expiry-index", "expiry_index", each(&|keyspace| keyspace.deadlines.memory())),
         part("mem_eviction_history", "overhead.eviction-history", "eviction_history", each(&|keyspace| keyspace.uses.ghosts.memory())),
@@ -45,15 +48,76 @@ pub fn parts(context: &Context, vitals: &Vitals) -> Vec<Part> {
         part("mem_invalidation_log", "invalidation.log", "invalidation_log", invalidations),
         part("mem_tracking_table", "tracking.table", "tracking_table", context.tracked.memory() as u64),
         part("mem_clients_normal", "clients.normal", "clients", context.clients.held()),
-        part("allocator_frag_bytes", "allocator-fragmentation.bytes", "allocator_gaps", active.saturating_sub(allocated)),
-        part("allocator_rss_bytes", "allocator-rss.bytes", "allocator_reserve", resident.saturating_sub(active)),
+        other("allocator_frag_bytes", "allocator-fragmentation.bytes", "allocator_gaps", active.saturating_sub(allocated)),
+        other("allocator_rss_bytes", "allocator-rss.bytes", "allocator_reserve", resident.saturating_sub(active)),
         part("used_memory_startup", "startup.allocated", "startup", context.metrics.startup_memory.load(Relaxed)),
-        part("mem_code", "code.bytes", "code", vitals.resident_files),
+        other("mem_code", "code.bytes", "code", vitals.resident_files),
     ]
 }
 
-/// Bytes in use, in pages that are in use, and in all that the allocator has: also free pages and its own tables.
-fn allocator() -> tikv_jemalloc_ctl::Result<[usize; 3]> {
-    epoch::advance()?;
-    Ok([stats::allocated::read()?, stats::active::read()?, stats::resident::read()?])
+/// One size by another, which may be zero.
+pub fn ratio(bytes: u64, of: u64) -> f64 {
+    bytes as f64 / of.max(1) as f64
+}
+
+/// What the allocator says, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allocator {
+    /// In use.
+    pub allocated: u64,
+    /// In pages that are in use.
+    pub active: u64,
+    /// All that it has: also free pages and its own tables.
+    pub resident: u64,
+}
+
+impl Allocator {
+    /// As it is now; zero if it doesn't say.
+    pub fn read() -> Self {
+        let read = || -> tikv_jemalloc_ctl::Result<[usize; 3]> {
+            epoch::advance()?;
+            Ok([stats::allocated::read()?, stats::active::read()?, stats::resident::read()?])
+        };
+        let [allocated, active, resident] = read().unwrap_or_default().map(|bytes| bytes as u64);
+        Self { allocated, active, resident }
+    }
+}
+
+/// The scripts and functions that the node knows. One that several shards have counts once, and its text each time.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Scripts {
+    /// What EVALSHA knows.
+    pub scripts: usize,
+    /// Of their texts.
+    pub script_bytes: u64,
+    /// What FUNCTION LOAD has brought.
+    pub libraries: usize,
+    /// Of their texts.
+    pub library_bytes: u64,
+    /// What FCALL knows.
+    pub functions: usize,
+}
+
+impl Scripts {
+    /// As they are now.
+    pub fn of(context: &Context) -> Self {
+        let (mut scripts, mut libraries, mut counted) = (HashSet::new(), HashMap::new(), Self::default());
+        // A single node's databases share those of the first.
+        for keyspace in context.keyspaces.load().values() {
+            for (sha, bytes) in keyspace.scripts.sizes() {
+                counted.script_bytes += bytes as u64;
+                scripts.insert(sha);
+            }
+            for library in keyspace.libraries.all() {
+                counted.library_bytes += library.text.len() as u64;
+                libraries.insert(library.name.clone(), library.functions.len());
+            }
+        }
+        Self {
+            scripts: scripts.len(),
+            libraries: libraries.len(),
+            functions: libraries.values().sum(),
+            ..counted
+        }
+    }
 }

@@ -4,8 +4,9 @@
 
 pub mod exposition;
 mod facts;
-pub(crate) mod memory;
+mod memory;
 mod sections;
+pub(crate) mod statistics;
 pub mod vitals;
 
 use slotcast_command::error::CommandError;
@@ -33,7 +34,11 @@ fn info(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let mut facts = Facts::gather(context, session.client.local_addr.port(), session.port);
+    let mut facts = Facts::gather(context, session.client.local_addr.port(), session.port)
+        .with_connections(context, Some(session.port));
+    if is_asked_for("Persistence", args.from(1)) {
+        facts = facts.with_changes(context);
+    }
     if args.from(1).iter().any(asks_for_calls) {
         facts = facts.with_calls(context);
     }
@@ -51,17 +56,17 @@ fn asks_for_calls(name: &[u8]) -> bool {
         .any(|word| name.eq_ignore_ascii_case(word.as_bytes()))
 }
 
+/// Whether INFO with these arguments has this section.
+fn is_asked_for(title: &str, asked: Args<'_>) -> bool {
+    let names = |word: &str| asked.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
+    (asked.is_empty() || names("default")) && !BY_COMMAND.contains(&title)
+        || asked.iter().any(asks_for_all)
+        || names(title)
+}
+
 /// The sections asked for, in their fixed order, an empty line between two; a section nobody knows is empty.
 fn text(facts: &Facts, asked: Args<'_>) -> String {
-    let all = asked.is_empty()
-        || asked.iter().any(|name| {
-            ["all", "default", "everything"].iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()))
-        });
-    let wanted = SECTIONS.iter().filter(|(title, _)| {
-        all && !BY_COMMAND.contains(title)
-            || asked.iter().any(asks_for_all)
-            || asked.iter().any(|name| name.eq_ignore_ascii_case(title.as_bytes()))
-    });
+    let wanted = SECTIONS.iter().filter(|(title, _)| is_asked_for(title, asked));
     let texts: Vec<String> = wanted
         .map(|(title, lines)| {
             let lines = lines(facts).into_iter().map(|(name, value)| format!("{name}:{value}\r\n"));

@@ -3,6 +3,7 @@
 use slotcast_base::metrics::calls::Sums;
 
 use crate::info::facts::Facts;
+use crate::info::memory::{Allocator, ratio};
 use crate::shared::copies::{Followed, Replica};
 use crate::{REDIS_VERSION, VERSION};
 
@@ -70,6 +71,7 @@ fn clients(facts: &Facts) -> Vec<(String, String)> {
 
 fn memory(facts: &Facts) -> Vec<(String, String)> {
     let (used, resident) = (facts.memory, facts.vitals.resident);
+    let (Allocator { allocated, active, resident: held }, scripts) = (facts.allocator, facts.scripts);
     let mut lines = lines! {
         "used_memory": used,
         "used_memory_human": human(used),
@@ -77,17 +79,38 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "used_memory_peak_human": human(facts.memory_peak),
         "used_memory_peak_perc": format!("{:.2}%", used as f64 * 100.0 / facts.memory_peak.max(1) as f64),
         "used_memory_accounted": facts.memory_parts.iter().map(|part| part.bytes).sum::<u64>(),
+        "used_memory_overhead": facts.overhead(),
+        "used_memory_dataset_perc": format!("{:.2}%", facts.dataset_percentage()),
         "used_memory_rss": resident,
         "used_memory_rss_human": human(resident),
         "used_memory_rss_peak": facts.vitals.resident_peak,
         "total_system_memory": facts.vitals.machine_memory,
         "total_system_memory_human": human(facts.vitals.machine_memory),
+        "used_memory_scripts_eval": scripts.script_bytes,
+        "number_of_cached_scripts": scripts.scripts,
+        "number_of_functions": scripts.functions,
+        "number_of_libraries": scripts.libraries,
+        "used_memory_functions": scripts.library_bytes,
+        "used_memory_scripts": scripts.script_bytes + scripts.library_bytes,
+        "used_memory_scripts_human": human(scripts.script_bytes + scripts.library_bytes),
         "maxmemory": facts.max_memory,
         "maxmemory_human": human(facts.max_memory),
         "maxmemory_policy": facts.policy,
-        "mem_fragmentation_ratio": format!("{:.2}", resident as f64 / used.max(1) as f64),
+        "allocator_allocated": allocated,
+        "allocator_active": active,
+        "allocator_resident": held,
+        "allocator_frag_ratio": format!("{:.2}", ratio(active, allocated)),
+        "allocator_rss_ratio": format!("{:.2}", ratio(held, active)),
+        "rss_overhead_ratio": format!("{:.2}", ratio(resident, held)),
+        "rss_overhead_bytes": resident as i64 - held as i64,
+        "mem_fragmentation_ratio": format!("{:.2}", ratio(resident, used)),
         "mem_fragmentation_bytes": resident.saturating_sub(used),
+        // No client is a replica, and there is no append-only file.
+        "mem_clients_slaves": 0,
+        "mem_aof_buffer": 0,
         "mem_allocator": "jemalloc",
+        "lazyfree_pending_objects": facts.freed.waiting,
+        "lazyfreed_objects": facts.freed.freed,
     };
     lines.extend(facts.memory_parts.iter().map(|part| (part.field.to_owned(), part.bytes.to_string())));
     lines
@@ -131,6 +154,8 @@ fn stats(facts: &Facts) -> Vec<(String, String)> {
         "pubsub_patterns": facts.patterns,
         "pubsubshard_channels": facts.shard_channels,
         "pubsub_dropped_messages": facts.dropped_messages,
+        // Each MIGRATE has a connection of its own.
+        "migrate_cached_sockets": 0,
         "tracking_total_keys": facts.tracked_keys,
         "tracking_total_items": facts.tracked_items,
         "tracking_total_prefixes": facts.tracked_prefixes,

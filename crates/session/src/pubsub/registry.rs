@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use hashbrown::HashMap;
 use parking_lot::RwLock;
 use slotcast_base::glob;
+use slotcast_topology::PortKind;
 
 /// What one may subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +26,20 @@ pub enum Kind {
 
 const STRIPES: usize = 64;
 
-/// Ascending, so that a message goes to its subscribers in the order in which they connected.
-type Subscribers = BTreeSet<u64>;
+#[derive(Default)]
+struct Subscribers {
+    /// Ascending, so that a message goes to them in the order in which they connected.
+    ids: BTreeSet<u64>,
+    /// How many of them have come to the node's own ports, and to its replica ports.
+    by_port: [usize; 2],
+}
+
+impl Subscribers {
+    fn at(&self, port: PortKind) -> usize {
+        self.by_port[usize::from(port.replica)]
+    }
+}
+
 type Stripe = HashMap<Box<[u8]>, Subscribers, foldhash::fast::RandomState>;
 
 /// See the module's documentation.
@@ -40,6 +53,8 @@ struct Names {
     stripes: Box<[RwLock<Stripe>]>,
     hasher: foldhash::fast::RandomState,
     count: AtomicUsize,
+    /// Names with subscribers at the node's own ports, and at its replica ports.
+    by_port: [AtomicUsize; 2],
 }
 
 impl Default for Registry {
@@ -51,7 +66,12 @@ impl Default for Registry {
 impl Names {
     fn new(stripes: usize) -> Self {
         let stripes = (0..stripes).map(|_| RwLock::default()).collect();
-        Names { stripes, hasher: foldhash::fast::RandomState::default(), count: AtomicUsize::new(0) }
+        Names {
+            stripes,
+            hasher: foldhash::fast::RandomState::default(),
+            count: AtomicUsize::new(0),
+            by_port: Default::default(),
+        }
     }
 
     fn stripe(&self, name: &[u8]) -> &RwLock<Stripe> {
@@ -71,26 +91,28 @@ impl Names {
 }
 
 impl Registry {
-    /// Adds a subscriber.
-    pub fn subscribe(&self, kind: Kind, name: &[u8], id: u64) {
-        let names = self.names(kind);
+    /// Adds a subscriber, which has come to `port`.
+    pub fn subscribe(&self, kind: Kind, name: &[u8], id: u64, port: PortKind) {
+        let (names, port) = (self.names(kind), usize::from(port.replica));
         let mut stripe = names.stripe(name).write();
-        match stripe.get_mut(name) {
-            Some(subscribers) => drop(subscribers.insert(id)),
-            None => {
-                stripe.insert(name.into(), Subscribers::from([id]));
-                names.count.fetch_add(1, Ordering::SeqCst);
-            }
+        let subscribers = stripe.entry_ref(name).or_default();
+        if subscribers.ids.insert(id) {
+            subscribers.by_port[port] += 1;
+            names.by_port[port].fetch_add(usize::from(subscribers.by_port[port] == 1), Ordering::SeqCst);
+            names.count.fetch_add(usize::from(subscribers.ids.len() == 1), Ordering::SeqCst);
         }
     }
 
     /// Takes a subscriber out. What is published from here on doesn't reach it by this name.
-    pub fn unsubscribe(&self, kind: Kind, name: &[u8], id: u64) {
-        let names = self.names(kind);
+    pub fn unsubscribe(&self, kind: Kind, name: &[u8], id: u64, port: PortKind) {
+        let (names, port) = (self.names(kind), usize::from(port.replica));
         let mut stripe = names.stripe(name).write();
         let Some(subscribers) = stripe.get_mut(name) else { return };
-        subscribers.remove(&id);
-        if subscribers.is_empty() {
+        if subscribers.ids.remove(&id) {
+            subscribers.by_port[port] -= 1;
+            names.by_port[port].fetch_sub(usize::from(subscribers.by_port[port] == 0), Ordering::SeqCst);
+        }
+        if subscribers.ids.is_empty() {
             stripe.remove(name);
             names.count.fetch_sub(1, Ordering::SeqCst);
         }
@@ -104,22 +126,23 @@ impl Registry {
         }
         let stripe = names.stripe(name).read();
         let Some(subscribers) = stripe.get(name) else { return 0 };
-        subscribers.iter().copied().for_each(visit);
-        subscribers.len()
+        subscribers.ids.iter().copied().for_each(visit);
+        subscribers.ids.len()
     }
 
     /// Visits the patterns that a channel matches, each with its subscribers.
     pub fn each_match(&self, channel: &[u8], mut visit: impl FnMut(&[u8], &BTreeSet<u64>)) {
         self.patterns.each(|pattern, subscribers| {
             if glob::matches(pattern, channel) {
-                visit(pattern, subscribers);
+                visit(pattern, &subscribers.ids);
             }
         });
     }
 
-    /// How many names of a kind have subscribers.
-    pub fn count(&self, kind: Kind) -> usize {
-        self.names(kind).count.load(Ordering::SeqCst)
+    /// How many names of a kind have subscribers: at one kind of port, or at any.
+    pub fn count(&self, kind: Kind, port: Option<PortKind>) -> usize {
+        let names = self.names(kind);
+        port.map_or(&names.count, |port| &names.by_port[usize::from(port.replica)]).load(Ordering::SeqCst)
     }
 
     /// Whether a message on any channel (shard channels aside) would reach somebody, as far as can be told quickly.
@@ -127,22 +150,28 @@ impl Registry {
         !(self.channels.is_empty() && self.patterns.is_empty())
     }
 
-    /// Names with subscribers that `admitted` lets pass, in order.
-    pub fn list(&self, kind: Kind, admitted: impl Fn(&[u8]) -> bool) -> Vec<Box<[u8]>> {
+    /// Names with subscribers at a kind of port that `admitted` lets pass, in order.
+    pub fn list(&self, kind: Kind, port: PortKind, admitted: impl Fn(&[u8]) -> bool) -> Vec<Box<[u8]>> {
         let mut names = Vec::new();
-        self.names(kind).each(|name, _| names.extend(admitted(name).then(|| name.into())));
+        self.names(kind).each(|name, subscribers| {
+            names.extend((subscribers.at(port) > 0 && admitted(name)).then(|| name.into()))
+        });
         names.sort_unstable();
         names
     }
 
-    /// How many subscribe to a name.
-    pub fn subscribers(&self, kind: Kind, name: &[u8]) -> usize {
-        self.names(kind).stripe(name).read().get(name).map_or(0, BTreeSet::len)
+    /// How many subscribe to a name at a kind of port.
+    pub fn subscribers(&self, kind: Kind, name: &[u8], port: PortKind) -> usize {
+        self.names(kind).stripe(name).read().get(name).map_or(0, |subscribers| subscribers.at(port))
     }
 
     /// Whether a connection subscribes to a name.
     pub fn is_subscribed(&self, kind: Kind, name: &[u8], id: u64) -> bool {
-        self.names(kind).stripe(name).read().get(name).is_some_and(|subscribers| subscribers.contains(&id))
+        self.names(kind)
+            .stripe(name)
+            .read()
+            .get(name)
+            .is_some_and(|subscribers| subscribers.ids.contains(&id))
     }
 
     fn names(&self, kind: Kind) -> &Names {
@@ -158,6 +187,8 @@ impl Registry {
 mod tests {
     use super::*;
 
+    const OWN: PortKind = PortKind { tls: false, replica: false };
+
     fn told(registry: &Registry, kind: Kind, name: &[u8]) -> Vec<u64> {
         let mut ids = Vec::new();
         assert_eq!(registry.each_subscriber(kind, name, |id| ids.push(id)), ids.len());
@@ -169,28 +200,31 @@ mod tests {
         let registry = Registry::default();
         assert!(!registry.listens());
         for id in [3, 1, 3] {
-            registry.subscribe(Kind::Channel, b"a", id);
+            registry.subscribe(Kind::Channel, b"a", id, OWN);
         }
         assert_eq!(told(&registry, Kind::Channel, b"a"), [1, 3]);
         assert!(told(&registry, Kind::Shard, b"a").is_empty(), "another kind");
         assert!(registry.listens() && registry.is_subscribed(Kind::Channel, b"a", 3));
-        assert_eq!((registry.count(Kind::Channel), registry.subscribers(Kind::Channel, b"a")), (1, 2));
+        assert_eq!(
+            (registry.count(Kind::Channel, Some(OWN)), registry.subscribers(Kind::Channel, b"a", OWN)),
+            (1, 2)
+        );
         for id in [1, 3, 9] {
-            registry.unsubscribe(Kind::Channel, b"a", id);
+            registry.unsubscribe(Kind::Channel, b"a", id, OWN);
         }
-        assert_eq!((registry.count(Kind::Channel), registry.listens()), (0, false));
+        assert_eq!((registry.count(Kind::Channel, Some(OWN)), registry.listens()), (0, false));
     }
 
     #[test]
     fn a_channel_is_matched_by_patterns() {
         let registry = Registry::default();
         for (pattern, id) in [(&b"n*"[..], 1), (b"n*", 2), (b"news", 1), (b"x?", 3)] {
-            registry.subscribe(Kind::Pattern, pattern, id);
+            registry.subscribe(Kind::Pattern, pattern, id, OWN);
         }
         let mut matches = Vec::new();
         registry.each_match(b"news", |pattern, ids| matches.push((pattern.to_vec(), ids.len())));
         matches.sort();
         assert_eq!(matches, [(b"n*".to_vec(), 2), (b"news".to_vec(), 1)]);
-        assert_eq!(registry.list(Kind::Pattern, |name| name != b"x?").len(), 2);
+        assert_eq!(registry.list(Kind::Pattern, OWN, |name| name != b"x?").len(), 2);
     }
 }

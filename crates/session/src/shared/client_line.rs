@@ -51,7 +51,7 @@ pub fn line(client: &Client, now: Millis) -> String {
 fn flags(profile: &Profile) -> String {
     let set = [
         (profile.multi >= 0, 'x'),
-        (profile.blocked, 'b'),
+        (profile.waits(), 'b'),
         (profile.is_subscriber(), 'P'),
         (profile.tracking.on, 't'),
         (profile.redirect_broken, 'R'),

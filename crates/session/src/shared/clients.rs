@@ -80,6 +80,10 @@ pub struct Profile {
     pub blocked: bool,
     /// That is to end.
     pub unblocked: Option<Unblocked>,
+    /// Its request is held back by CLIENT PAUSE. It counts as blocked, but CLIENT UNBLOCK doesn't end that.
+    pub paused: bool,
+    /// It has come to the `replica-port`.
+    pub at_replica_port: bool,
 }
 
 /// How CLIENT UNBLOCK ends a wait.
@@ -92,6 +96,11 @@ pub enum Unblocked {
 }
 
 impl Profile {
+    /// Whether it counts among the blocked clients.
+    pub fn waits(&self) -> bool {
+        self.blocked || self.paused
+    }
+
     /// Whether it subscribes to anything: Redis's client type `pubsub`.
     pub fn is_subscriber(&self) -> bool {
         self.subscriptions != [0; 3]
@@ -198,7 +207,7 @@ impl Client {
         }
         let profile = self.profile.lock();
         let listens = profile.tracking.on || profile.following || profile.is_subscriber();
-        (patience.idle > 0 && idle >= patience.idle && !listens)
+        (patience.idle > 0 && idle >= patience.idle && !listens && !profile.waits())
             .then_some("it is idle for longer than timeout")
     }
 }
@@ -350,6 +359,8 @@ mod tests {
         client.stalled_since.store(0, Ordering::Relaxed);
         assert!(client.exhausts(patience, 11_000).is_some_and(|why| why.contains("idle")));
         assert_eq!(client.exhausts(Patience { idle: 0, ..patience }, 11_000), None);
+        client.block(true);
+        assert_eq!(client.exhausts(patience, 11_000), None, "it waits for an answer");
     }
 
     #[test]

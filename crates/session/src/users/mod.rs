@@ -151,6 +151,11 @@ impl Users {
         self.table.load().users.get(name).cloned()
     }
 
+    /// Whether there is a user of this name.
+    pub fn exists(&self, name: &[u8]) -> bool {
+        self.table.load().users.contains_key(name)
+    }
+
     /// From now on changes go to the metadata group, of which nothing is known yet.
     pub fn replicate(&self, proposals: mpsc::Sender<Proposed>) {
         // It is set once, when the node starts.

@@ -131,6 +131,7 @@ impl Runner {
             homes: view.as_ref().map(|_| homes),
             changes: None,
             takeovers: None,
+            links: Arc::default(),
             cluster: view.map(|view| Arc::new(ArcSwap::from_pointee(view))),
         };
         let mut runner = Runner { context, sessions: Vec::new(), asking: 0, _homes: asked_homes };
