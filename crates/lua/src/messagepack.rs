@@ -2,7 +2,7 @@
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
-use crate::budget::{Budget, MAX_RESULTS, NO_MEMORY, TOO_MANY_RESULTS, VALUE};
+use crate::meter::{MAX_RESULTS, Meter, NO_MEMORY, TOO_MANY_RESULTS, VALUE};
 
 /// Tables deeper than this are packed as nil, as in Redis.
 const MAX_NESTING: usize = 16;
@@ -11,9 +11,9 @@ const MISSING: &str = "Missing bytes in input.";
 const BAD: &str = "Bad data format in input.";
 
 /// Makes it.
-pub fn library(lua: &Lua, budget: &Budget) -> mlua::Result<Table> {
+pub fn library(lua: &Lua, meter: &impl Meter) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let counted = budget.clone();
+    let counted = meter.clone();
     let pack = move |lua: &Lua, values: Variadic<Value>| {
         if values.is_empty() {
             let failure = "bad argument #0 to 'pack' (MessagePack pack needs input.)";
@@ -28,15 +28,15 @@ pub fn library(lua: &Lua, budget: &Budget) -> mlua::Result<Table> {
         }
     };
     table.raw_set("pack", lua.create_function(pack)?)?;
-    let counted = budget.clone();
+    let counted = meter.clone();
     let all = move |lua: &Lua, text: LuaString| unpack(lua, &counted, &text, (usize::MAX, 0), false);
     table.raw_set("unpack", lua.create_function(all)?)?;
-    let counted = budget.clone();
+    let counted = meter.clone();
     let one = move |lua: &Lua, (text, from): (LuaString, Option<i64>)| {
         unpack(lua, &counted, &text, (1, from.unwrap_or(0)), true)
     };
     table.raw_set("unpack_one", lua.create_function(one)?)?;
-    let counted = budget.clone();
+    let counted = meter.clone();
     let some = move |lua: &Lua, (text, most, from): (LuaString, i64, Option<i64>)| {
         let most = usize::try_from(most).unwrap_or(0);
         unpack(lua, &counted, &text, (most, from.unwrap_or(0)), true)
@@ -58,9 +58,9 @@ impl<A: mlua::IntoLua, B: mlua::IntoLua> Pair for (A, B) {
     }
 }
 
-fn pack(value: &Value, depth: usize, budget: &Budget, out: &mut Vec<u8>) -> Result<(), String> {
-    budget.spend(VALUE)?;
-    budget.hold(out.len())?;
+fn pack(value: &Value, depth: usize, meter: &impl Meter, out: &mut Vec<u8>) -> Result<(), String> {
+    meter.spend(VALUE)?;
+    meter.hold(out.len())?;
     match value {
         Value::Boolean(value) => out.push(0xc2 + u8::from(*value)),
         Value::Integer(number) => pack_integer(*number, out),
@@ -77,7 +77,7 @@ fn pack(value: &Value, depth: usize, budget: &Budget, out: &mut Vec<u8>) -> Resu
             pack_length(text.len(), (0xa0, 32), [Some(0xd9), Some(0xda), Some(0xdb)], out);
             out.extend_from_slice(&text);
         }
-        Value::Table(table) if depth < MAX_NESTING => pack_table(table, depth, budget, out)?,
+        Value::Table(table) if depth < MAX_NESTING => pack_table(table, depth, meter, out)?,
         _ => out.push(0xc0),
     }
     Ok(())
@@ -118,11 +118,11 @@ fn pack_length(length: usize, (short, below): (u8, usize), kinds: [Option<u8>; 3
     }
 }
 
-fn pack_table(table: &Table, depth: usize, budget: &Budget, out: &mut Vec<u8>) -> Result<(), String> {
+fn pack_table(table: &Table, depth: usize, meter: &impl Meter, out: &mut Vec<u8>) -> Result<(), String> {
     // Looked at one by one: mlua lends only so many values at once.
     let (mut length, mut greatest) = (0, 0);
     for pair in table.pairs::<Value, Value>() {
-        budget.spend(VALUE)?;
+        meter.spend(VALUE)?;
         let (key, _) = pair.map_err(|error| error.to_string())?;
         length += 1;
         greatest = greatest.max(if let Value::Integer(index @ 1..) = key { index } else { i64::MAX });
@@ -131,20 +131,20 @@ fn pack_table(table: &Table, depth: usize, budget: &Budget, out: &mut Vec<u8>) -
     if greatest == length {
         pack_length(length as usize, (0x90, 16), [None, Some(0xdc), Some(0xdd)], out);
         return (1..=length)
-            .try_for_each(|index| pack(&table.raw_get(index).unwrap_or_default(), depth + 1, budget, out));
+            .try_for_each(|index| pack(&table.raw_get(index).unwrap_or_default(), depth + 1, meter, out));
     }
     pack_length(length as usize, (0x80, 16), [None, Some(0xde), Some(0xdf)], out);
     table.pairs::<Value, Value>().try_for_each(|pair| {
         let (key, value) = pair.map_err(|error| error.to_string())?;
-        pack(&key, depth + 1, budget, out)?;
-        pack(&value, depth + 1, budget, out)
+        pack(&key, depth + 1, meter, out)?;
+        pack(&value, depth + 1, meter, out)
     })
 }
 
 /// Unpacks up to `most` values; in front of them, if asked for, where to go on (-1: that was all).
 fn unpack(
     lua: &Lua,
-    budget: &Budget,
+    meter: &impl Meter,
     text: &LuaString,
     (most, from): (usize, i64),
     tells: bool,
@@ -156,7 +156,7 @@ fn unpack(
     };
     let mut values = MultiValue::new();
     while !rest.is_empty() && values.len() < most {
-        match unpack_value(lua, &mut rest, 0, budget) {
+        match unpack_value(lua, &mut rest, 0, meter) {
             Ok(_) if values.len() > MAX_RESULTS => return fail(TOO_MANY_RESULTS),
             Ok(value) => values.push_back(value),
             Err(failure) => return fail(failure),
@@ -184,9 +184,14 @@ fn unsigned(from: &mut &[u8], width: usize) -> Result<u64, &'static str> {
 /// Values within values; real data is far from it.
 const MAX_DEPTH: usize = 200;
 
-fn unpack_value(lua: &Lua, from: &mut &[u8], depth: usize, budget: &Budget) -> Result<Value, &'static str> {
-    // A spent budget ends the script, whatever is said here.
-    if depth > MAX_DEPTH || budget.spend(VALUE).is_err() {
+fn unpack_value(
+    lua: &Lua,
+    from: &mut &[u8],
+    depth: usize,
+    meter: &impl Meter,
+) -> Result<Value, &'static str> {
+    // An ended script stays so, whatever is said here.
+    if depth > MAX_DEPTH || meter.spend(VALUE).is_err() {
         return Err(BAD);
     }
     let kind = take(from, 1)?[0];
@@ -198,31 +203,25 @@ fn unpack_value(lua: &Lua, from: &mut &[u8], depth: usize, budget: &Budget) -> R
     let signed = |number: u64, width: u32| Value::Integer((number << (64 - width)) as i64 >> (64 - width));
     Ok(match kind {
         0..0x80 => Value::Integer(kind.into()),
-        0x80..0x90 => unpack_map(lua, from, usize::from(kind & 15), depth, budget)?,
-        0x90..0xa0 => unpack_array(lua, from, usize::from(kind & 15), depth, budget)?,
-        0xa0..0xc0 => unpack_text(lua, from, usize::from(kind & 31), budget)?,
+        0x80..0x90 => unpack_map(lua, from, usize::from(kind & 15), depth, meter)?,
+        0x90..0xa0 => unpack_array(lua, from, usize::from(kind & 15), depth, meter)?,
+        0xa0..0xc0 => unpack_text(lua, from, usize::from(kind & 31), meter)?,
         0xc0 => Value::Nil,
         0xc2 | 0xc3 => Value::Boolean(kind == 0xc3),
-        0xc4 | 0xd9 => {
-            unsigned(from, 1).and_then(|length| unpack_text(lua, from, length as usize, budget))?
-        }
-        0xc5 | 0xda => {
-            unsigned(from, 2).and_then(|length| unpack_text(lua, from, length as usize, budget))?
-        }
-        0xc6 | 0xdb => {
-            unsigned(from, 4).and_then(|length| unpack_text(lua, from, length as usize, budget))?
-        }
+        0xc4 | 0xd9 => unsigned(from, 1).and_then(|length| unpack_text(lua, from, length as usize, meter))?,
+        0xc5 | 0xda => unsigned(from, 2).and_then(|length| unpack_text(lua, from, length as usize, meter))?,
+        0xc6 | 0xdb => unsigned(from, 4).and_then(|length| unpack_text(lua, from, length as usize, meter))?,
         0xca => float(f32::from_bits(unsigned(from, 4)? as u32).into()),
         0xcb => float(f64::from_bits(unsigned(from, 8)?)),
         0xcc..=0xcf => integer(unsigned(from, 1 << (kind - 0xcc))?),
         0xd0..=0xd3 => signed(unsigned(from, 1 << (kind - 0xd0))?, 8 << (kind - 0xd0)),
         0xdc | 0xdd => {
             let length = unsigned(from, if kind == 0xdc { 2 } else { 4 })?;
-            unpack_array(lua, from, length as usize, depth, budget)?
+            unpack_array(lua, from, length as usize, depth, meter)?
         }
         0xde | 0xdf => {
             let length = unsigned(from, if kind == 0xde { 2 } else { 4 })?;
-            unpack_map(lua, from, length as usize, depth, budget)?
+            unpack_map(lua, from, length as usize, depth, meter)?
         }
         0xe0.. => Value::Integer((kind as i8).into()),
         _ => return Err(BAD),
@@ -230,17 +229,22 @@ fn unpack_value(lua: &Lua, from: &mut &[u8], depth: usize, budget: &Budget) -> R
 }
 
 /// What can only fail for lack of memory.
-fn made<T>(budget: &Budget, made: mlua::Result<T>) -> Result<T, &'static str> {
+fn made<T>(meter: &impl Meter, made: mlua::Result<T>) -> Result<T, &'static str> {
     made.map_err(|_| {
-        budget.lack_memory();
+        meter.lack_memory();
         NO_MEMORY
     })
 }
 
-fn unpack_text(lua: &Lua, from: &mut &[u8], length: usize, budget: &Budget) -> Result<Value, &'static str> {
+fn unpack_text(
+    lua: &Lua,
+    from: &mut &[u8],
+    length: usize,
+    meter: &impl Meter,
+) -> Result<Value, &'static str> {
     let text = take(from, length)?;
-    budget.spend_bytes(length);
-    made(budget, lua.create_string(text)).map(Value::String)
+    meter.spend_bytes(length);
+    made(meter, lua.create_string(text)).map(Value::String)
 }
 
 fn unpack_array(
@@ -248,11 +252,11 @@ fn unpack_array(
     from: &mut &[u8],
     length: usize,
     depth: usize,
-    budget: &Budget,
+    meter: &impl Meter,
 ) -> Result<Value, &'static str> {
-    let array = made(budget, lua.create_table())?;
+    let array = made(meter, lua.create_table())?;
     for index in 1..=length {
-        made(budget, array.raw_set(index, unpack_value(lua, from, depth + 1, budget)?))?;
+        made(meter, array.raw_set(index, unpack_value(lua, from, depth + 1, meter)?))?;
     }
     Ok(Value::Table(array))
 }
@@ -262,16 +266,16 @@ fn unpack_map(
     from: &mut &[u8],
     length: usize,
     depth: usize,
-    budget: &Budget,
+    meter: &impl Meter,
 ) -> Result<Value, &'static str> {
-    let map = made(budget, lua.create_table())?;
+    let map = made(meter, lua.create_table())?;
     for _ in 0..length {
         let (key, value) =
-            (unpack_value(lua, from, depth + 1, budget)?, unpack_value(lua, from, depth + 1, budget)?);
+            (unpack_value(lua, from, depth + 1, meter)?, unpack_value(lua, from, depth + 1, meter)?);
         if key.is_nil() || key.as_f64().is_some_and(f64::is_nan) {
             return Err(BAD);
         }
-        made(budget, map.raw_set(key, value))?;
+        made(meter, map.raw_set(key, value))?;
     }
     Ok(Value::Table(map))
 }

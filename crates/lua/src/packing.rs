@@ -6,7 +6,7 @@
 
 use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
-use crate::budget::{MAX_RESULTS, TOO_MANY_RESULTS};
+use crate::meter::{MAX_RESULTS, TOO_MANY_RESULTS};
 
 /// One letter of a format, with what holds for it.
 #[derive(Clone, Copy)]

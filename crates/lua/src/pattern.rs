@@ -3,16 +3,13 @@
 //! Lua's own matcher calls itself for each part of a pattern and tries for as long as it takes, all within one instruction:
 //! a pattern of 200,000 parts ends the process, one of 24 takes seconds. This one has a depth, and charges what it tries.
 
-use memchr::memmem;
-use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
-
-use crate::budget::Budget;
+use crate::meter::Meter;
 
 /// Parts of a pattern that are open at once; beyond it, it is "too complex", as in later versions of Lua.
 const MAX_DEPTH: usize = 200;
 const MAX_CAPTURES: usize = 32;
 /// Bytes that are compared in the time of an instruction.
-const BYTES_A_STEP: u64 = 32;
+pub const BYTES_A_STEP: u64 = 32;
 
 /// What stands between brackets.
 #[derive(Clone, Copy)]
@@ -30,28 +27,40 @@ enum Kind {
     Closed(usize),
 }
 
-struct Matcher<'a> {
+/// What a capture has found.
+pub enum Found<'a> {
+    /// A part of the text.
+    Text(&'a [u8]),
+    /// A place in it, counted from 1.
+    Place(usize),
+}
+
+/// What is said of a capture whose bracket is never closed.
+pub const UNFINISHED: &str = "unfinished capture";
+
+/// Matches one pattern against one text. It has nothing to drop, so a Lua error may jump over it.
+pub struct Matcher<'a, M> {
     text: &'a [u8],
     pattern: &'a [u8],
     captures: [Capture; MAX_CAPTURES],
     count: usize,
-    /// How much more may be tried.
-    left: u64,
+    meter: &'a M,
 }
 
 /// Where it ends, if it matches.
 type End = Result<Option<usize>, &'static str>;
 
-impl<'a> Matcher<'a> {
-    fn new(text: &'a [u8], pattern: &'a [u8], left: u64) -> Self {
+impl<'a, M: Meter> Matcher<'a, M> {
+    /// A `^` in front of `pattern` is an ordinary byte.
+    pub fn new(text: &'a [u8], pattern: &'a [u8], meter: &'a M) -> Self {
         // As Lua has it, a pattern ends at its first zero (`%z` stands for one).
         let length = pattern.iter().position(|byte| *byte == 0).unwrap_or(pattern.len());
         let captures = [Capture { start: 0, kind: Kind::Open }; MAX_CAPTURES];
-        Matcher { text, pattern: &pattern[..length], captures, count: 0, left }
+        Matcher { text, pattern: &pattern[..length], captures, count: 0, meter }
     }
 
     /// The first match that begins at `from` or later, or there only.
-    fn search(&mut self, from: usize, only_there: bool) -> Result<Option<(usize, usize)>, &'static str> {
+    pub fn search(&mut self, from: usize, only_there: bool) -> Result<Option<(usize, usize)>, &'static str> {
         for start in from..=self.text.len() {
             self.count = 0;
             if let Some(end) = self.rest(start, 0, 0)? {
@@ -65,9 +74,7 @@ impl<'a> Matcher<'a> {
     }
 
     fn spend(&mut self, steps: usize) -> Result<(), &'static str> {
-        self.left = self.left.saturating_sub(steps as u64);
-        // The budget is spent then, and says why.
-        if self.left == 0 { Err("") } else { Ok(()) }
+        self.meter.spend(steps as u64)
     }
 
     /// Matches the pattern from `part` on.
@@ -248,14 +255,25 @@ impl<'a> Matcher<'a> {
         })
     }
 
-    /// What a capture has found; without captures, the first is all of it.
-    fn capture(&self, lua: &Lua, number: usize, whole: (usize, usize)) -> mlua::Result<Value> {
-        let (start, end) = match self.captures[..self.count].get(number) {
-            None => whole,
-            Some(Capture { start, kind: Kind::Closed(end) }) => (*start, *end),
-            Some(Capture { start, .. }) => return Ok(Value::Integer(*start as i64 + 1)),
-        };
-        lua.create_string(&self.text[start..end]).map(Value::String)
+    /// How many captures the last match has.
+    pub fn captures(&self) -> usize {
+        self.count
+    }
+
+    /// What a capture has found; without captures, the first is the `whole` match.
+    pub fn capture(&self, number: usize, whole: (usize, usize)) -> Result<Found<'a>, &'static str> {
+        match self.captures[..self.count].get(number) {
+            None if number == 0 => Ok(Found::Text(&self.text[whole.0..whole.1])),
+            None => Err("invalid capture index"),
+            Some(Capture { start, kind: Kind::Closed(end) }) => Ok(Found::Text(&self.text[*start..*end])),
+            Some(Capture { start, kind: Kind::Place }) => Ok(Found::Place(start + 1)),
+            Some(Capture { kind: Kind::Open, .. }) => Err(UNFINISHED),
+        }
+    }
+
+    /// Whether a capture of the last match was never closed.
+    pub fn is_unfinished(&self) -> bool {
+        self.captures[..self.count].iter().any(|capture| capture.kind == Kind::Open)
     }
 }
 
@@ -296,58 +314,8 @@ fn is_in_set(byte: u8, set: &[u8]) -> bool {
     }
 }
 
-/// Makes `find`, `match`, and `scan` for the sandbox's `gmatch` and `gsub`. They answer with a failure first.
-pub fn library(lua: &Lua, budget: &Budget) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    let counted = budget.clone();
-    let find = move |lua: &Lua, (text, pattern, from, plain): (LuaString, LuaString, Option<i64>, Value)| {
-        let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-        let from = start(from, text.len());
-        let is_plain = !matches!(plain, Value::Nil | Value::Boolean(false));
-        let special = pattern.iter().take_while(|byte| **byte != 0).any(|byte| b"^$*+?.([%-".contains(byte));
-        if is_plain || !special {
-            counted.spend((text.len() - from) as u64 / BYTES_A_STEP).map_err(mlua::Error::runtime)?;
-            let found = memmem::find(&text[from..], &pattern).map(|at| from + at);
-            let ends = found.map(|at| (at as i64 + 1, (at + pattern.len()) as i64));
-            return Ok(match ends {
-                Some((first, last)) => {
-                    MultiValue::from_iter([Value::Nil, Value::Integer(first), Value::Integer(last)])
-                }
-                None => MultiValue::from_iter([Value::Nil, Value::Nil]),
-            });
-        }
-        matched(lua, &counted, (&text, &pattern), (from, true), |matcher, (start, end)| {
-            let places = [Value::Nil, Value::Integer(start as i64 + 1), Value::Integer(end as i64)];
-            let captures = (0..matcher.count).map(|number| matcher.capture(lua, number, (start, end)));
-            places.into_iter().map(Ok).chain(captures).collect()
-        })
-    };
-    table.raw_set("find", lua.create_function(find)?)?;
-    let counted = budget.clone();
-    let first = move |lua: &Lua, (text, pattern, from): (LuaString, LuaString, Option<i64>)| {
-        let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-        let from = start(from, text.len());
-        matched(lua, &counted, (&text, &pattern), (from, true), |matcher, whole| {
-            let captures = (0..matcher.count.max(1)).map(|number| matcher.capture(lua, number, whole));
-            std::iter::once(Ok(Value::Nil)).chain(captures).collect()
-        })
-    };
-    table.raw_set("match", lua.create_function(first)?)?;
-    let counted = budget.clone();
-    let scan = move |lua: &Lua, (text, pattern, from, anchors): (LuaString, LuaString, usize, bool)| {
-        let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-        matched(lua, &counted, (&text, &pattern), (from - 1, anchors), |matcher, (start, end)| {
-            let places = [Value::Nil, Value::Integer(start as i64 + 1), Value::Integer(end as i64)];
-            let captures = (0..matcher.count.max(1)).map(|number| matcher.capture(lua, number, (start, end)));
-            places.into_iter().map(Ok).chain(captures).collect()
-        })
-    };
-    table.raw_set("scan", lua.create_function(scan)?)?;
-    Ok(table)
-}
-
 /// Where a search begins: counted from 1, or from the end if negative.
-fn start(from: Option<i64>, length: usize) -> usize {
+pub fn start(from: Option<i64>, length: usize) -> usize {
     let from = match from.unwrap_or(1) {
         from @ ..0 => length as i64 + from,
         from => from - 1,
@@ -355,24 +323,7 @@ fn start(from: Option<i64>, length: usize) -> usize {
     usize::try_from(from).unwrap_or(0).min(length)
 }
 
-/// Searches, and answers with what `found` makes of a match. `anchors`: whether a `^` in front means the beginning.
-fn matched(
-    lua: &Lua,
-    budget: &Budget,
-    (text, pattern): (&[u8], &[u8]),
-    (from, anchors): (usize, bool),
-    found: impl FnOnce(&Matcher<'_>, (usize, usize)) -> mlua::Result<MultiValue>,
-) -> mlua::Result<MultiValue> {
-    let anchored = pattern.strip_prefix(b"^").filter(|_| anchors);
-    let left = budget.left();
-    let mut matcher = Matcher::new(text, anchored.unwrap_or(pattern), left);
-    let searched = matcher.search(from, anchored.is_some());
-    budget.spend(left - matcher.left).map_err(mlua::Error::runtime)?;
-    let is_open = matcher.captures[..matcher.count].iter().any(|capture| capture.kind == Kind::Open);
-    match searched {
-        Err(failure) => Ok(MultiValue::from_iter([failure.into_lua(lua)?])),
-        Ok(None) => Ok(MultiValue::from_iter([Value::Nil, Value::Nil])),
-        Ok(Some(_)) if is_open => Ok(MultiValue::from_iter(["unfinished capture".into_lua(lua)?])),
-        Ok(Some(whole)) => found(&matcher, whole),
-    }
+/// Whether a pattern means only itself.
+pub fn is_plain(pattern: &[u8]) -> bool {
+    !pattern.iter().take_while(|byte| **byte != 0).any(|byte| b"^$*+?.([%-".contains(byte))
 }

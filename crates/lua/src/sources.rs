@@ -1,6 +1,5 @@
 //! The scripts that a keyspace knows, by the SHA1 of their text: what EVALSHA means.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -32,18 +31,21 @@ struct Known {
 }
 
 struct Script {
+    sha: Sha,
     text: Arc<[u8]>,
     used: u64,
 }
 
 /// The SHA1 of a text, in digits.
 pub fn sha_of(text: &[u8]) -> String {
+    digits_of(text).into_iter().map(char::from).collect()
+}
+
+/// The same without an allocation.
+pub(crate) fn digits_of(text: &[u8]) -> [u8; 40] {
     let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
-    digest.as_ref().iter().fold(String::with_capacity(40), |mut digits, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(digits, "{byte:02x}");
-        digits
-    })
+    let half = |at: usize| digest.as_ref()[at / 2] >> (4 - at % 2 * 4) & 15;
+    std::array::from_fn(|at| b"0123456789abcdef"[usize::from(half(at))])
 }
 
 impl Sources {
@@ -61,7 +63,7 @@ impl Sources {
         let (sha, text): (Sha, Arc<[u8]>) = (sha_of(text).into(), text.into());
         known.bytes += text.len();
         known.by_text.insert(text.clone(), sha.clone());
-        known.scripts.insert(sha.clone(), Script { text, used: known.clock });
+        known.scripts.insert(sha.clone(), Script { sha: sha.clone(), text, used: known.clock });
         while known.scripts.len() > MAX_SCRIPTS || known.bytes > MAX_BYTES && known.scripts.len() > 1 {
             let oldest = known.scripts.iter().min_by_key(|(_, script)| script.used);
             let Some(oldest) = oldest.map(|(sha, _)| sha.clone()) else { break };
@@ -74,16 +76,23 @@ impl Sources {
 
     /// The text that has this SHA1, in any case. `is_use`: it is about to be used, which every copy has to know of.
     pub fn find(&self, sha: &[u8], is_use: bool) -> Option<(Sha, Arc<[u8]>)> {
-        let digits = std::str::from_utf8(sha).ok().filter(|digits| digits.len() == 40)?.to_ascii_lowercase();
+        let digits = <[u8; 40]>::try_from(sha).ok()?.map(|digit| digit.to_ascii_lowercase());
+        let digits = std::str::from_utf8(&digits).ok()?;
         let mut known = self.0.lock();
         let known = &mut *known;
-        let sha = known.scripts.get_key_value(digits.as_str())?.0.clone();
-        let script = known.scripts.get_mut(&sha)?;
+        let script = known.scripts.get_mut(digits)?;
         if is_use {
             known.clock += 1;
             script.used = known.clock;
         }
-        Some((sha, script.text.clone()))
+        Some((script.sha.clone(), script.text.clone()))
+    }
+
+    /// Whether a script is halfway to its eviction: more than half of [`MAX_SCRIPTS`] uses or additions have been counted
+    /// since its last. False of one that is not known.
+    pub fn is_aging(&self, sha: &str) -> bool {
+        let known = self.0.lock();
+        known.scripts.get(sha).is_some_and(|script| known.clock - script.used > MAX_SCRIPTS as u64 / 2)
     }
 
     /// All texts, the one used longest ago first: added in this order, they go in this order.
@@ -131,5 +140,20 @@ mod tests {
         );
         sources.clear();
         assert!(sources.find(sha.as_bytes(), true).is_none());
+    }
+
+    #[test]
+    fn a_script_ages_until_its_use_is_counted() {
+        let sources = Sources::default();
+        let (sha, other) = (sources.add(b"return 1"), sources.add(b"return 2"));
+        for _ in 1..MAX_SCRIPTS / 2 {
+            sources.find(other.as_bytes(), true);
+        }
+        assert!(!sources.is_aging(&sha));
+        sources.add(b"return 3");
+        sources.find(sha.as_bytes(), false);
+        assert!(sources.is_aging(&sha) && !sources.is_aging(&other) && !sources.is_aging("unknown"));
+        sources.find(sha.as_bytes(), true);
+        assert!(!sources.is_aging(&sha));
     }
 }

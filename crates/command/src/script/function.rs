@@ -1,13 +1,14 @@
 //! FUNCTION and FCALL: scripts that stay, by name, in libraries.
 //!
-//! A library is part of the state, as a script's text is (`command::script`). Its text runs for each call, so what it keeps in
-//! variables of its own does not last: every thread and every copy would have its own.
+//! A library is part of the state, as a script's text is (`command::script`). What it keeps in variables of its own is
+//! not: each thread that runs its functions has its own.
 
 use slotcast_base::glob::matches;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::rdb::payload::{self, Refused};
-use slotcast_lua::interpreter::Program;
-use slotcast_lua::libraries::Library;
+use slotcast_lua::flags::NAMES;
+use slotcast_lua::libraries::{Library, SINCE};
+use slotcast_lua::program::Program;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -105,9 +106,9 @@ fn fcall_ro(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Out
 
 fn call(keys: &mut Locked<'_>, args: Args<'_>, only_reads: bool, reply: &mut Reply<'_>) -> Outcome {
     let count = number_of_keys(args, CommandError::text("ERR Bad number of keys provided"))?;
-    let found = keys.keyspace().libraries.find(args.at(1));
+    let found = keys.keyspace().libraries.find_logged(args.at(1));
     let (library, at) = found.ok_or(CommandError::text("ERR Function not found"))?;
-    let function = &library.functions[at];
+    let function = &library.logged()[at];
     let is_harmless = function.flags.iter().any(|flag| flag == "no-writes");
     if only_reads && !is_harmless {
         return Err(HAS_WRITES);
@@ -117,12 +118,13 @@ fn call(keys: &mut Locked<'_>, args: Args<'_>, only_reads: bool, reply: &mut Rep
 }
 
 fn load(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let replace = args.len() == 4 && is_word(args.at(2), "replace");
-    if args.len() > 3 && !replace {
-        let option = String::from_utf8_lossy(args.at(2));
+    let options = args.to(args.len() - 1).from(2);
+    let is_repeated = options.len() > 1 && keys.rules < SINCE;
+    if let Some(option) = options.iter().find(|option| is_repeated || !is_word(option, "replace")) {
+        let option = String::from_utf8_lossy(option);
         return Err(CommandError(format!("ERR Unknown option given: {option}").into()));
     }
-    let name = keys.keyspace().libraries.load(args.at(args.len() - 1), replace);
+    let name = keys.keyspace().libraries.accept(args.at(args.len() - 1), !options.is_empty(), keys.rules);
     reply.bulk(name.map_err(|error| CommandError(error.into()))?.as_bytes());
     Ok(())
 }
@@ -136,10 +138,22 @@ fn delete(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
 }
 
 fn flush(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    expect_at_most(args, 3)?;
     expect_mode(args, "ERR FUNCTION FLUSH only supports SYNC|ASYNC option")?;
     keys.keyspace().libraries.clear();
     reply.ok();
     Ok(())
+}
+
+/// Redis has other words for this than for a wrong arity.
+fn expect_at_most(args: Args<'_>, count: usize) -> Outcome {
+    if args.len() <= count {
+        return Ok(());
+    }
+    let word = String::from_utf8_lossy(args.at(1));
+    let error =
+        format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try FUNCTION HELP.");
+    Err(CommandError(error.into()))
 }
 
 fn dump(keys: &Locked<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
@@ -150,9 +164,7 @@ fn dump(keys: &Locked<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
 
 fn restore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let is = |policy| args.get(3).is_some_and(|given| is_word(given, policy));
-    if args.len() > 4 {
-        return Err(CommandError::arity("function|restore"));
-    }
+    expect_at_most(args, 4)?;
     if args.len() == 4 && !is("flush") && !is("replace") && !is("append") {
         return Err(CommandError::text(
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
@@ -162,7 +174,7 @@ fn restore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
         Refused::Foreign => CommandError::text("ERR DUMP payload version or checksum are wrong"),
         Refused::Unfit(why) => CommandError(format!("ERR {why}").into()),
     })?;
-    let restored = keys.keyspace().libraries.restore(&texts, is("flush"), is("replace"));
+    let restored = keys.keyspace().libraries.restore(&texts, is("flush"), is("replace"), keys.rules);
     // A name stands between no quotes here.
     restored.map_err(|error| CommandError(error.replace('\'', "").into()))?;
     reply.ok();
@@ -184,8 +196,10 @@ fn list(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         }
     }
     let libraries = keys.keyspace().libraries.all();
-    let is_wanted =
-        |library: &Library| pattern.is_none_or(|pattern| matches(pattern, library.name.as_bytes()));
+    let pattern = pattern.map(<[u8]>::to_ascii_lowercase);
+    let is_wanted = |library: &Library| {
+        pattern.as_ref().is_none_or(|pattern| matches(pattern, library.name.to_ascii_lowercase().as_bytes()))
+    };
     let libraries: Vec<_> = libraries.iter().filter(|library| is_wanted(library)).collect();
     reply.array(libraries.len());
     for library in libraries {
@@ -212,8 +226,9 @@ fn describe(library: &Library, with_code: bool, reply: &mut Reply<'_>) {
             None => reply.null(),
         }
         reply.bulk(b"flags");
-        reply.set(function.flags.len());
-        function.flags.iter().for_each(|flag| reply.simple(flag));
+        let flags = NAMES.iter().filter(|name| function.flags.iter().any(|flag| flag == *name));
+        reply.set(flags.clone().count());
+        flags.for_each(|flag| reply.simple(flag));
     }
     if with_code {
         reply.bulk(b"library_code");

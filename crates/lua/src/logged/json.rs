@@ -2,7 +2,8 @@
 
 use mlua::{Lua, Table, Value};
 
-use crate::budget::{Budget, SCANNED, VALUE};
+use crate::logged::budget::{Budget, SCANNED};
+use crate::meter::VALUE;
 
 /// Tables within tables, and arrays within arrays.
 const MAX_DEPTH: usize = 1000;

@@ -3,7 +3,8 @@
 use mlua::{LuaString, Table, Value};
 use slotcast_wire::reply::{Proto, Reply};
 
-use crate::budget::{Budget, VALUE};
+use crate::logged::budget::Budget;
+use crate::meter::VALUE;
 
 /// Tables within tables of a result.
 const MAX_DEPTH: usize = 100;

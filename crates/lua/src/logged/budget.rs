@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
 
+use crate::meter::{MAX_TEXT, Meter, NO_MEMORY};
+
 /// Instructions a script may take; more ends it, whatever it catches. That is about a quarter of a second, for which other
 /// requests for the same slots wait.
 pub const INSTRUCTIONS: u64 = if cfg!(test) { 2_000_000 } else { 100_000_000 };
@@ -21,20 +23,10 @@ const BYTES: u64 = if cfg!(test) { 2 << 30 } else { 16 << 30 };
 pub const SCANNED: usize = 8;
 /// What a call of the host counts as, so that a script of calls ends as soon as any.
 pub const CALL: u64 = 100;
-/// What a value counts as that is brought from the interpreter to the host, or back.
-pub const VALUE: u64 = 20;
-/// Bytes that the host puts together for a script at once; more are as if there was no memory.
-const MAX_TEXT: usize = 128 << 20;
-/// Values that a function returns at most: Lua has no room for more.
-pub const MAX_RESULTS: usize = 8000;
-/// What is said at that.
-pub const TOO_MANY_RESULTS: &str = "too many results to unpack";
 /// Instructions between two looks. A coroutine begins to count anew, so it costs as many.
 const STEP: u32 = 1000;
 /// What a script is told that has used it up.
 pub const SPENT: &str = "Script has run too long, and was ended";
-/// What Lua says if it gets no more memory; then a script is over as well.
-pub const NO_MEMORY: &str = "not enough memory";
 
 /// What is left of a script's budget. A cheap handle.
 #[derive(Clone, Default)]
@@ -70,10 +62,10 @@ impl Budget {
     }
 
     /// Counts work of the host; an error if nothing is left.
-    pub fn spend(&self, instructions: u64) -> Result<(), String> {
+    pub fn spend(&self, instructions: u64) -> Result<(), &'static str> {
         let left = self.0.instructions.get().saturating_sub(instructions);
         self.0.instructions.set(left);
-        if left == 0 { Err(self.why().to_owned()) } else { Ok(()) }
+        if left == 0 { Err(self.why()) } else { Ok(()) }
     }
 
     /// Counts bytes. If none are left, the script ends when instructions are counted next.
@@ -101,16 +93,16 @@ impl Budget {
     }
 
     /// Counts the beginning of a coroutine.
-    pub fn spend_coroutine(&self) -> Result<(), String> {
+    pub fn spend_coroutine(&self) -> Result<(), &'static str> {
         self.spend(STEP.into())
     }
 
     /// Whether the host may hold so many bytes for the script.
-    pub fn hold(&self, bytes: usize) -> Result<(), String> {
+    pub fn hold(&self, bytes: usize) -> Result<(), &'static str> {
         if bytes > MAX_TEXT {
             self.lack_memory();
         }
-        if self.is_spent() { Err(self.why().to_owned()) } else { Ok(()) }
+        if self.is_spent() { Err(self.why()) } else { Ok(()) }
     }
 
     /// What is left.
@@ -137,5 +129,23 @@ impl Budget {
     /// Why nothing is left.
     pub fn why(&self) -> &'static str {
         if self.0.lacks_memory.get() { NO_MEMORY } else { SPENT }
+    }
+}
+
+impl Meter for Budget {
+    fn spend(&self, steps: u64) -> Result<(), &'static str> {
+        Budget::spend(self, steps)
+    }
+
+    fn spend_bytes(&self, bytes: usize) {
+        Budget::spend_bytes(self, bytes);
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), &'static str> {
+        Budget::hold(self, bytes)
+    }
+
+    fn lack_memory(&self) {
+        Budget::lack_memory(self);
     }
 }

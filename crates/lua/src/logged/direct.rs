@@ -21,8 +21,9 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::number::{parse_i64, write_double_shortest};
 use slotcast_wire::reply::Proto;
 
-use crate::budget::{Budget, CALL, SCANNED, VALUE};
-use crate::heard::Answer;
+use crate::logged::budget::{Budget, CALL, SCANNED};
+use crate::logged::heard::Answer;
+use crate::meter::VALUE;
 
 /// Who answers a script, and what that counts for.
 pub struct Asked<'a, 'b> {
@@ -389,8 +390,9 @@ mod tests {
     use slotcast_wire::args::Args;
     use slotcast_wire::reply::{Proto, Reply};
 
-    use crate::budget::SPENT;
-    use crate::interpreter::{Call, Program, run};
+    use crate::logged::budget::SPENT;
+    use crate::logged::interpreter::{Call, run};
+    use crate::program::Program;
     use crate::sources::sha_of;
 
     /// What a script answers whose calls are answered so; the last request stands in front.

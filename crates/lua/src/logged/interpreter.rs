@@ -13,11 +13,14 @@ use mlua::{Function as LuaFunction, Lua, LuaOptions, LuaString, StdLib, Table, V
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
-use crate::budget::{Budget, NO_MEMORY, SCANNED};
-use crate::direct::{self, Asked};
-use crate::heard::{Answer, Heard};
+use crate::logged::budget::{Budget, SCANNED};
+use crate::logged::direct::{self, Asked};
+use crate::logged::heard::{Answer, Heard};
+use crate::logged::{bits, convert, json, numbers, strings};
+use crate::meter::NO_MEMORY;
+use crate::program::{Function, Program};
 use crate::sources::{Sha, sha_of};
-use crate::{bits, convert, json, messagepack, numbers, packing, pattern};
+use crate::{messagepack, packing};
 
 /// Bytes that a thread's interpreter holds at once; beyond it a script ends with "not enough memory".
 const MAX_MEMORY: usize = 256 << 20;
@@ -35,27 +38,6 @@ const MAX_REGISTERED: usize = 1 << 20;
 const MAX_LOGGED: usize = 1024;
 /// What the first line of a script may ask for.
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
-
-/// What is to be run.
-#[derive(Clone, Copy)]
-pub struct Program<'a> {
-    /// The SHA1 of its text.
-    pub sha: &'a Sha,
-    /// All of it.
-    pub text: &'a [u8],
-    /// It is a library, of which this function is to be called.
-    pub function: Option<&'a str>,
-}
-
-/// A function that a library registers.
-pub struct Function {
-    /// Its name.
-    pub name: String,
-    /// What it asks for: `no-writes`, …
-    pub flags: Vec<String>,
-    /// What it says of itself.
-    pub description: Option<String>,
-}
 
 /// What a script gets from outside.
 pub struct Call<'a> {
@@ -180,7 +162,7 @@ impl Interpreter {
         let left = budget.clone();
         host.raw_set("load", lua.create_function(move |lua, text| load(lua, &left, text))?)?;
         host.raw_set("call", direct::function(&lua)?)?;
-        host.raw_set("pattern", pattern::library(&lua, &budget)?)?;
+        host.raw_set("pattern", strings::library(&lua, &budget)?)?;
         host.raw_set("math", numbers::library(&lua, &random)?)?;
         host.raw_set("redis", redis(&lua, &proto, budget.clone())?)?;
         host.raw_set("cjson", json::library(&lua, &budget)?)?;
@@ -500,7 +482,7 @@ fn redis(lua: &Lua, proto: &Rc<Cell<Proto>>, budget: Budget) -> mlua::Result<Tab
 mod tests {
     use super::*;
     use crate::STACK;
-    use crate::budget::SPENT;
+    use crate::logged::budget::SPENT;
 
     /// What a script without keys answers; `redis.call` echoes its first argument.
     fn run(text: &str) -> String {
