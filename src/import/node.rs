@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 use slotcast_wire::range::slot_range;
@@ -114,9 +115,10 @@ impl Nodes {
         if !self.is_cluster() {
             masters.push(self.asked);
         }
-        let mut words: Vec<&[u8]> = vec![b"FUNCTION", b"LOAD"];
-        words.extend(replace.then_some(&b"REPLACE"[..]));
-        words.push(text);
+        // FUNCTION LOAD refuses some libraries that an earlier release has accepted, and written to a backup.
+        let dump = dump_libraries([text].into_iter());
+        let words: [&[u8]; 4] =
+            [b"FUNCTION", b"RESTORE", &dump, if replace { b"REPLACE" } else { b"APPEND" }];
         for master in masters {
             match self.node(master)?.command(&words) {
                 Err(error) if !error.contains("already exists") => return Err(format!("{master}: {error}")),

@@ -111,7 +111,7 @@ impl ShardMachine {
                 Ok(is_same.then_some(()).ok_or(Malformed))
             }
             Ok(Piece::Function(_, name, sha)) => {
-                let library = keyspace.libraries.find(name);
+                let library = keyspace.libraries.find_logged(name);
                 let is_same = library.as_ref().map_or("", |(library, _)| &library.sha).as_bytes() == sha;
                 Ok(is_same.then_some(()).ok_or(Malformed))
             }

@@ -16,9 +16,11 @@ use slotcast_command::needs::needs;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_keyspace::snapshot::ahead::Lost;
 use slotcast_keyspace::snapshot::cut::{Cut, cut_slot};
+use slotcast_lua::libraries::SINCE as LIBRARIES_SINCE;
 use slotcast_topology::migrations::SINCE;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -111,9 +113,14 @@ impl Departure {
     /// A library of the same name is one that an earlier attempt has brought.
     fn lend_functions(&mut self, keyspace: &Keyspace, slot: u16) {
         for library in keyspace.libraries.all() {
-            let words = [&b"FUNCTION"[..], b"LOAD", b"REPLACE", &library.text];
+            // What the older rules refuse was accepted by newer ones, so all nodes know those.
+            let dump = dump_libraries([&*library.text].into_iter());
+            let (rules, words) = match library.logged() {
+                [] => (LIBRARIES_SINCE, [&b"FUNCTION"[..], b"RESTORE", &dump, b"REPLACE"]),
+                _ => (SINCE, [&b"FUNCTION"[..], b"LOAD", b"REPLACE", &library.text]),
+            };
             let request: OwnedArgs = words.into_iter().collect();
-            let executed = Occasion { rules: SINCE, ..Occasion::local(0, 0, Asker::default()) };
+            let executed = Occasion { rules, ..Occasion::local(0, 0, Asker::default()) };
             self.put(keyspace, (slot, 0), &Unit::Request(request.encoded()), executed);
         }
     }
@@ -178,7 +185,7 @@ impl Departure {
     /// The taker may not know the script that EVALSHA means, or another function by the name that FCALL says.
     fn explain(&mut self, keyspace: &Keyspace, slot: u16, (command, args): Request<'_>, executed: Occasion) {
         if command.name == "fcall" {
-            let library = keyspace.libraries.find(args.at(1));
+            let library = keyspace.libraries.find_logged(args.at(1));
             let sha = library.as_ref().map_or("", |(library, _)| &library.sha);
             return Piece::Function(slot, args.at(1), sha.as_bytes()).put(&mut self.pieces);
         }
