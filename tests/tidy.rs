@@ -21,10 +21,11 @@ const LOWER_FOLDERS: &[&str] = &[
 
 /// The only circles of imports. A table lists every command, and these commands look others up in it.
 const CIRCLES: &[&[&str]] = &[
-    // A script calls commands by name, and its user's rights name them.
+    // A script in the log calls commands by name, and its user's rights name them.
     &[
         "crates/command/src/access/permit.rs",
         "crates/command/src/script/function.rs",
+        "crates/command/src/script/logged.rs",
         "crates/command/src/script/mod.rs",
         "crates/command/src/table.rs",
     ],

@@ -26,14 +26,19 @@ use tracing::{info, warn};
 const PROGRESS: Duration = Duration::from_secs(2);
 
 /// All slots of all databases, so that nothing changes. In the order of the databases, as whoever locks several does.
-fn hold(databases: &[Arc<Keyspace>], now: Millis) -> Vec<Locked<'_>> {
-    databases.iter().map(|keyspace| Locked::new(keyspace, &Needs::Everything, now, 0, &Nobody)).collect()
+fn hold(databases: &[Arc<Keyspace>], now: Millis) -> Result<Vec<Locked<'_>>, String> {
+    let held =
+        databases.iter().map(|keyspace| Locked::new(keyspace, &Needs::Everything, now, 0, &Nobody)).collect();
+    match databases.iter().any(|keyspace| keyspace.reserved.is_any()) {
+        true => Err("a script is half done: wait for it, or use SCRIPT KILL or SHUTDOWN NOSAVE".into()),
+        false => Ok(held),
+    }
 }
 
 /// Writes what all databases hold at this moment, while they go on changing.
 pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
     let databases: Vec<_> = first.databases().cloned().collect();
-    let held = hold(&databases, now);
+    let held = hold(&databases, now)?;
     let cuts: Option<Vec<_>> = databases.iter().map(|keyspace| cut_as(keyspace, RECORDS)).collect();
     drop(held);
     let cuts = cuts.ok_or("another save is under way")?;
@@ -52,7 +57,7 @@ pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), Strin
 /// afterwards would be told of something that the file doesn't have.
 pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
     let databases: Vec<_> = first.databases().cloned().collect();
-    let held = hold(&databases, now);
+    let held = hold(&databases, now)?;
     write(path, now, |file| {
         let mut libraries = Vec::new();
         first.libraries.all().iter().for_each(|library| put_library(&library.text, &mut libraries));

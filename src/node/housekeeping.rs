@@ -46,6 +46,7 @@ pub async fn keep(server: Arc<Server>) {
         if clients_seen.elapsed() >= CLIENT_INTERVAL {
             clients_seen = Instant::now();
             close_exhausted(&server);
+            server.shards.load().values().for_each(|shard| shard.forget_overlay());
         }
     }
 }

@@ -30,6 +30,7 @@ use slotcast_base::time::Clock;
 use slotcast_config::Config;
 use slotcast_config::setting::Startup;
 use slotcast_net::tls::certificates::Certificates;
+use slotcast_raft::workers::Workers;
 use slotcast_session::context::Context;
 use slotcast_session::info::vitals::Vitals;
 use slotcast_session::shared::clients::Clients;
@@ -321,9 +322,16 @@ impl Rooms {
             handshakes: None,
             examiner: None,
             budget: Default::default(),
+            scripts: Arc::default(),
+            workers: Workers::default(),
             shutdown: Notify::new(),
         }
     }
+}
+
+/// The pool of the thread that asks. Its runtime is never shut down, so no script keeps the process from ending.
+fn script_workers() -> Workers {
+    Workers::new(|work| drop(tokio::task::spawn_blocking(work)))
 }
 
 /// What the connections share.
@@ -337,7 +345,7 @@ fn server(
     let handshakes = certificates.map(Handshakes::new);
     let Some(cluster) = cluster else {
         let context = rooms.context(NodeId::random(&mut rand::rng()), users, hosted);
-        return Server { handshakes, ..rooms.server(Arc::new(context), hosted) };
+        return Server { handshakes, workers: script_workers(), ..rooms.server(Arc::new(context), hosted) };
     };
     let context = Arc::new(Context {
         homes: Some(cluster.homes.clone()),
@@ -350,5 +358,11 @@ fn server(
     });
     let ClusterThread { bus, disk, inspector, changed, .. } = cluster;
     let examiner = Some(Examiner::begin(context.clone(), bus.clone(), disk.clone(), inspector.clone()));
-    Server { routes: Some(changed.clone()), handshakes, examiner, ..rooms.server(context, hosted) }
+    Server {
+        routes: Some(changed.clone()),
+        handshakes,
+        examiner,
+        workers: script_workers(),
+        ..rooms.server(context, hosted)
+    }
 }

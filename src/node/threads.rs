@@ -59,7 +59,7 @@ impl IoThreads {
         for n in 0..count {
             let (sender, accepted) = channel(HANDOVER);
             let server = server.clone();
-            let runtime = Builder::new_current_thread().enable_all().build()?;
+            let runtime = Builder::new_current_thread().thread_stack_size(STACK).enable_all().build()?;
             if let Some(behind) = &behind {
                 runtime.spawn(help_to_expire(server.clone(), behind.clone()));
             }

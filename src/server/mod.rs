@@ -10,6 +10,7 @@ pub mod connection;
 pub mod dispatch;
 pub(crate) mod memory;
 pub mod push;
+pub(crate) mod script;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use slotcast_base::id::GroupId;
+use slotcast_raft::workers::Workers;
 use slotcast_session::Session;
 use slotcast_session::commands::pubsub::leave_all;
 use slotcast_session::context::Context;
@@ -35,6 +37,7 @@ use crate::server::push::invalidation::Invalidation;
 use crate::server::push::monitoring::Monitors;
 use crate::server::push::outbox::Outbox;
 use crate::server::push::publisher::Publisher;
+use crate::server::script::long::LongScripts;
 
 /// What all connections of a node share.
 pub struct Server {
@@ -56,6 +59,10 @@ pub struct Server {
     pub examiner: Option<Arc<Examiner>>,
     /// How writes stand to `maxmemory`.
     pub budget: Budget,
+    /// The scripts that run on threads of their own.
+    pub scripts: Arc<LongScripts>,
+    /// Those threads. By default the caller, as a simulation needs it.
+    pub workers: Workers,
     /// Notified when a client asks the server to stop (SHUTDOWN).
     pub shutdown: Notify,
 }

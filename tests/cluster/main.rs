@@ -27,6 +27,7 @@ mod regions;
 mod replicas;
 mod restart;
 mod scripts;
+mod scripts_once;
 mod strangers;
 mod tls;
 mod tracking;

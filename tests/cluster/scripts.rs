@@ -1,4 +1,4 @@
-//! Scripts in a cluster: every copy executes them, and comes to the same.
+//! Scripts in a cluster: the leader runs them, and every copy comes to the same.
 
 use std::time::{Duration, Instant};
 
@@ -63,7 +63,7 @@ fn copies_come_to_the_same_also_when_the_leader_dies() {
 }
 
 #[test]
-fn a_script_keeps_to_its_slot_and_functions_are_on_every_copy() {
+fn a_script_keeps_to_its_node_and_functions_are_on_every_copy() {
     let cluster = Cluster::start("functions", &["--durability", "memory"]);
     let set = "return redis.call('set', ARGV[1], 1)";
     assert_eq!(cluster.ask(&["EVAL", set, "1", "{a}", "{a}b"]), "+OK");
@@ -72,7 +72,7 @@ fn a_script_keeps_to_its_slot_and_functions_are_on_every_copy() {
         let answers: Vec<String> = cluster.ports.iter().map(|port| answer(*port, words)).collect();
         assert!(answers.iter().any(|answer| answer.contains(why)), "{answers:?}");
     };
-    refused(&["EVAL", set, "1", "{a}", "other"], "non local key in a cluster node");
+    refused(&["EVAL", &format!("#!lua\n{set}"), "1", "{a}", "other"], "do not hash to the same slot");
     refused(&["EVAL", set, "0", "{a}b"], "non local key in a cluster node");
     refused(&["EVAL", set, "2", "{a}", "{b}"], "CROSSSLOT");
     assert_eq!(cluster.ask(&["EVAL", "return 7", "0"]), ":7");
@@ -147,7 +147,7 @@ pub fn as_limited_user(cluster: &Cluster, requests: &[&str], lines: usize) -> Ve
 }
 
 #[test]
-fn every_copy_refuses_what_a_script_s_user_might_not_do_when_it_asked() {
+fn what_a_script_s_user_might_not_do_when_it_asked_is_done_on_no_copy() {
     let mut cluster = Cluster::start("permits", &PATIENT);
     assert_eq!(cluster.ask(&["SET", "{a}secret", "1"]), "+OK");
     let call = |eval, words| format!("{eval} \"return redis.call(unpack(ARGV))\" 1 {{a}}mine {words}");

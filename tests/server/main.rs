@@ -22,6 +22,7 @@ mod operator_cases;
 mod pubsub;
 mod saving;
 mod script;
+mod scripts;
 mod signals;
 mod tls;
 mod tracking;

@@ -168,6 +168,20 @@ pub async fn set_stamped(
     (text, outcome)
 }
 
+/// INCR by a read and a write, so that nothing may come between. With a further key, which is in another slot, it runs aside.
+const INCREMENT: &str = "if ARGV[1] then redis.pcall('exists', ARGV[1]) end
+    local sum = (redis.call('get', KEYS[1]) or 0) + 1
+    redis.call('set', KEYS[1], sum, 'keepttl')
+    return sum";
+
+/// A command on one key; for every third number a script that calls it.
+fn perhaps_in_script(number: i64, words: &[&str]) -> OwnedArgs {
+    match number % 3 {
+        0 => command(&[&["EVAL", "return redis.call(unpack(ARGV))", "1", words[1]], words].concat()),
+        _ => command(words),
+    }
+}
+
 struct Worker<'a> {
     client: &'a mut Client,
     records: &'a Records,
@@ -182,16 +196,21 @@ impl Worker<'_> {
         match self.client.rng.random_range(0..100) {
             0..32 => self.get(field).await,
             32..44 => {
-                let command = command(&["SET", &key, &value_text]);
+                let command = perhaps_in_script(value, &["SET", &key, &value_text]);
                 self.one(command, |_| Op::Set { field, value, ttl: None }).await;
             }
             44..52 => {
-                let command = command(&["SET", &key, &value_text, "PX", &ttl_text]);
+                let command = perhaps_in_script(value, &["SET", &key, &value_text, "PX", &ttl_text]);
                 self.one(command, |_| Op::Set { field, value, ttl: Some(ttl) }).await;
             }
             52..62 => {
                 let got = |reply: Option<&Frame>| integer(reply).unwrap_or_default();
-                self.one(command(&["INCR", &key]), |reply| Op::Increment { field, got: got(reply) }).await;
+                let increment = match value % 3 {
+                    0 => command(&["INCR", &key]),
+                    1 => command(&["EVAL", INCREMENT, "1", &key]),
+                    _ => command(&["EVAL", INCREMENT, "1", &key, &self::key((self.object + 1) % OBJECTS, 0)]),
+                };
+                self.one(increment, |reply| Op::Increment { field, got: got(reply) }).await;
             }
             62..66 => {
                 let existed = |reply: Option<&Frame>| integer(reply) == Some(1);
@@ -200,7 +219,7 @@ impl Worker<'_> {
             }
             66..70 => {
                 let existed = |reply: Option<&Frame>| integer(reply) == Some(1);
-                let command = command(&["PEXPIRE", &key, &ttl_text]);
+                let command = perhaps_in_script(value, &["PEXPIRE", &key, &ttl_text]);
                 self.one(command, |reply| Op::Expire { field, ttl, existed: existed(reply) }).await;
             }
             70..75 => self.pipeline(field, value).await,
@@ -227,7 +246,10 @@ impl Worker<'_> {
     /// A write and a read behind it, as one piece.
     async fn pipeline(&mut self, field: Field, value: i64) {
         let key = key(self.object, field);
-        let commands = vec![command(&["SET", &key, &value.to_string()]), command(&["GET", &key])];
+        let commands = vec![
+            perhaps_in_script(value, &["SET", &key, &value.to_string()]),
+            perhaps_in_script(value / 3, &["GET", &key]),
+        ];
         let set = Op::Set { field, value, ttl: None };
         self.call(&Request::Commands(commands), |replies| {
             vec![set.clone(), Op::Get { field, got: integer(replies.get(1)) }]
@@ -237,7 +259,9 @@ impl Worker<'_> {
 
     async fn set_both(&mut self) {
         let values = [self.records.value(), self.records.value()];
-        let set = |field: Field| command(&["SET", &key(self.object, field), &values[field].to_string()]);
+        let set = |field: Field| {
+            perhaps_in_script(values[field], &["SET", &key(self.object, field), &values[field].to_string()])
+        };
         let request = Request::Transaction(vec![set(0), set(1)]);
         self.call(&request, |_| vec![Op::SetBoth { values }]).await;
     }
@@ -265,7 +289,7 @@ impl Worker<'_> {
         if !self.client.is_watching() {
             return;
         }
-        let request = Request::Transaction(vec![command(&["SET", &key, &to.to_string()])]);
+        let request = Request::Transaction(vec![perhaps_in_script(to, &["SET", &key, &to.to_string()])]);
         let (moment, now) = (self.client.trace.moment(), self.client.trace.now());
         let outcome = self.client.request_here(&request).await.unwrap_or(Outcome::Refused);
         self.record(&request, (moment, now), outcome, |_| vec![Op::Swap { field, from, to }]);

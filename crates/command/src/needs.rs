@@ -64,24 +64,32 @@ pub fn reaches_beyond(command: &Command, args: Args<'_>) -> bool {
         && SortOptions::parse(args, true).is_ok_and(|options| options.reaches_beyond(args.at(1)).is_some())
 }
 
-/// What two requests need together (MULTI). A walk beside others needs all slots: it would lock some while others are
+/// What requests need together (MULTI). A walk beside others needs all slots: it would lock some while others are
 /// held.
-pub fn union(one: Needs, other: Needs) -> Needs {
-    let slots = |needs| match needs {
-        Needs::Slot(slot) => Some(SmallVec::from_slice(&[slot])),
-        Needs::Slots(slots) => Some(slots),
-        Needs::Nothing | Needs::AtLeast(_) | Needs::Everything => None,
-    };
-    if let (Needs::Nothing, Needs::Nothing) = (&one, &other) {
-        return Needs::Nothing;
+pub fn union_of(all: impl IntoIterator<Item = Needs>) -> Needs {
+    let mut all = all.into_iter().peekable();
+    let first = all.next().unwrap_or(Needs::Nothing);
+    if all.peek().is_none() {
+        return first;
     }
-    let (Some(mut one), Some(other)): (Option<SmallVec<[u16; 8]>>, _) = (slots(one), slots(other)) else {
-        return Needs::Everything;
-    };
-    one.extend(other);
-    one.sort_unstable();
-    one.dedup();
-    if let [slot] = one[..] { Needs::Slot(slot) } else { Needs::Slots(one) }
+    let (mut slots, mut walks) = (SmallVec::<[u16; 8]>::new(), false);
+    for needs in std::iter::once(first).chain(all) {
+        match needs {
+            Needs::Slot(slot) if slots.last() == Some(&slot) => {}
+            Needs::Slot(slot) => slots.push(slot),
+            Needs::Slots(more) => slots.extend(more),
+            Needs::Nothing => walks = true,
+            Needs::AtLeast(_) | Needs::Everything => return Needs::Everything,
+        }
+    }
+    slots.sort_unstable();
+    slots.dedup();
+    match slots[..] {
+        [] => Needs::Nothing,
+        _ if walks => Needs::Everything,
+        [slot] => Needs::Slot(slot),
+        _ => Needs::Slots(slots),
+    }
 }
 
 #[cfg(test)]
@@ -133,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_union_holds_both() {
-        let text = |one, other| format!("{:?}", union(one, other));
+        let text = |one, other| format!("{:?}", union_of([one, other]));
         let many = |slots: &[u16]| Needs::Slots(SmallVec::from_slice(slots));
         assert_eq!(text(Needs::Slot(3), Needs::Slot(3)), "Slot(3)");
         assert_eq!(text(many(&[3, 9]), Needs::Slot(5)), "Slots([3, 5, 9])");

@@ -19,8 +19,11 @@ pub mod effect;
 pub mod event;
 pub mod locked;
 pub mod memory;
+pub mod overlay;
 pub mod rdb;
 pub mod reclaim;
+pub mod reservation;
+pub mod reserved;
 mod shift;
 pub mod snapshot;
 pub mod territory;
@@ -46,6 +49,7 @@ use crate::memory::slot::Slot;
 use crate::memory::totals::{Totals, Usage};
 use crate::reclaim::deadlines::Deadlines;
 use crate::reclaim::uses::Uses;
+use crate::reserved::Reserved;
 use crate::snapshot::ahead::Ahead;
 
 /// Keys whose memory is fetched together: enough to keep it busy, few enough to keep their requests in the cache.
@@ -77,6 +81,8 @@ pub struct Keyspace {
     pub(crate) totals: Totals,
     /// Held by whoever locks several slots: together with others, or alone if it locks them one after the other (scripts).
     gate: RwLock<()>,
+    /// The slots of scripts that run for long.
+    pub reserved: Reserved,
     /// The scripts that EVALSHA knows.
     pub scripts: Arc<Sources>,
     /// The functions that FCALL knows.
@@ -143,6 +149,7 @@ impl Keyspace {
             cut: Mutex::default(),
             totals: Totals::default(),
             gate: RwLock::default(),
+            reserved: Reserved::default(),
             scripts: Arc::default(),
             libraries: Arc::default(),
             lineage: Arc::default(),

@@ -136,6 +136,9 @@ pub struct Locked<'k> {
     pub lineage: Option<u64>,
 }
 
+/// A script that comes to more slots locks all: each further one would move more of them than the last.
+const REACHED_SINGLY: usize = 512;
+
 /// Keys whose records are fetched at the same time.
 pub const FETCHED: usize = 16;
 
@@ -193,22 +196,35 @@ impl<'k> Locked<'k> {
 
     /// Locks what is needed besides; false: it isn't held, and these locks were not taken to grow.
     pub fn reach(&mut self, needs: &Needs) -> bool {
-        let wanted: SmallVec<[u16; 8]> = match needs {
-            Needs::Slot(slot) if self.held_slot(*slot).is_some() => return true,
-            Needs::Slot(slot) => SmallVec::from_slice(&[*slot]),
-            Needs::Slots(slots) | Needs::AtLeast(slots) => slots.clone(),
-            // A walk would lock, one by one, what is held already.
-            Needs::Nothing | Needs::Everything => (0..SLOTS as u16).collect(),
-        };
         let keyspace = self.keyspace;
-        let mut missing = wanted.into_iter().filter(|slot| self.held_slot(*slot).is_none()).peekable();
-        if missing.peek().is_none() {
+        match needs {
+            Needs::Slot(slot) => self.reach_slot(*slot),
+            Needs::Slots(slots) | Needs::AtLeast(slots) => slots.iter().all(|slot| self.reach_slot(*slot)),
+            _ if self.holds_everything() => true,
+            // A walk would lock, one by one, what is held already.
+            Needs::Nothing | Needs::Everything => {
+                let (Gate::Alone { .. }, Held::Many(held)) = (&self.gate, &mut self.held) else {
+                    return false;
+                };
+                let mut before = std::mem::take(held).into_iter().peekable();
+                let mut lock = |slot| {
+                    before.next_if(|(held, _)| *held == slot).unwrap_or_else(|| (slot, keyspace.lock(slot)))
+                };
+                held.extend((0..SLOTS as u16).map(&mut lock));
+                true
+            }
+        }
+    }
+
+    fn reach_slot(&mut self, slot: u16) -> bool {
+        if self.held_slot(slot).is_some() {
             return true;
         }
-        let missing: Vec<u16> = missing.collect();
         let (Gate::Alone { .. }, Held::Many(held)) = (&self.gate, &mut self.held) else { return false };
-        held.extend(missing.into_iter().map(|slot| (slot, keyspace.lock(slot))));
-        held.sort_unstable_by_key(|(slot, _)| *slot);
+        if held.len() >= REACHED_SINGLY {
+            return self.reach(&Needs::Everything);
+        }
+        held.insert(held.partition_point(|(other, _)| *other < slot), (slot, self.keyspace.lock(slot)));
         true
     }
 
@@ -230,6 +246,11 @@ impl<'k> Locked<'k> {
     /// Executes at another moment: the log's time was shifted while it waited for its locks.
     pub fn set_now(&mut self, now: Millis) {
         self.now = now;
+    }
+
+    /// Begins another random sequence, for the next request.
+    pub fn reseed(&mut self, seed: u64) {
+        self.seed.set(seed);
     }
 
     /// The next number of this request's seeded random sequence (splitmix64): equal on every replica.
@@ -376,6 +397,7 @@ impl<'k> Locked<'k> {
         match &self.held {
             Held::Nothing => None,
             Held::One(number, held) => (*number == slot).then_some(&**held),
+            Held::Many(slots) if slots.len() == SLOTS => slots.get(slot as usize).map(|(_, held)| &**held),
             Held::Many(slots) => {
                 slots.binary_search_by_key(&slot, |(number, _)| *number).ok().map(|at| &*slots[at].1)
             }

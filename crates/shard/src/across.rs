@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use slotcast_command::execute::{execute_across, note_misses};
-use slotcast_command::needs::{needs, union};
+use slotcast_command::needs::{needs, union_of};
+use slotcast_command::script::run::Setting;
 use slotcast_keyspace::databases::Databases;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
@@ -16,7 +17,7 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
 use crate::Shard;
-use crate::asker::Occasion;
+use crate::asker::{Held, Occasion};
 use crate::blocking::waiters::Waiters;
 use crate::migration::ownership::Ownership;
 use crate::unit::Resolved;
@@ -54,6 +55,8 @@ impl Shard {
             proposer: Default::default(),
             arrived: Default::default(),
             waiters: Waiters::default(),
+            spare: Default::default(),
+            last_fulfilled: Default::default(),
             databases: Databases::default(),
         }
     }
@@ -64,20 +67,23 @@ impl Shard {
         self: &Arc<Self>,
         watched: &[(u32, &[u8], KeyVersion)],
         requests: &[Placed<'_>],
-        occasion: Occasion,
+        (setting, occasion): (Setting<'_>, Occasion),
         reply: &mut Reply<'_>,
-    ) -> Option<Vec<usize>> {
+    ) -> Result<Option<Vec<usize>>, Held> {
         let needed = needed(watched, requests);
         let mut held: BTreeMap<u32, Locked<'_>> = needed
             .iter()
             .map(|(number, needs)| (*number, self.database(*number).lock_for(needs, occasion)))
             .collect();
+        if held.values().any(|locked| locked.keyspace().reserved.is_any()) {
+            return Err(Held);
+        }
         held.values_mut().for_each(|locked| locked.execution = Execution::Alone);
         let is_same = |(number, key, stamp): &(u32, &[u8], KeyVersion)| {
             held.get(number).is_some_and(|locked| locked.stamp(key) == *stamp)
         };
         if !watched.iter().all(is_same) {
-            return None;
+            return Ok(None);
         }
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
@@ -87,7 +93,10 @@ impl Shard {
             }
             let mut about: Vec<Locked<'_>> =
                 databases.iter().filter_map(|number| held.remove(number)).collect();
-            execute_across(command, &mut about, *args, reply);
+            match about.first_mut().filter(|_| command.runs_scripts()) {
+                Some(selected) => self.run_across(((command, *args), selected), (setting, occasion), reply),
+                None => execute_across(command, &mut about, *args, reply),
+            }
             about.first_mut().into_iter().for_each(|selected| note_misses(command, selected, *args));
             held.extend(databases.iter().copied().zip(about));
             ends.push(reply.mark() - start);
@@ -95,7 +104,7 @@ impl Shard {
         held.iter_mut().for_each(|(number, locked)| _ = self.database(*number).conclude(locked, occasion));
         drop(held);
         needed.keys().for_each(|number| self.database(*number).attend());
-        Some(ends)
+        Ok(Some(ends))
     }
 }
 
@@ -110,13 +119,7 @@ fn needed(watched: &[(u32, &[u8], KeyVersion)], requests: &[Placed<'_>]) -> BTre
         };
         databases.iter().map(move |number| (*number, needs.clone()))
     });
-    let mut needed = BTreeMap::new();
-    for (number, needs) in watched.chain(requests) {
-        let together = match needed.remove(&number) {
-            Some(others) => union(others, needs),
-            None => needs,
-        };
-        needed.insert(number, together);
-    }
-    needed
+    let mut needed = BTreeMap::<u32, Vec<Needs>>::new();
+    watched.chain(requests).for_each(|(number, needs)| needed.entry(number).or_default().push(needs));
+    needed.into_iter().map(|(number, all)| (number, union_of(all))).collect()
 }

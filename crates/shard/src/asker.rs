@@ -60,8 +60,16 @@ pub enum PieceReply {
         /// Requests that were refused since their slots had gone: where in `bytes` their replies belong, and the slot.
         refused: Vec<(usize, u16)>,
     },
+    /// The answer to so many of its requests; the others were not executed, and can be sent again at once.
+    Partly(usize, Box<PieceReply>),
+    /// Nothing was done: it begins with a script that has to run [aside](crate::script::aside).
+    Aside,
     /// It had waited for an element, and there was none for it: it goes on waiting.
     Nothing,
     /// Certainly not: this node doesn't lead the shard, or the slots have gone. It can be routed again.
     NotLeader,
 }
+
+/// Nothing was done: a script that runs for long has the keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Held;

@@ -19,11 +19,13 @@ pub mod log;
 pub mod migration;
 pub mod observer;
 mod removal;
+pub mod script;
 mod shift;
 pub mod stamp;
 pub mod unit;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::Mutex;
@@ -33,6 +35,7 @@ use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::databases::Databases;
 use slotcast_keyspace::effect::{Audience, Nobody};
 use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_keyspace::overlay::Spare;
 use tokio::time::Instant;
 
 use crate::blocking::waiters::Waiters;
@@ -65,6 +68,10 @@ pub struct Shard {
     pub arrived: Mutex<(TransferId, i64)>,
     /// Who waits for elements of its keys.
     pub waiters: Waiters,
+    /// On a leader: where the last scripts have run.
+    spare: Mutex<Option<Spare>>,
+    /// The seed of the last entry whose condition was fulfilled.
+    last_fulfilled: AtomicU64,
     /// A single node's further databases.
     databases: Databases<Shard>,
 }
@@ -90,6 +97,8 @@ impl Shard {
             proposer: ArcSwapOption::empty(),
             arrived: Mutex::default(),
             waiters: Waiters::default(),
+            spare: Mutex::default(),
+            last_fulfilled: AtomicU64::default(),
             databases: Databases::default(),
         }
     }
@@ -107,11 +116,6 @@ impl Shard {
     /// Whether what was read here up to `now` is current, by the lease of its group.
     pub fn is_leased(&self, now: Instant) -> bool {
         self.proposer.load().as_ref().is_some_and(|proposer| proposer.lease().is_valid(now))
-    }
-
-    /// Attaches the way through the log.
-    pub fn attach(&self, proposer: Arc<Proposer>) {
-        self.proposer.store(Some(proposer));
     }
 
     /// The copy is given up. Its group knows the shard as the shard knows its group: neither would ever be freed.

@@ -22,11 +22,16 @@ impl Shard {
         expired: &[Box<[u8]>],
         victims: &[Victim],
     ) -> Option<oneshot::Receiver<PieceReply>> {
+        // A script that runs for long would find them gone, or have to begin again.
+        let may_go =
+            |key: &[u8]| !self.keyspace.reserved.is_any() || !self.keyspace.reserved.spares(slot_of(key));
+        let expired = Vec::from_iter(expired.iter().filter(|key| may_go(key)));
+        let victims = Vec::from_iter(victims.iter().filter(|victim| may_go(&victim.key)));
         if expired.is_empty() && victims.is_empty() {
             return None;
         }
         let Some(proposer) = self.proposer() else {
-            let expired = expired.iter().map(|key| (&**key, Cause::Expiry));
+            let expired = expired.iter().map(|key| (&***key, Cause::Expiry));
             let victims = victims.iter().map(|victim| (&*victim.key, Cause::Eviction(Some(victim.version))));
             let occasion = Occasion::local(self.stamp.now(), 0, Asker::default());
             self.remove(expired.chain(victims), occasion, |_, _| {});
@@ -34,7 +39,7 @@ impl Shard {
         };
         let mut units = Vec::new();
         if !expired.is_empty() {
-            put_expire(expired, &mut units);
+            put_expire(&expired, &mut units);
         }
         match victims.is_empty() {
             true => {}
@@ -71,6 +76,10 @@ impl Shard {
                     continue; // Its next owner will see to it.
                 }
                 let mut locked = self.lock_for(&Needs::Slot(slot), occasion);
+                // A single node's script may have had the lock, and let go of it half done.
+                if occasion.index.is_none() && keyspace.reserved.is_any() && keyspace.reserved.spares(slot) {
+                    continue;
+                }
                 locked.execution =
                     if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
                 let gone = match cause {

@@ -3,7 +3,7 @@
 
 use slotcast_base::version::understood;
 use slotcast_command::execute::{execute, note_misses};
-use slotcast_command::needs::{needs, union};
+use slotcast_command::needs::{needs, union_of};
 use slotcast_command::reply_limit::share_limit;
 use slotcast_command::spec::Command;
 use slotcast_command::table;
@@ -18,21 +18,53 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 
 use crate::Shard;
-use crate::asker::Occasion;
+use crate::asker::{Asker, Held, Occasion};
+
+/// Since this [version](slotcast_base::version) each request of a transaction has its own random sequence. So its reads change
+/// nothing for its writes, and are executed only where they are answered.
+const APART_SINCE: u16 = 5;
+
+/// Where the random sequence of a transaction's request begins.
+pub fn seed_of(transaction: u64, nth: usize) -> u64 {
+    transaction.wrapping_add((nth as u64) << 32)
+}
 
 /// One request of a unit, resolved.
 pub type Resolved<'a> = (&'static Command, Args<'a>);
 
 impl Shard {
     /// Executes one request that may change keys.
-    pub fn write(
+    pub fn write(&self, request: Resolved<'_>, needs: &Needs, occasion: Occasion, reply: &mut Reply<'_>) {
+        self.write_locked(self.lock_for(needs, occasion), request, occasion, reply);
+        self.attend_unless_logged(occasion);
+    }
+
+    /// The same for a client of a single node. Asked under the lock: a script may have had it, and let go of it half done.
+    #[inline]
+    pub fn write_unless_held(
         &self,
-        (command, args): Resolved<'_>,
+        request: Resolved<'_>,
         needs: &Needs,
         occasion: Occasion,
         reply: &mut Reply<'_>,
+    ) -> Result<(), Held> {
+        let locked = self.lock_for(needs, occasion);
+        if self.keyspace.reserved.is_any() {
+            return Err(Held);
+        }
+        self.write_locked(locked, request, occasion, reply);
+        self.attend();
+        Ok(())
+    }
+
+    #[inline]
+    pub(crate) fn write_locked(
+        &self,
+        mut locked: Locked<'_>,
+        (command, args): Resolved<'_>,
+        occasion: Occasion,
+        reply: &mut Reply<'_>,
     ) {
-        let mut locked = self.lock_for(needs, occasion);
         locked.execution = if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
         let mark = reply.mark();
         execute(command, &mut locked, args, reply);
@@ -42,7 +74,6 @@ impl Shard {
         if let Some(remaining) = remaining {
             reply.insert(mark, &self.stamp_of(index, remaining));
         }
-        self.attend_unless_logged(occasion);
     }
 
     /// Executes one request that only reads, remembering its keys for a tracking connection under the same lock.
@@ -56,7 +87,7 @@ impl Shard {
         let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, &Nobody);
         self.take_time_again(&mut locked);
         self.remember((command, args), occasion);
-        (locked.counts_uses, locked.permit) = (!occasion.asker.no_touch, occasion.permit);
+        locked.counts_uses = !occasion.asker.no_touch;
         if occasion.asker.stamped {
             let remaining = remaining(&locked, (command, args));
             reply.raw(&self.stamp_of(self.history.applied(), remaining));
@@ -82,11 +113,7 @@ impl Shard {
     ) {
         let mut locked =
             Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, &Nobody).over(territory);
-        locked.permit = occasion.permit;
         execute(command, &mut locked, args, reply);
-        if !locked.messages.is_empty() {
-            self.observer.publish(occasion.here, &locked.messages);
-        }
     }
 
     /// Executes a transaction: its requests as one, unless a watched key has changed. Writes the replies one after
@@ -97,7 +124,7 @@ impl Shard {
         requests: &[Resolved<'_>],
         occasion: Occasion,
         reply: &mut Reply<'_>,
-    ) -> Option<Vec<usize>> {
+    ) -> Result<Option<Vec<usize>>, Held> {
         let execution = match occasion.index {
             Some(_) => Execution::Replicated,
             // In a cluster, one without a place in the log only reads.
@@ -106,12 +133,24 @@ impl Shard {
         };
         let mut locked = self.lock_for(&needs_of_all(watched, requests, execution), occasion);
         locked.execution = execution;
+        if execution == Execution::Alone && self.keyspace.reserved.is_any() {
+            return Err(Held);
+        }
         if watched.iter().any(|(key, stamp)| locked.stamp(key) != *stamp) {
-            return None;
+            return Ok(None);
         }
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
-        for (command, args) in requests {
+        let are_apart = occasion.rules >= APART_SINCE;
+        let is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
+        for (nth, (command, args)) in requests.iter().enumerate() {
+            if are_apart {
+                locked.reseed(seed_of(occasion.seed, nth));
+            }
+            // An entry's EVAL_RO changes which texts are known.
+            if are_apart && !is_answered && !command.may_change(*args) && !command.runs_scripts() {
+                continue;
+            }
             if !command.is_write() {
                 self.remember((command, *args), occasion);
             }
@@ -124,7 +163,7 @@ impl Shard {
         self.conclude(&mut locked, occasion);
         drop(locked);
         self.attend_unless_logged(occasion);
-        Some(ends)
+        Ok(Some(ends))
     }
 
     /// Asks those who have waited for what was brought just now. In a cluster that waits for the entry's end.
@@ -184,6 +223,18 @@ impl Shard {
         stamp
     }
 
+    /// The same for a request whose keys are not locked.
+    pub fn stamp_for(&self, (command, args): Resolved<'_>, index: u64) -> Vec<u8> {
+        let needs = needs(command, args).map_or(Needs::Nothing, Needs::closed);
+        self.stamp_of(index, remaining(&self.lock(&needs, self.stamp.now()), (command, args)))
+    }
+
+    /// Remembers keys that a script has read for a tracking connection.
+    pub(super) fn remember_all<'k>(&self, keys: impl IntoIterator<Item = &'k Box<[u8]>>, asker: Asker) {
+        let Some(author) = asker.author else { return };
+        keys.into_iter().for_each(|key| self.observer.remember(author, key));
+    }
+
     pub(super) fn remember(&self, (command, args): Resolved<'_>, occasion: Occasion) {
         let (true, Some(author)) = (occasion.asker.tracking, occasion.asker.author) else { return };
         for position in command.key_positions(args).unwrap_or_default() {
@@ -208,7 +259,11 @@ fn remaining(locked: &Locked<'_>, (command, args): Resolved<'_>) -> i64 {
 }
 
 /// The slots of all keys of a transaction; everything if a request of it walks the keyspace.
-fn needs_of_all(watched: &[(&[u8], KeyVersion)], requests: &[Resolved<'_>], execution: Execution) -> Needs {
+pub(crate) fn needs_of_all(
+    watched: &[(&[u8], KeyVersion)],
+    requests: &[Resolved<'_>],
+    execution: Execution,
+) -> Needs {
     let watched = watched.iter().map(|(key, _)| Needs::Slot(slotcast_wire::slot::slot_of(key)));
     let requests = requests.iter().filter_map(|(command, args)| {
         let needs = needs(command, *args).ok()?;
@@ -221,7 +276,7 @@ fn needs_of_all(watched: &[(&[u8], KeyVersion)], requests: &[Resolved<'_>], exec
             _ => Some(needs),
         }
     });
-    watched.chain(requests).reduce(union).unwrap_or(Needs::Nothing)
+    union_of(watched.chain(requests))
 }
 
 /// Parses a request's RESP bytes as they stand in an entry, and finds its row; `None`: a newer version wrote it.

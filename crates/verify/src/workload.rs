@@ -1,4 +1,4 @@
-//! What clients do: SET, GET, INCR, DEL and compare-and-set on keys they share, and writes of keys that are never
+//! What clients do: SET, GET, INCR (also by a script), DEL and compare-and-set on keys they share, and writes of keys that are never
 //! overwritten, which must all be there at the end.
 
 use std::cell::Cell;
@@ -19,6 +19,11 @@ use crate::records::Records;
 pub const KEYS: usize = 240;
 /// Of these: keys that get half of the calls, so that calls overlap.
 const HOT: usize = 12;
+/// INCR by a read and a write, so that nothing may come between. With a key of another slot it runs on a thread of its own.
+const INCREMENT: &str = "if ARGV[1] then redis.pcall('exists', ARGV[1]) end
+    local sum = (redis.call('get', KEYS[1]) or 0) + 1
+    redis.call('set', KEYS[1], sum)
+    return sum";
 /// Between two calls of a client, at most.
 const THINK: Duration = Duration::from_millis(20);
 /// Reads of a client that stays with one node, at most this far apart.
@@ -126,7 +131,13 @@ impl Worker<'_> {
     }
 
     async fn increment(&mut self) {
-        self.one(&["INCR", self.key], |called| Some(Op::Increment(integer(called)))).await;
+        let other = key(self.client.rng.random_range(0..KEYS));
+        let words: &[&str] = match self.client.rng.random_range(0..4) {
+            0 => &["EVAL", INCREMENT, "1", self.key],
+            1 => &["EVAL", INCREMENT, "1", self.key, &other],
+            _ => &["INCR", self.key],
+        };
+        self.one(words, |called| Some(Op::Increment(integer(called)))).await;
     }
 
     async fn delete(&mut self) {

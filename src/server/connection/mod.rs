@@ -254,9 +254,7 @@ impl Connection {
                     true => self.serve_kept(scratch),
                     false => ready!(self.poll_receive(task, scratch))?,
                 };
-                // A piece may be executed already, and have read what a push is about: its replies go first. And a
-                // backup has written its beginning.
-                if !matches!(halt, Halt::Wait(Pending::Piece { .. } | Pending::Step(Step::Backup(_), _))) {
+                if !matches!(&halt, Halt::Wait(pending) if pending.has_begun()) {
                     self.outbox.drain(self.session.push_form(), &mut scratch.output);
                 }
                 self.send(task, scratch)?;
@@ -333,7 +331,7 @@ impl Connection {
     fn serve(&mut self, buf: &[u8], out: &mut Vec<u8>, batch: &mut Batch) -> (usize, Halt) {
         let limits = self.limits();
         let Self { server, session, outbox, parser, confirmed, waits_until, routed_by, refused, .. } = self;
-        let server: &Server = server;
+        let server: &Arc<Server> = server;
         let shards = server.shards.load();
         let mut dispatch = Dispatch::new(server, session, outbox, out, &shards, confirmed.take());
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
@@ -444,6 +442,8 @@ fn defer(
         step @ (Step::Park(_)
         | Step::AwaitMove
         | Step::AwaitRoom
+        | Step::AwaitScript
+        | Step::Aside(_)
         | Step::Confirm(_)
         | Step::ProposeAll
         | Step::Queue(_)

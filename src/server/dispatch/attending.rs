@@ -1,9 +1,14 @@
 //! What comes before a request executes, while somebody has asked for it: it is held back (CLIENT PAUSE), or shown to others
 //! (MONITOR).
 
+use std::sync::Arc;
+
+use slotcast_command::script::source::Script;
 use slotcast_command::spec::{Command, Flags};
+use slotcast_keyspace::locked::Needs;
 use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
+use slotcast_shard::Shard;
 use slotcast_wire::args::Args;
 
 use crate::server::connection::Connection;
@@ -46,29 +51,9 @@ impl Dispatch<'_> {
 
     /// Whether a request's script has the flag `no-writes`. Each shard has functions of its own, which may differ for a moment.
     fn declares_no_writes(&self, entry: &Entry, args: Args<'_>) -> bool {
-        let says = |text: &[u8]| {
-            let line = text
-                .split(|byte| *byte == b'\n')
-                .next()
-                .filter(|line| line.starts_with(b"#!"))
-                .unwrap_or_default();
-            let flags = line.split(u8::is_ascii_whitespace).filter_map(|word| word.strip_prefix(b"flags="));
-            flags.flat_map(|names| names.split(|byte| *byte == b',')).any(|name| name == b"no-writes")
-        };
-        let mut keyspaces = self.shards.values().map(|shard| &shard.keyspace);
-        match entry.name {
-            "eval" => says(args.at(1)),
-            "evalsha" => keyspaces
-                .find_map(|keyspace| keyspace.scripts.find(args.at(1), false))
-                .is_some_and(|(_, text)| says(&text)),
-            _ => {
-                let found = keyspaces.filter_map(|keyspace| keyspace.libraries.find(args.at(1)));
-                found
-                    .map(|(library, at)| library.functions[at].flags.iter().any(|flag| flag == "no-writes"))
-                    .min()
-                    .unwrap_or(false)
-            }
-        }
+        let script =
+            |shard: &Arc<Shard>| Script::of(entry.command, args, &mut shard.lock(&Needs::Nothing, 0)).ok();
+        self.shards.values().filter_map(script).map(|script| script.only_reads).min().unwrap_or(false)
     }
 
     /// Shows a request to the monitors, unless its sender has yet to authenticate.

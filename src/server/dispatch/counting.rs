@@ -74,7 +74,7 @@ impl Dispatch<'_> {
         let is_queued = self.session.transaction.is_open() && !entry.at_once;
         let Some(took) = took.filter(|_| !is_rejected && !is_queued) else { return };
         match step {
-            Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::Confirm(_) => {}
+            Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::AwaitScript | Step::Confirm(_) => {}
             Step::Queue(place) => {
                 self.note_time(entry, took);
                 place.took = Some(took);

@@ -3,20 +3,25 @@
 use std::sync::Arc;
 
 use slotcast_command::keys::databases::named;
+use slotcast_command::script::run::{Memory, Setting};
 use slotcast_command::spec::{Command, Run};
+use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_session::commands::connection::selected;
 use slotcast_session::entry::Entry;
 use slotcast_session::state::transaction::Queued;
 use slotcast_shard::Shard;
 use slotcast_shard::across::Placed;
-use slotcast_shard::asker::Occasion;
+use slotcast_shard::asker::Held;
+use slotcast_shard::script::patience;
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
 use crate::server::SINGLE;
+use crate::server::dispatch::scripts::AT_MOST;
 use crate::server::dispatch::transaction::entries;
 use crate::server::dispatch::{Dispatch, Step};
+use crate::server::script::caller::Client;
 
 impl<'a> Dispatch<'a> {
     /// The first database.
@@ -36,25 +41,48 @@ impl<'a> Dispatch<'a> {
     pub(crate) fn on_databases(&mut self, command: &'static Command, args: Args<'_>) -> Step {
         let Some(first) = self.first() else { return Step::Done };
         let request = self.located((command, args), self.session.database);
-        let occasion = self.occasion(first, None);
-        let mut reply = Reply::new(self.out, self.session.proto);
-        if occasion.asker.stamped {
-            reply.raw(&first.stamp_of(first.history.applied(), -1));
+        let mark = self.out.len();
+        let mut out = std::mem::take(self.out);
+        if self.session.stamped {
+            out.extend(first.stamp_of(first.history.applied(), -1));
         }
-        first.across(&[], &[request], occasion, &mut reply);
-        Step::Done
+        let executed = self.across(first, (&[], &[request]), Memory::default(), &mut out);
+        *self.out = out;
+        executed.map_or_else(
+            |Held| {
+                self.out.truncate(mark);
+                Step::AwaitScript
+            },
+            |_| Step::Done,
+        )
     }
 
     /// Executes a transaction that is about several databases.
-    pub(crate) fn across(
-        &self,
+    pub(crate) fn transaction_across(
+        &mut self,
         queued: &Queued,
         requests: &[Placed<'_>],
-        occasion: Occasion,
-        reply: &mut Reply<'_>,
-    ) -> Option<Vec<usize>> {
+        memory: Memory,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<Vec<usize>>, Held> {
+        let Some(first) = self.first() else { return Ok(None) };
         let watched = queued.watched.iter().map(|watched| (watched.database, &*watched.key, watched.stamp));
-        self.first()?.across(&watched.collect::<Vec<_>>(), requests, occasion, reply)
+        self.across(first, (&watched.collect::<Vec<_>>(), requests), memory, out)
+    }
+
+    #[allow(clippy::type_complexity)]
+    fn across(
+        &mut self,
+        first: &Arc<Shard>,
+        (watched, requests): (&[(u32, &[u8], KeyVersion)], &[Placed<'_>]),
+        memory: Memory,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<Vec<usize>>, Held> {
+        let (occasion, patience) = (self.occasion(first), &patience(&self.server.context.clock, AT_MOST));
+        let caller = &Client { server: &**self.server, session: &*self.session };
+        let setting =
+            Setting { caller, patience, now: occasion.now, seed: occasion.seed, memory, database: None };
+        first.across(watched, requests, (setting, occasion), &mut Reply::new(out, self.session.proto))
     }
 
     /// With the databases that it is about, when one is selected.

@@ -10,6 +10,7 @@ mod databases;
 pub mod moving;
 pub(crate) mod piece;
 mod reads;
+mod scripts;
 mod subscribing;
 pub(crate) mod transaction;
 
@@ -26,6 +27,7 @@ use slotcast_command::access::permit;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
 use slotcast_command::needs::needs;
+use slotcast_command::script::run::Caller;
 use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_config::setting::EvictionPolicy;
 use slotcast_keyspace::Keyspace;
@@ -42,6 +44,7 @@ use slotcast_session::{Replies, Session};
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Occasion;
 use slotcast_shard::log::proposer::Proposer;
+use slotcast_shard::script::job::{Answer, Job};
 use slotcast_topology::change::Change;
 use slotcast_topology::route::{Route, route};
 use slotcast_topology::view::View;
@@ -49,6 +52,7 @@ use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
+use tokio::sync::oneshot;
 
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
@@ -95,6 +99,12 @@ pub enum Step {
     Pause,
     /// A write finds memory short while keys are evicted: try again when there is room.
     AwaitRoom,
+    /// A script that runs for long has its keys: try again when that may have ended.
+    AwaitScript,
+    /// A leader's script that is to run on a thread of its own.
+    Aside(Box<Job>),
+    /// A single node's script that goes on on a thread of its own.
+    Script(oneshot::Receiver<Answer>),
     /// DEBUG SLEEP.
     Sleep(Duration),
     /// MIGRATE.
@@ -118,7 +128,7 @@ pub(super) struct Leased {
 /// The requests of one turn of a connection, and what they share: one moment, one view.
 pub struct Dispatch<'a> {
     /// The node.
-    pub server: &'a Server,
+    pub server: &'a Arc<Server>,
     /// The connection's session.
     pub session: &'a mut Session,
     /// The connection's pushes.
@@ -143,6 +153,8 @@ pub struct Dispatch<'a> {
     pub lookups: Lookups,
     /// The scripts that were brought to a shard in this turn, by their SHA1.
     pub(super) lent: Vec<(GroupId, Box<[u8]>)>,
+    /// Whose the scripts are that are to run later. With the first of them the turn ends.
+    caller: Option<Arc<dyn Caller + Send + Sync>>,
     /// What this thread counts of commands.
     pub(super) calls: &'a [Figures],
     /// Requests that take longer go into the slow log.
@@ -162,7 +174,7 @@ pub struct Dispatch<'a> {
 impl<'a> Dispatch<'a> {
     /// A dispatcher for what now happens.
     pub fn new(
-        server: &'a Server,
+        server: &'a Arc<Server>,
         session: &'a mut Session,
         outbox: &'a Arc<Outbox>,
         out: &'a mut Vec<u8>,
@@ -192,6 +204,7 @@ impl<'a> Dispatch<'a> {
             leased: SmallVec::new(),
             lookups: Lookups::default(),
             lent: Vec::new(),
+            caller: None,
             calls: server.context.metrics.calls.here(),
             slower_than,
             notes_from,
@@ -253,6 +266,10 @@ impl<'a> Dispatch<'a> {
             self.spoil();
             return self.error(&error);
         }
+        if let Err(error) = self.check_busy(entry, args) {
+            self.spoil();
+            return self.error(&error);
+        }
         if self.session.transaction.is_open() && !entry.at_once {
             return self.queue(entry, args);
         }
@@ -260,11 +277,15 @@ impl<'a> Dispatch<'a> {
             Some(_) => self.session_command(entry, args),
             None => self.on_keys(entry.command, args, None),
         };
-        let is_over = !matches!(step, Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::Confirm(_));
+        let is_over = !matches!(
+            step,
+            Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::AwaitScript | Step::Confirm(_)
+        );
         self.session.asking &= entry.name == "asking" || !is_over;
         // What CLIENT CACHING says holds for the request behind it and all CLIENT commands between them, as in Redis; or
-        // for a whole transaction, which is over when it has been executed.
-        let lasts = matches!(step, Step::Execute(_)) || self.session.transaction.is_open();
+        // for a whole transaction, which is over when it has been executed; so is a script that runs later.
+        let runs_later = entry.command.runs_scripts() && matches!(step, Step::Propose(_) | Step::Aside(_));
+        let lasts = runs_later || matches!(step, Step::Execute(_)) || self.session.transaction.is_open();
         self.session.tracking.caching &= !is_over || lasts || entry.name.starts_with("client|");
         step
     }
@@ -359,18 +380,28 @@ impl<'a> Dispatch<'a> {
     /// A data command: to its shard.
     #[inline]
     fn on_keys(&mut self, command: &'static Command, args: Args<'_>, slot: Option<u16>) -> Step {
+        if command.flags.has(Flags::ALLOW_BUSY) && self.server.scripts.are_any() {
+            return self.about_scripts(command, args);
+        }
         let (shard, needs) = match self.target(command, args, slot) {
             Ok(target) => target,
             Err(step) => return step,
         };
+        if let Some(Err(step)) = shard.map(|shard| self.wait_for_script(shard, &needs)) {
+            return step;
+        }
+        if command.runs_scripts()
+            && let Some(step) = self.script(shard, (command, args), &needs)
+        {
+            return step;
+        }
         let Some(shard) = shard else { return self.everywhere(command, args, &needs) };
         if command.flags.has(Flags::BLOCKING)
             && let Some(step) = self.queue_up(shard, command, args, &needs)
         {
             return step;
         }
-        // On a single node a script that only reads remembers its text, and comes to further keys.
-        if !(command.may_change(args) || self.view.is_none() && command.runs_scripts()) {
+        if !command.may_change(args) {
             return self.read(shard, command, args, &needs);
         }
         if self.may_grow(shard, command, args) {
@@ -388,10 +419,14 @@ impl<'a> Dispatch<'a> {
         if let Run::Across(..) = command.run {
             return self.on_databases(command, args);
         }
-        let permit = self.session.permit(command);
-        let occasion = self.occasion(shard, permit.as_deref());
-        shard.write((command, args), &needs, occasion, &mut Reply::new(self.out, self.session.proto));
-        Step::Done
+        let occasion = self.occasion(shard);
+        let written = shard.write_unless_held(
+            (command, args),
+            &needs,
+            occasion,
+            &mut Reply::new(self.out, self.session.proto),
+        );
+        written.map_or(Step::AwaitScript, |()| Step::Done)
     }
 
     /// The keyspace in which this thread would execute a command on a slot. None for what goes through a log.
@@ -473,14 +508,19 @@ impl<'a> Dispatch<'a> {
 
     #[inline]
     fn read(&mut self, shard: &Arc<Shard>, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
-        let permit = self.session.permit(command);
-        let (occasion, mark) = (self.occasion(shard, permit.as_deref()), self.out.len());
+        let (occasion, mark, moment) =
+            (self.occasion(shard), self.out.len(), shard.keyspace.reserved.moment());
         let reply = &mut Reply::new(self.out, self.session.proto);
         let Lookups { hits, misses } = shard.read((command, args), needs, occasion, reply);
         // Asked behind the read: if the slot is still here, it was so before.
         if let Some(slot) = shard.ownership.missing(needs) {
             self.out.truncate(mark);
             return Step::Park(slot);
+        }
+        // A single node's script may have let go of the lock half done.
+        if self.single.is_some() && shard.keyspace.reserved.has_been_since(moment) {
+            self.out.truncate(mark);
+            return Step::AwaitScript;
         }
         if self.is_revoked(shard.id) {
             self.out.truncate(mark);
@@ -515,12 +555,11 @@ impl<'a> Dispatch<'a> {
         Step::Done
     }
 
-    /// When and for whom a request executes here, and what its scripts may call.
+    /// When and for whom a request executes here.
     #[inline]
-    pub fn occasion<'p>(&mut self, shard: &Shard, permit: Option<&'p [u8]>) -> Occasion<'p> {
+    pub fn occasion(&mut self, shard: &Shard) -> Occasion<'static> {
         self.seed = self.seed.wrapping_add(1);
-        let occasion = Occasion::local(shard.stamp.for_read(self.now), self.seed, asker(self.session));
-        Occasion { permit: permit.unwrap_or_default(), ..occasion }
+        Occasion::local(shard.stamp.for_read(self.now), self.seed, asker(self.session))
     }
 
     /// Whether some nodes of the cluster would not understand a request in their logs.

@@ -17,12 +17,13 @@ use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::{UNIT_HEAD, put_permit, put_request};
 use slotcast_wire::args::{Args, OwnedArgs};
-use slotcast_wire::request::{Limits, RequestParser};
+use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::oneshot;
 
 use crate::server::asker;
 use crate::server::connection::batch::{Batch, MAX_BATCH, Prepared};
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::scripts::Scripted;
 use crate::server::wait::pending::Pending;
 
 /// Requests in a piece.
@@ -45,11 +46,13 @@ impl Gather<'_, '_> {
         let (mut next, mut end, count) = (first, 0, batch.requests().len() - first);
         let mut steps = Vec::with_capacity(count);
         let mut units = Vec::with_capacity(buf.len().min(MAX_BYTES) + count * UNIT_HEAD);
-        let room = self.dispatch.room(shard).unwrap_or(0);
+        let (room, mut has_scripts) = (self.dispatch.room(shard).unwrap_or(0), false);
         while let Some(prepared) = batch.requests().get(next) {
             let rest = &buf[end..];
             let step = match steps.is_empty() {
-                true => Some(PieceStep::Logged),
+                true => Some(self.first_step(shard, prepared, rest)),
+                // A piece with scripts cannot go in parts.
+                false if has_scripts && end + prepared.consumed() > MAX_BYTES => None,
                 false => self.step(shard, prepared, rest, (units.len() + prepared.consumed()) as u64 <= room),
             };
             let Some(step) = step else { break };
@@ -58,6 +61,7 @@ impl Gather<'_, '_> {
                 put_permit(permit.as_deref().unwrap_or_default(), &mut units);
                 put_request(prepared.encoded(rest), &mut units);
             }
+            has_scripts |= matches!(step, PieceStep::Script(_));
             steps.push(step);
             (next, end) = (next + 1, end + prepared.consumed());
             if steps.len() >= MAX_STEPS || units.len() >= MAX_BYTES || !self.dispatch.session.is_undisturbed()
@@ -73,6 +77,14 @@ impl Gather<'_, '_> {
         let replies = steps.len();
         let reply = propose(self.dispatch.session, shard, steps, units);
         Pending::Piece { reply, replies, consumed: end, shard: shard.id }
+    }
+
+    /// What the request is that the dispatcher has let begin a piece.
+    fn first_step(&mut self, shard: &Shard, prepared: &Prepared, buf: &[u8]) -> PieceStep {
+        let is_script = prepared.entry.is_some_and(|entry| entry.command.runs_scripts())
+            && self.dispatch.runs_scripts_once();
+        let job = is_script.then(|| self.dispatch.job_of(prepared.args(buf), shard.id)).flatten();
+        job.map_or(PieceStep::Logged, |job| PieceStep::Script(Box::new(job)))
     }
 
     /// What a request is in this piece; `None`: it ends it. `has_room`: memory allows the piece's writes with it.
@@ -91,8 +103,14 @@ impl Gather<'_, '_> {
         }
         // Reads are executed on the thread that applies, where a script would hold up the shard's writes.
         let takes_long = entry.command.runs_scripts() && !entry.command.is_write();
-        if entry.command.flags.has(Flags::BLOCKING) || takes_long {
+        if entry.command.flags.has(Flags::BLOCKING) || takes_long || shard.keyspace.reserved.has(slot) {
             return None;
+        }
+        if entry.command.runs_scripts() && self.dispatch.runs_scripts_once() {
+            let scripted = Scripted { requests: &[(entry.command, args)], watched: None, slot: Some(slot) };
+            let memory = self.dispatch.memory_for(shard, scripted).ok()?;
+            self.dispatch.count_gathered(entry, args);
+            return Some(PieceStep::Script(Box::new(self.dispatch.job(scripted, memory))));
         }
         self.dispatch.lend_script(shard, entry.command, args);
         let counted = || self.dispatch.count_gathered(entry, args);
@@ -104,6 +122,21 @@ impl Gather<'_, '_> {
         let fits = !self.dispatch.may_grow(shard, entry.command, args)
             || has_room && self.dispatch.keeps_short(shard, entry.command, args).is_ok();
         fits.then(counted).map(|_| PieceStep::Logged)
+    }
+}
+
+/// Of so many requests at the start of `input`, which were parsed before: the last one, and the bytes of all.
+pub fn first_requests(input: &[u8], mut count: usize) -> (OwnedArgs, usize) {
+    let (mut parser, mut request, mut at) = (RequestParser::default(), Request::default(), 0);
+    loop {
+        match parser.parse(&input[at..], &Limits::TRUSTED, &mut request) {
+            Ok(Parsed::Request(length)) if count <= 1 => {
+                return (request.args(&input[at..]).into(), at + length);
+            }
+            Ok(Parsed::Request(length)) => (at, count) = (at + length, count - 1),
+            Ok(Parsed::Blank(length)) => at += length,
+            Ok(Parsed::Incomplete) | Err(_) => return (OwnedArgs::default(), at),
+        }
     }
 }
 
@@ -126,8 +159,8 @@ pub fn propose(
 
 /// A script that its shard doesn't know, but another one of this node does.
 ///
-/// SCRIPT LOAD reaches the shards that a node leads just then, and leaderships move. So before EVALSHA goes into a shard's log, the
-/// text does, if it is known here at all.
+/// SCRIPT LOAD reaches the shards that a node leads just then, and leaderships move. So before EVALSHA goes into a shard's log (as it
+/// does until all nodes know version 5), the text does, if it is known here at all.
 impl Dispatch<'_> {
     /// Brings the text that an EVALSHA means to its shard, ahead of the request.
     pub(crate) fn lend_script(&mut self, shard: &Shard, command: &Command, args: Args<'_>) {

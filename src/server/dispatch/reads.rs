@@ -116,7 +116,7 @@ impl Dispatch<'_> {
     /// Whether a command for all that this node leads has to wait: clients send it to every master that is listed, and a shard that
     /// is between two leaders would get it from none.
     pub(crate) fn would_miss_a_shard(&self, command: &Command, args: Args<'_>) -> bool {
-        // A script without keys comes to none. And whoever lacks a script's text says so, and is sent it again.
+        // A script without keys waits only if it comes to some. And whoever lacks a script's text says so, and is sent it again.
         let is_for_scripts = command.runs_scripts() || args.name().eq_ignore_ascii_case(b"script");
         !is_for_scripts
             && !self.session.port.replica
@@ -126,7 +126,7 @@ impl Dispatch<'_> {
     /// A command without keys, in a cluster: over all shards that this node leads, each under its lease; or over all others,
     /// if each copy is new enough.
     pub(crate) fn everywhere(&mut self, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
-        // A script without keys comes to none.
+        // A script comes here only where there is no shard.
         if command.is_write() && !command.runs_scripts() {
             return Step::ProposeAll;
         }
@@ -158,14 +158,10 @@ impl Dispatch<'_> {
             }
             shown.shards.insert(*group, shard);
         }
-        let permit = self.session.permit(command);
-        let (occasion, mark) = (self.occasion(any, permit.as_deref()), self.out.len());
+        let (occasion, mark) = (self.occasion(any), self.out.len());
         let mut reply = Reply::new(self.out, self.session.proto);
         any.read_over(&shown, (command, args), needs, occasion, &mut reply);
-        // A script without keys has read none, and what it has published must not be published again.
-        if !command.runs_scripts()
-            && let Some(shard) = shards.values().find(|shard| self.is_revoked(shard.id))
-        {
+        if let Some(shard) = shards.values().find(|shard| self.is_revoked(shard.id)) {
             self.out.truncate(mark);
             return Step::Confirm(shard.clone());
         }

@@ -7,13 +7,16 @@ use std::sync::Arc;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
+use slotcast_command::script::run::Memory;
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::entry::Entry;
 use slotcast_session::state::transaction::Queued;
 use slotcast_session::table::entry_of;
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
+use slotcast_shard::asker::Held;
 use slotcast_shard::log::proposal::{put_permit, put_transaction};
+use slotcast_shard::script::job::Job;
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::redirect::Redirect;
@@ -21,6 +24,7 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::request::BESIDE;
 use slotcast_wire::slot::slot_of;
 
+use crate::server::dispatch::scripts::{Scripted, Unfinished};
 use crate::server::dispatch::{Dispatch, Step};
 use crate::server::memory::room::Shortage;
 
@@ -32,6 +36,8 @@ pub enum Plan {
     Wait(Step),
     /// It goes through the log of this shard, as these bytes of units.
     Propose(Arc<Shard>, Vec<u8>),
+    /// It has scripts, which the leader of this shard is to run.
+    Perform(Arc<Shard>, Box<Job>),
 }
 
 /// A transaction's replies are written at once.
@@ -43,59 +49,89 @@ impl<'a> Dispatch<'a> {
     pub fn transaction(&mut self, queued: &Queued) -> Plan {
         let data: Vec<Resolved<'_>> =
             on_keys(queued).map(|(entry, args)| (entry.command, args.as_args())).collect();
-        let shard = match self.shard_of_all(queued, &data) {
-            Ok(Some(shard)) => shard,
-            Ok(None) => {
-                self.put_together(queued, &[], Some(&[]));
-                return Plan::Done;
-            }
-            Err(Step::Done) => return Plan::Done,
-            Err(step) => return Plan::Wait(step),
-        };
-        if data.iter().any(|(command, args)| self.may_grow(shard, command, *args))
-            && let Err(shortage) = self.room(shard)
-        {
-            if shortage == Shortage::Passing {
-                return Plan::Wait(Step::AwaitRoom);
-            }
-            self.error(&aborted(&CommandError::OUT_OF_MEMORY));
-            return Plan::Done;
+        match self.plan(queued, &data) {
+            Ok(plan) => plan,
+            Err(Step::Done) => Plan::Done,
+            Err(step) => Plan::Wait(step),
         }
-        let permit = data.iter().find_map(|(command, _)| self.session.permit(command));
-        if self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
-            data.iter().for_each(|(command, args)| self.lend_script(shard, command, *args));
-            let mut units = Vec::new();
-            let requests: Vec<&[u8]> = on_keys(queued).map(|(_, args)| args.encoded()).collect();
-            let longest = self.server.context.config.live().proto_max_bulk_len as usize + BESIDE;
-            let keys = queued.watched.iter().map(|watched| &*watched.key);
-            if requests.iter().copied().chain(keys).map(<[u8]>::len).sum::<usize>() > longest {
-                self.error(&CommandError::TRANSACTION_TOO_LONG);
-                return Plan::Done;
+    }
+
+    fn plan(&mut self, queued: &Queued, data: &[Resolved<'_>]) -> Result<Plan, Step> {
+        let (Some(shard), slot) = self.shard_of_all(queued, data)? else {
+            self.put_together(queued, &[], Some(&[]));
+            return Ok(Plan::Done);
+        };
+        self.wait_for_script(shard, &slot.map_or(Needs::Nothing, Needs::Slot))?;
+        if data.iter().any(|(command, args)| self.may_grow(shard, command, *args)) {
+            match self.room(shard) {
+                Ok(_) => {}
+                Err(Shortage::Passing) => return Err(Step::AwaitRoom),
+                Err(Shortage::Lasting) => return Err(self.error(&aborted(&CommandError::OUT_OF_MEMORY))),
             }
-            let watched = queued.watched.iter().map(|watched| (&*watched.key, watched.stamp));
-            put_permit(permit.as_deref().unwrap_or_default(), &mut units);
-            put_transaction(watched, requests.into_iter(), &mut units);
-            return Plan::Propose(shard.clone(), units);
+        }
+        let watched = Vec::from_iter(queued.watched.iter().map(|watched| (&*watched.key, watched.stamp)));
+        let scripted =
+            Scripted { requests: data, watched: Some(&watched), slot: slot.filter(|_| self.view.is_some()) };
+        let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
+        if self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
+            if !has_scripts || !self.runs_scripts_once() {
+                return self.logged(shard, queued, scripted);
+            }
+            let memory = self.memory_for(shard, scripted)?;
+            return Ok(Plan::Perform(shard.clone(), Box::new(self.job(scripted, memory))));
         }
         let mut bytes = Vec::new();
-        let occasion = self.occasion(shard, permit.as_deref());
-        let mut reply = Reply::new(&mut bytes, self.session.proto);
         // Taken before: what is read may be newer, never older.
-        let stamp = occasion.asker.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));
+        let stamp = self.session.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));
         let ends = match self.placed(queued) {
-            Some(placed) => self.across(queued, &placed, occasion, &mut reply),
+            Some(placed) => {
+                let memory = if has_scripts { self.memory_for(shard, scripted)? } else { Memory::default() };
+                self.transaction_across(queued, &placed, memory, &mut bytes)
+                    .map_err(|Held| Step::AwaitScript)?
+            }
+            None if has_scripts => match self.in_place(shard, scripted, &mut bytes) {
+                Ok((ends, _)) => ends,
+                Err(Unfinished::Step(step)) => return Err(step),
+                Err(Unfinished::Error(error)) => return Err(self.error(&error)),
+                Err(Unfinished::Aside(job)) => {
+                    job.slot.map(|slot| self.shard_of(slot, false)).transpose()?;
+                    return Ok(Plan::Perform(shard.clone(), job));
+                }
+            },
             None => {
-                let watched = queued.watched.iter().map(|watched| (&*watched.key, watched.stamp));
-                shard.transaction(&watched.collect::<Vec<_>>(), &data, occasion, &mut reply)
+                let (occasion, reply) =
+                    (self.occasion(shard), &mut Reply::new(&mut bytes, self.session.proto));
+                shard.transaction(&watched, data, occasion, reply).map_err(|Held| Step::AwaitScript)?
             }
         };
         let needs = data.iter().filter_map(|(command, args)| needs(command, *args).ok()).map(Needs::closed);
         if let Some(slot) = needs.into_iter().find_map(|needs| shard.ownership.missing(&needs)) {
-            return Plan::Wait(Step::Park(slot));
+            return Err(Step::Park(slot));
         }
         self.out.extend_from_slice(&stamp.unwrap_or_default());
         self.put_together(queued, &bytes, ends.as_deref());
-        Plan::Done
+        Ok(Plan::Done)
+    }
+
+    /// A transaction as a unit of the log.
+    fn logged(
+        &mut self,
+        shard: &Arc<Shard>,
+        queued: &Queued,
+        Scripted { requests, watched, .. }: Scripted<'_>,
+    ) -> Result<Plan, Step> {
+        requests.iter().for_each(|(command, args)| self.lend_script(shard, command, *args));
+        let permit = requests.iter().find_map(|(command, _)| self.session.permit(command));
+        let (watched, mut units) = (watched.unwrap_or_default(), Vec::new());
+        let requests: Vec<&[u8]> = on_keys(queued).map(|(_, args)| args.encoded()).collect();
+        let longest = self.server.context.config.live().proto_max_bulk_len as usize + BESIDE;
+        let keys = watched.iter().map(|(key, _)| *key);
+        if requests.iter().copied().chain(keys).map(<[u8]>::len).sum::<usize>() > longest {
+            return Err(self.error(&CommandError::TRANSACTION_TOO_LONG));
+        }
+        put_permit(permit.as_deref().unwrap_or_default(), &mut units);
+        put_transaction(watched.iter().copied(), requests.into_iter(), &mut units);
+        Ok(Plan::Propose(shard.clone(), units))
     }
 
     /// Asks again for what was queued: rights may have changed since.
@@ -129,12 +165,12 @@ impl<'a> Dispatch<'a> {
         }
     }
 
-    /// The one shard of all keys; none if there are no data requests.
+    /// The one shard of all keys (none: there are no data requests), and in a cluster their slot.
     fn shard_of_all(
         &mut self,
         queued: &Queued,
         data: &[Resolved<'_>],
-    ) -> Result<Option<&'a Arc<Shard>>, Step> {
+    ) -> Result<(Option<&'a Arc<Shard>>, Option<u16>), Step> {
         let mut shard: Option<&'a Arc<Shard>> = None;
         let mut slot = None;
         for watched in &queued.watched {
@@ -150,7 +186,7 @@ impl<'a> Dispatch<'a> {
             // A command without keys walks the shard of the others, or any.
             shard = target.or(shard).or_else(|| self.any_led());
         }
-        Ok(shard)
+        Ok((shard, slot))
     }
 
     /// A shard that this node leads, or any if it leads none.

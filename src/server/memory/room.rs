@@ -7,11 +7,11 @@ use std::time::Duration;
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
-use slotcast_command::script::allows_oom;
+use slotcast_command::script::source::Script;
 use slotcast_command::spec::{Command, Flags};
 use slotcast_config::setting::{EvictionPolicy, Live};
 use slotcast_keyspace::effect::Nobody;
-use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::reclaim::eviction::{First, Policy};
 use slotcast_keyspace::reclaim::uses::Counting;
@@ -76,9 +76,13 @@ impl Server {
 impl Dispatch<'_> {
     /// Whether a request may take memory that isn't there.
     pub(crate) fn may_grow(&self, shard: &Shard, command: &Command, args: Args<'_>) -> bool {
-        command.flags.has(Flags::DENYOOM)
-            || command.runs_scripts()
-                && !(self.room(shard).is_err() && allows_oom(&shard.keyspace, command, args))
+        // One that runs once is asked at each call instead.
+        let is_logged = command.runs_scripts() && command.is_write() && !self.runs_scripts_once();
+        let allows_oom = || {
+            Script::of(command, args, &mut shard.lock(&Needs::Nothing, 0))
+                .is_ok_and(|script| script.allows_oom())
+        };
+        command.flags.has(Flags::DENYOOM) || is_logged && !(self.room(shard).is_err() && allows_oom())
     }
 
     /// Bytes by which a shard may grow before writes have to wait, or are refused.

@@ -27,9 +27,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::{Dispatch, Step};
-use crate::server::wait::pending::Deferred;
+use crate::server::wait::pending::{Deferred, OUTCOME_TIMEOUT, UNCERTAIN};
 use crate::server::wait::place::{End, Place};
-use crate::server::wait::waiting::{OUTCOME_TIMEOUT, UNCERTAIN};
 
 impl Dispatch<'_> {
     /// Takes a place in the queues of a request's keys; none: it is one that doesn't wait.
@@ -110,11 +109,11 @@ impl Connection {
                 match answer {
                     // It can be asked again from here on, and may have been passed over.
                     Ok(Ok(PieceReply::Nothing)) => place.shard.look_for(&place.waiter),
-                    Ok(Ok(PieceReply::NotLeader)) => return self.again_or_down(consumed, 1).await,
                     Ok(Ok(PieceReply::Applied { bytes, index, .. })) => {
                         place.waiter.end();
                         return self.take_element(place, &bytes, index, consumed);
                     }
+                    Ok(Ok(_)) => return self.again_or_down(consumed, 1).await,
                     Ok(Err(_)) | Err(_) => {
                         Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
                         return Deferred::Answered { consumed };

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::FutureExt;
 use slotcast_base::id::NodeId;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::rdb::payload::dump;
@@ -42,6 +43,7 @@ impl Dispatch<'_> {
         let shard = self.shard_of(slot, false)?;
         let now = shard.stamp.for_read(self.now);
         let locked = shard.lock(&Needs::Slot(slot), now);
+        self.wait_for_script(shard, &Needs::Slot(slot))?;
         Ok(locked.live(key).map(|record| Parcel {
             watched: Watched { database: self.session.database, key: key.into(), stamp: locked.stamp(key) },
             ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
@@ -119,6 +121,7 @@ impl Connection {
                 Ok(parcel) => return Ok(parcel),
                 Err(Step::Done) => return Err(self.take_reply(mark)),
                 Err(Step::Confirm(shard)) => self.confirm(&shard).await,
+                Err(Step::AwaitScript) => self.server.scripts.released().map(|()| true).await,
                 Err(_) => self.park().await,
             };
             if !goes_on {

@@ -5,4 +5,5 @@ mod copies;
 mod migrating;
 pub(crate) mod pending;
 pub(crate) mod place;
+mod script;
 mod waiting;

@@ -1,11 +1,31 @@
 //! What a request may have to wait for, and how its connection goes on. The waiting itself is in
 //! [`waiting`](crate::server::wait::waiting).
 
+use std::time::Duration;
+
 use slotcast_base::id::GroupId;
 use slotcast_shard::asker::PieceReply;
 use tokio::sync::oneshot;
 
 use crate::server::dispatch::Step;
+
+/// How long a proposed write is waited for before it is answered with UNCERTAIN.
+pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A long write gets a second more for so many bytes.
+const BYTES_A_SECOND: usize = 8 << 20;
+
+/// The answer to a write that was proposed and may or may not take effect.
+pub const UNCERTAIN: &str =
+    "UNCERTAIN The write was proposed but not confirmed in time; it may or may not take effect";
+
+/// How long a write of so many bytes is waited for.
+pub fn outcome_timeout(length: usize) -> Duration {
+    OUTCOME_TIMEOUT + Duration::from_secs((length / BYTES_A_SECOND) as u64)
+}
+
+/// Replies as bytes; and of a transaction that was executed, where each ends, or `None` if a watched key had changed.
+pub type Replies = (Vec<u8>, Option<Option<Vec<usize>>>);
 
 /// What a connection waits for.
 pub enum Pending {
@@ -30,6 +50,11 @@ impl Pending {
         matches!(self, Pending::Step(Step::Queue(_) | Step::Wait(_) | Step::Read(_), _))
     }
 
+    /// Whether something may have been read for it already: its replies go before any push. And a backup has written its beginning.
+    pub fn has_begun(&self) -> bool {
+        matches!(self, Pending::Piece { .. } | Pending::Step(Step::Backup(_) | Step::Script(_), _))
+    }
+
     /// Whether a file is being sent. Nothing is pushed from then on: it would stand in the file.
     pub fn is_backup(&self) -> bool {
         matches!(self, Pending::Step(Step::Backup(_), _))
@@ -52,6 +77,7 @@ impl Pending {
                 Step::Park(_)
                     | Step::AwaitMove
                     | Step::AwaitRoom
+                    | Step::AwaitScript
                     | Step::Pause
                     | Step::Queue(_)
                     | Step::Wait(_)

@@ -25,6 +25,7 @@ use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::log::proposal::put_request;
+use slotcast_shard::script::job::{Answer, Job};
 use slotcast_shard::unit::parse_logged;
 use slotcast_topology::accounts::AccountsChange;
 use slotcast_topology::health::Health;
@@ -42,26 +43,16 @@ use crate::server::admin::backup::Backup;
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
 use crate::server::dispatch::Step;
-use crate::server::dispatch::piece::propose;
+use crate::server::dispatch::piece::{first_requests, propose};
 use crate::server::dispatch::transaction::{Plan, opts_in, sweeping};
-use crate::server::wait::pending::{Deferred, Pending};
-
-/// How long a proposed write is waited for before it is answered with UNCERTAIN.
-pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::server::wait::pending::{Deferred, OUTCOME_TIMEOUT, Pending, Replies, UNCERTAIN, outcome_timeout};
 
 /// How long `redis-cli` is kept waiting for a slot that it moves; a large one takes its time.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A long write gets a second more for so many bytes.
-const BYTES_A_SECOND: usize = 8 << 20;
-
 /// Pushes wait for so long when a request begins to wait, and again between two of them: what is waited for is asked for anew
 /// after each, and must have had time to be answered.
 const UNDISTURBED: Duration = Duration::from_millis(20);
-
-/// The answer to a write that was proposed and may or may not take effect.
-pub const UNCERTAIN: &str =
-    "UNCERTAIN The write was proposed but not confirmed in time; it may or may not take effect";
 
 impl Connection {
     /// Waits for what a request needs, then lets the requests go on.
@@ -159,14 +150,12 @@ impl Connection {
     async fn wait_for(&mut self, pending: &mut Pending) -> Deferred {
         match pending {
             Pending::Piece { reply, replies, consumed, shard } => {
-                let (replies, consumed, shard) = (*replies, *consumed, *shard);
-                match self.outcome(reply, (replies, consumed), shard).await {
-                    Some((bytes, _)) => {
-                        self.send_later(bytes);
-                        Deferred::Answered { consumed }
-                    }
-                    None => self.again_or_down(consumed, replies).await,
-                }
+                self.take_piece(reply, (*replies, *consumed), *shard).await
+            }
+            Pending::Step(Step::Aside(job), consumed) => self.wait_aside(job, *consumed).await,
+            Pending::Step(Step::Script(answer), _) => self.wait_for_script(answer).await,
+            Pending::Step(Step::AwaitScript, _) => {
+                self.server.scripts.released().map(|()| Deferred::Again).await
             }
             Pending::Step(Step::Park(_), consumed) => self.again_or_down(*consumed, 1).await,
             Pending::Step(Step::AwaitMove, consumed) => {
@@ -262,27 +251,77 @@ impl Connection {
         Deferred::Answered { consumed: 0 }
     }
 
-    /// The replies to a piece of so many requests and bytes; `None`: this node doesn't lead, nothing was done.
-    #[allow(clippy::type_complexity)]
-    async fn outcome(
+    async fn wait_aside(&mut self, job: &Job, consumed: usize) -> Deferred {
+        let replies = self.run_aside(job.clone()).await;
+        self.answer_or_route(replies, (1, consumed)).await
+    }
+
+    async fn wait_for_script(&mut self, answer: &mut oneshot::Receiver<Answer>) -> Deferred {
+        let Ok(answer) = answer.await else { return Deferred::Close };
+        self.send_later(answer.bytes);
+        Deferred::Answered { consumed: 0 }
+    }
+
+    /// Waits for the answer to a piece of so many requests and bytes.
+    async fn take_piece(
         &mut self,
         reply: &mut oneshot::Receiver<PieceReply>,
-        (requests, length): (usize, usize),
+        mut size: (usize, usize),
         shard: GroupId,
-    ) -> Option<(Vec<u8>, Option<Option<Vec<usize>>>)> {
-        let limit = OUTCOME_TIMEOUT + Duration::from_secs((length / BYTES_A_SECOND) as u64);
-        match self.alarm.within(limit, reply).await {
-            Some(Ok(PieceReply::Applied { bytes, transaction, index, refused })) => {
+    ) -> Deferred {
+        let replies = match self.alarm.within(outcome_timeout(size.1), reply).await.and_then(Result::ok) {
+            Some(PieceReply::Aside) => {
+                let (request, length) = first_requests(&self.input, 1);
+                size = (1, length);
+                // It was routed when its piece was submitted.
+                let routed_by = self.routed_by.clone();
+                let job = self.dispatching(|dispatch| dispatch.job_of(request.as_args(), shard));
+                self.routed_by = routed_by;
+                match job {
+                    Some(job) => self.run_aside(job).await,
+                    None => None,
+                }
+            }
+            Some(PieceReply::Partly(requests, reply)) => {
+                size = (requests, first_requests(&self.input, requests).1);
+                self.replies(Some(*reply), requests, shard).await
+            }
+            reply => self.replies(reply, size.0, shard).await,
+        };
+        self.answer_or_route(replies, size).await
+    }
+
+    /// The replies to so many requests, out of the answer to their piece, if there was one in time. `None`: nothing was done.
+    async fn replies(
+        &mut self,
+        answer: Option<PieceReply>,
+        requests: usize,
+        shard: GroupId,
+    ) -> Option<Replies> {
+        match answer {
+            Some(PieceReply::Applied { bytes, transaction, index, refused }) => {
                 self.last_write = Some((shard, index));
                 Some((self.redirected(bytes, refused).await, transaction))
             }
-            Some(Ok(PieceReply::NotLeader | PieceReply::Nothing)) => None,
-            Some(Err(_)) | None => {
+            Some(_) => None,
+            None => {
                 let mut bytes = Vec::new();
                 (0..requests).for_each(|_| Reply::new(&mut bytes, self.session.proto).error(UNCERTAIN));
                 Some((bytes, None))
             }
         }
+    }
+
+    /// Sends the replies to so many requests and bytes; without any, routes them again.
+    async fn answer_or_route(
+        &mut self,
+        replies: Option<Replies>,
+        (requests, consumed): (usize, usize),
+    ) -> Deferred {
+        let Some((bytes, _)) = replies else { return self.again_or_down(consumed, requests).await };
+        self.send_later(bytes);
+        self.session.tracking.caching = false;
+        Deferred::Answered { consumed }
     }
 
     /// Routes the requests again once the routes are other ones.
@@ -422,6 +461,28 @@ impl Connection {
         true
     }
 
+    /// Has a leader's transaction with scripts performed; `None`: nothing was done.
+    async fn perform(&mut self, shard: &Shard, job: Job) -> Option<Replies> {
+        if job.slot.is_some() {
+            let mut reply =
+                propose(&self.session, shard, vec![PieceStep::Script(Box::new(job.clone()))], Vec::new());
+            let answer = self.alarm.within(OUTCOME_TIMEOUT, &mut reply).await.and_then(Result::ok);
+            if answer != Some(PieceReply::Aside) {
+                return self.replies(answer, 1, shard.id).await;
+            }
+        }
+        self.run_aside(job).await
+    }
+
+    /// Writes the reply of an EXEC that has gone through the log.
+    fn put_together(&mut self, queued: &Queued, shard: &Shard, (bytes, ends): Replies) {
+        let Some(ends) = ends else { return self.output.extend_from_slice(&bytes) };
+        if let Some((_, index)) = self.last_write.filter(|(id, _)| self.session.stamped && *id == shard.id) {
+            self.output.extend_from_slice(&shard.stamp_of(index, -1));
+        }
+        self.dispatching(|dispatch| dispatch.put_together(queued, &bytes, ends.as_deref()));
+    }
+
     /// EXEC, until its reply is written.
     pub(crate) async fn execute(&mut self, queued: &Queued) {
         loop {
@@ -438,24 +499,27 @@ impl Connection {
                     true
                 }
                 (Plan::Propose(shard, units), _) => {
-                    let size = (1, units.len());
+                    let limit = outcome_timeout(units.len());
                     let mut reply = propose(&self.session, &shard, vec![PieceStep::Logged], units);
-                    match self.outcome(&mut reply, size, shard.id).await {
+                    let answer = self.alarm.within(limit, &mut reply).await.and_then(Result::ok);
+                    match self.replies(answer, 1, shard.id).await {
                         Some((_, Some(Some(_)))) if !self.sweep_others(queued, shard.id).await => {
                             return Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
                         }
-                        Some((bytes, Some(ends))) => {
-                            if let Some((_, index)) = self.last_write.filter(|_| self.session.stamped) {
-                                self.output.extend_from_slice(&shard.stamp_of(index, -1));
-                            }
-                            return self.dispatching(|dispatch| {
-                                dispatch.put_together(queued, &bytes, ends.as_deref())
-                            });
-                        }
-                        Some((error, None)) => return self.output.extend_from_slice(&error),
+                        Some(replies) => return self.put_together(queued, &shard, replies),
                         None => self.park().await,
                     }
                 }
+                (Plan::Perform(shard, job), _) => match self.perform(&shard, *job).await {
+                    Some(replies) => return self.put_together(queued, &shard, replies),
+                    None => self.park().await,
+                },
+                (Plan::Wait(Step::Script(answer)), _) => {
+                    let Answer { bytes, ends, .. } = answer.await.unwrap_or_default();
+                    return self
+                        .dispatching(|dispatch| dispatch.put_together(queued, &bytes, ends.as_deref()));
+                }
+                (Plan::Wait(Step::AwaitScript), _) => self.server.scripts.released().map(|()| true).await,
                 (Plan::Wait(Step::Confirm(shard)), _) => self.confirm(&shard).await,
                 (Plan::Wait(Step::AwaitRoom), _) => self.server.room_changed().map(|()| true).await,
                 (Plan::Wait(_), _) => self.park().await,

@@ -3,20 +3,22 @@
 //! A library is part of the state, as a script's text is (`command::script`). What it keeps in variables of its own is
 //! not: each thread that runs its functions has its own.
 
+use std::time::Duration;
+
 use slotcast_base::glob::matches;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::rdb::payload::{self, Refused};
 use slotcast_lua::flags::NAMES;
-use slotcast_lua::libraries::{Library, SINCE};
+use slotcast_lua::libraries::{Libraries, Library, SINCE};
 use slotcast_lua::program::Program;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
 use crate::argument::is_word;
 use crate::error::{CommandError, Outcome};
-use crate::script::{
-    COMPLEXITY, GROUP, HAS_WRITES, KEYS, READ_KEYS, RUNS, expect_mode, kill, number_of_keys, run,
-};
+use crate::script::logged::run;
+use crate::script::source::{HAS_WRITES, number_of_keys};
+use crate::script::{COMPLEXITY, GROUP, KEYS, READ_KEYS, RUNS, expect_mode, kill};
 use crate::spec::{Command, Flags};
 
 const CHANGES: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
@@ -237,10 +239,28 @@ fn describe(library: &Library, with_code: bool, reply: &mut Reply<'_>) {
 }
 
 fn stats(keys: &Locked<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let libraries = keys.keyspace().libraries.all();
+    put_stats(&keys.keyspace().libraries, None, reply);
+    Ok(())
+}
+
+/// The answer to FUNCTION STATS; `running`: an FCALL, and for how long it has run.
+pub fn put_stats(libraries: &Libraries, running: Option<(Args<'_>, Duration)>, reply: &mut Reply<'_>) {
+    let libraries = libraries.all();
     reply.map(2);
     reply.bulk(b"running_script");
-    reply.null();
+    match running {
+        Some((request, duration)) => {
+            reply.map(3);
+            reply.bulk(b"name");
+            reply.bulk(request.at(1));
+            reply.bulk(b"command");
+            reply.array(request.len());
+            request.iter().for_each(|word| reply.bulk(word));
+            reply.bulk(b"duration_ms");
+            reply.integer(duration.as_millis() as i64);
+        }
+        None => reply.null(),
+    }
     reply.bulk(b"engines");
     reply.map(1);
     reply.bulk(b"LUA");
@@ -249,5 +269,4 @@ fn stats(keys: &Locked<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     reply.integer(libraries.len() as i64);
     reply.bulk(b"functions_count");
     reply.integer(libraries.iter().map(|library| library.functions.len()).sum::<usize>() as i64);
-    Ok(())
 }

@@ -29,6 +29,7 @@ use slotcast_base::version::NEWEST;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::{execute, note_misses, refusal};
 use slotcast_command::needs::needs;
+use slotcast_command::script::run::{Setting, perform};
 use slotcast_command::table::{find, rows};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::{Change, Effect, Everybody};
@@ -39,6 +40,8 @@ use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::frame::FrameDecoder;
 use slotcast_wire::inline;
 use slotcast_wire::reply::{Proto, Reply};
+
+use crate::caller::Anybody;
 
 /// When scripts begin: 2023-11-14T22:13:20Z.
 const START: u64 = 1_700_000_000_000;
@@ -119,7 +122,15 @@ impl Runner {
         locked.execution = Execution::Alone;
         locked.rules = self.rules;
         locked.events.note(self.events);
-        execute(command, &mut locked, args, &mut Reply::new(out, self.proto));
+        let reply = &mut Reply::new(out, self.proto);
+        if command.runs_scripts() && self.rules >= 5 {
+            let (now, seed, patience, memory) =
+                (self.now, self.seed, &Default::default(), Default::default());
+            let setting = Setting { caller: &Anybody, patience, now, seed, memory, database: Some(0) };
+            perform(&[(command, args)], &mut locked, (setting, &mut Default::default()), reply).unwrap();
+        } else {
+            execute(command, &mut locked, args, reply);
+        }
         note_misses(command, &mut locked, args);
         let effects = locked.effects().to_vec();
         assert!(command.is_write() || effects.is_empty(), "a read changed something");

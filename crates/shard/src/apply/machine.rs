@@ -4,6 +4,7 @@
 //! proposed it only decides who is answered. Snapshots of it are [`snapshot`]'s.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -33,6 +34,7 @@ use crate::log::piece::{Piece, PieceStep, Pieces};
 use crate::log::proposal::{self, Unit};
 use crate::log::proposer::refuse;
 use crate::migration::departure::Departure;
+use crate::migration::spanning::note_by_slot;
 use crate::unit::{Resolved, parse_logged};
 
 /// Of the buffer for replies that nobody reads so much is kept.
@@ -65,6 +67,8 @@ pub(crate) struct Entry<'a> {
     pub departure: Option<&'a mut Departure>,
     /// The slot for which the last unit was refused.
     pub refused: Option<u16>,
+    /// Its condition has failed: nothing behind that is executed.
+    pub is_void: bool,
     /// What in it this version does not understand; nothing behind that is executed.
     pub unknown: Option<TooNew>,
 }
@@ -83,6 +87,7 @@ impl<'a> Entry<'a> {
             repeated,
             departure,
             refused,
+            is_void: false,
             unknown,
         }
     }
@@ -118,6 +123,7 @@ impl ShardMachine {
         let (Parsed { unit, permit, resolved, .. }, request) = entry.units.next(&self.shard.keyspace)?;
         let occasion = Occasion { permit, ..occasion };
         match &unit {
+            Ok(_) if entry.is_void => None,
             Ok(Unit::Request(encoded)) => {
                 let Some((command, needs)) = resolved else {
                     entry.stop_at(named(encoded));
@@ -137,41 +143,64 @@ impl ShardMachine {
             Ok(Unit::Transaction { watched, requests }) => {
                 self.transaction(entry, (watched, requests), occasion, reply)
             }
-            Ok(Unit::Expire(keys)) => {
-                self.remove(&mut entry.departure, keys.iter().map(|key| (*key, Cause::Expiry)), occasion);
+            Ok(unit) => {
+                self.unanswered(entry, unit, occasion);
                 None
             }
-            Ok(Unit::Evict(keys)) => {
+            Err(Malformed) => {
+                entry.stop_at("an unknown kind of entry".into());
+                None
+            }
+        }
+    }
+
+    /// Executes a unit that has no reply.
+    fn unanswered(&self, entry: &mut Entry<'_>, unit: &Unit<'_>, occasion: Occasion) {
+        match unit {
+            Unit::Expire(keys) => {
+                self.remove(&mut entry.departure, keys.iter().map(|key| (*key, Cause::Expiry)), occasion);
+            }
+            Unit::Evict(keys) => {
                 self.remove(
                     &mut entry.departure,
                     keys.iter().map(|key| (*key, Cause::Eviction(None))),
                     occasion,
                 );
-                None
             }
-            Ok(Unit::EvictUnchanged(keys)) => {
+            Unit::EvictUnchanged(keys) => {
                 let keys = keys.iter().map(|(key, version)| (*key, Cause::Eviction(Some(*version))));
                 self.remove(&mut entry.departure, keys, occasion);
-                None
             }
-            Ok(Unit::BeginHistory { after, lineage }) => {
+            Unit::BeginHistory { after, lineage } => {
                 if self.shard.history.lineage() == *after {
                     self.shard.history.begin(*lineage);
                     self.shard.observer.replaced(*lineage, entry.index);
                 }
-                None
             }
-            Ok(Unit::Transfer(step)) => {
-                self.transfer(entry, step);
-                None
+            Unit::Transfer(step) => self.transfer(entry, step),
+            Unit::Shift(shift) => self.shift(entry, *shift),
+            Unit::Unchanged { shifts, slots } => {
+                entry.is_void = !self.shard.is_unchanged(*shifts, slots);
+                if !entry.is_void {
+                    // The entry's own, which its first unit has counted up.
+                    self.shard.last_fulfilled.store(occasion.seed.wrapping_sub(1), Ordering::Release);
+                }
             }
-            Ok(Unit::Shift(shift)) => {
-                self.shift(entry, *shift);
-                None
+            Unit::Effects(effects) => {
+                let Ok(requests) = effects.requests() else {
+                    return entry.stop_at("an unknown form of a script's writes".into());
+                };
+                effects.texts.iter().for_each(|text| _ = self.shard.keyspace.scripts.add(text));
+                let occasion = Occasion { now: effects.now, seed: effects.seed, ..occasion };
+                self.transaction(
+                    entry,
+                    (&[], &requests),
+                    occasion,
+                    &mut Reply::new(&mut Vec::new(), Proto::Resp2),
+                );
             }
-            Ok(Unit::Permit(_)) | Err(Malformed) => {
-                entry.stop_at("an unknown kind of entry".into());
-                None
+            Unit::Request(_) | Unit::Transaction { .. } | Unit::Permit(_) => {
+                entry.stop_at("an unknown kind of entry".into())
             }
         }
     }
@@ -202,10 +231,10 @@ impl ShardMachine {
         if entry.refused.is_some() {
             return None;
         }
-        let ends = self.shard.transaction(watched, &resolved, occasion, reply);
+        // Only what is outside of the log is ever held.
+        let ends = self.shard.transaction(watched, &resolved, occasion, reply).unwrap_or_default();
         if let Some(departure) = &mut entry.departure {
-            let unit = Unit::Transaction { watched: watched.to_vec(), requests: requests.to_vec() };
-            departure.note(&self.shard.keyspace, &unit, &resolved, occasion);
+            note_by_slot(departure, &self.shard.keyspace, (watched, requests, &resolved), occasion);
         }
         Some(ends)
     }
@@ -234,31 +263,41 @@ impl ShardMachine {
     fn piece(&self, piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
         let mut bytes = Vec::with_capacity(SHORT_REPLY * piece.steps.len());
         let asker = piece.asker;
-        let (mut transaction, mut refused) = (None, Vec::new());
-        for step in &piece.steps {
-            let mark = bytes.len();
+        let (mut transaction, mut refused, mut answered) = (None, Vec::new(), 0);
+        let count = piece.steps.len();
+        for step in piece.steps {
+            let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
             let mut reply = Reply::new(&mut bytes, piece.proto);
             match step {
-                PieceStep::Logged => {
-                    if let Some(ends) = self.unit(entry, asker, &mut reply) {
-                        transaction = Some(ends);
-                    }
-                }
+                _ if entry.is_void => break,
+                PieceStep::Logged => transaction = self.unit(entry, asker, &mut reply).or(transaction),
                 PieceStep::Awaited(waiter) => {
-                    if !self.awaited(waiter, entry, asker, &mut reply) {
+                    if !self.awaited(&waiter, entry, asker, &mut reply) {
                         return (piece.reply, PieceReply::Nothing);
                     }
                 }
                 PieceStep::Read(args) => self.read(args.as_args(), entry, asker, &mut reply),
+                PieceStep::Rehearsed(performed) => {
+                    if performed.has_unit {
+                        self.unit(entry, asker, &mut reply);
+                    }
+                    self.shard.remember_all(&performed.answer.read, asker);
+                    self.shard.put_stamp(&performed.job, (asker, entry.index), &mut bytes);
+                    transaction = performed.job.answer(performed.answer, &mut bytes);
+                }
+                PieceStep::Refused(slot) => entry.refused = Some(slot),
+                PieceStep::Script(_) | PieceStep::Cut => break,
             }
-            share_limit(&mut reply, (0, mark), !matches!(step, PieceStep::Read(_)));
+            share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
             refused.extend(entry.refused.take().map(|slot| (mark, slot)));
+            answered += 1;
         }
-        let reply = match !refused.is_empty() && refused.len() == piece.steps.len() {
-            true => PieceReply::NotLeader,
-            false => PieceReply::Applied { bytes, transaction, index: entry.index, refused },
-        };
-        (piece.reply, reply)
+        // A condition stands at the beginning of a piece.
+        if entry.is_void || !refused.is_empty() && refused.len() == answered {
+            return (piece.reply, PieceReply::NotLeader);
+        }
+        let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused };
+        (piece.reply, if answered < count { PieceReply::Partly(answered, Box::new(reply)) } else { reply })
     }
 
     /// Executes the request of somebody who has waited for an element; false: there was none.
@@ -356,7 +395,7 @@ impl Machine for ShardMachine {
         let units = Lookahead::of_several(units, std::mem::take(&mut self.requests));
         let (mut entry, mut replies) = (Entry::new(units), Vec::new());
         for (nth, (rules, time, seed)) in heads.into_iter().enumerate() {
-            (entry.index, entry.rules, entry.seed) = (first + nth as u64, rules, seed);
+            (entry.index, entry.rules, entry.seed, entry.is_void) = (first + nth as u64, rules, seed, false);
             entry.now = self.shard.stamp.advance(time);
             while entry.units.later_entries(&self.shard.keyspace) == Some(entries.len() - 1 - nth) {
                 replies.clear();

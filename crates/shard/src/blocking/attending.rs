@@ -57,7 +57,10 @@ impl Shard {
     #[cold]
     fn ask(&self) {
         let Some(proposer) = self.proposer() else {
-            while let Some(waiter) = self.waiters.next() {
+            // A script that has the database asks them when it ends.
+            while !self.keyspace.reserved.is_any()
+                && let Some(waiter) = self.waiters.next()
+            {
                 self.ask_here(&waiter);
             }
             return;
@@ -115,6 +118,10 @@ impl Shard {
         let (command, args) = waiter.request();
         let Ok(needs) = needs(command, args) else { return false };
         let mut locked = self.lock_for(&needs, occasion);
+        if self.keyspace.reserved.is_any() && self.proposer().is_none() && occasion.index.is_none() {
+            self.waiters.answered(waiter, false);
+            return false;
+        }
         let finds = waiter.finds(&locked);
         self.waiters.answered(waiter, finds);
         let mark = reply.mark();

@@ -54,6 +54,11 @@ impl Pace {
         Pace { in_flight: 0, left: now, back: now, expected: 0, usual: 0, repeated: 0 }
     }
 
+    /// Whether no entry is under way.
+    pub fn is_idle(&self) -> bool {
+        self.in_flight == 0
+    }
+
     /// An entry leaves.
     pub fn leaves(&mut self, now: Instant) {
         self.in_flight += 1;

@@ -4,6 +4,7 @@
 //! they are, which reads lie between them, and where the replies go. So the replies are written once, in order, by
 //! the loop that applies, and one wake-up per piece brings them back.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -13,6 +14,7 @@ use slotcast_wire::reply::Proto;
 use crate::asker::Asker;
 use crate::blocking::waiters::Waiter;
 use crate::log::mailbox::ReturnAddress;
+use crate::script::job::{Job, Performed};
 
 /// What a piece executes, in order.
 #[derive(Debug)]
@@ -23,6 +25,14 @@ pub enum PieceStep {
     Read(OwnedArgs),
     /// The entry's next unit, which is the request of somebody who has waited for an element.
     Awaited(Arc<Waiter>),
+    /// A script, which has no unit yet. Before its entry is proposed it becomes one of the next three.
+    Script(Box<Job>),
+    /// It has run; the entry's next unit has its effects, if it has any.
+    Rehearsed(Box<Performed>),
+    /// It has not run, since this slot has gone.
+    Refused(u16),
+    /// Neither it nor anything behind it is executed.
+    Cut,
 }
 
 /// See the module's documentation.
@@ -37,6 +47,24 @@ pub struct Piece {
     /// Where the replies go.
     pub reply: ReturnAddress,
 }
+
+impl Piece {
+    /// One of a single unit that nobody has asked for.
+    pub fn unasked() -> Piece {
+        let (reply, _) = ReturnAddress::here();
+        Piece { asker: Asker::default(), proto: Proto::Resp2, steps: vec![PieceStep::Logged], reply }
+    }
+
+    /// Its scripts that have yet to run.
+    pub fn scripts(&self) -> impl Iterator<Item = &Job> {
+        self.steps
+            .iter()
+            .filter_map(|step| if let PieceStep::Script(job) = step { Some(&**job) } else { None })
+    }
+}
+
+/// Pieces that wait for an entry, each with the bytes of its logged units.
+pub type Waiting = VecDeque<(Piece, Vec<u8>)>;
 
 /// The pieces an entry was made of; taken by whoever answers them.
 pub type Pieces = Mutex<Vec<Piece>>;

@@ -13,6 +13,8 @@
 //!         | 7 | length u32 | permit           what the scripts of the next unit may call (see `command/access/permit`)
 //!         | 8 | length u32 | (version u32 | key)*   as 3, but only those that still have this version
 //!         | 9 | length u32 | after u64, by i64      the log's time and all deadlines move (see `shift`)
+//!         | 10 | length u32 | shifts u64 | (slot u16 | version u32 | removed u32 | keys u32)*   the rest of the entry is void unless all is so
+//!         | 11 | length u32 | time u64 | seed u64 | texts u32 | key* | key*   the texts that a script has used, and the writes that it has called
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
@@ -26,8 +28,10 @@
 use slotcast_base::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
 use slotcast_base::id::TransferId;
 use slotcast_base::log_clock::{LogTime, Shift};
+use slotcast_base::time::Millis;
 use slotcast_base::version::{FIRST, understood};
 use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_keyspace::overlay::Fingerprint;
 use slotcast_raft::proposal::VITAL;
 
 use crate::migration::transfer::TransferStep;
@@ -54,6 +58,10 @@ pub const EVICT_UNCHANGED_SINCE: u16 = 5;
 const SHIFT: u8 = 9;
 /// Nodes know [`Unit::Shift`], and times that count shifts, since this version.
 pub const SHIFT_SINCE: u16 = 5;
+const UNCHANGED: u8 = 10;
+const EFFECTS: u8 = 11;
+/// Nodes know [`Unit::Unchanged`] and [`Unit::Effects`] since this version: from then on scripts run once.
+pub const EFFECTS_SINCE: u16 = 5;
 const HEADER: usize = 1 + 8 + 8;
 /// Bytes in front of a unit: its kind and its length.
 pub const UNIT_HEAD: usize = 1 + 4;
@@ -89,6 +97,35 @@ pub enum Unit<'a> {
     Permit(&'a [u8]),
     /// The log's time and all deadlines move.
     Shift(Shift),
+    /// What scripts have seen: if that is no longer so, nothing behind this in the entry is executed.
+    Unchanged {
+        /// How often the log's time had been shifted.
+        shifts: u64,
+        /// The slots that they have looked at.
+        slots: Vec<(u16, Fingerprint)>,
+    },
+    /// What a script has done.
+    Effects(Effects<'a>),
+}
+
+/// The writes that a script has called: a transaction that has its own time and seed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Effects<'a> {
+    /// The moment at which the script ran.
+    pub now: Millis,
+    /// Of the writes' random choices.
+    pub seed: u64,
+    /// Scripts that EVALSHA is to know.
+    pub texts: Vec<&'a [u8]>,
+    /// The requests' RESP bytes, each behind its length.
+    pub requests: &'a [u8],
+}
+
+impl<'a> Effects<'a> {
+    /// Each request's RESP bytes.
+    pub fn requests(&self) -> Result<Vec<&'a [u8]>, Malformed> {
+        read_keys(self.requests)
+    }
 }
 
 /// The start of an entry. `rules`: the [version](slotcast_base::version) that all nodes know.
@@ -165,6 +202,32 @@ pub fn put_shift(Shift { after, by }: Shift, out: &mut Vec<u8>) {
     put_unit(SHIFT, out, |out| out.extend([after.to_le_bytes(), by.to_le_bytes()].as_flattened()));
 }
 
+/// Appends the condition for the rest of an entry.
+pub fn put_unchanged(shifts: u64, slots: &[(u16, Fingerprint)], out: &mut Vec<u8>) {
+    put_unit(UNCHANGED, out, |out| {
+        out.extend_from_slice(&shifts.to_le_bytes());
+        for (slot, Fingerprint { versions, keys }) in slots {
+            out.extend_from_slice(&slot.to_le_bytes());
+            [versions.0, versions.1, *keys].into_iter().for_each(|number| put_u32(out, number));
+        }
+    });
+}
+
+/// Whether units begin with such a condition: nobody else's may follow them in their entry.
+pub fn is_conditional(units: &[u8]) -> bool {
+    units.first() == Some(&UNCHANGED)
+}
+
+/// Appends what a script has done.
+pub fn put_effects(Effects { now, seed, texts, requests }: &Effects<'_>, out: &mut Vec<u8>) {
+    put_unit(EFFECTS, out, |out| {
+        out.extend([now.to_le_bytes(), seed.to_le_bytes()].as_flattened());
+        put_u32(out, texts.len() as u32);
+        texts.iter().for_each(|text| put_bytes(out, text));
+        out.extend_from_slice(requests);
+    });
+}
+
 /// Appends a step of a transfer.
 pub fn put_transfer(id: TransferId, step: &TransferStep<'_>, out: &mut Vec<u8>) {
     put_unit(if step.is_vital() { VITAL_TRANSFER } else { TRANSFER }, out, |out| step.put(id, out));
@@ -183,6 +246,8 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::EvictUnchanged(keys) => put_evict_unchanged(keys.iter().copied(), out),
         Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
         Unit::Shift(shift) => put_shift(*shift, out),
+        Unit::Unchanged { shifts, slots } => put_unchanged(*shifts, slots, out),
+        Unit::Effects(effects) => put_effects(effects, out),
         Unit::Transfer(step) => put_unit(VITAL_TRANSFER, out, |out| out.extend_from_slice(step)),
     }
 }
@@ -228,7 +293,17 @@ pub const fn header_len() -> usize {
 #[derive(Default)]
 pub struct Units<'a>(&'a [u8]);
 
-impl Units<'_> {
+impl<'a> Units<'a> {
+    /// Those in these bytes.
+    pub fn of(bytes: &'a [u8]) -> Self {
+        Units(bytes)
+    }
+
+    /// The bytes of those that are left.
+    pub fn rest(&self) -> &'a [u8] {
+        self.0
+    }
+
     /// Whether no unit is left.
     pub fn is_done(&self) -> bool {
         self.0.is_empty()
@@ -288,9 +363,25 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             let after = u64::from_le_bytes(take(&mut body)?);
             Ok(Unit::Shift(Shift { after, by: i64::from_le_bytes(take(&mut body)?) }))
         }
+        UNCHANGED if understood() >= EFFECTS_SINCE => read_unchanged(body),
+        EFFECTS if understood() >= EFFECTS_SINCE => {
+            let (now, seed) = (u64::from_le_bytes(take(&mut body)?), u64::from_le_bytes(take(&mut body)?));
+            let texts = (0..read_u32(&mut body)?).map(|_| read_bytes(&mut body)).collect::<Result<_, _>>()?;
+            Ok(Unit::Effects(Effects { now, seed, texts, requests: body }))
+        }
         TRANSFER | VITAL_TRANSFER => Ok(Unit::Transfer(body)),
         _ => Err(Malformed),
     }
+}
+
+fn read_unchanged(mut body: &[u8]) -> Result<Unit<'_>, Malformed> {
+    let (shifts, mut slots) = (u64::from_le_bytes(take(&mut body)?), Vec::new());
+    while !body.is_empty() {
+        let slot = u16::from_le_bytes(take(&mut body)?);
+        let versions = (read_u32(&mut body)?, read_u32(&mut body)?);
+        slots.push((slot, Fingerprint { versions, keys: read_u32(&mut body)? }));
+    }
+    Ok(Unit::Unchanged { shifts, slots })
 }
 
 fn read_keys(mut body: &[u8]) -> Result<Vec<&[u8]>, Malformed> {

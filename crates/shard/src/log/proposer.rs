@@ -6,11 +6,14 @@
 //! What is too long for an entry goes in parts ([`crate::log::parts`]) with others' entries between them, so that nobody
 //! waits for all of it.
 //!
+//! Scripts run when their entry is formed, on the state that it will find. So no entry may be under way then: while scripts wait,
+//! entries go one at a time.
+//!
 //! Every connection has at most one piece under way, so what waits here is bounded by the connections' query
 //! buffers.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -21,16 +24,17 @@ use slotcast_raft::group::Group;
 use slotcast_raft::machine::Local;
 use slotcast_raft::proposal::{Outcome, Proposal};
 use slotcast_raft::reads::lease::Lease;
+use slotcast_raft::workers::Workers;
 use slotcast_topology::view::View;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::asker::{Asker, PieceReply};
+use crate::asker::PieceReply;
 use crate::history::History;
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::pace::Pace;
 use crate::log::parts::{self, PART_BYTES};
-use crate::log::piece::{Piece, PieceStep, Pieces};
+use crate::log::piece::{Piece, PieceStep, Pieces, Waiting};
 use crate::log::proposal;
 use crate::stamp::Stamper;
 
@@ -43,6 +47,23 @@ pub const ENTRY_BYTES: usize = 256 << 10;
 /// Units of an entry, unless a single piece has more.
 pub const ENTRY_UNITS: usize = 4096;
 
+/// What an entry begins with.
+#[derive(Clone, Copy, Debug)]
+pub struct Head {
+    /// The [version](slotcast_base::version) that all nodes know.
+    pub rules: u16,
+    /// The log's time.
+    pub time: LogTime,
+    /// Of its random choices.
+    pub seed: u64,
+}
+
+/// Who makes an entry of pieces that have scripts.
+pub trait Rehearse: Send + Sync {
+    /// Takes the first of them, at least one. The entry and its pieces; `None`: they needed none, and are answered.
+    fn rehearse(self: Arc<Self>, pieces: &mut Waiting, head: Head) -> Option<(Vec<Piece>, Vec<u8>)>;
+}
+
 /// See the module's documentation.
 pub struct Proposer {
     group: Group,
@@ -53,10 +74,14 @@ pub struct Proposer {
     view: Arc<ArcSwap<View>>,
     queue: Mutex<Queue>,
     reminder: Arc<Notify>,
+    /// Its shard, and who runs its scripts where the thread at hand must not.
+    pub(crate) rehearser: OnceLock<(Weak<dyn Rehearse>, Workers)>,
 }
 
 struct Queue {
-    waiting: VecDeque<(Piece, Vec<u8>)>,
+    waiting: Waiting,
+    /// Whether any of them has a script.
+    has_scripts: bool,
     pace: Pace,
     /// The reminder looks after what waits.
     is_watched: bool,
@@ -111,6 +136,7 @@ impl Proposer {
     ) -> Arc<Self> {
         let queue = Mutex::new(Queue {
             waiting: VecDeque::new(),
+            has_scripts: false,
             pace: Pace::new(Instant::now()),
             is_watched: false,
             long: VecDeque::new(),
@@ -127,6 +153,7 @@ impl Proposer {
             view,
             queue,
             reminder: reminder.clone(),
+            rehearser: OnceLock::new(),
         });
         tokio::spawn(remind(Arc::downgrade(&this), reminder));
         this
@@ -151,23 +178,35 @@ impl Proposer {
     pub fn submit(self: &Arc<Self>, piece: Piece, units: Vec<u8>) {
         #[cfg(feature = "broken")]
         let piece = acknowledged_early(piece, &units);
-        match self.is_long(&units) {
+        let has_scripts = piece.scripts().next().is_some();
+        match self.is_long(&units) && !has_scripts {
             true => self.queue_long(piece, units),
-            false => self.queue.lock().waiting.push_back((piece, units)),
+            false => {
+                let mut queue = self.queue.lock();
+                queue.waiting.push_back((piece, units));
+                queue.has_scripts |= has_scripts;
+            }
         }
-        self.propose_waiting();
+        // Who brings scripts has a thread that may run them.
+        self.propose_waiting(has_scripts.into());
+    }
+
+    /// Whether all that was submitted has been applied or refused.
+    pub fn is_idle(&self) -> bool {
+        let queue = self.queue.lock();
+        queue.pace.is_idle() && queue.waiting.is_empty() && queue.long.is_empty()
     }
 
     /// Takes a unit that nobody waits for, as [`Proposer::submit_first`] does.
     pub fn submit_upkeep(self: &Arc<Self>, unit: Vec<u8>) {
-        self.submit_first(vec![(unasked(), unit)]);
+        self.submit_first(vec![(Piece::unasked(), unit)]);
     }
 
     /// The same for so many units; the answer says when they are applied, or will not be.
     pub fn submit_awaited(self: &Arc<Self>, count: usize, units: Vec<u8>) -> oneshot::Receiver<PieceReply> {
         let (reply, answer) = ReturnAddress::here();
         let steps = (0..count).map(|_| PieceStep::Logged).collect();
-        self.submit_first(vec![(Piece { steps, reply, ..unasked() }, units)]);
+        self.submit_first(vec![(Piece { steps, reply, ..Piece::unasked() }, units)]);
         answer
     }
 
@@ -178,7 +217,7 @@ impl Proposer {
         let mut queue = self.queue.lock();
         pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
         drop(queue);
-        self.propose_waiting();
+        self.propose_waiting(0);
     }
 
     /// Whether units go in parts. While some nodes know none they go whole, however long they are.
@@ -206,10 +245,11 @@ impl Proposer {
         units
     }
 
-    fn propose_waiting(self: &Arc<Self>) {
+    /// `rehearsals`: so many may take this thread's time; further ones get another.
+    fn propose_waiting(self: &Arc<Self>, mut rehearsals: usize) {
         loop {
             let mut queue = self.queue.lock();
-            if queue.is_proposing {
+            if queue.is_proposing || queue.has_scripts && !queue.pace.is_idle() {
                 return;
             }
             let now = Instant::now();
@@ -227,19 +267,35 @@ impl Proposer {
             if !has_history {
                 // No write is without a place in a history; the first such entry begins it, in the others it does nothing. Long
                 // pieces wait for that.
-                queue.waiting.push_front((unasked(), self.beginning()));
+                queue.waiting.push_front((Piece::unasked(), self.beginning()));
             }
             let time = self.stamp.departs();
             let part = if part_fits && has_history { queue.next_part() } else { None };
+            // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
+            let least = if has_history { 1 } else { 2 };
+            queue.is_proposing = true;
             let (pieces, bytes) = match part {
                 Some((mut part, piece)) => {
                     parts::stamp(&mut part, time, self.stamp.seed());
                     (Vec::from_iter(piece), part)
                 }
-                // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
-                None => self.gather(&mut queue.waiting, if has_history { 1 } else { 2 }, time),
+                None if queue.has_scripts => {
+                    let fitting = fitting(&queue.waiting, least);
+                    let (this, pieces) = (self.clone(), queue.waiting.drain(..fitting).collect());
+                    drop(queue);
+                    let Some(left) = rehearsals.checked_sub(1) else {
+                        let workers = self.rehearser.get().map(|(_, workers)| workers.clone());
+                        return workers.unwrap_or_default().start(move || {
+                            this.rehearse(pieces, time, part_fits);
+                            this.propose_waiting(usize::MAX);
+                        });
+                    };
+                    rehearsals = left;
+                    self.rehearse(pieces, time, part_fits);
+                    continue;
+                }
+                None => self.gather(&mut queue.waiting, least, time),
             };
-            queue.is_proposing = true;
             drop(queue);
             self.propose(pieces, bytes, time, part_fits);
             self.queue.lock().is_proposing = false;
@@ -247,19 +303,8 @@ impl Proposer {
     }
 
     /// Takes the pieces that fit into an entry, and `least` of them in any case.
-    fn gather(
-        &self,
-        waiting: &mut VecDeque<(Piece, Vec<u8>)>,
-        least: usize,
-        time: LogTime,
-    ) -> (Vec<Piece>, Vec<u8>) {
-        let (mut units, mut len) = (0, proposal::header_len());
-        let fitting = waiting.iter().take_while(|(piece, more)| {
-            units += piece.steps.len();
-            len += more.len();
-            len <= ENTRY_BYTES && units <= ENTRY_UNITS
-        });
-        let fitting = fitting.count().max(least).min(waiting.len());
+    fn gather(&self, waiting: &mut Waiting, least: usize, time: LogTime) -> (Vec<Piece>, Vec<u8>) {
+        let fitting = fitting(waiting, least);
         // Of exactly the size it needs: what is left over would be kept, and cleared by the kernel, for each entry.
         let len = waiting.iter().take(fitting).map(|(_, units)| units.len()).sum::<usize>();
         let mut bytes = Vec::with_capacity(proposal::header_len() + len);
@@ -272,6 +317,37 @@ impl Proposer {
         (pieces.collect(), bytes)
     }
 
+    /// Runs the scripts of pieces and proposes their entry. Those that it does not come to wait again.
+    fn rehearse(self: &Arc<Self>, mut pieces: Waiting, time: LogTime, for_part: bool) {
+        let (head, count) = (Head { rules: self.version(), time, seed: self.stamp.seed() }, pieces.len());
+        let entry = match self.rehearser.get().and_then(|(shard, _)| shard.upgrade()) {
+            Some(shard) => shard.rehearse(&mut pieces, head),
+            None => {
+                refuse(pieces.drain(..).map(|(piece, _)| piece));
+                None
+            }
+        };
+        let taken = count - pieces.len();
+        let mut queue = self.queue.lock();
+        pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
+        queue.has_scripts = queue.waiting.iter().any(|(piece, _)| piece.scripts().next().is_some());
+        drop(queue);
+        match entry {
+            Some((pieces, bytes)) => self.propose(pieces, bytes, time, for_part),
+            None => self.note_return(time, taken, for_part),
+        }
+        self.queue.lock().is_proposing = false;
+    }
+
+    /// An entry of this time, with so many pieces, is no longer under way.
+    fn note_return(&self, time: LogTime, pieces: usize, for_part: bool) {
+        self.stamp.arrived(time);
+        let mut queue = self.queue.lock();
+        let waiting = queue.waiting.len();
+        queue.for_parts -= usize::from(for_part);
+        queue.pace.returns(pieces, waiting, Instant::now());
+    }
+
     fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: LogTime, for_part: bool) {
         let (more_follows, count) = (pieces.is_empty() || self.history.lineage() == 0, pieces.len());
         let pieces: Arc<Pieces> = Arc::new(Mutex::new(pieces));
@@ -282,6 +358,7 @@ impl Proposer {
                 Outcome::NotLeader { .. } => {
                     refuse(std::mem::take(&mut *pieces.lock()));
                     this.refuse_long();
+                    this.refuse_without_history();
                 }
                 // With a part missing, or the history, nothing of a long piece is ever executed.
                 Outcome::Unknown if more_follows => this.refuse_long(),
@@ -289,15 +366,20 @@ impl Proposer {
                 // sender is dropped with it, and the connection learns that nobody knows.
                 Outcome::Applied { .. } | Outcome::Unknown => {}
             }
-            this.stamp.arrived(time);
-            let mut queue = this.queue.lock();
-            let waiting = queue.waiting.len();
-            queue.for_parts -= usize::from(for_part);
-            queue.pace.returns(count, waiting, Instant::now());
-            drop(queue);
-            this.propose_waiting();
+            this.note_return(time, count, for_part);
+            this.propose_waiting(0);
         };
         self.group.propose(Proposal { bytes: Bytes::from(bytes), local: Some(local) }, Box::new(done));
+    }
+
+    /// Scripts wait for the entry that begins a history. That would be proposed for them again and again.
+    fn refuse_without_history(&self) {
+        let mut queue = self.queue.lock();
+        if self.history.lineage() == 0 && std::mem::take(&mut queue.has_scripts) {
+            let waiting = std::mem::take(&mut queue.waiting);
+            drop(queue);
+            refuse(waiting.into_iter().map(|(piece, _)| piece));
+        }
     }
 
     /// Nothing was done for the long pieces whose last part was not proposed: what is in the log of them is given up.
@@ -307,6 +389,19 @@ impl Proposer {
     }
 }
 
+/// How many pieces fit into an entry; `least` in any case.
+fn fitting(waiting: &Waiting, least: usize) -> usize {
+    let (mut units, mut len, mut is_open) = (0, proposal::header_len(), true);
+    let fitting = waiting.iter().take_while(|(piece, more)| {
+        units += piece.steps.len();
+        len += more.len();
+        std::mem::replace(&mut is_open, !proposal::is_conditional(more))
+            && len <= ENTRY_BYTES
+            && units <= ENTRY_UNITS
+    });
+    fitting.count().max(least).min(waiting.len())
+}
+
 /// Looks after pieces that wait while nobody submits and no entry comes back.
 async fn remind(proposer: Weak<Proposer>, reminder: Arc<Notify>) {
     loop {
@@ -314,7 +409,7 @@ async fn remind(proposer: Weak<Proposer>, reminder: Arc<Notify>) {
         loop {
             sleep(LOOK).await;
             let Some(proposer) = proposer.upgrade() else { return };
-            proposer.propose_waiting();
+            proposer.propose_waiting(0);
             let mut queue = proposer.queue.lock();
             queue.is_watched = !queue.waiting.is_empty();
             if !queue.is_watched {
@@ -333,14 +428,6 @@ impl Drop for Proposer {
 /// Tells connections that nothing was done for them here.
 pub fn refuse(pieces: impl IntoIterator<Item = Piece>) {
     send_all(pieces.into_iter().map(|piece| (piece.reply, PieceReply::NotLeader)));
-}
-
-/// A piece of one unit that nobody has asked for.
-fn unasked() -> Piece {
-    let (reply, _) = ReturnAddress::here();
-    let steps = vec![PieceStep::Logged];
-    let proto = slotcast_wire::reply::Proto::Resp2;
-    Piece { asker: Asker::default(), proto, steps, reply }
 }
 
 /// Breaks the rule that a write is acknowledged when a quorum has it: a lone SET is answered at once.

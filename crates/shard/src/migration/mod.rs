@@ -3,4 +3,5 @@
 mod arrival;
 pub mod departure;
 pub mod ownership;
+pub(crate) mod spanning;
 pub mod transfer;

@@ -1,0 +1,82 @@
+//! A script on a thread of its own, as others see it: since when it runs, which slots it has, and whether it can be killed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use slotcast_base::time::Millis;
+use slotcast_command::spec::Command;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::reservation::Reservation;
+use slotcast_lua::script::Patience;
+use slotcast_wire::args::OwnedArgs;
+
+/// See the module's documentation.
+pub struct Running {
+    /// When it began, by the process's time.
+    pub since: Millis,
+    /// What has asked for it.
+    pub request: (&'static Command, OwnedArgs),
+    is_killed: Arc<AtomicBool>,
+    /// Its writes cannot be taken back any more.
+    is_unkillable: Mutex<bool>,
+    /// One for each keyspace.
+    reservations: Mutex<Vec<Reservation>>,
+}
+
+impl Running {
+    /// One that has no slots yet.
+    pub fn new(since: Millis, request: (&'static Command, OwnedArgs)) -> Self {
+        let (is_killed, is_unkillable, reservations) = Default::default();
+        Self { since, request, is_killed, is_unkillable, reservations }
+    }
+
+    /// That lasts until it is killed.
+    pub fn patience(&self) -> Patience {
+        Patience { until: None, is_killed: Some(self.is_killed.clone()) }
+    }
+
+    /// Ends it soon; false: it cannot be.
+    pub fn kill(&self) -> bool {
+        let is_unkillable = self.is_unkillable.lock();
+        self.is_killed.fetch_or(!*is_unkillable, Ordering::AcqRel);
+        !*is_unkillable
+    }
+
+    /// Whether it is to end.
+    pub fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Acquire)
+    }
+
+    /// Its writes are about to count (or, with false, have turned out not to); false: it has been killed before.
+    pub fn commits(&self, does: bool) -> bool {
+        let mut is_unkillable = self.is_unkillable.lock();
+        *is_unkillable = does && !self.is_killed();
+        !self.is_killed()
+    }
+
+    /// Does something with its reservation in a keyspace.
+    pub fn reserving<R>(&self, keyspace: &Arc<Keyspace>, f: impl FnOnce(&mut Reservation) -> R) -> R {
+        let mut reservations = self.reservations.lock();
+        let at = reservations.iter().position(|own| own.is_in(keyspace)).unwrap_or(reservations.len());
+        if at == reservations.len() {
+            reservations.push(Reservation::new(keyspace.clone()));
+        }
+        f(&mut reservations[at])
+    }
+
+    /// Takes over slots that were reserved for it.
+    pub fn keep(&self, reservation: Reservation) {
+        self.reservations.lock().push(reservation);
+    }
+
+    /// Whether it has this slot.
+    pub fn has(&self, keyspace: &Keyspace, slot: u16) -> bool {
+        self.reservations.lock().iter().any(|own| own.is_in(keyspace) && own.has(slot))
+    }
+
+    /// Gives all its slots back.
+    pub fn release(&self) {
+        self.reservations.lock().clear();
+    }
+}

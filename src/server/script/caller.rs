@@ -1,0 +1,114 @@
+//! The user and the node behind a script: rights, MONITOR, the statistics, and the commands that are not about keys.
+
+use std::borrow::Borrow;
+use std::sync::Arc;
+
+use slotcast_base::metrics::calls::Calls;
+use slotcast_command::error::{CommandError, Outcome};
+use slotcast_command::script::run::{Caller, FOREIGN_KEY, NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
+use slotcast_command::spec::{Command, Flags};
+use slotcast_lua::sources::Sha;
+use slotcast_session::Session;
+use slotcast_session::entry::Entry;
+use slotcast_session::pubsub::message::Message;
+use slotcast_session::pubsub::registry::Kind;
+use slotcast_session::table::{entry_of, find};
+use slotcast_session::verdict::Verdict;
+use slotcast_topology::route::{Route, route};
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::slot_of;
+
+use crate::server::Server;
+
+/// Borrows both for a script that runs at once, and owns them for one that runs later.
+pub struct Client<N, S> {
+    pub server: N,
+    pub session: S,
+}
+
+impl Client<Arc<Server>, Session> {
+    /// One that can wait, and go to another thread.
+    pub fn shared(server: &Arc<Server>, session: &Session) -> Arc<dyn Caller + Send + Sync> {
+        Arc::new(Client { server: server.clone(), session: session.of_script() })
+    }
+}
+
+fn entry(args: Args<'_>, unknown: CommandError) -> Result<&'static Entry, CommandError> {
+    entry_of(args).map_err(|_| {
+        let is_named = |entry: &Entry| {
+            entry.subcommands.is_empty() || args.get(1).is_none_or(|word| entry.subcommand(word).is_some())
+        };
+        if find(args.name()).is_some_and(is_named) { WRONG_NUMBER } else { unknown }
+    })
+}
+
+impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
+    /// How many subscribers a message would reach here.
+    fn receivers(&self, sharded: bool, channel: &[u8]) -> Result<usize, CommandError> {
+        let (server, session) = (self.server.borrow(), self.session.borrow());
+        let subscribers = server.publisher.subscribers();
+        if !sharded {
+            let mut receivers = subscribers.each_subscriber(Kind::Channel, channel, |_| {});
+            subscribers.each_match(channel, |_, ids| receivers += ids.len());
+            return Ok(receivers);
+        }
+        match server.context.view().map(|view| route(&view, slot_of(channel), true, session.port)) {
+            Some(Route::Redirect(_)) => Err(FOREIGN_KEY),
+            _ => Ok(subscribers.each_subscriber(Kind::Shard, channel, |_| {})),
+        }
+    }
+}
+
+impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
+    fn admit(&self, args: Args<'_>) -> Result<(&'static Command, u16), CommandError> {
+        let (server, session, entry) = (self.server.borrow(), self.session.borrow(), entry(args, UNKNOWN)?);
+        // What would wait for an element answers at once, as in a transaction.
+        if entry.command.flags.has(Flags::NOSCRIPT) && !entry.command.flags.has(Flags::BLOCKING) {
+            return Err(NOT_ALLOWED);
+        }
+        session.admit_in_script(&server.context, entry, args).map_err(|denied| denied.script_error())?;
+        server.show_call(session.database, &"lua", entry, args);
+        Ok((entry.command, entry.number))
+    }
+
+    fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError> {
+        let entry = entry(args, CommandError::text("ERR Invalid command passed to redis.acl_check_cmd()"))?;
+        Ok(self.session.borrow().admits(entry, args).is_ok())
+    }
+
+    fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+        let run = entry(args, UNKNOWN)?.session.ok_or(NOT_ALLOWED)?;
+        let (mut session, mark) = (self.session.borrow().of_script(), reply.mark());
+        session.proto = reply.proto();
+        let answered =
+            run(&mut session, &self.server.borrow().context, args, reply).and_then(|verdict| match verdict {
+                Verdict::Replied => Ok(()),
+                Verdict::Publish { sharded } => {
+                    self.receivers(sharded, args.at(1)).map(|count| reply.integer(count as i64))
+                }
+                // It would have to wait.
+                _ => Err(NOT_ALLOWED),
+            });
+        answered.inspect_err(|_| reply.truncate(mark))
+    }
+
+    fn count(&self, number: u16, has_failed: bool) {
+        let figures = Calls::of(self.server.borrow().context.metrics.calls.here(), number);
+        figures.call();
+        if has_failed {
+            figures.fail();
+        }
+    }
+
+    fn publish(&self, args: Args<'_>) {
+        let (server, sharded) = (self.server.borrow(), args.name().eq_ignore_ascii_case(b"spublish"));
+        if server.publisher.publish(Message { sharded, channel: args.at(1), payload: args.at(2) }).is_err() {
+            server.context.metrics.messages_dropped.add(1);
+        }
+    }
+
+    fn recall(&self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {
+        self.server.borrow().shards.load().values().find_map(|shard| shard.keyspace.scripts.find(sha, false))
+    }
+}

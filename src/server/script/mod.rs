@@ -1,0 +1,4 @@
+//! What the node does for scripts: it is asked for what they call besides keys, and knows those that run for long.
+
+pub(crate) mod caller;
+pub(crate) mod long;

@@ -1,0 +1,209 @@
+//! What follows from scripts running once, on the leader: they may take their time, do what they like, and be ended.
+
+use slotcast_testkit::client::{Client, connect};
+use slotcast_wire::args::OwnedArgs;
+
+use crate::nodes::{Cluster, PATIENT};
+
+/// Three nodes, of which one leads all keys; a connection to it, and its port.
+fn one_shard(name: &str, flags: &[&str]) -> (Cluster, Client, u16) {
+    let cluster = Cluster::start(name, &[&PATIENT[..], &["--cluster-shards", "1"], flags].concat());
+    let leads = |port: &u16| connect(*port).ask("EXISTS a") == "(integer) 0";
+    cluster.eventually("a node leads", || cluster.ports.iter().any(leads));
+    let port = cluster.ports.iter().copied().find(leads).unwrap();
+    connect(port).ask("DEL probe");
+    (cluster, connect(port), port)
+}
+
+fn send(client: &mut Client, words: &[&str]) {
+    client.send(words.iter().collect::<OwnedArgs>().encoded());
+}
+
+fn next(client: &mut Client) -> String {
+    client.next().unwrap().to_string()
+}
+
+fn eval(client: &mut Client, script: &str, keys: &[&str]) -> String {
+    send(client, &[&["EVAL", script, &keys.len().to_string()], keys].concat());
+    next(client)
+}
+
+#[test]
+fn an_endless_script_holds_up_its_slot_alone_and_leaves_nothing_when_it_is_killed() {
+    let (cluster, mut client, port) = one_shard("endless", &["--busy-reply-threshold", "100"]);
+    let mut other = connect(port);
+    assert_eq!(client.ask("ZADD {a}z 1 m"), "(integer) 1");
+    let endless = "redis.call('set', KEYS[1] .. 'half', 1) local cursor = 0
+        repeat cursor = redis.call('zscan', KEYS[1], cursor)[1] until cursor == 0";
+    for request in [&["SET", "{a}before", "1"][..], &["EVAL", endless, "1", "{a}z"], &["INCR", "{a}before"]] {
+        send(&mut client, request);
+    }
+    assert_eq!(next(&mut client), "OK");
+    cluster.eventually("its slot is busy", || connect(port).ask("GET {a}zhalf").contains("BUSY"));
+    assert!(other.ask("SET {a}x 1").contains("BUSY"));
+    assert_eq!(other.ask("SET b 1"), "OK");
+    assert_eq!(eval(&mut other, "return redis.call('incr', KEYS[1])", &["b"]), "(integer) 2");
+    assert!(other.ask("FUNCTION KILL").contains("only call SCRIPT KILL"));
+    assert_eq!(other.ask("SCRIPT KILL"), "OK");
+    assert!(next(&mut client).contains("killed by user"));
+    assert_eq!(next(&mut client), "(integer) 2");
+    assert_eq!(
+        [other.ask("EXISTS {a}zhalf"), other.ask("SCRIPT KILL")],
+        ["(integer) 0", "(error) NOTBUSY No scripts in execution right now."]
+    );
+    cluster.has_equal_copies();
+}
+
+#[test]
+fn a_script_without_keys_sees_all_that_its_node_leads_with_its_own_writes() {
+    let cluster = Cluster::of(1, "keyless", &["--cluster-shards", "3"]);
+    let (mut client, mut listener) = (connect(cluster.ports[0]), connect(cluster.ports[0]));
+    (0..60).for_each(|n| {
+        assert_eq!(cluster.ask(&["SET", &format!("{}:{n}", ["page", "user"][n % 2]), "x"]), "+OK")
+    });
+    client.ask("DEL probe");
+    listener.ask("SSUBSCRIBE news");
+    let flush = "redis.call('set', 'page:new', 1) local cursor, gone = '0', 0
+        repeat
+            local page = redis.call('scan', cursor, 'match', 'page:*')
+            for _, key in ipairs(page[2]) do gone = gone + redis.call('del', key) end
+            cursor = page[1]
+        until cursor == '0'
+        return table.concat({gone, #redis.call('keys', '*'), redis.call('dbsize'), redis.call('spublish', 'news', 'done'),
+            redis.call('pubsub', 'shardnumsub', 'news')[2], redis.call('info', 'cluster'):match('cluster_enabled:%d')}, ' ')";
+    assert_eq!(eval(&mut client, flush, &[]), "\"31 30 30 1 1 cluster_enabled:1\"");
+    assert!(next(&mut listener).contains("done"));
+    assert_eq!(client.ask("DBSIZE"), "(integer) 30");
+    let anew = "redis.pcall('flushall', 'wrongly') local before = redis.call('dbsize')
+        redis.call('flushall') redis.call('set', 'a', before) return redis.call('dbsize')";
+    assert_eq!(eval(&mut client, anew, &[]), "(integer) 1");
+    assert_eq!([client.ask("GET a"), client.ask("DBSIZE")], ["\"30\"", "(integer) 1"]);
+    assert_eq!(eval(&mut client, "return 1", &[]), "(integer) 1");
+    assert_eq!(client.ask("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0"), "(integer) 1");
+}
+
+#[test]
+fn what_a_script_was_answered_is_what_every_copy_does() {
+    let (mut cluster, mut client, _) = one_shard("foreseen", &[]);
+    // Large enough to be kept from one entry to the next.
+    eval(&mut client, "for n = 1, 5000 do redis.call('sadd', KEYS[1], n) end", &["{a}set"]);
+    let draw = "redis.call('srandmember', KEYS[1]) local one = redis.call('spop', KEYS[1])
+        redis.call('xadd', KEYS[1] .. 'log', '*', 'one', one) return one";
+    let script = ["EVAL", draw, "1", "{a}set"];
+    let (pop, multi, exec) = (&["SPOP", "{a}set"][..], &["MULTI"][..], &["EXEC"][..]);
+    let round =
+        [&script, pop, &script, multi, &["SRANDMEMBER", "{a}set"], pop, exec, multi, pop, &script, exec];
+    let mut drawn = Vec::new();
+    for _ in 0..20 {
+        client.send(&round.map(|words| words.iter().collect::<OwnedArgs>().encoded().to_vec()).concat());
+        let replies = round.map(|_| next(&mut client));
+        let lines = [0, 1, 2, 6, 10].iter().flat_map(|at| replies[*at].lines().skip(usize::from(*at == 6)));
+        drawn.extend(lines.map(|line| line.split('"').nth(1).unwrap().to_owned()));
+    }
+    assert_eq!((drawn.len(), client.ask("SCARD {a}set")), (120, "(integer) 4880".into()));
+    assert!(!client.ask(&format!("SMISMEMBER {{a}}set {}", drawn.join(" "))).contains("(integer) 1"));
+    cluster.has_equal_copies();
+    cluster.kill(2);
+    cluster.run(2);
+    cluster.serves();
+    cluster.has_equal_copies();
+}
+
+#[test]
+fn long_scripts_and_plain_writes_of_one_key_lose_nothing() {
+    let (cluster, mut client, port) = one_shard("contended", &[]);
+    let add = "redis.call('exists', ARGV[1]) return redis.call('set', KEYS[1], (redis.call('get', KEYS[1]) or 0) + 1)";
+    let requests = [
+        &["INCR", "a"][..],
+        &["EVAL", add, "1", "a", "a"],
+        &["EVAL", add, "1", "a", "b"],
+        &["EVAL", add, "1", "b", "a"],
+    ];
+    std::thread::scope(|scope| {
+        for request in requests {
+            scope.spawn(move || {
+                let mut client = connect(port);
+                (0..100).for_each(|_| send(&mut client, request));
+                (0..100)
+                    .map(|_| next(&mut client))
+                    .for_each(|reply| assert!(!reply.contains("error"), "{reply}"));
+            });
+        }
+    });
+    assert_eq!([client.ask("GET a"), client.ask("GET b")], ["\"300\"", "\"100\""]);
+    cluster.has_equal_copies();
+}
+
+#[test]
+fn scripts_keep_to_maxmemory_and_can_always_release_a_lock() {
+    let (cluster, mut client, _) = one_shard("script-memory", &["--maxmemory", "64mb"]);
+    let endless =
+        "local value = string.rep('x', 1e6) for n = 1, 1e9 do redis.call('set', KEYS[1] .. n, value) end";
+    assert!(eval(&mut client, endless, &["{a}"]).contains("OOM"));
+    assert_eq!(
+        [client.ask("DBSIZE"), client.ask("SET lock me"), client.ask("CONFIG SET maxmemory 1")],
+        ["(integer) 0", "OK", "OK"]
+    );
+    assert!(eval(&mut client, "return redis.call('set', KEYS[1], 1)", &["lock"]).contains("OOM"));
+    assert!(eval(&mut client, "#!lua\nreturn 1", &[]).contains("OOM"));
+    let release = "if redis.call('get', KEYS[1]) == 'me' then return redis.call('del', KEYS[1]) end";
+    assert_eq!(eval(&mut client, release, &["lock"]), "(integer) 1");
+    cluster.has_equal_copies();
+}
+
+#[test]
+fn what_a_script_reads_is_tracked_and_what_it_calls_is_counted() {
+    let (_cluster, mut client, port) = one_shard("script-tracking", &[]);
+    let mut other = connect(port);
+    client.ask("HELLO 3");
+    assert_eq!(client.ask("CLIENT TRACKING ON"), "OK");
+    for keys in [&["a"][..], &[]] {
+        eval(&mut client, "return redis.call('strlen', 'a')", keys);
+        assert_eq!(other.ask("SET a 1"), "OK");
+        assert!(next(&mut client).contains("invalidate"));
+    }
+    // Its own write has the key forgotten without a word, and the read comes behind that.
+    assert_eq!(
+        [client.ask("CLIENT TRACKING OFF"), client.ask("CLIENT TRACKING ON OPTIN NOLOOP")],
+        ["OK", "OK"]
+    );
+    for keys in [&["a"][..], &[]] {
+        assert_eq!(client.ask("CLIENT CACHING YES"), "OK");
+        eval(&mut client, "redis.call('set', 'a', 2) return redis.call('get', 'a')", keys);
+        assert_eq!(other.ask("SET a 1"), "OK");
+        assert!(next(&mut client).contains("invalidate"));
+    }
+    assert!(other.ask("INFO commandstats").contains("cmdstat_strlen:calls="));
+}
+
+#[test]
+fn a_transaction_s_reads_are_executed_only_where_they_are_answered() {
+    let (cluster, mut client, port) = one_shard("unanswered", &["--notify-keyspace-scope", "cluster"]);
+    let follower = cluster.ports.iter().find(|other| **other != port).unwrap();
+    let mut listener = connect(*follower);
+    assert_eq!(listener.ask("CONFIG SET notify-keyspace-events Em$"), "OK");
+    listener.ask("PSUBSCRIBE __keyevent@0__:*");
+    for request in ["MULTI", "GET {a}absent", "SET {a}there 1", "EXEC"] {
+        client.ask(request);
+    }
+    let first = next(&mut listener);
+    assert!(first.contains("{a}there"), "{first}");
+}
+
+#[test]
+fn a_script_over_two_shards_counts_whole_beside_writes_to_its_keys() {
+    let cluster = Cluster::of(1, "two-shards", &["--cluster-shards", "3"]);
+    let port = cluster.ports[0];
+    let both = "redis.call('incr', 'a') return redis.call('incr', 'b')";
+    std::thread::scope(|scope| {
+        let scripts = scope.spawn(|| {
+            let mut client = connect(port);
+            (0..100).for_each(|_| assert!(eval(&mut client, both, &[]).starts_with("(integer)")));
+        });
+        let mut client = connect(port);
+        while !scripts.is_finished() {
+            assert!(client.ask("INCRBY b 0").starts_with("(integer)"));
+        }
+    });
+    assert_eq!([cluster.ask(&["GET", "a"]), cluster.ask(&["GET", "b"])], ["100", "100"]);
+}
