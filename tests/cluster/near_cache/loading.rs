@@ -401,6 +401,14 @@ fn who_is_cut_off_clears_no_scope_for_the_others() {
         let (near, other) = (cache(options.clone()).await, cache(options.clone()).await);
         let key = async |cache: &NearCache, scope: &str| cache.scope(scope).key("a").await.unwrap();
         let (known, unknown) = (key(&near, "known").await, key(&other, "unknown").await);
+        // New words are written behind, and a word that never gets there is nobody's.
+        let are_there = || ["known", "unknown"].iter().all(|word| cluster.ask(&["EXISTS", word]) == ":1");
+        let written = async {
+            while !are_there() {
+                sleep(ms(10)).await;
+            }
+        };
+        timeout(LIMIT, written).await.expect("the cluster gets them");
         in_step(&near).await;
         assert_eq!(key(&near, "known").await, known);
         (0..3).for_each(|n| cluster.signal(n, "STOP"));
