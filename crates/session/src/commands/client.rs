@@ -258,7 +258,7 @@ fn pause(
     let time =
         parse_i64(args.at(2)).ok_or(CommandError::text("ERR timeout is not an integer or out of range"))?;
     let time = u64::try_from(time).map_err(|_| CommandError::text("ERR timeout is negative"))?;
-    context.clients.pause.begin(context.clock.now().saturating_add(time), all);
+    context.clients.pause.begin(context.clock.now(), time, all);
     reply.ok();
     Ok(Verdict::Replied)
 }

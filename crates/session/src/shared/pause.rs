@@ -17,17 +17,17 @@ pub struct Pause {
 }
 
 impl Pause {
-    /// Holds requests back until then: all, or those that may change something.
-    pub fn begin(&self, until: Millis, all: bool) {
-        self.all.store(all, Relaxed);
-        self.until.store(until, Relaxed);
-        // Whoever waits looks at the new end.
-        self.ended.notify_waiters();
+    /// Holds requests back for so long: all, or those that may change something. A pause that is on gets neither shorter nor
+    /// narrower by it, as in Redis: somebody else relies on that one.
+    pub fn begin(&self, now: Millis, time: Millis, all: bool) {
+        self.all.store(all || self.holds(false, now), Relaxed);
+        self.until.fetch_max(now.saturating_add(time), Relaxed);
     }
 
     /// Lets them go on.
     pub fn end(&self) {
-        self.begin(0, false);
+        self.until.store(0, Relaxed);
+        self.ended.notify_waiters();
     }
 
     /// Whether anything is held back.
@@ -46,5 +46,22 @@ impl Pause {
         let ended = self.ended.notified();
         let left = self.until.load(Relaxed).saturating_sub(clock.now());
         let _ = tokio::time::timeout(Duration::from_millis(left), ended).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_further_pause_takes_nothing_from_the_first() {
+        let pause = Pause::default();
+        pause.begin(0, 1000, true);
+        pause.begin(10, 10, false);
+        assert!(pause.holds(false, 999) && !pause.is_on(1000));
+        pause.begin(1000, 10, false);
+        assert!(pause.holds(true, 1005) && !pause.holds(false, 1005));
+        pause.end();
+        assert!(!pause.is_on(1005));
     }
 }
