@@ -23,6 +23,13 @@ def shortened(reply):
 shortened_string = functools.cache(shortened)
 
 
+def without_field(name, reply):
+    if not isinstance(reply, list):
+        return reply
+    at = reply.index(name) if name in reply[::2] else len(reply)
+    return [without_field(name, element) for element in reply[:at] + reply[at + 2:]]
+
+
 def canonical(words, reply):
     """Without the order of replies that promise none."""
     if isinstance(reply, list):
@@ -30,6 +37,9 @@ def canonical(words, reply):
             reply = sorted(pairs(reply))
         elif words[0] in ("SMEMBERS", "FUNCTION") or words[:2] == ["ACL", "USERS"]:
             reply = sorted(reply, key=json.dumps)
+        elif words[0] == "XINFO":
+            # Versions before 5 lack it, and dump.rdb does not keep it.
+            reply = without_field("active-time", reply)
     return shortened_string(reply) if isinstance(reply, str) else shortened(reply)
 
 

@@ -288,7 +288,11 @@ fn no_string_grows_beyond_proto_max_bulk_len() {
         assert!(client.ask("EXEC").starts_with("(error) EXECABORT"));
     }
     for request in [format!("SETBIT a {} 1", longest * 8), format!("BITFIELD a SET u8 {} 1", longest * 8)] {
-        assert!(client.ask(&request).contains("bit offset"), "{request}");
+        let refusal = client.ask(&request);
+        assert!(
+            refusal.contains("bit offset") && refusal.contains("proto-max-bulk-len"),
+            "{request}: {refusal}"
+        );
     }
     assert_eq!(client.ask("STRLEN a"), format!("(integer) {longest}"));
     client.ask("LPUSH list x");

@@ -11,7 +11,7 @@ use crate::script::function;
 use crate::set::set_algebra;
 use crate::sorted_set::{geo, sorted_set_algebra, sorted_set_range};
 use crate::spec::Command;
-use crate::stream::{stream_group, stream_info, stream_removal};
+use crate::stream::{stream_claim, stream_group, stream_info, stream_removal};
 use crate::string::{bitmap, hyperloglog, lcs, string_compare, string_increx, string_number, string_set};
 use crate::{blocking, hash, keys, list, script, set, sorted_set, stream, string};
 
@@ -39,6 +39,7 @@ pub const FAMILIES: &[&[Command]] = &[
     function::ROWS,
     stream::ROWS,
     stream_group::ROWS,
+    stream_claim::ROWS,
     stream_info::ROWS,
     stream_removal::ROWS,
     set::ROWS,

@@ -10,12 +10,16 @@ use smallvec::SmallVec;
 use crate::effect::{Change, Effect, Key};
 use crate::event::FIELDS_EXPIRED;
 use crate::locked::{Deadline, Execution, Held, Locked, WrongType};
+use crate::memory::discard::discard;
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
 use crate::memory::totals::Usage;
 use crate::reclaim::expiry::ELEMENTS_AT_ONCE;
 use crate::reclaim::uses::{Counting, Past};
 use crate::types::value::{Typed, Value, ValueRef};
+
+/// Keys that a flush frees itself, in about a millisecond.
+const FLUSHED_IN_PLACE: i64 = 16 << 10;
 
 impl Locked<'_> {
     /// Sets a key to a string. A deadline that has passed removes the key.
@@ -274,23 +278,33 @@ impl Locked<'_> {
     /// Removes every key of the held slots.
     pub fn flush(&mut self) {
         let (keyspace, counts_all) = (self.keyspace(), self.rules > FIRST);
-        let mut gone = Usage::default();
+        // Nobody else changes the totals of a single node's database while all its slots are held.
+        let is_all = self.execution == Execution::Alone && self.holds_everything();
+        let (mut gone, mut rubbish) = (if is_all { keyspace.usage() } else { Usage::default() }, Vec::new());
         let mut clear = |number: u16, slot: &mut Slot| {
-            gone = gone - Usage::of_bytes(slot.table_memory() as i64);
+            if !is_all {
+                let table = Usage::of_bytes(slot.table_memory() as i64);
+                gone = slot.iter_fetching().fold(gone + table, |gone, record| gone + record.usage());
+            }
             let (versions, table) = (slot.versions(), slot.clear());
             keyspace.follow(number, slot, table.allocation_size() as i64);
             if counts_all || !table.is_empty() {
                 slot.count_removal();
             }
-            gone = table.iter().fold(gone, |gone, record| gone - record.usage());
-            keyspace.let_go(number, versions, table);
+            match keyspace.is_uncut(number) {
+                true => keyspace.let_go(number, versions, table),
+                false => rubbish.extend(Some(table).filter(|table| !table.is_empty())),
+            }
         };
         match &mut self.held {
             Held::Nothing => {}
             Held::One(number, slot) => clear(*number, slot),
             Held::Many(slots) => slots.iter_mut().for_each(|(number, slot)| clear(*number, slot)),
         }
-        keyspace.totals.add(gone);
+        keyspace.totals.add(Usage::default() - gone);
+        if gone.keys > FLUSHED_IN_PLACE {
+            discard(rubbish);
+        }
         self.effects.push(Effect::Flushed);
     }
 

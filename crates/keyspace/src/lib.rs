@@ -24,6 +24,8 @@ pub mod rdb;
 pub mod reclaim;
 pub mod reservation;
 pub mod reserved;
+mod scan;
+pub mod scan_order;
 mod shift;
 pub mod snapshot;
 pub mod territory;
@@ -44,6 +46,7 @@ use smallvec::SmallVec;
 use crate::databases::Databases;
 use crate::memory::discard::discard;
 use crate::memory::hint::{Hint, runs};
+use crate::memory::occupancy::Occupancy;
 use crate::memory::record::{Record, prefetch_record_at};
 use crate::memory::slot::Slot;
 use crate::memory::totals::{Totals, Usage};
@@ -68,6 +71,7 @@ const _: () = assert!(size_of::<Guarded>() == 64);
 /// The keys of one shard on one node.
 pub struct Keyspace {
     slots: Box<[Guarded]>,
+    occupancy: Occupancy,
     hasher: foldhash::fast::RandomState,
     /// What records remember of their uses.
     pub uses: Uses,
@@ -141,6 +145,7 @@ impl Keyspace {
     fn with_hasher(hasher: foldhash::fast::RandomState) -> Self {
         Self {
             slots: (0..SLOTS).map(|_| Guarded::default()).collect(),
+            occupancy: Occupancy::default(),
             hasher,
             uses: Uses::default(),
             deadlines: Deadlines::default(),
@@ -183,6 +188,8 @@ impl Keyspace {
         let (before, after) = (self.usage(), other.usage());
         each(&|number: u16, here: &mut Slot, there: &mut Slot| {
             std::mem::swap(here, there);
+            self.occupancy.set(number, !here.is_empty());
+            other.occupancy.set(number, !there.is_empty());
             let number = number as usize % SLOTS;
             self.slots[number].hint.swap(&other.slots[number].hint);
         });
@@ -234,9 +241,18 @@ impl Keyspace {
         self.totals.add(added - old + Usage::of_bytes(table));
     }
 
-    /// Keeps the hint beside a slot right when its table's memory has changed by `table`.
+    /// Which of the 64 slots from `word * 64` on may hold keys, the first in the lowest bit. The others hold none.
+    pub fn occupied(&self, word: usize) -> u64 {
+        self.occupancy.word(word)
+    }
+
+    /// Keeps what is known of a slot without its lock right, after a key has come or gone. Its table's memory has changed by
+    /// `table`.
     #[inline]
     pub(crate) fn follow(&self, number: u16, slot: &Slot, table: i64) {
+        if table != 0 || slot.len() == 1 {
+            self.occupancy.set(number, !slot.is_empty());
+        }
         if table != 0 {
             let hint = &self.slots[number as usize % SLOTS].hint;
             let before = runs(hint.buckets());

@@ -5,53 +5,112 @@
 //! [`Territory`](crate::territory::Territory): a node of a cluster shows the slots it leads, which lie in several
 //! keyspaces (one a shard), and not those it only follows.
 
+use std::ops::Range;
+
 use slotcast_wire::slot::SLOTS;
 
 use crate::Keyspace;
 use crate::locked::Locked;
+use crate::memory::occupancy::{WORD, WORDS};
 use crate::memory::record::Record;
+use crate::memory::slot::Slot;
 
-impl<'k> Locked<'k> {
+/// Buckets that are drawn before a slot is searched for a live key. At least every tenth bucket holds a key.
+const DRAWS: usize = 256;
+
+/// The bits that are set, from the lowest.
+fn ones(mut word: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let bit = (word != 0).then(|| word.trailing_zeros() as usize)?;
+        word &= word - 1;
+        Some(bit)
+    })
+}
+
+impl Locked<'_> {
     /// Walks one slot's live records; locks it for that time unless it is held. A slot outside the territory is empty.
     pub fn walk<R>(&self, slot: u16, f: impl FnOnce(&mut dyn Iterator<Item = &Record>) -> R) -> R {
-        let now = self.now();
-        let live = |record: &&Record| !record.is_lapsed(now);
-        if let Some(held) = self.held_slot(slot).filter(|_| self.territory().is_none()) {
-            return f(&mut held.iter().filter(live));
-        }
-        match self.keyspace_of(slot) {
-            Some(keyspace) => f(&mut keyspace.lock(slot).iter().filter(live)),
+        self.look_at(slot, |found| match found {
+            Some((_, slot)) => f(&mut slot.iter().filter(|record| !record.is_lapsed(self.now()))),
             None => f(&mut std::iter::empty()),
-        }
+        })
+    }
+
+    /// The slots of a range that may hold keys. Walks find the others empty.
+    pub fn occupied_slots(&self, slots: Range<usize>) -> impl Iterator<Item = u16> {
+        let words = slots.start / WORD..slots.end.min(SLOTS).div_ceil(WORD);
+        let occupied = words.flat_map(|word| ones(self.occupied(word)).map(move |bit| word * WORD + bit));
+        occupied.filter(move |slot| slots.contains(slot)).map(|slot| slot as u16)
     }
 
     /// Number of keys (those past their deadline but not yet removed included, as in Redis).
     pub fn count(&self) -> usize {
         match self.territory() {
             None => self.keyspace().usage().keys.max(0) as usize,
-            Some(territory) => {
-                (0..SLOTS as u16).filter_map(|slot| Some(territory.keyspace_of(slot)?.slot_len(slot))).sum()
-            }
+            Some(_) => self
+                .occupied_slots(0..SLOTS)
+                .filter_map(|slot| self.with_slot(slot, |_, slot| slot.len()))
+                .sum(),
         }
     }
 
-    /// A live key drawn at random. Slots are tried in steps of a random odd width, which meet each slot once, as their number
-    /// is a power of two. Steps of one would mostly end at the first key behind the slots that other nodes lead.
+    /// A live key drawn at random: first a slot, then one of its keys.
+    ///
+    /// If the slot has none, the others are tried in steps of a random odd width, which meet each slot once, as their number is a
+    /// power of two. Steps of one would mostly end at the first key behind the slots that other nodes lead.
     pub fn random_key(&self) -> Option<Box<[u8]>> {
         let (first, width, draw) = (self.random() as usize, self.random() as usize | 1, self.random());
-        (0..SLOTS).find_map(|step| {
-            let slot = (first.wrapping_add(step.wrapping_mul(width)) % SLOTS) as u16;
-            let count = self.walk(slot, |records| records.count());
-            let at = draw as usize % count.max(1);
-            self.walk(slot, |records| records.nth(at).map(|record| record.key().into()))
-        })
+        let words: [u64; WORDS] = std::array::from_fn(|word| self.occupied(word));
+        let mut nth = first.checked_rem(words.iter().map(|word| word.count_ones() as usize).sum())?;
+        let passed =
+            words.iter().map_while(|word| nth.checked_sub(word.count_ones() as usize).map(|left| nth = left));
+        let word = passed.count();
+        let first = word * WORD + ones(words[word]).nth(nth)?;
+        let slots = (0..SLOTS).map(|step| first.wrapping_add(step.wrapping_mul(width)) % SLOTS);
+        slots
+            .filter(|slot| words[slot / WORD] >> (slot % WORD) & 1 == 1)
+            .find_map(|slot| self.with_slot(slot as u16, |_, slot| self.random_key_in(slot, draw))?)
     }
 
-    fn keyspace_of(&self, slot: u16) -> Option<&'k Keyspace> {
-        match self.territory() {
-            None => Some(self.keyspace()),
-            Some(territory) => territory.keyspace_of(slot),
-        }
+    fn random_key_in(&self, slot: &Slot, mut draw: u64) -> Option<Box<[u8]>> {
+        let buckets = slot.buckets();
+        let drawn = (0..if slot.is_empty() { 0 } else { DRAWS }).flat_map(|_| {
+            // Knuth's linear congruential generator, whose high bits are good.
+            draw = draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            let bucket = (draw >> 32) as usize % buckets;
+            slot.in_buckets(bucket..bucket + 1).map(|(_, record)| record)
+        });
+        drawn
+            .chain(slot.iter())
+            .find(|record| !record.is_lapsed(self.now()))
+            .map(|record| record.key().into())
+    }
+
+    /// Shows a slot and its keyspace; `None` if it is outside the territory.
+    pub(crate) fn with_slot<R>(&self, slot: u16, f: impl FnOnce(&Keyspace, &Slot) -> R) -> Option<R> {
+        self.look_at(slot, |found| found.map(|(keyspace, slot)| f(keyspace, slot)))
+    }
+
+    fn look_at<R>(&self, number: u16, f: impl FnOnce(Option<(&Keyspace, &Slot)>) -> R) -> R {
+        let (keyspace, held) = match self.territory() {
+            None => (Some(self.keyspace()), self.held_slot(number)),
+            Some(territory) => (territory.keyspace_of(number), None),
+        };
+        let Some(keyspace) = keyspace else { return f(None) };
+        let guard;
+        let slot = match held {
+            Some(slot) => slot,
+            None => {
+                guard = keyspace.lock(number);
+                &*guard
+            }
+        };
+        keyspace.occupancy.set(number, !slot.is_empty());
+        f(Some((keyspace, slot)))
+    }
+
+    fn occupied(&self, word: usize) -> u64 {
+        self.territory().map_or_else(|| self.keyspace().occupied(word), |territory| territory.occupied(word))
     }
 }
 
@@ -120,6 +179,26 @@ mod tests {
         (0..1000).for_each(|_| *drawn.entry(locked.random_key().unwrap()).or_insert(0) += 1);
         assert_eq!(drawn.len(), locked.count(), "each of them is drawn");
         assert!(drawn.values().all(|times| *times < 100), "{drawn:?}");
+    }
+
+    #[test]
+    fn all_keys_of_a_hash_tag_are_drawn_alike() {
+        let keyspace = Keyspace::new();
+        let mut locked = Locked::new(&keyspace, &Needs::Slot(slot_of(b"t")), 0, 0, &Nobody);
+        (0..20).for_each(|n| locked.put_bytes(format!("{{t}}{n}").as_bytes(), b"", Deadline::Never));
+        let mut drawn = std::collections::HashMap::new();
+        (0..2000).for_each(|_| *drawn.entry(locked.random_key().unwrap()).or_insert(0) += 1);
+        assert!(drawn.len() == 20 && drawn.values().all(|times| (40..180).contains(times)), "{drawn:?}");
+    }
+
+    #[test]
+    fn keys_that_came_with_a_successor_are_found() {
+        let keyspace = Keyspace::new();
+        let successor = keyspace.successor();
+        Locked::new(&successor, &Needs::Everything, 0, 0, &Nobody).put_bytes(b"new", b"", Deadline::Never);
+        keyspace.succeed_by(successor);
+        let locked = Locked::new(&keyspace, &Needs::Nothing, 0, 0, &Nobody);
+        assert_eq!(locked.occupied_slots(0..SLOTS).collect::<Vec<_>>(), [slot_of(b"new")]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use slotcast_wire::reply::{Proto, Reply};
 
 use crate::argument::{integer, is_word};
 use crate::error::{CommandError, Outcome};
-use crate::iteration::draw::{check_count, distinct, draw, repeats};
+use crate::iteration::draw::{check_count, distinct, draw, repeats, shuffled};
 use crate::iteration::scan_options::{Own, ScanOptions, cursor, positions, write_cursor};
 use crate::reply_limit::check;
 use crate::spec::{Command, Flags, KeySpec, one_key};
@@ -95,7 +95,7 @@ fn hscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), (keys.rules >= 3).then_some(Own::NoValues))?;
+    let options = ScanOptions::parse(args.from(3), (keys.rules >= 3).then_some(Own::NoValues), keys.rules)?;
     let positions = positions(cursor, hash.len(), options.count);
     write_cursor(reply, positions.start as u64);
     let (mark, mut found) = (reply.mark(), 0);
@@ -114,8 +114,8 @@ fn hscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
 
 fn hrandfield(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let Some(count) = args.get(2) else {
-        let fields = keys.get::<Hash>(args.at(1))?.map(|hash| Present::new(hash, keys.now()));
-        match fields.as_ref().and_then(|fields| fields.at(draw(keys, fields.len))) {
+        let fields = keys.get::<Hash>(args.at(1))?.map(|hash| Present::new(hash, keys));
+        match fields.as_ref().and_then(|fields| fields.at(fields.draw(keys))) {
             Some((field, _)) => reply.bulk(field),
             None => reply.null(),
         }
@@ -131,38 +131,58 @@ fn hrandfield(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
         reply.array(0);
         return Ok(());
     };
-    let fields = Present::new(hash, keys.now());
+    let fields = Present::new(hash, keys);
     if count < 0 {
-        let positions = (0..repeats(count)?).map(|_| draw(keys, fields.len));
+        let positions = (0..repeats(count)?).map(|_| fields.draw(keys));
         write_fields(&fields, positions, with_values, reply)
     } else {
-        write_fields(&fields, distinct(keys, fields.len, count as usize).into_iter(), with_values, reply)
+        write_fields(&fields, fields.distinct(keys, count as usize).into_iter(), with_values, reply)
     }
 }
+
+/// Fields past their deadline are drawn and passed over, as long as at least one field in so many is there.
+const MAX_DRAWS: usize = 16;
 
 /// The fields that are there at a moment, to draw from.
 struct Present<'a> {
     hash: &'a Hash,
     now: Millis,
     len: usize,
-    /// Their positions; none: all are there.
-    positions: Option<Vec<usize>>,
+    /// Their positions; none: they are drawn from among all.
+    listed: Option<Vec<usize>>,
 }
 
 impl<'a> Present<'a> {
-    fn new(hash: &'a Hash, now: Millis) -> Self {
-        let len = hash.count(now);
+    fn new(hash: &'a Hash, keys: &Locked<'_>) -> Self {
+        let (now, len) = (keys.now(), hash.count(keys.now()));
         let there = |position: &usize| hash.at(*position, now).is_some();
-        let positions = (len < hash.len()).then(|| (0..hash.len()).filter(there).collect());
-        Self { hash, now, len, positions }
+        let is_listed = len < hash.len() && (keys.rules < 5 || len * MAX_DRAWS < hash.len());
+        Self { hash, now, len, listed: is_listed.then(|| (0..hash.len()).filter(there).collect()) }
     }
 
     fn at(&self, position: usize) -> Option<(&'a [u8], &'a [u8])> {
-        let position = match &self.positions {
-            Some(positions) => *positions.get(position)?,
-            None => position,
-        };
         self.hash.at(position, self.now)
+    }
+
+    /// The position of one of them.
+    fn draw(&self, keys: &Locked<'_>) -> usize {
+        match &self.listed {
+            Some(listed) => listed.get(draw(keys, self.len)).copied().unwrap_or(0),
+            None if self.len == self.hash.len() => draw(keys, self.len),
+            None => {
+                shuffled(keys, self.hash.len()).find(|position| self.at(*position).is_some()).unwrap_or(0)
+            }
+        }
+    }
+
+    /// The positions of `count` different ones, or of all.
+    fn distinct(&self, keys: &Locked<'_>, count: usize) -> Vec<usize> {
+        let is_there = |position: &usize| self.at(*position).is_some();
+        match &self.listed {
+            Some(listed) => distinct(keys, self.len, count).into_iter().map(|nth| listed[nth]).collect(),
+            None if count >= self.len => (0..self.hash.len()).filter(is_there).collect(),
+            None => shuffled(keys, self.hash.len()).filter(is_there).take(count).collect(),
+        }
     }
 }
 

@@ -32,21 +32,21 @@ pub fn draw(keys: &Locked<'_>, len: usize) -> usize {
     (keys.random() % len.max(1) as u64) as usize
 }
 
-/// `count` distinct positions below `len`, or all of them: the beginning of a Fisher–Yates shuffle, of which only what was
-/// moved is kept.
+/// `count` distinct positions below `len`, or all of them.
 pub fn distinct(keys: &Locked<'_>, len: usize, count: usize) -> Vec<usize> {
-    if count >= len {
-        return (0..len).collect();
-    }
+    if count >= len { (0..len).collect() } else { shuffled(keys, len).take(count).collect() }
+}
+
+/// The positions below `len` in a random order: a Fisher–Yates shuffle, of which only what was moved is kept.
+pub fn shuffled(keys: &Locked<'_>, len: usize) -> impl Iterator<Item = usize> {
     let mut moved: HashMap<usize, usize> = HashMap::new();
-    let mut pick = |at: usize| {
+    (0..len).map(move |at| {
         let other = at + draw(keys, len - at);
         let picked = moved.get(&other).copied().unwrap_or(other);
         let here = moved.get(&at).copied().unwrap_or(at);
         moved.insert(other, here);
         picked
-    };
-    (0..count).map(&mut pick).collect()
+    })
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::ops::Range;
 use slotcast_base::glob::matches;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::slot_of;
 
 use crate::argument::{integer, is_word};
 use crate::error::CommandError;
@@ -33,13 +34,16 @@ pub struct ScanOptions<'a> {
 
 impl<'a> ScanOptions<'a> {
     /// Reads the arguments behind the cursor.
-    pub fn parse(words: Args<'a>, own: Option<Own>) -> Result<Self, CommandError> {
+    pub fn parse(words: Args<'a>, own: Option<Own>, rules: u16) -> Result<Self, CommandError> {
         let mut options = Self { count: DEFAULT_COUNT, with_values: true, pattern: None, type_name: None };
         let mut words = words.iter();
         while let Some(word) = words.next() {
             if is_word(word, "novalues") && own == Some(Own::NoValues) {
                 options.with_values = false;
                 continue;
+            }
+            if is_word(word, "novalues") && rules >= 5 {
+                return Err(CommandError::text("ERR NOVALUES option can only be used in HSCAN"));
             }
             let value = words.next().ok_or(CommandError::SYNTAX)?;
             if is_word(word, "count") {
@@ -63,10 +67,23 @@ impl<'a> ScanOptions<'a> {
         self.pattern.is_none_or(|pattern| matches(pattern, element))
     }
 
+    /// The slot of all keys that MATCH lets through, if it names one.
+    pub fn slot(&self) -> Option<u16> {
+        self.pattern.and_then(slot_of_pattern)
+    }
+
     /// Whether TYPE lets a key through.
     pub fn wants_type(&self, name: &str) -> bool {
         self.type_name.is_none_or(|wanted| is_word(wanted, name))
     }
+}
+
+/// The slot of all keys that match a pattern, if it has a whole hash tag before its first wildcard.
+pub fn slot_of_pattern(pattern: &[u8]) -> Option<u16> {
+    let literal = pattern.split(|byte| b"*?[\\".contains(byte)).next()?;
+    let open = literal.iter().position(|byte| *byte == b'{')?;
+    let tag = literal[open + 1..].iter().position(|byte| *byte == b'}')?;
+    (tag > 0).then(|| slot_of(literal))
 }
 
 /// The positions of a collection that a call visits, from the last down, and then `start` is the next cursor: a position
@@ -89,4 +106,19 @@ pub fn cursor(arg: &[u8]) -> Result<u64, CommandError> {
     let number = digits.and_then(|digits| if arg.is_empty() { Some(0) } else { digits.parse::<u64>().ok() });
     let number = number.ok_or(CommandError::text("ERR invalid cursor"))?;
     Ok(if negative { number.wrapping_neg() } else { number })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_names_a_slot_only_by_a_whole_literal_tag() {
+        for pattern in ["{t}*", "a{t}?{u}", "{t}"] {
+            assert_eq!(slot_of_pattern(pattern.as_bytes()), Some(slot_of(b"t")), "{pattern}");
+        }
+        for pattern in ["*{t}", "{t*}", "{}{t}*", "{t", "\\{t}", "[{]t}", "t"] {
+            assert_eq!(slot_of_pattern(pattern.as_bytes()), None, "{pattern}");
+        }
+    }
 }

@@ -159,7 +159,7 @@ const HELP: &[&str] = &[
     "    Return the number of references of the value associated with the specified",
     "    <key>.",
     "HELP",
-    "    Prints this help.",
+    "    Print this help.",
 ];
 
 fn help(_: &Locked<'_>, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {

@@ -4,6 +4,7 @@
 //! stores the same list.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
@@ -11,8 +12,7 @@ use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::hash::Hash;
 use slotcast_keyspace::types::list::{End, List};
 use slotcast_keyspace::types::set::Set;
-use slotcast_keyspace::types::sorted_set::SortedSet;
-use slotcast_keyspace::types::value::Typed;
+use slotcast_keyspace::types::value::{Typed, Value};
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_f64;
 use slotcast_wire::reply::Reply;
@@ -135,56 +135,61 @@ fn sorted<'a>(
     }
     let Some(record) = keys.find(key) else { return Ok(Vec::new()) };
     let value = keys.collection(record).ok_or(CommandError::WRONG_TYPE)?;
-    let (mut elements, is_set) = if let Some(list) = List::of(value) {
-        (list.iter().collect::<Vec<_>>(), false)
-    } else if let Some(set) = Set::of(value) {
-        (set.iter().collect(), true)
-    } else if let Some(set) = SortedSet::of(value) {
-        (set.iter().map(|(member, _)| member).collect(), false)
-    } else {
-        return Err(CommandError::WRONG_TYPE);
-    };
-    match options.by {
-        Some(by) if by.contains(&b'*') => {
-            order(&mut elements, options, |element| named(keys, by, element))?;
+    let first = usize::try_from(options.offset).unwrap_or(0);
+    let wanted = first..first.saturating_add(usize::try_from(options.count).unwrap_or(usize::MAX));
+    let len = value.collection().map_or(0, |(_, collection)| collection.len());
+    let wanted = wanted.start.min(len)..wanted.end.min(len);
+    let weights = options.by.filter(|by| by.contains(&b'*'));
+    let is_set = Set::of(value).is_some();
+    // A set has no order that Redis would store.
+    let is_stored_set = is_set && options.store.is_some();
+    if options.by.is_some() && weights.is_none() && !is_stored_set {
+        if is_set || !options.descending {
+            return elements(value, wanted);
         }
-        // A set has no order that Redis would store.
-        Some(_) if is_set && options.store.is_some() => {
-            let options =
-                SortOptions { alpha: true, descending: options.descending, ..SortOptions::default() };
-            order(&mut elements, &options, Some)?;
-        }
-        Some(_) if options.descending && !is_set => elements.reverse(),
-        Some(_) => {}
-        None => order(&mut elements, options, Some)?,
+        return Ok(elements(value, len - wanted.end..len - wanted.start)?.into_iter().rev().collect());
     }
-    let first = usize::try_from(options.offset).unwrap_or(0).min(elements.len());
-    elements.drain(..first);
-    elements.truncate(usize::try_from(options.count).unwrap_or(usize::MAX));
-    Ok(elements)
-}
-
-/// Orders elements by what `weigh` finds for them.
-fn order<'a>(
-    elements: &mut Vec<&'a [u8]>,
-    options: &SortOptions<'_>,
-    weigh: impl Fn(&'a [u8]) -> Option<&'a [u8]>,
-) -> Outcome {
+    let all = elements(value, 0..len)?;
     let turned = |order: Ordering| if options.descending { order.reverse() } else { order };
-    if options.alpha {
-        let mut weighed: Vec<_> = elements.iter().map(|element| (weigh(element), *element)).collect();
-        weighed.sort_by(|(one, _), (other, _)| turned(one.cmp(other)));
-        *elements = weighed.into_iter().map(|(_, element)| element).collect();
-        return Ok(());
+    let weigh = |element| weights.map_or(Some(element), |by| named(keys, by, element));
+    if options.alpha || options.by.is_some() && weights.is_none() {
+        // Of equal weights the earlier element comes first.
+        let weighed = all.iter().enumerate().map(|(at, element)| (weigh(*element), at)).collect();
+        let chosen = choose(weighed, wanted, |(one, a), (other, b)| turned(one.cmp(other)).then(a.cmp(b)));
+        return Ok(chosen.map(|(_, at)| all[at]).collect());
     }
-    let number =
-        |element: &&'a [u8]| Ok((weigh(element).map_or(Some(0.0), number).ok_or(NO_NUMBER)?, *element));
-    let mut weighed: Vec<(f64, &[u8])> = elements.iter().map(number).collect::<Result<_, CommandError>>()?;
-    weighed.sort_by(|(one, a), (other, b)| {
+    let weighed = all.into_iter().map(|element| Some((weigh(element).map_or(Some(0.0), number)?, element)));
+    let chosen = choose(weighed.collect::<Option<_>>().ok_or(NO_NUMBER)?, wanted, |(one, a), (other, b)| {
         turned(one.partial_cmp(other).unwrap_or(Ordering::Equal).then_with(|| a.cmp(b)))
     });
-    *elements = weighed.into_iter().map(|(_, element)| element).collect();
-    Ok(())
+    Ok(chosen.map(|(_, element)| element).collect())
+}
+
+/// The elements at some positions of a value's own order.
+fn elements(value: &Value, positions: Range<usize>) -> Result<Vec<&[u8]>, CommandError> {
+    match value {
+        Value::List(list) => Ok(list.range(positions).collect()),
+        Value::Set(set) => Ok(positions.filter_map(|position| set.at(position)).collect()),
+        Value::SortedSet(set) => Ok(set.range(positions).map(|(member, _)| member).collect()),
+        _ => Err(CommandError::WRONG_TYPE),
+    }
+}
+
+/// What stands at some positions of an order. The rest is not sorted.
+fn choose<T>(
+    mut all: Vec<T>,
+    wanted: Range<usize>,
+    compare: impl Fn(&T, &T) -> Ordering,
+) -> impl Iterator<Item = T> {
+    if wanted.end < all.len() {
+        all.select_nth_unstable_by(wanted.end, &compare);
+        all.truncate(wanted.end);
+    }
+    if (1..all.len()).contains(&wanted.start) {
+        all.select_nth_unstable_by(wanted.start, &compare);
+    }
+    all[wanted.start..].sort_unstable_by(compare);
+    all.into_iter().skip(wanted.start)
 }
 
 const NO_NUMBER: CommandError = CommandError::text("ERR One or more scores can't be converted into double");

@@ -166,7 +166,7 @@ fn sscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), None)?;
+    let options = ScanOptions::parse(args.from(3), None, keys.rules)?;
     let positions = positions(cursor, set.len(), options.count);
     write_cursor(reply, positions.start as u64);
     let (mark, mut found) = (reply.mark(), 0);

@@ -1,5 +1,7 @@
 //! Set commands that combine several sets.
 
+use std::collections::HashSet;
+
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_keyspace::types::collection::Collection;
@@ -114,6 +116,12 @@ fn intersection<'k>(sets: &[Option<&'k Set>]) -> impl Iterator<Item = &'k [u8]> 
     smallest.filter(move |member| others.iter().all(|set| set.contains(member)))
 }
 
+/// Whether one of the `others` that are subtracted from a set of `from` members is read once, into a pool with those like it,
+/// instead of being asked for each of these members.
+pub fn is_pooled(len: usize, from: usize, others: usize) -> bool {
+    others > 2 && len < from / 2
+}
+
 fn combined(keys: &Locked<'_>, names: Args<'_>, how: Combine) -> Result<Set, CommandError> {
     let sets = sets(keys, names)?;
     let mut result = Set::default();
@@ -124,7 +132,12 @@ fn combined(keys: &Locked<'_>, names: Args<'_>, how: Combine) -> Result<Set, Com
         }
         Combine::Diff => {
             let (first, others) = (sets.first().copied().flatten(), sets.get(1..).unwrap_or_default());
-            let elsewhere = |member: &[u8]| others.iter().flatten().any(|set| set.contains(member));
+            let len = first.map_or(0, Set::len);
+            let (pooled, large): (Vec<&Set>, Vec<_>) =
+                others.iter().flatten().partition(|set| is_pooled(set.len(), len, others.len()));
+            let pool: HashSet<&[u8]> = pooled.into_iter().flat_map(Set::iter).collect();
+            let elsewhere =
+                |member: &[u8]| pool.contains(member) || large.iter().any(|set| set.contains(member));
             let left = first.into_iter().flat_map(Set::iter).filter(|member| !elsewhere(member));
             left.for_each(|member| _ = result.add(member));
         }

@@ -21,8 +21,8 @@ use smallvec::SmallVec;
 use crate::argument::{integer, is_word, natural};
 use crate::error::{CommandError, Outcome};
 use crate::iteration::draw::{check_count, distinct, draw, repeats};
+use crate::iteration::old_zscan;
 use crate::iteration::scan_options::{ScanOptions, cursor, write_cursor};
-use crate::iteration::scan_order::scan_some;
 use crate::list::pop_options;
 use crate::reply_limit::check;
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
@@ -43,6 +43,9 @@ pub const ROWS: &[Command] = &[
     Command::read("zrandmember", -2, zrandmember).keys(&[one_key("RO ACCESS")]).tips(&["nondeterministic_output"]).docs("sorted-set", "6.2.0", "O(N) where N is the number of elements returned", "Get one or multiple random elements from a sorted set."),
     Command::read("zscan", -3, zscan).keys(&[one_key("RO ACCESS")]).tips(&["nondeterministic_output"]).docs("sorted-set", "2.8.0", "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.", "Incrementally iterate sorted sets elements and associated scores."),
 ];
+
+/// Members of a set that Redis keeps in its compact encoding, and that [`SortedSet::Small`] holds at most.
+const SMALL: usize = 128;
 
 /// A score. -0 is 0.
 pub fn score(arg: &[u8]) -> Result<f64, CommandError> {
@@ -367,7 +370,7 @@ fn draw_one(keys: &Locked<'_>, set: &SortedSet) -> std::ops::Range<usize> {
     rank..rank + 1
 }
 
-/// Members have no lasting position, since scores change; so the order is that of a hash, as SCAN has it in a slot. A small
+/// Members have no lasting position, since scores change; so the order is that of a hash of their names. A small
 /// set is shown at once, as Redis does it.
 fn zscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let cursor = cursor(args.at(2))?;
@@ -376,23 +379,26 @@ fn zscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), None)?;
+    let options = ScanOptions::parse(args.from(3), None, keys.rules)?;
     let (mut shown, mut found, mut text) = (Vec::new(), 0, Vec::new());
     let mut list = Reply::new(&mut shown, reply.proto());
-    let mut show = |(member, score): &(&[u8], f64)| {
+    let mut show = |member: &[u8], score: f64| {
         if options.wants(member) {
             text.clear();
-            write_double_shortest(&mut text, *score);
+            write_double_shortest(&mut text, score);
             list.bulk(member);
             list.bulk(&text);
             found += 2;
         }
     };
-    let next = if let SortedSet::Small(_) = set {
-        set.iter().for_each(|entry| show(&entry));
-        None
-    } else {
-        scan_some(set.iter(), |(member, _)| member, cursor, options.count, &mut show).1
+    let next = match set {
+        SortedSet::Large(_) if keys.rules < 5 => old_zscan::scan(set, cursor, options.count, show),
+        // By its length, not its form: a set that has shrunk is small again on a replica that was restored from a snapshot.
+        SortedSet::Large(ranking) if set.len() > SMALL => ranking.scan(cursor, options.count, show),
+        _ => {
+            set.iter().for_each(|(member, score)| show(member, score));
+            None
+        }
     };
     write_cursor(reply, next.unwrap_or(0));
     reply.array(found);

@@ -1,6 +1,6 @@
 //! Sorted set commands that combine several keys, which may hold sets too (their members have the score 1).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
@@ -14,7 +14,7 @@ use slotcast_wire::reply::Reply;
 
 use crate::argument::{integer, is_word};
 use crate::error::{CommandError, Outcome};
-use crate::set::set_algebra::intersection_limit;
+use crate::set::set_algebra::{intersection_limit, is_pooled};
 use crate::sorted_set::write_entries;
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
 
@@ -204,7 +204,14 @@ impl<'k> Query<'k> {
             }
             Combine::Diff => {
                 let Some(((first, _), others)) = self.sources.split_first() else { return result };
-                let elsewhere = |member: &[u8]| others.iter().any(|(other, _)| other.score(member).is_some());
+                let sources = others.iter().map(|(other, _)| *other);
+                let (pooled, large): (Vec<_>, Vec<_>) =
+                    sources.partition(|other| is_pooled(other.len(), first.len(), others.len()));
+                let pool: HashSet<&[u8]> =
+                    pooled.into_iter().flat_map(Source::entries).map(|(member, _)| member).collect();
+                let elsewhere = |member: &[u8]| {
+                    pool.contains(member) || large.iter().any(|other| other.score(member).is_some())
+                };
                 let left = first.entries().filter(|(member, _)| !elsewhere(member));
                 left.for_each(|(member, score)| _ = result.set(member, score));
             }

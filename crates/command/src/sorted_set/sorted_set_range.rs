@@ -11,7 +11,7 @@ use slotcast_wire::reply::Reply;
 
 use crate::argument::{integer, is_word, positions};
 use crate::error::{CommandError, Outcome};
-use crate::sorted_set::write_entries;
+use crate::sorted_set::{SMALL, write_entries};
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
 
 /// The rows of this file.
@@ -69,7 +69,7 @@ impl<'a> Bounds<'a> {
     }
 
     /// The ranks in it; `reversed`: ranks are counted from the highest score.
-    fn ranks(&self, set: &SortedSet, reversed: bool) -> Range<usize> {
+    fn ranks(&self, set: &SortedSet, reversed: bool, rules: u16) -> Range<usize> {
         let len = set.len();
         let (from, to) = match *self {
             Bounds::Ranks(first, last) => {
@@ -80,7 +80,9 @@ impl<'a> Bounds<'a> {
                 set.count_while(|score, _| score < low || !with_low && score == low),
                 set.count_while(|score, _| score < high || with_high && score == high),
             ),
-            Bounds::Names(low, high) => (count_before(set, low, false), count_before(set, high, true)),
+            Bounds::Names(low, high) => {
+                (count_before(set, low, false, rules), count_before(set, high, true, rules))
+            }
         };
         from.min(to)..to
     }
@@ -88,9 +90,10 @@ impl<'a> Bounds<'a> {
 
 /// How many members come before an edge; `upper`: one that it names is before it, if it is part of the range.
 ///
-/// Names are in order only among equal scores. Where there are others, Redis leaves open what the range is; here members
-/// are walked from the first on, whatever form the set has, since every copy must find the same.
-fn count_before(set: &SortedSet, edge: Edge<'_>, upper: bool) -> usize {
+/// Names are in order only among equal scores. Where there are others, Redis leaves open what the range is. Every replica
+/// must find the same, whatever form its set has: so a small set is walked from the first member on, and a large one is bisected
+/// by ranks.
+fn count_before(set: &SortedSet, edge: Edge<'_>, upper: bool, rules: u16) -> usize {
     let Edge::Name(name, included) = edge else {
         return if matches!(edge, Edge::First) { 0 } else { set.len() };
     };
@@ -98,8 +101,18 @@ fn count_before(set: &SortedSet, edge: Edge<'_>, upper: bool) -> usize {
     let score_at = |rank: usize| set.range(rank..rank + 1).next().map(|(_, score)| score);
     if score_at(0) == score_at(set.len().saturating_sub(1)) {
         set.count_while(|_, member| is_before(member))
-    } else {
+    } else if set.len() <= SMALL || rules < 5 {
         set.iter().take_while(|(member, _)| is_before(member)).count()
+    } else {
+        let (mut low, mut high) = (0, set.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match set.range(middle..middle + 1).any(|(member, _)| is_before(member)) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        low
     }
 }
 
@@ -182,8 +195,8 @@ impl<'a> Query<'a> {
     }
 
     /// The ranks it selects.
-    fn ranks(&self, set: &SortedSet) -> Range<usize> {
-        let Range { start, end } = self.bounds.ranks(set, self.reversed);
+    fn ranks(&self, set: &SortedSet, rules: u16) -> Range<usize> {
+        let Range { start, end } = self.bounds.ranks(set, self.reversed, rules);
         let found = end - start;
         let passed = usize::try_from(self.limit.0).unwrap_or(usize::MAX).min(found);
         let left = usize::try_from(self.limit.1).unwrap_or(usize::MAX).min(found - passed);
@@ -197,7 +210,7 @@ fn show(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>, settled: Settl
         reply.array(0);
         return Ok(());
     };
-    let ranks = query.ranks(set);
+    let ranks = query.ranks(set, keys.rules);
     let (count, entries) = (ranks.len(), set.range(ranks));
     if query.reversed {
         write_entries(entries.rev(), count, query.with_scores, reply)
@@ -238,7 +251,7 @@ fn zrangestore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     let query = Query::parse(args.from(3), Settled { stored: true, ..Settled::default() })?;
     let mut result = SortedSet::default();
     if let Some(set) = keys.get::<SortedSet>(args.at(2))? {
-        set.range(query.ranks(set)).for_each(|(member, score)| _ = result.set(member, score));
+        set.range(query.ranks(set, keys.rules)).for_each(|(member, score)| _ = result.set(member, score));
     }
     reply.integer(result.len() as i64);
     keys.put(args.at(1), result, Deadline::Never);
@@ -248,7 +261,7 @@ fn zrangestore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
 fn count(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
     let set = keys.get::<SortedSet>(args.at(1))?;
-    reply.integer(set.map_or(0, |set| bounds.ranks(set, false).len()) as i64);
+    reply.integer(set.map_or(0, |set| bounds.ranks(set, false, keys.rules).len()) as i64);
     Ok(())
 }
 
@@ -262,9 +275,10 @@ fn zlexcount(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
 
 fn remove(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
+    let rules = keys.rules;
     let removed = keys.edit(args.at(1), |set: &mut SortedSet| {
         let members: Vec<Vec<u8>> =
-            set.range(bounds.ranks(set, false)).map(|(member, _)| member.to_vec()).collect();
+            set.range(bounds.ranks(set, false, rules)).map(|(member, _)| member.to_vec()).collect();
         members.iter().for_each(|member| _ = set.remove(member));
         (!members.is_empty(), members.len())
     })?;
@@ -302,8 +316,19 @@ mod tests {
         for name in (0..1000).step_by(7).map(|name| format!("[{name:03}")) {
             for (low, high) in [(&name[..], "+"), ("-", &name[..]), ("[100", &name[..])] {
                 let bounds = Bounds::parse(By::Name, low.as_bytes(), high.as_bytes()).unwrap();
-                assert_eq!(bounds.ranks(&forward, false), bounds.ranks(&backward, false), "{low} {high}");
+                for rules in [3, 5] {
+                    let [one, other] = [&forward, &backward].map(|set| bounds.ranks(set, false, rules));
+                    assert_eq!(one, other, "{low} {high}");
+                }
             }
         }
+    }
+
+    #[test]
+    fn names_that_rise_with_their_scores_are_found_by_bisection() {
+        let mut set = SortedSet::default();
+        (0..1000u32).for_each(|n| _ = set.set(format!("{n:03}").as_bytes(), n.into()));
+        let bounds = Bounds::parse(By::Name, b"(100", b"[900").unwrap();
+        assert_eq!(bounds.ranks(&set, false, 5), 101..901);
     }
 }

@@ -1,8 +1,9 @@
-//! Streams: adding, removing and reading entries. Consumer groups are in `stream_group`, XINFO in `stream_info`.
+//! Streams: adding, removing and reading entries. Consumer groups are in `stream_group` and `stream_claim`, XINFO in `stream_info`.
 //!
 //! Names that begin with `__inval__:` are no keys here: they stand for the invalidation logs, which the session answers
 //! for (`session::commands::log_stream`).
 
+pub(crate) mod stream_claim;
 pub(crate) mod stream_group;
 pub(crate) mod stream_info;
 pub(crate) mod stream_removal;
@@ -101,6 +102,13 @@ const INVALID_ID: CommandError =
     CommandError::text("ERR Invalid stream ID specified as stream command argument");
 /// The keys and ids of XREAD don't make pairs.
 pub const UNBALANCED: CommandError = CommandError::text(
+    "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
+);
+const UNBALANCED_IN_GROUP: CommandError = CommandError::text(
+    "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified.",
+);
+/// Both, as scripts see them in log entries before version 5.
+const OLD_UNBALANCED: CommandError = CommandError::text(
     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
 );
 const NOT_NEWEST: CommandError =
@@ -383,6 +391,11 @@ fn xsetid(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     }
     let stream = keys.get::<Stream>(args.at(1))?.ok_or(CommandError::NO_SUCH_KEY)?;
     let now = stream.marks();
+    if last < now.deleted && keys.rules >= 5 {
+        return Err(CommandError::text(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+        ));
+    }
     if stream.last().is_some_and(|top| last < top.id) {
         return Err(smaller("target stream top item"));
     }
@@ -468,7 +481,7 @@ impl<'a> Reading<'a> {
             let more = args.len() - at - 1;
             if is_word(word, "streams") && more > 0 {
                 if more % 2 == 1 {
-                    return Err(UNBALANCED);
+                    return Err(if is_group { UNBALANCED_IN_GROUP } else { UNBALANCED });
                 }
                 (reading.keys, reading.streams) = (args.from(at + 1), more / 2);
                 break;
@@ -500,6 +513,13 @@ impl<'a> Reading<'a> {
             None if is_group => Err(CommandError::text("ERR Missing GROUP option for XREADGROUP")),
             _ => Ok(reading),
         }
+    }
+
+    /// The same, with the errors of a version.
+    fn parse_by(rules: u16, args: Args<'a>, is_group: bool) -> Result<Self, CommandError> {
+        let is_reworded =
+            |error: &CommandError| rules < 5 && [UNBALANCED, UNBALANCED_IN_GROUP].contains(error);
+        Self::parse(args, is_group).map_err(|error| if is_reworded(&error) { OLD_UNBALANCED } else { error })
     }
 
     /// The streams, each with the id behind which to read.
@@ -538,7 +558,7 @@ pub fn before_newest(stream: Option<&Stream>) -> StreamId {
 }
 
 fn xread(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let reading = Reading::parse(args, false)?;
+    let reading = Reading::parse_by(keys.rules, args, false)?;
     let mut wanted = Vec::new();
     for (key, after) in reading.streams() {
         let stream = keys.get::<Stream>(key)?;

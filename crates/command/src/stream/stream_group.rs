@@ -4,7 +4,7 @@ use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
-use slotcast_keyspace::types::consumer_group::Group;
+use slotcast_keyspace::types::consumer_group::{Activity, Consumer, Group, Pending};
 use slotcast_keyspace::types::stream::Stream;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -84,26 +84,6 @@ pub const ROWS: &[Command] = &[
             "O(N) with N being the number of elements returned.",
             "Returns the information and entries from a stream consumer group's pending entries list.",
         ),
-    Command::write("xclaim", -6, xclaim)
-        .flags(Flags::FAST)
-        .keys(&[one_key("RW UPDATE")])
-        .tips(&["nondeterministic_output"])
-        .docs(
-            GROUP,
-            "5.0.0",
-            "O(log N) with N being the number of messages in the PEL of the consumer group.",
-            "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
-        ),
-    Command::write("xautoclaim", -6, xautoclaim)
-        .flags(Flags::FAST)
-        .keys(&[one_key("RW DELETE")])
-        .tips(&["nondeterministic_output"])
-        .docs(
-            GROUP,
-            "6.2.0",
-            "O(1) if COUNT is small.",
-            "Changes, or acquires, ownership of messages in a consumer group, as if the messages were delivered to a consumer group member.",
-        ),
 ];
 
 const NO_KEY: CommandError = CommandError::text(
@@ -117,7 +97,7 @@ pub fn no_group(group: &[u8], key: &[u8]) -> CommandError {
 }
 
 /// Others name a stream or a group that isn't there.
-fn nothing_there(key: &[u8], group: &[u8], where_: &str) -> CommandError {
+pub(super) fn nothing_there(key: &[u8], group: &[u8], where_: &str) -> CommandError {
     let (group, key) = (String::from_utf8_lossy(group), String::from_utf8_lossy(key));
     CommandError(format!("NOGROUP No such key '{key}' or consumer group '{group}'{where_}").into())
 }
@@ -151,7 +131,8 @@ fn beginning(keys: &Locked<'_>, args: Args<'_>) -> Result<(StreamId, Option<u64>
         b"+" => StreamId::MAX,
         from => id(from, 0)?,
     };
-    Ok((last, read, makes))
+    let added = stream.map_or(0, |stream| stream.marks().added);
+    Ok((last, read.map(|read| if keys.rules >= 5 { read.min(added) } else { read }), makes))
 }
 
 /// A subcommand was given words it doesn't know.
@@ -204,10 +185,51 @@ fn destroy(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     Ok(())
 }
 
+/// A consumer at the moment of its request.
+#[derive(Clone, Copy)]
+pub(super) struct Caller<'a> {
+    name: &'a [u8],
+    now: Millis,
+    rules: u16,
+}
+
+impl<'a> Caller<'a> {
+    pub(super) fn new(keys: &Locked<'_>, name: &'a [u8]) -> Self {
+        Caller { name, now: keys.now(), rules: keys.rules }
+    }
+
+    /// Notes that it was heard of; whether it is new.
+    pub(super) fn join(self, group: &mut Group) -> bool {
+        let active = group.consumer(self.name).and_then(Consumer::active_at);
+        let is_new = group.join(self.name, self.now);
+        self.record(group, active.map_or(Activity::Never, Activity::At));
+        is_new
+    }
+
+    /// Makes an entry pending with it that it has read for the first time, or claimed.
+    pub(super) fn take(self, group: &mut Group, id: StreamId, delivered: Millis, times: u64) {
+        group.assign(id, self.name, delivered, times);
+        self.record(group, Activity::At(self.now));
+    }
+
+    fn record(self, group: &mut Group, active: Activity) {
+        if self.rules >= 5 {
+            group.set_active(self.name, active);
+        }
+    }
+}
+
+/// Announces a consumer that a read or a claim has created.
+pub(super) fn announce_consumer(keys: &mut Locked<'_>, key: &[u8]) {
+    keys.events.call_changes(Some(JOINED));
+    keys.events.value_changed(key);
+    keys.events.call_changes(None);
+}
+
 fn create_consumer(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let (now, name) = (keys.now(), args.at(4));
+    let caller = Caller::new(keys, args.at(4));
     let created = edit_group(keys, args, |group| {
-        let is_new = group.consumer(name).is_none() && group.join(name, now);
+        let is_new = group.consumer(caller.name).is_none() && caller.join(group);
         (is_new, is_new)
     })?;
     reply.integer(created as i64);
@@ -232,7 +254,7 @@ enum Wanted {
 }
 
 fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let reading = Reading::parse(args, true)?;
+    let reading = Reading::parse_by(keys.rules, args, true)?;
     let (group, consumer) = reading.group.unwrap_or_default();
     let mut wanted = Vec::new();
     for (key, after) in reading.streams() {
@@ -247,16 +269,22 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
                     "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
                 ));
             }
+            b"+" if keys.rules >= 5 => {
+                return Err(CommandError::text(
+                    "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The + ID would just return an empty result set.",
+                ));
+            }
             after => Wanted::History(id(after, 0)?),
         };
         wanted.push((key, after));
     }
     let (mark, mut found, now, mut room) = (reply.mark(), 0, keys.now(), Room::default());
+    let caller = Caller::new(keys, consumer);
     for (key, wanted) in wanted {
         let read = edit(keys, key, |stream| {
-            let joined = stream.edit_group(group, |group| group.join(consumer, now)).unwrap_or(false);
+            let joined = stream.edit_group(group, |group| caller.join(group)).unwrap_or(false);
             let found = match wanted {
-                Wanted::New => hand_out(stream, (key, group, consumer), &reading, now, (&mut room, reply)),
+                Wanted::New => hand_out(stream, (key, group, caller), &reading, (&mut room, reply)),
                 Wanted::History(after) => {
                     let reader = (key, group, consumer);
                     tell_again(stream, reader, (after, reading.count), now, (&mut room, reply))
@@ -267,9 +295,7 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
         })?;
         let Some((joined, read)) = read else { continue };
         if joined {
-            keys.events.call_changes(Some(JOINED));
-            keys.events.value_changed(key);
-            keys.events.call_changes(None);
+            announce_consumer(keys, key);
         }
         found += usize::from(read?);
     }
@@ -280,13 +306,13 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
 /// Hands new entries to a consumer; whether there were any.
 fn hand_out(
     stream: &mut Stream,
-    (key, group, consumer): (&[u8], &[u8], &[u8]),
+    (key, group, caller): (&[u8], &[u8], Caller<'_>),
     reading: &Reading<'_>,
-    now: Millis,
     (room, reply): (&mut Room, &mut Reply<'_>),
 ) -> Result<bool, CommandError> {
-    let state = stream.group(group).map(|state| (state.last.next(), state.read));
-    let Some((Some(from), mut read)) = state else { return Ok(false) };
+    let state = stream.group(group).map(|state| (state.last, state.read));
+    let Some((mut last, mut read)) = state else { return Ok(false) };
+    let Some(from) = last.next() else { return Ok(false) };
     if stream.range(from, StreamId::MAX).next().is_none() {
         return Ok(false);
     }
@@ -297,17 +323,21 @@ fn hand_out(
         room,
         reply,
     )?;
+    let first = stream.first().map_or(StreamId::MIN, |entry| entry.id);
     for id in &handed {
-        read = match read {
-            Some(read) if !stream.has_gaps_from(*id) => Some(read + 1),
-            _ => stream.ordinal(*id),
+        // Entries that were removed between the last one and this one count as read.
+        let is_next = match caller.rules {
+            5.. => last >= first && !stream.has_gaps_from(last),
+            _ => !stream.has_gaps_from(*id),
         };
+        read = read.filter(|_| is_next).map(|read| read + 1).or_else(|| stream.ordinal(*id));
+        last = *id;
     }
     stream.edit_group(group, |state| {
-        state.last = handed.last().copied().unwrap_or(state.last);
+        state.last = last;
         state.read = read;
         if !reading.noack {
-            handed.iter().for_each(|id| state.assign(*id, consumer, now, 1));
+            handed.iter().for_each(|id| caller.take(state, *id, caller.now, 1));
         }
     });
     Ok(true)
@@ -383,47 +413,35 @@ fn xpending(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
         summarize(group, reply);
         return Ok(());
     };
-    let (owner, now) = (args.get(at + 3), keys.now());
-    let of_owner = |owner: &[u8]| owner_is(args.get(at + 3), owner);
-    let mark = reply.mark();
-    let mut shown = 0;
-    if owner.is_none_or(|owner| group.consumer(owner).is_some()) {
-        for (id, pending) in group.pending(start, end) {
-            let idles_for = now.saturating_sub(pending.delivered) as i64;
-            if shown == count {
-                break;
-            }
-            if idles_for < idle || !of_owner(&pending.owner) {
-                continue;
-            }
-            reply.array(4);
-            write_id(id, reply);
-            reply.bulk(&pending.owner);
-            reply.integer(idles_for);
-            reply.integer(pending.times as i64);
-            shown += 1;
-        }
+    let pending: &mut dyn Iterator<Item = (StreamId, &Pending)> = match args.get(at + 3) {
+        Some(owner) => &mut group.pending_with(owner, start, end),
+        None => &mut group.pending(start, end),
+    };
+    let idles_for = |pending: &Pending| keys.now().saturating_sub(pending.delivered) as i64;
+    let (mark, mut shown) = (reply.mark(), 0);
+    for (id, pending) in pending.filter(|(_, pending)| idles_for(pending) >= idle).take(count) {
+        reply.array(4);
+        write_id(id, reply);
+        reply.bulk(&pending.owner);
+        reply.integer(idles_for(pending));
+        reply.integer(pending.times as i64);
+        shown += 1;
     }
     reply.array_at(mark, shown);
     Ok(())
 }
 
-fn owner_is(wanted: Option<&[u8]>, owner: &[u8]) -> bool {
-    wanted.is_none_or(|wanted| wanted == owner)
-}
-
 fn summarize(group: &Group, reply: &mut Reply<'_>) {
     reply.array(4);
     reply.integer(group.pending_len() as i64);
-    let mut pending = group.pending(StreamId::MIN, StreamId::MAX).map(|(id, _)| id);
-    let Some(first) = pending.next() else {
+    let Some((first, last)) = group.pending_ends() else {
         reply.null();
         reply.null();
         reply.null_array();
         return;
     };
     write_id(first, reply);
-    write_id(pending.next_back().unwrap_or(first), reply);
+    write_id(last, reply);
     let busy = || group.consumers().filter(|(_, consumer)| !consumer.is_empty());
     reply.array(busy().count());
     for (name, consumer) in busy() {
@@ -431,198 +449,4 @@ fn summarize(group: &Group, reply: &mut Reply<'_>) {
         reply.bulk(name);
         reply.bulk(consumer.len().to_string().as_bytes());
     }
-}
-
-/// What XCLAIM does with the entries it is given.
-struct Claim {
-    ids: Vec<StreamId>,
-    delivered: Millis,
-    times: Option<u64>,
-    force: bool,
-    only_ids: bool,
-    last: Option<StreamId>,
-}
-
-impl Claim {
-    fn parse(args: Args<'_>, now: Millis) -> Result<Claim, CommandError> {
-        let number = |arg: &[u8], option: &str| {
-            let text = || CommandError(format!("ERR Invalid {option} option argument for XCLAIM").into());
-            integer(arg).map_err(|_| text())
-        };
-        let ids = args.from(5).iter().map_while(|arg| StreamId::parse(arg, 0));
-        let mut claim = Claim {
-            ids: ids.collect(),
-            delivered: now,
-            times: None,
-            force: false,
-            only_ids: false,
-            last: None,
-        };
-        let mut at = 5 + claim.ids.len();
-        while let Some(word) = args.get(at) {
-            let value = args.get(at + 1);
-            let takes = match (word, value) {
-                (word, _) if is_word(word, "force") => {
-                    claim.force = true;
-                    1
-                }
-                (word, _) if is_word(word, "justid") => {
-                    claim.only_ids = true;
-                    1
-                }
-                (word, Some(value)) if is_word(word, "idle") => {
-                    claim.delivered = past(now as i64 - number(value, "IDLE")?, now);
-                    2
-                }
-                (word, Some(value)) if is_word(word, "time") => {
-                    claim.delivered = past(number(value, "TIME")?, now);
-                    2
-                }
-                (word, Some(value)) if is_word(word, "retrycount") => {
-                    claim.times = u64::try_from(number(value, "RETRYCOUNT")?).ok();
-                    2
-                }
-                (word, Some(value)) if is_word(word, "lastid") => {
-                    claim.last = Some(id(value, 0)?);
-                    2
-                }
-                _ => {
-                    let word = String::from_utf8_lossy(word);
-                    return Err(CommandError(format!("ERR Unrecognized XCLAIM option '{word}'").into()));
-                }
-            };
-            at += takes;
-        }
-        Ok(claim)
-    }
-}
-
-/// A moment that isn't in the future, or now.
-fn past(at: i64, now: Millis) -> Millis {
-    Millis::try_from(at).ok().filter(|at| *at <= now).unwrap_or(now)
-}
-
-fn idle_time(arg: &[u8], command: &str) -> Result<u64, CommandError> {
-    let idle = integer(arg);
-    let idle =
-        idle.map_err(|_| CommandError(format!("ERR Invalid min-idle-time argument for {command}").into()))?;
-    Ok(u64::try_from(idle).unwrap_or(0))
-}
-
-fn xclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let (key, name, consumer, now) = (args.at(1), args.at(2), args.at(3), keys.now());
-    if keys.get::<Stream>(key)?.and_then(|stream| stream.group(name)).is_none() {
-        return Err(nothing_there(key, name, ""));
-    }
-    let idle = idle_time(args.at(4), "XCLAIM")?;
-    let claim = Claim::parse(args, now)?;
-    let (mark, mut claimed, mut room) = (reply.mark(), 0, Room::default());
-    let written = edit(keys, key, |stream| {
-        stream.edit_group(name, |group| {
-            group.last = claim.last.map_or(group.last, |last| last.max(group.last));
-            group.join(consumer, now);
-        });
-        for id in &claim.ids {
-            let pending = stream.group(name).and_then(|group| group.pending_at(*id));
-            let (is_pending, fits) =
-                (pending.is_some(), pending.is_none_or(|it| now.saturating_sub(it.delivered) >= idle));
-            let times = pending.map_or(1, |pending| pending.times);
-            if !stream.has(*id) {
-                // What is gone from the stream can't be worked on any more.
-                stream.edit_group(name, |group| group.release(*id));
-                continue;
-            }
-            if !fits || !is_pending && !claim.force {
-                continue;
-            }
-            let times = claim.times.unwrap_or(times + u64::from(!claim.only_ids));
-            stream.edit_group(name, |group| group.assign(*id, consumer, claim.delivered, times));
-            if let Err(error) = write_claimed(stream, *id, claim.only_ids, (&mut room, reply)) {
-                return (true, Err(error));
-            }
-            claimed += 1;
-        }
-        (true, Ok(()))
-    })?;
-    written.unwrap_or(Ok(()))?;
-    reply.array_at(mark, claimed);
-    Ok(())
-}
-
-fn write_claimed(
-    stream: &Stream,
-    id: StreamId,
-    only_id: bool,
-    (room, reply): (&mut Room, &mut Reply<'_>),
-) -> Outcome {
-    let start = reply.mark();
-    match stream.range(id, id).next() {
-        Some(entry) if !only_id => write_entry(entry, reply),
-        _ => write_id(id, reply),
-    }
-    room.take(reply, start)
-}
-
-/// Entries looked at for each that may be claimed.
-const LOOKS: usize = 10;
-
-/// XAUTOCLAIM key group consumer min-idle-time start [COUNT count] \[JUSTID\]
-fn xautoclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let (key, name, consumer, now) = (args.at(1), args.at(2), args.at(3), keys.now());
-    let idle = idle_time(args.at(4), "XAUTOCLAIM")?;
-    let (start, _) = interval(args.at(5), b"+")?;
-    let (mut count, mut only_ids, mut at) = (100, false, 6);
-    while let Some(word) = args.get(at) {
-        if is_word(word, "count") && at + 1 < args.len() {
-            count = usize::try_from(integer(args.at(at + 1)).unwrap_or(0)).unwrap_or(0);
-            if count == 0 || count > usize::MAX / LOOKS / 16 {
-                return Err(CommandError::text("ERR COUNT must be > 0"));
-            }
-            at += 2;
-        } else if is_word(word, "justid") {
-            only_ids = true;
-            at += 1;
-        } else {
-            return Err(CommandError::SYNTAX);
-        }
-    }
-    if keys.get::<Stream>(key)?.and_then(|stream| stream.group(name)).is_none() {
-        return Err(nothing_there(key, name, ""));
-    }
-    reply.array(3);
-    let written = edit(keys, key, |stream| {
-        stream.edit_group(name, |group| group.join(consumer, now));
-        let pending = stream.group(name).into_iter().flat_map(|group| group.pending(start, StreamId::MAX));
-        let mut looked =
-            pending.map(|(id, pending)| (id, pending.delivered, pending.times)).take(count * LOOKS + 1);
-        let (mut taken, mut gone, mut looks, mut next) = (Vec::new(), Vec::new(), 0, StreamId::MIN);
-        for (id, delivered, times) in &mut looked {
-            if looks == count * LOOKS || taken.len() + gone.len() == count {
-                next = id;
-                break;
-            }
-            looks += 1;
-            if !stream.has(id) {
-                gone.push(id);
-            } else if now.saturating_sub(delivered) >= idle {
-                taken.push((id, times + u64::from(!only_ids)));
-            }
-        }
-        drop(looked);
-        stream.edit_group(name, |group| {
-            gone.iter().for_each(|id| {
-                group.release(*id);
-            });
-            taken.iter().for_each(|(id, times)| group.assign(*id, consumer, now, *times));
-        });
-        write_id(next, reply);
-        reply.array(taken.len());
-        let mut room = Room::default();
-        let mut taken = taken.iter();
-        let written = taken.try_for_each(|(id, _)| write_claimed(stream, *id, only_ids, (&mut room, reply)));
-        reply.array(gone.len());
-        gone.iter().for_each(|id| write_id(*id, reply));
-        (true, written)
-    })?;
-    written.unwrap_or(Ok(()))
 }

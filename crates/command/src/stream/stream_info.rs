@@ -4,7 +4,7 @@ use slotcast_base::id::StreamId;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::consumer_group::Group;
-use slotcast_keyspace::types::stream::{Entry, Stream};
+use slotcast_keyspace::types::stream::{Entry, Marks, Stream};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -64,6 +64,12 @@ fn write_known(name: &str, n: Option<u64>, reply: &mut Reply<'_>) {
     }
 }
 
+/// -1 stands for never.
+fn write_time(name: &str, millis: Option<u64>, reply: &mut Reply<'_>) {
+    reply.bulk(name.as_bytes());
+    reply.integer(millis.map_or(-1, |millis| millis as i64));
+}
+
 /// XINFO STREAM key [FULL [COUNT n]]
 fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let count = match args.len() {
@@ -95,7 +101,7 @@ fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     write_entries(stream.range(StreamId::MIN, StreamId::MAX).take(count), &mut Room::default(), reply)?;
     reply.bulk(b"groups");
     reply.array(stream.groups().len());
-    stream.groups().for_each(|(name, group)| write_group(stream, name, group, count, reply));
+    stream.groups().for_each(|(name, group)| write_group(stream, (name, group), count, keys.rules, reply));
     Ok(())
 }
 
@@ -108,20 +114,29 @@ fn write_end(name: &str, entry: Option<Entry<'_>>, reply: &mut Reply<'_>) {
 }
 
 /// How many entries a group has before it, as far as that can be told.
-fn lag(stream: &Stream, group: &Group) -> Option<u64> {
-    let added = stream.marks().added;
+fn lag(stream: &Stream, group: &Group, rules: u16) -> Option<u64> {
+    let Marks { added, deleted, .. } = stream.marks();
+    if rules >= 5 && stream.first().is_none_or(|first| group.last.max(deleted) < first.id) {
+        return Some(stream.len() as u64);
+    }
     let read = group.read.filter(|_| !stream.has_gaps_from(group.last));
     let read = if added == 0 { Some(0) } else { read.or_else(|| stream.ordinal(group.last)) };
     read.map(|read| added.saturating_sub(read))
 }
 
-fn write_group(stream: &Stream, name: &[u8], group: &Group, count: usize, reply: &mut Reply<'_>) {
+fn write_group(
+    stream: &Stream,
+    (name, group): (&[u8], &Group),
+    count: usize,
+    rules: u16,
+    reply: &mut Reply<'_>,
+) {
     reply.map(7);
     reply.bulk(b"name");
     reply.bulk(name);
     write_named_id("last-delivered-id", group.last, reply);
     write_known("entries-read", group.read, reply);
-    write_known("lag", lag(stream, group), reply);
+    write_known("lag", lag(stream, group, rules), reply);
     write_number("pel-count", group.pending_len() as u64, reply);
     reply.bulk(b"pending");
     reply.array(group.pending_len().min(count));
@@ -133,12 +148,15 @@ fn write_group(stream: &Stream, name: &[u8], group: &Group, count: usize, reply:
         reply.integer(pending.times as i64);
     }
     reply.bulk(b"consumers");
-    reply.array(group.consumers().len());
+    reply.array(group.consumers_len());
     for (name, consumer) in group.consumers() {
-        reply.map(4);
+        reply.map(4 + usize::from(rules >= 5));
         reply.bulk(b"name");
         reply.bulk(name);
         write_number("seen-time", consumer.seen, reply);
+        if rules >= 5 {
+            write_time("active-time", consumer.active_at(), reply);
+        }
         write_number("pel-count", consumer.len() as u64, reply);
         reply.bulk(b"pending");
         reply.array(consumer.len().min(count));
@@ -160,11 +178,11 @@ fn groups(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.map(6);
         reply.bulk(b"name");
         reply.bulk(name);
-        write_number("consumers", group.consumers().len() as u64, reply);
+        write_number("consumers", group.consumers_len() as u64, reply);
         write_number("pending", group.pending_len() as u64, reply);
         write_named_id("last-delivered-id", group.last, reply);
         write_known("entries-read", group.read, reply);
-        write_known("lag", lag(stream, group), reply);
+        write_known("lag", lag(stream, group, keys.rules), reply);
     }
     Ok(())
 }
@@ -172,13 +190,16 @@ fn groups(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
 fn consumers(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let stream = keys.get::<Stream>(args.at(2))?.ok_or(CommandError::NO_SUCH_KEY)?;
     let group = stream.group(args.at(3)).ok_or_else(|| no_group(args.at(3), args.at(2)))?;
-    reply.array(group.consumers().len());
+    reply.array(group.consumers_len());
     for (name, consumer) in group.consumers() {
-        reply.map(3);
+        reply.map(3 + usize::from(keys.rules >= 5));
         reply.bulk(b"name");
         reply.bulk(name);
         write_number("pending", consumer.len() as u64, reply);
         write_number("idle", keys.now().saturating_sub(consumer.seen), reply);
+        if keys.rules >= 5 {
+            write_time("inactive", consumer.active_at().map(|at| keys.now().saturating_sub(at)), reply);
+        }
     }
     Ok(())
 }

@@ -15,6 +15,10 @@ use crate::spec::{Command, Find, Flags, KeySpec, one_key};
 
 const GROUP: &str = "bitmap";
 const BAD_OFFSET: CommandError = CommandError::text("ERR bit offset is not an integer or out of range");
+/// It begins as Redis's error does, whose limit is higher by default.
+const BEYOND_LIMIT: CommandError = CommandError::text(
+    "ERR bit offset is not an integer or out of range: the string would exceed proto-max-bulk-len",
+);
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
@@ -94,7 +98,7 @@ fn setbit_within(args: Args<'_>, _: usize, limit: usize) -> Outcome {
 
 /// Whether a string of at most `limit` bytes can have a bit.
 fn within(offset: u64, limit: usize) -> Outcome {
-    if offset / 8 < limit as u64 { Ok(()) } else { Err(BAD_OFFSET) }
+    if offset / 8 < limit as u64 { Ok(()) } else { Err(BEYOND_LIMIT) }
 }
 
 fn setbit(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
@@ -122,16 +126,13 @@ fn getbit(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
 }
 
 fn bitcount(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let Some(value) = keys.string(args.at(1))? else {
-        reply.integer(0);
-        return Ok(());
+    let span = match args.len() {
+        2 => Ok(Span::ALL),
+        4 | 5 => Span::parse(args.from(2), false),
+        _ => Err(CommandError::SYNTAX),
     };
-    let range = match args.len() {
-        2 => 0..value.len() as u64 * 8,
-        4 | 5 => range(args.from(2), value.len(), false)?,
-        _ => return Err(CommandError::SYNTAX),
-    };
-    reply.integer(count(value, range) as i64);
+    let found = spanned(keys, args.at(1), span)?;
+    reply.integer(found.map_or(0, |(value, span)| count(value, span.bits(value.len(), false))) as i64);
     Ok(())
 }
 
@@ -140,42 +141,69 @@ fn bitpos(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         bit @ (0 | 1) => bit == 1,
         _ => return Err(CommandError::text("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(value) = keys.string(args.at(1))? else {
+    let span = match args.len() {
+        3 => Ok(Span::ALL),
+        4..=6 => Span::parse(args.from(3), keys.rules >= 5),
+        _ => Err(CommandError::SYNTAX),
+    };
+    let Some((value, span)) = spanned(keys, args.at(1), span)? else {
         reply.integer(if bit { -1 } else { 0 });
         return Ok(());
     };
-    let range = match args.len() {
-        3 => 0..value.len() as u64 * 8,
-        4..=6 => range(args.from(3), value.len(), keys.rules >= 3)?,
-        _ => return Err(CommandError::SYNTAX),
-    };
+    let range = span.bits(value.len(), keys.rules >= 3);
     // Behind a string there are zeros, but not behind an end that was given.
     let behind = (!bit && args.len() < 5 && !range.is_empty()).then_some(range.end);
     reply.integer(find(value, range, bit).or(behind).map_or(-1, |position| position as i64));
     Ok(())
 }
 
-/// The bits that `start [end [BYTE | BIT]]` names in a string of so many bytes. `clamps_first`: two places in front of
-/// the string are both its start, in whichever order. In Redis that is so for BITPOS only.
-fn range(args: Args<'_>, len: usize, clamps_first: bool) -> Result<Range<u64>, CommandError> {
-    let first = integer(args.at(0))?;
-    let last = args.get(1).map_or(Ok(-1), integer)?;
-    let width = match args.get(2) {
-        None => 8,
-        Some(unit) if is_word(unit, "byte") => 8,
-        Some(unit) if is_word(unit, "bit") => 1,
-        Some(_) => return Err(CommandError::SYNTAX),
-    };
-    if !clamps_first && first < 0 && last < 0 && first > last {
-        return Ok(0..0);
+/// The string at a key, and the span that is meant of it. Before version 5 a bad span counts only if there is a string.
+fn spanned<'k>(
+    keys: &'k Locked<'_>,
+    key: &[u8],
+    span: Result<Span, CommandError>,
+) -> Result<Option<(&'k [u8], Span)>, CommandError> {
+    let span = if keys.rules >= 5 { Ok(span?) } else { span };
+    keys.string(key)?.map(|value| Ok((value, span?))).transpose()
+}
+
+/// `start [end [BYTE | BIT]]`.
+#[derive(Clone, Copy)]
+struct Span {
+    first: i64,
+    last: i64,
+    /// Bits of the unit.
+    width: i64,
+}
+
+impl Span {
+    const ALL: Span = Span { first: 0, last: -1, width: 8 };
+
+    /// `unit_first`: a bad unit is named before a bad end, as Redis's BITPOS does.
+    fn parse(args: Args<'_>, unit_first: bool) -> Result<Span, CommandError> {
+        let first = integer(args.at(0))?;
+        let width = match args.get(2) {
+            None => Ok(8),
+            Some(unit) if is_word(unit, "byte") => Ok(8),
+            Some(unit) if is_word(unit, "bit") => Ok(1),
+            Some(_) if unit_first => return Err(CommandError::SYNTAX),
+            Some(_) => Err(CommandError::SYNTAX),
+        };
+        Ok(Span { first, last: args.get(1).map_or(Ok(-1), integer)?, width: width? })
     }
-    let len = len as i64 * 8 / width;
-    let from_start = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
-    let (first, last) = (from_start(first), from_start(last).min(len - 1));
-    if first > last {
-        return Ok(0..0);
+
+    /// The bits that it names in a string of so many bytes. `clamps_first`: two places in front of the string are both its
+    /// start, in whichever order. In Redis that is so for BITPOS only.
+    fn bits(self, len: usize, clamps_first: bool) -> Range<u64> {
+        let Span { first, last, width } = self;
+        if !clamps_first && first < 0 && last < 0 && first > last {
+            return 0..0;
+        }
+        let len = len as i64 * 8 / width;
+        let from_start = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
+        let (first, last) = (from_start(first), from_start(last).min(len - 1));
+        if first > last { 0..0 } else { (first * width) as u64..((last + 1) * width) as u64 }
     }
-    Ok((first * width) as u64..((last + 1) * width) as u64)
 }
 
 /// How many bits of a range are set.
@@ -202,7 +230,9 @@ fn find(value: &[u8], range: Range<u64>, bit: bool) -> Option<u64> {
     let begin = (value[first] ^ flip) & (0xff >> (range.start % 8));
     let (at, byte) = match begin {
         0 => {
-            let at = first + 1 + value[first + 1..=last].iter().position(|byte| byte ^ flip != 0)?;
+            let words = value[first + 1..=last].as_chunks::<8>().0;
+            let from = first + 1 + 8 * words.iter().take_while(|word| **word == [flip; 8]).count();
+            let at = from + value[from..=last].iter().position(|byte| byte ^ flip != 0)?;
             (at, value[at] ^ flip)
         }
         byte => (first, byte),

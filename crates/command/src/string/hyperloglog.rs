@@ -4,6 +4,11 @@
 //! `HYLL`, the encoding, three zeros, eight bytes for a count that Redis remembers (here always marked as outdated),
 //! then 16384 registers: *dense*, six bits each, or *sparse*, as runs. The estimate is Ertl's ("New cardinality
 //! estimation algorithms for HyperLogLog sketches", 2017).
+//!
+//! PFCOUNT is a read, which any replica serves, so it cannot note its count in the string as Redis does. Each thread remembers
+//! counts by a hash of the whole string instead.
+
+use std::cell::RefCell;
 
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
@@ -63,6 +68,14 @@ const MAX_SPARSE_BYTES: usize = 3000;
 /// The largest register that a sparse sketch can hold.
 const MOST_SPARSE: u8 = 32;
 
+/// Counts that a thread remembers; a new one takes the place of another.
+const REMEMBERED: usize = 4096;
+
+thread_local! {
+    /// Hashes of sketches, each with its count.
+    static COUNTS: RefCell<Vec<Option<(u64, u64)>>> = RefCell::new(vec![None; REMEMBERED]);
+}
+
 const NO_SKETCH: CommandError = CommandError::text("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPT: CommandError = CommandError::text("INVALIDOBJ Corrupted HLL object detected");
 
@@ -77,8 +90,13 @@ impl Sketch {
     /// Takes in what another sketch has seen.
     fn merge(&mut self, string: &[u8]) -> Result<(), CommandError> {
         if is_dense(string)? {
-            for (index, register) in self.0.iter_mut().enumerate() {
-                *register = (*register).max(dense_register(string, index));
+            for (four, bytes) in self.0.as_chunks_mut::<4>().0.iter_mut().zip(string[HEADER..].as_chunks().0)
+            {
+                // Six bits each, spread to a byte each.
+                let [low, middle, high] = *bytes;
+                let others =
+                    [low & 63, (low >> 6 | middle << 2) & 63, (middle >> 4 | high << 4) & 63, high >> 2];
+                *four = std::array::from_fn(|nth| four[nth].max(others[nth]));
             }
             return Ok(());
         }
@@ -132,8 +150,12 @@ impl Sketch {
 
     /// How many different elements it has seen, about.
     fn estimate(&self) -> u64 {
-        let mut counts = [0u32; 64];
-        self.0.iter().for_each(|register| counts[usize::from(*register & 63)] += 1);
+        // Neighbours are often equal, and would wait for each other on one counter.
+        let mut lanes = [[0u32; 64]; 8];
+        for eight in self.0.as_chunks::<8>().0 {
+            lanes.iter_mut().zip(eight).for_each(|(lane, register)| lane[usize::from(*register & 63)] += 1);
+        }
+        let counts: [u32; 64] = std::array::from_fn(|value| lanes.iter().map(|lane| lane[value]).sum());
         let registers = REGISTERS as f64;
         let full = f64::from(counts[MOST..].iter().sum::<u32>());
         let mut sum = registers * tau((registers - full) / registers);
@@ -295,19 +317,40 @@ fn pfadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
 }
 
 fn pfcount(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let mut sketch = Sketch::new();
-    for key in args.from(1) {
-        keys.string(key)?.map_or(Ok(()), |string| sketch.merge(string))?;
-    }
-    reply.integer(sketch.estimate() as i64);
+    let count = match args.len() {
+        2 => keys
+            .string(args.at(1))?
+            .map_or(Ok(0), |string| count(string, |bytes| keys.keyspace().hash(bytes)))?,
+        _ => merged(keys, args.from(1))?.estimate(),
+    };
+    reply.integer(count as i64);
     Ok(())
 }
 
-fn pfmerge(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+/// The estimate of one sketch. `hash` is seeded and has 64 bits, so equal hashes are taken for equal strings.
+fn count(string: &[u8], hash: impl FnOnce(&[u8]) -> u64) -> Result<u64, CommandError> {
+    is_dense(string)?;
+    let hash = hash(string);
+    COUNTS.with_borrow_mut(|counts| match &mut counts[hash as usize % REMEMBERED] {
+        Some((known, count)) if *known == hash => Ok(*count),
+        place => {
+            let mut sketch = Sketch::new();
+            sketch.merge(string)?;
+            Ok(place.insert((hash, sketch.estimate())).1)
+        }
+    })
+}
+
+fn merged(keys: &Locked<'_>, names: Args<'_>) -> Result<Sketch, CommandError> {
     let mut sketch = Sketch::new();
-    for key in args.from(1) {
+    for key in names {
         keys.string(key)?.map_or(Ok(()), |string| sketch.merge(string))?;
     }
+    Ok(sketch)
+}
+
+fn pfmerge(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+    let sketch = merged(keys, args.from(1))?;
     keys.put_bytes(args.at(1), &sketch.encode(), Deadline::Keep);
     reply.ok();
     Ok(())
@@ -340,6 +383,14 @@ mod tests {
             let (estimate, exact) = (sketch_of(elements).estimate() as f64, f64::from(elements));
             assert!((estimate - exact).abs() <= exact * 0.025, "{estimate} of {exact}");
         }
+    }
+
+    #[test]
+    fn a_count_is_worked_out_once_for_each_hash() {
+        let [one, other] = [3_000, 9_000].map(sketch_of);
+        let counted = |sketch: &Sketch, hash| count(&sketch.encode(), |_| hash).unwrap();
+        assert_eq!([counted(&one, 1), counted(&other, 1)], [one.estimate(); 2]);
+        assert_eq!(counted(&other, 1 + REMEMBERED as u64), other.estimate());
     }
 
     #[test]

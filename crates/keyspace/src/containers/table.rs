@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::containers::index::{Index, hash};
+use crate::containers::index::{Index, Spot};
 use crate::containers::text::Text;
 
 /// An entry of a table.
@@ -98,7 +98,7 @@ impl<T: Entry> Table<T> {
     /// Where the entry with a key is.
     pub fn find(&self, key: &[u8]) -> Option<usize> {
         let is_it = |position: &u32| self.at(*position).key() == key;
-        self.index.find(hash(key), is_it).map(|position| *position as usize)
+        self.index.find(Spot::of(key), is_it).map(|position| *position as usize)
     }
 
     /// Appends an entry whose key is not there yet.
@@ -107,14 +107,14 @@ impl<T: Entry> Table<T> {
         if self.len.is_multiple_of(Self::PAGE) {
             self.pages.push(Arc::new(Vec::with_capacity(Self::PAGE)));
         }
-        let hashed = hash(entry.key());
+        let spot = Spot::of(entry.key());
         self.heap += entry.memory();
         self.page_mut(position as usize).push(entry);
         self.len += 1;
         let Self { pages, index, .. } = self;
         let key =
             |position: &u32| pages[*position as usize / Self::PAGE][*position as usize % Self::PAGE].key();
-        index.insert(hashed, position, |position| hash(key(position)));
+        index.insert(spot, position, |position| Spot::of(key(position)));
     }
 
     /// Replaces the entry at a position, which must be there, by one with the same key.
@@ -127,9 +127,9 @@ impl<T: Entry> Table<T> {
     /// Takes the entry at a position out, which must be there, and moves the last one into the gap.
     pub fn remove(&mut self, position: usize) -> T {
         let last = self.len - 1;
-        self.index.remove(hash(self.at(position as u32).key()), |found| *found == position as u32);
+        self.index.remove(Spot::of(self.at(position as u32).key()), |found| *found == position as u32);
         if position != last {
-            let moved = hash(self.at(last as u32).key());
+            let moved = Spot::of(self.at(last as u32).key());
             if let Some(found) = self.index.find_mut(moved, |found| *found == last as u32) {
                 *found = position as u32;
             }

@@ -2,6 +2,7 @@
 
 pub mod discard;
 pub(crate) mod hint;
+pub mod occupancy;
 pub mod record;
 pub mod slot;
 mod spares;

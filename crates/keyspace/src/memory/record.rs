@@ -54,6 +54,8 @@ const LONG_KEY: usize = (1 << (USE_SHIFT - FLAG_BITS)) - 1;
 const MAX_LEN: usize = u32::MAX as usize;
 /// Bytes of a packed collection that lies in its record: each change copies them twice.
 const MAX_PACKED: usize = 1024;
+/// Bytes of a string that is copied whenever its record gets another key, or gains or loses a deadline.
+const MAX_MOVED: usize = 16 << 10;
 /// What stands before its elements: how many there are.
 const COUNT: usize = size_of::<u16>();
 
@@ -123,6 +125,7 @@ impl Record {
             self.write_deadline(expires_at);
             return self;
         }
+        self.set_apart_if_long();
         let (version, last_use) = (self.version(), self.last_use());
         let mut changed = if self.is_boxed() {
             let value = self.take_value();
@@ -144,8 +147,16 @@ impl Record {
         roomy
     }
 
+    /// Gives a long string an allocation of its own before the record is rebuilt, so that it is copied only this once.
+    fn set_apart_if_long(&mut self) {
+        if self.is_short() && self.inline_bytes().len() > MAX_MOVED {
+            *self = self.with_room();
+        }
+    }
+
     /// The same content and deadline under another key (RENAME).
     pub fn under(mut self, key: &[u8]) -> Self {
+        self.set_apart_if_long();
         let deadline = self.expires_at();
         if self.is_boxed() { Self::boxed(key, self.take_value(), deadline) } else { self.copy_under(key) }
     }

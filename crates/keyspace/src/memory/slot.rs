@@ -15,6 +15,11 @@ use crate::memory::record::{Record, prefetch_record};
 const FETCHED_AHEAD: usize = 16;
 /// A table that grows reads every key. Up to so many are fetched together first; more would push each other out of the cache.
 const FETCHED_TO_GROW: usize = 4096;
+/// The highest bits of a hash, which hashbrown keeps beside each bucket: its tag.
+const TAG_BITS: u32 = 7;
+/// Buckets that it reads at once, which depends on the processor.
+const NARROWEST_GROUP: usize = size_of::<usize>();
+const WIDEST_GROUP: usize = 16;
 
 /// The records of one hash slot.
 #[derive(Default)]
@@ -126,6 +131,34 @@ impl Slot {
     pub fn in_buckets(&self, buckets: Range<usize>) -> impl Iterator<Item = (usize, &Record)> {
         let buckets = buckets.start..buckets.end.min(self.table.num_buckets());
         buckets.filter_map(|bucket| Some((bucket, self.table.get_bucket(bucket)?)))
+    }
+
+    /// The records whose hashes lead to one of these buckets, wherever they have found room, and some others; each once.
+    ///
+    /// A lookup reads a group of buckets from there on, and stops if one of them is empty. Where that is certain, the group holds
+    /// them all. Elsewhere the table is asked, which tells only of hashes that also have the same tag: so once for each tag.
+    pub(crate) fn reached_from(&self, homes: impl Iterator<Item = usize>) -> impl Iterator<Item = &Record> {
+        let size = self.table.num_buckets();
+        // A removal may leave a tombstone, which looks empty here and does not stop a lookup. Each lowers the capacity.
+        let has_tombstones = self.table.capacity() != size / 8 * 7;
+        let is_free = |bucket: usize| self.table.get_bucket(bucket & (size - 1)).is_none();
+        let (mut buckets, mut listed) = (Vec::new(), 0..0);
+        for home in homes {
+            if !has_tombstones && (home..home + NARROWEST_GROUP).any(is_free) {
+                let first = if listed.contains(&home) { listed.end } else { home };
+                listed = home..home + WIDEST_GROUP;
+                buckets.extend((first..listed.end).map(|bucket| bucket & (size - 1)));
+                continue;
+            }
+            for tag in 0..1 << TAG_BITS {
+                let hash = home | tag << (usize::BITS - TAG_BITS);
+                self.table.iter_hash_buckets(hash as u64).for_each(|bucket| buckets.push(bucket));
+            }
+        }
+        buckets.sort_unstable();
+        buckets.dedup();
+        buckets.iter().filter_map(|bucket| self.table.get_bucket(*bucket)).for_each(prefetch_record);
+        buckets.into_iter().filter_map(|bucket| self.table.get_bucket(bucket))
     }
 
     /// The version for a change that happens now.

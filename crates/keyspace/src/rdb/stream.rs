@@ -257,7 +257,7 @@ fn put_group(out: &mut Vec<u8>, name: &[u8], group: &Group) {
         out.extend_from_slice(&pending.delivered.to_le_bytes());
         put_length(out, pending.times);
     }
-    put_length(out, group.consumers().len() as u64);
+    put_length(out, group.consumers_len() as u64);
     for (name, consumer) in group.consumers() {
         put_string(out, name);
         out.extend_from_slice(&consumer.seen.to_le_bytes());

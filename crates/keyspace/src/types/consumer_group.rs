@@ -2,11 +2,12 @@
 //!
 //! The stream itself isn't known here: entries are ids.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
+
+use crate::containers::paged::Paged;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
@@ -15,8 +16,8 @@ pub struct Group {
     pub last: StreamId,
     /// How many were handed out; none: that can't be told.
     pub read: Option<u64>,
-    pending: BTreeMap<StreamId, Pending>,
-    consumers: BTreeMap<Arc<[u8]>, Consumer>,
+    pending: Paged<StreamId, Pending>,
+    consumers: Paged<Arc<[u8]>, Consumer>,
     names: usize,
 }
 
@@ -36,10 +37,24 @@ pub struct Pending {
 pub struct Consumer {
     /// When it was heard of last.
     pub seen: Millis,
-    pending: BTreeSet<StreamId>,
+    /// When it last got an entry.
+    pub active: Activity,
+    pending: Paged<StreamId, ()>,
 }
 
-/// What a pending entry costs in both trees, and a consumer.
+/// When a consumer last read or claimed an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Activity {
+    /// Not recorded: by versions before 5, and in RDB files.
+    #[default]
+    Unknown,
+    /// It never has.
+    Never,
+    /// Then.
+    At(Millis),
+}
+
+/// What a pending entry costs in both maps, and a consumer.
 const PENDING_COST: usize = size_of::<(StreamId, Pending)>() + size_of::<StreamId>() + 16;
 const CONSUMER_COST: usize = size_of::<(Arc<[u8]>, Consumer)>() + 24;
 
@@ -51,12 +66,21 @@ impl Consumer {
 
     /// Whether it has acknowledged all.
     pub fn is_empty(&self) -> bool {
-        self.pending.is_empty()
+        self.len() == 0
     }
 
     /// The entries it has to acknowledge, from an id on.
     pub fn pending(&self, from: StreamId) -> impl Iterator<Item = StreamId> {
-        self.pending.range(from..).copied()
+        self.pending.iter_from(from).map(|(id, ())| *id)
+    }
+
+    /// When it last got an entry. If that is unknown it is when it was heard of, as in Redis after it has loaded an older file.
+    pub fn active_at(&self) -> Option<Millis> {
+        match self.active {
+            Activity::Unknown => Some(self.seen),
+            Activity::Never => None,
+            Activity::At(at) => Some(at),
+        }
     }
 }
 
@@ -69,7 +93,12 @@ impl Group {
     /// Moves the times of deliveries and consumers, so that their idle times stay.
     pub(crate) fn shift_times(&mut self, shifted: &dyn Fn(Millis) -> Millis) {
         self.pending.values_mut().for_each(|pending| pending.delivered = shifted(pending.delivered));
-        self.consumers.values_mut().for_each(|consumer| consumer.seen = shifted(consumer.seen));
+        for consumer in self.consumers.values_mut() {
+            consumer.seen = shifted(consumer.seen);
+            if let Activity::At(at) = &mut consumer.active {
+                *at = shifted(*at);
+            }
+        }
     }
 
     /// Bytes on the heap.
@@ -83,19 +112,24 @@ impl Group {
         1 + self.consumers.len() + self.pending.len()
     }
 
+    /// How many consumers it has.
+    pub fn consumers_len(&self) -> usize {
+        self.consumers.len()
+    }
+
     /// Its consumers, by name.
-    pub fn consumers(&self) -> impl ExactSizeIterator<Item = (&[u8], &Consumer)> {
+    pub fn consumers(&self) -> impl Iterator<Item = (&[u8], &Consumer)> {
         self.consumers.iter().map(|(name, consumer)| (&**name, consumer))
     }
 
     /// One of them.
     pub fn consumer(&self, name: &[u8]) -> Option<&Consumer> {
-        self.consumers.get(name)
+        self.consumers.find(name).map(|(_, consumer)| consumer)
     }
 
     /// Notes that a consumer was heard of, and takes it in if it is new; whether it is.
     pub fn join(&mut self, name: &[u8], now: Millis) -> bool {
-        if let Some(consumer) = self.consumers.get_mut(name) {
+        if let Some((_, consumer)) = self.consumers.find_mut(name) {
             consumer.seen = now;
             return false;
         }
@@ -104,11 +138,18 @@ impl Group {
         true
     }
 
+    /// Records when a consumer last got an entry.
+    pub fn set_active(&mut self, name: &[u8], active: Activity) {
+        if let Some((_, consumer)) = self.consumers.find_mut(name) {
+            consumer.active = active;
+        }
+    }
+
     /// Removes a consumer and what it has not acknowledged; how much that was.
     pub fn leave(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(name)?;
         self.names -= name.len();
-        consumer.pending.iter().for_each(|id| drop(self.pending.remove(id)));
+        consumer.pending.iter().for_each(|(id, ())| drop(self.pending.remove(id)));
         Some(consumer.len())
     }
 
@@ -118,37 +159,46 @@ impl Group {
     }
 
     /// What is pending from one id to another, both included.
-    pub fn pending(
+    pub fn pending(&self, start: StreamId, end: StreamId) -> impl Iterator<Item = (StreamId, &Pending)> {
+        self.pending
+            .iter_from(start)
+            .map(|(id, pending)| (*id, pending))
+            .take_while(move |(id, _)| *id <= end)
+    }
+
+    /// The same of one consumer.
+    pub fn pending_with(
         &self,
+        name: &[u8],
         start: StreamId,
         end: StreamId,
-    ) -> impl DoubleEndedIterator<Item = (StreamId, &Pending)> {
-        self.pending
-            .range(start..=end.max(start))
-            .map(|(id, pending)| (*id, pending))
-            .filter(move |_| start <= end)
+    ) -> impl Iterator<Item = (StreamId, &Pending)> {
+        let ids = self.consumer(name).into_iter().flat_map(move |consumer| consumer.pending(start));
+        ids.take_while(move |id| *id <= end).filter_map(|id| Some((id, self.pending_at(id)?)))
+    }
+
+    /// The first and the last id that are pending.
+    pub fn pending_ends(&self) -> Option<(StreamId, StreamId)> {
+        Some((self.pending.iter().next()?.0, self.pending.iter().next_back()?.0))
     }
 
     /// One pending entry.
     pub fn pending_at(&self, id: StreamId) -> Option<&Pending> {
-        self.pending.get(&id)
+        self.pending.find(&id).map(|(_, pending)| pending)
     }
 
     /// Makes an entry pending with one of the consumers, whoever had it.
     pub fn assign(&mut self, id: StreamId, to: &[u8], delivered: Millis, times: u64) {
         self.release(id);
-        let Some((owner, _)) = self.consumers.get_key_value(to) else { return };
-        let owner = owner.clone();
-        if let Some(consumer) = self.consumers.get_mut(to) {
-            consumer.pending.insert(id);
-        }
-        self.pending.insert(id, Pending { owner, delivered, times });
+        let Some((owner, consumer)) = self.consumers.find_mut(to) else { return };
+        consumer.pending.insert(id, ());
+        self.pending.insert(id, Pending { owner: owner.clone(), delivered, times });
     }
 
     /// An entry is acknowledged, or gone; whether it was pending.
     pub fn release(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
-        if let Some(consumer) = self.consumers.get_mut(&pending.owner) {
+        if let Some((_, consumer)) = self.consumers.find_mut(&*pending.owner) {
             consumer.pending.remove(&id);
         }
         true

@@ -166,8 +166,11 @@ impl Collection for Hash {
 
     fn encoding(&self) -> &'static str {
         let fits = |(field, value): (&[u8], &[u8])| field.len().max(value.len()) <= LISTPACK_VALUE;
-        let plain = matches!(self, Hash::Plain(fields) if fields.len() <= LISTPACK_ENTRIES);
-        if plain && self.fields().iter().all(fits) { "listpack" } else { "hashtable" }
+        match self {
+            _ if self.len() > LISTPACK_ENTRIES || !self.fields().iter().all(fits) => "hashtable",
+            Hash::Plain(_) => "listpack",
+            Hash::Dated(_) => "listpackex",
+        }
     }
 
     fn len(&self) -> usize {

@@ -227,9 +227,9 @@ impl Blocks {
     }
 
     fn remove_equal(&mut self, element: &[u8], most: usize, end: End) -> usize {
-        let mut left = most;
-        for number in 0..self.blocks.len() {
-            let at = if end == End::Left { number } else { self.blocks.len() - 1 - number };
+        let (mut left, mut looked, mut has_emptied) = (most, 0, false);
+        while left > 0 && looked < self.blocks.len() {
+            let at = if end == End::Left { looked } else { self.blocks.len() - 1 - looked };
             let found = self.blocks[at].iter().enumerate().filter(|(_, other)| *other == element);
             let mut found: Vec<usize> = found.map(|(position, _)| position).collect();
             if end == End::Right {
@@ -241,17 +241,26 @@ impl Blocks {
                 found.sort_unstable();
                 self.change(at, |block| found.iter().rev().for_each(|position| block.remove(*position)));
             }
-            if left == 0 {
-                break;
+            has_emptied |= self.blocks[at].is_empty();
+            looked += 1;
+        }
+        if has_emptied {
+            self.drop_empty(end, looked);
+        }
+        most - left
+    }
+
+    /// Drops the empty ones among so many blocks at an end, without touching the others.
+    fn drop_empty(&mut self, end: End, count: usize) {
+        let first = if end == End::Left { 0 } else { self.blocks.len() - count };
+        let mut kept = first;
+        for at in first..first + count {
+            if !self.blocks[at].is_empty() {
+                self.blocks.swap(kept, at);
+                kept += 1;
             }
         }
-        let heap = &mut self.heap;
-        self.blocks.retain(|block| {
-            let kept = !block.is_empty();
-            *heap -= if kept { 0 } else { block.memory() };
-            kept
-        });
-        most - left
+        self.heap -= self.blocks.drain(kept..first + count).map(|block| block.memory()).sum::<usize>();
     }
 
     fn keep(&mut self, positions: Range<usize>) {
@@ -294,13 +303,22 @@ impl Blocks {
     }
 }
 
+/// Redis's limit of its compact encoding (its default), and what that takes beside the elements.
+const LISTPACK_BYTES: usize = 8192;
+const LISTPACK_HEAD: usize = 7;
+
 impl Collection for List {
     fn type_name(&self) -> &'static str {
         "list"
     }
 
     fn encoding(&self) -> &'static str {
-        "quicklist"
+        let mut size = LISTPACK_HEAD;
+        let fits = |element: &[u8]| {
+            size += Packed::size_of(element.len());
+            size <= LISTPACK_BYTES
+        };
+        if self.iter().all(fits) { "listpack" } else { "quicklist" }
     }
 
     fn len(&self) -> usize {

@@ -90,6 +90,9 @@ impl Set {
 
 /// Members of a set of integers that Redis keeps in a compact form (its default).
 const INTSET_ENTRIES: usize = 512;
+/// The limits of its compact form for other members.
+const LISTPACK_ENTRIES: usize = 128;
+const LISTPACK_VALUE: usize = 64;
 
 impl Collection for Set {
     fn type_name(&self) -> &'static str {
@@ -98,7 +101,13 @@ impl Collection for Set {
 
     fn encoding(&self) -> &'static str {
         let integers = self.len() <= INTSET_ENTRIES && self.iter().all(|member| parse_i64(member).is_some());
-        if integers { "intset" } else { "hashtable" }
+        let small =
+            self.len() <= LISTPACK_ENTRIES && self.iter().all(|member| member.len() <= LISTPACK_VALUE);
+        match (integers, small) {
+            (true, _) => "intset",
+            (_, true) => "listpack",
+            _ => "hashtable",
+        }
     }
 
     fn len(&self) -> usize {

@@ -19,7 +19,7 @@ use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
 
 use crate::types::collection::Collection;
-use crate::types::consumer_group::Group;
+use crate::types::consumer_group::{Activity, Group};
 
 /// Bytes of a block, unless a single entry is larger.
 const BLOCK_BYTES: usize = 2048;
@@ -507,6 +507,12 @@ impl Collection for Stream {
                     one.push(CONSUMER);
                     put_short_bytes(one, name);
                     put_short(one, state.seen);
+                    // Only entries of version 5 record it.
+                    match state.active {
+                        Activity::Unknown => {}
+                        Activity::Never => put_short(one, 0),
+                        Activity::At(at) => put_short(one, at + 1),
+                    }
                     other.extend_from_slice(consumer);
                 });
             }
@@ -547,7 +553,12 @@ impl Collection for Stream {
             }
             [CONSUMER] => {
                 let (name, seen) = (read_short_bytes(&mut from)?, read_short(&mut from)?);
-                self.edit_group(name, |group| group.join(other, seen)).ok_or(Malformed)?;
+                let active = match from {
+                    [] => Activity::Unknown,
+                    _ => read_short(&mut from)?.checked_sub(1).map_or(Activity::Never, Activity::At),
+                };
+                let join = |group: &mut Group| (group.join(other, seen), group.set_active(other, active));
+                self.edit_group(name, join).ok_or(Malformed)?;
             }
             [PENDING] => {
                 let (name, id) = (read_short_bytes(&mut from)?, read_id(&mut from)?);
@@ -630,6 +641,10 @@ mod tests {
         stream.edit_group(b"g", |group| {
             group.join(b"c", 7);
             group.assign(id(2), b"c", 8, 3);
+            for (name, active) in [(b"d", Activity::Never), (b"e", Activity::At(0))] {
+                group.join(name, 9);
+                group.set_active(name, active);
+            }
         });
         let (again, mut parts) = (restored(&stream), 0);
         let bytes = |stream: &Stream| {
@@ -643,5 +658,7 @@ mod tests {
         }
         assert_eq!((parts, again.marks()), (stream.parts(), stream.marks()));
         assert_eq!(again.group(b"g").unwrap().pending_at(id(2)).unwrap().times, 3);
+        let active = again.group(b"g").unwrap().consumers().map(|(_, consumer)| consumer.active);
+        assert!(active.eq([Activity::Unknown, Activity::Never, Activity::At(0)]));
     }
 }
