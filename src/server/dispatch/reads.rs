@@ -108,6 +108,10 @@ impl Territory for Shown<'_> {
         let owner = self.view.topology.slots.owner(slot)?;
         self.shards.get(&owner).map(|shard| &*shard.keyspace)
     }
+
+    fn occupied(&self, word: usize) -> u64 {
+        self.shards.values().fold(0, |slots, shard| slots | shard.keyspace.occupied(word))
+    }
 }
 
 /// The slots this node leads, over all its shards: what SCAN, KEYS and DBSIZE show in a cluster. Where it is a replica they
