@@ -1,0 +1,159 @@
+"""How the cost of each family of commands grows with the size of its value, beside Valkey: a section of scripts/bench."""
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from measure import Spread
+from resp import Connection, encode
+from sections import Row, Setup
+from servers import Server, cpu_us
+from valkey import beside_valkey
+
+Words = list[str | int | float]
+
+GROWTH_GOAL = 2.0
+SHORT_ANSWER_GOAL = 2.0
+# The smaller size is this part of --keys, and a case's share of a round this part of --seconds.
+PART = 10
+FILLED_AT_ONCE = 500
+LONGEST_PIPELINE = 256
+TIMEOUT_S = 120
+FAR_FUTURE_S = 1_000_000
+
+
+def each(head: str, element: Callable[[int], Words]) -> Callable[[range], list[Words]]:
+    """One request for all the elements."""
+    return lambda numbers: [[*head.split(), *(word for n in numbers for word in element(n))]]
+
+
+def stream(numbers: range) -> list[Words]:
+    """All entries are pending with one consumer."""
+    added: list[Words] = [["XADD", "stream", f"{n + 1}-0", "field", "value"] for n in numbers]
+    return [*added, ["XREADGROUP", "GROUP", "group", "busy", "STREAMS", "stream", ">"]]
+
+
+def dated(numbers: range) -> list[Words]:
+    fields = [f"e{n}" for n in numbers]
+    return [*each("HSET dated", lambda n: [f"e{n}", n])(numbers), ["HEXPIRE", "dated", FAR_FUTURE_S, "FIELDS", len(fields), *fields]]
+
+
+# The requests that add some of a family's elements.
+FILL: dict[str, Callable[[range], list[Words]]] = {
+    "string": lambda numbers: [["APPEND", "string", "x" * len(numbers)]],
+    "bitmap": lambda numbers: [["APPEND", "bitmap", "U" * len(numbers)]],
+    "hyperloglog": each("PFADD sketch", lambda n: [f"e{n}"]),
+    "hash": each("HSET hash", lambda n: [f"e{n}", n]),
+    "hash-expiry": dated,
+    "list": each("RPUSH list", lambda n: [f"e{n}"]),
+    "set": each("SADD set", lambda n: [f"e{n}"]),
+    "sorted-set": each("ZADD zset", lambda n: [n, f"e{n}"]),
+    "lex": each("ZADD lex", lambda n: [0, f"e{n}"]),
+    # A grid that grows northwards: a search finds as many at every size.
+    "geo": each("GEOADD geo", lambda n: [n % 1000 / 100, n // 1000 / 100 % 80, f"e{n}"]),
+    "stream": stream,
+    "keys": each("MSET", lambda n: [f"{{tag}}:{n}", n]),
+}
+BEFORE = ["XGROUP CREATE stream group 0 MKSTREAM", "XGROUP CREATECONSUMER stream group idle",
+          "SADD few e1 e2 other", "ZADD zfew 1 e1 2 e2 3 other"]
+
+# Requests that leave the size as it was, separated by commas. SIZE stands for the size, MID for half of it, and CURSOR for the
+# cursor that the same command returns after half the elements. Trimming replaces the stream's entries, so it comes last.
+CASES = {
+    "string": ["GETRANGE string MID MID", "SETRANGE string MID y", "STRLEN string", "EXPIRE string 1000000, PERSIST string",
+               "RENAME string renamed, RENAME renamed string"],
+    "bitmap": ["GETBIT bitmap MID", "SETBIT bitmap MID 1, SETBIT bitmap MID 0", "BITFIELD bitmap INCRBY u8 MID 1",
+               "BITPOS bitmap 1 MID", "BITCOUNT bitmap", "BITOP NOT inverse bitmap"],
+    "hyperloglog": ["PFADD sketch e1", "PFCOUNT sketch", "PFMERGE merged sketch"],
+    "hash": ["HGET hash eMID", "HSET hash new 1, HDEL hash new", "HINCRBY hash eMID 1", "HRANDFIELD hash 10", "HSCAN hash CURSOR"],
+    "hash-expiry": ["HLEN dated", "HTTL dated FIELDS 1 eMID", "HPERSIST dated FIELDS 1 eMID, HEXPIRE dated 1000000 FIELDS 1 eMID",
+                    "HRANDFIELD dated"],
+    "list": ["LPUSH list new, LPOP list", "LMOVE list list LEFT RIGHT", "LINDEX list MID", "LSET list MID e", "LRANGE list 0 9",
+             "LREM list 1 new, LPUSH list new", "LTRIM list 1 -1, LPUSH list e", "LPOS list absent", "SORT list BY nosort LIMIT 0 10"],
+    "set": ["SISMEMBER set eMID", "SADD set new, SREM set new", "SRANDMEMBER set 10", "SSCAN set CURSOR", "SINTER set few",
+            "SDIFF few set", "SINTERCARD 2 set set LIMIT 10", "SMOVE set few eMID, SMOVE few set eMID"],
+    "sorted-set": ["ZSCORE zset eMID", "ZADD zset MID new, ZREM zset new", "ZRANK zset eMID", "ZCOUNT zset 1 MID",
+                   "ZRANGE zset MID +inf BYSCORE LIMIT 0 10", "ZPOPMIN zset, ZADD zset 0 e0", "ZRANDMEMBER zset 10", "ZSCAN zset CURSOR",
+                   "ZINTER 2 zset zfew", "ZREMRANGEBYSCORE zset MID MID, ZADD zset MID eMID"],
+    "lex": ["ZRANGEBYLEX lex [eMID + LIMIT 0 10", "ZLEXCOUNT lex - [eMID", "ZSCAN lex CURSOR"],
+    "geo": ["GEOPOS geo eMID", "GEODIST geo e0 eMID", "GEOSEARCH geo FROMMEMBER eMID BYRADIUS 2 km ASC COUNT 10"],
+    "stream": ["XRANGE stream MID + COUNT 10", "XREVRANGE stream MID - COUNT 10",
+               "XPENDING stream group", "XPENDING stream group - + 10 idle", "XREADGROUP GROUP group busy COUNT 10 STREAMS stream MID",
+               "XACK stream group MID, XCLAIM stream group busy 0 MID FORCE", "XAUTOCLAIM stream group busy 0 MID COUNT 10",
+               "XINFO STREAM stream", "XADD stream MAXLEN SIZE * field value"],
+    "keys": ["GET {tag}:MID", "SET {tag}:new 1, DEL {tag}:new", "SCAN CURSOR", "RANDOMKEY", "DBSIZE"],
+}
+# These have a goal for their cost too, not only for its growth.
+SHORT_ANSWERS = ("ZSCAN", "SCAN", "RANDOMKEY", "XPENDING", "PFCOUNT")
+
+
+@dataclass
+class Filled:
+    """A server whose values have one size."""
+
+    server: Server
+    connection: Connection
+    size: int
+
+    def send(self, requests: list[Words], times: int = 1) -> None:
+        self.connection.send(b"".join(encode(*words) for words in requests) * times)
+        for _ in range(len(requests) * times):
+            self.connection.read()
+
+    def fill(self, family: str) -> None:
+        for first in range(0, self.size, FILLED_AT_ONCE):
+            self.send(FILL[family](range(first, min(first + FILLED_AT_ONCE, self.size))))
+
+    def requests(self, case: str) -> list[Words]:
+        case = case.replace("MID", str(self.size // 2)).replace("MAXLEN SIZE", f"MAXLEN {self.size}")
+        if "CURSOR" in case:
+            cursor, _ = self.connection.call(*case.replace("CURSOR", "0").split(), "COUNT", self.size // 2)
+            case = case.replace("CURSOR", cursor)
+        return [[*request.split()] for request in case.split(",")]
+
+    def cost_us(self, requests: list[Words], seconds: float) -> float:
+        """CPU for the requests, sent once. The pipeline doubles, so that slow ones end in time and fast ones share system calls."""
+        before, end = cpu_us(self.server.pids[0]), time.monotonic() + seconds
+        sent, pipeline = 0, 1
+        while not sent or time.monotonic() < end:
+            self.send(requests, pipeline)
+            sent, pipeline = sent + pipeline, min(2 * pipeline, LONGEST_PIPELINE)
+        return (cpu_us(self.server.pids[0]) - before) / sent
+
+
+def measured(family: str, case: str, servers: list[Filled], setup: Setup) -> Row:
+    """`servers`: ours at the smaller size and at the larger one, then the peer's."""
+    requests = [filled.requests(case) for filled in servers]
+    costs: list[list[float]] = [[] for _ in servers]
+    for turn in range(setup.rounds):
+        for at in ((turn + step) % len(servers) for step in range(len(servers))):
+            costs[at].append(servers[at].cost_us(requests[at], setup.seconds / PART))
+    figures: dict[str, dict[str, float]] = {}
+    for filled, cost in zip(servers, costs, strict=True):
+        figures.setdefault(filled.server.name, {})[f"cpu_us_at_{filled.size}"] = Spread.of(cost).median
+    peer, rounds = servers[-1].server.name, list(zip(*costs, strict=True))
+    ratios = {
+        f"growth / {peer}": Spread.of([large / small / (their_large / their_small) for small, large, their_small, their_large in rounds]),
+        f"cpu_us / {peer}": Spread.of([large / their_large for _, large, _, their_large in rounds]),
+    }
+    further = ((f"cpu_us / {peer}", "<=", SHORT_ANSWER_GOAL),) if case.startswith(SHORT_ANSWERS) else ()
+    return Row(f"{family} {case}", figures, ratios, (f"growth / {peer}", "<=", GROWTH_GOAL), further_goals=further)
+
+
+def growth(setup: Setup) -> Iterator[Row]:
+    """CPU of a request on a value of --keys elements and on one of a tenth as many: servers on core 0."""
+    wanted = {family: [case for case in cases if setup.wanted("growth", f"{family} {case}")]  # type: ignore[operator]
+              for family, cases in CASES.items()}
+    for family in (family for family, cases in wanted.items() if cases):
+        with contextlib.ExitStack() as stack:
+            servers = []
+            for kind in beside_valkey(setup):
+                for size in (setup.keys // PART, setup.keys):
+                    server = stack.enter_context(Server(kind, [0]))
+                    servers.append(Filled(server, stack.enter_context(Connection(server.port, timeout=TIMEOUT_S)), size))
+            for filled in servers:
+                filled.send([[*request.split()] for request in BEFORE])
+                filled.fill(family)
+            for case in wanted[family]:
+                yield measured(family, case, servers, setup)
