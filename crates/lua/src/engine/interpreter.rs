@@ -89,6 +89,7 @@ pub fn functions_of(text: &[u8], reach: Reach) -> Result<Vec<Function>, String> 
 /// collecting garbage, whose progress depends on where things lie in memory.
 fn repeatably<R>(work: impl FnOnce(&Interpreter, &Running<'_>) -> Result<R, String>) -> Result<R, String> {
     let interpreter = Interpreter::new()?;
+    interpreter.lua.gc_collect().map_err(|error| format!("ERR {error}"))?;
     interpreter.lua.gc_stop();
     work(&interpreter, &Running::new(&mut |_, _, _| false, 0, 0).within(LOADING_STEPS))
 }

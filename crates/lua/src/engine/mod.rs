@@ -1,6 +1,6 @@
 //! The interpreter that runs a script once, and the functions that scripts find in it.
 //!
-//! A thread keeps one interpreter for all scripts, as making one takes a hundred times as long as running a short script. So
+//! A thread keeps one interpreter for all scripts, as making one takes far longer than running a short script. So
 //! scripts cannot change what they share (`sandbox.lua`), and what belongs to one of them is in `running::Running`.
 //!
 //! The functions work on Lua's own stack. mlua's way is safe for any use, but makes a reference for each value and a protected
