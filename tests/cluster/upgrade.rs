@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, PATIENT, ask};
 use crate::scripts::as_limited_user;
@@ -176,5 +176,41 @@ fn scripts_keep_to_the_rules_of_version_2_until_the_last_node_is_upgraded() {
     eventually(&cluster, "a script may call BLPOP", || reply(&cluster.ports, &pop) == ":2");
     eventually(&cluster, "a limited user may run scripts", || limited(&cluster) == ":1");
     assert_eq!(cluster.ask(&["LLEN", "list"]), ":1");
+    cluster.has_equal_copies();
+}
+
+#[test]
+fn a_queue_of_scripts_loses_no_job_while_they_go_from_the_log_to_the_leader() {
+    let mut cluster = Cluster::of_version(Some(4), NODES, "upgrade-queue", &PATIENT);
+    // Doing it twice changes nothing, so it can be sent again until it is answered.
+    let add = "if redis.call('hsetnx', KEYS[1], ARGV[1], redis.call('time')[2]) == 1 then redis.call('rpush', KEYS[2], ARGV[1]) end return 1";
+    let (ports, is_upgraded) = (cluster.ports.clone(), AtomicBool::new(false));
+    let jobs = std::thread::scope(|scope| {
+        let producer = scope.spawn(|| {
+            let added = (0..).take_while(|_| !is_upgraded.load(Ordering::Relaxed)).inspect(|job| {
+                let (job, begun) = (job.to_string(), Instant::now());
+                let words = ["EVAL", add, "2", "{q}jobs", "{q}wait", &job];
+                while !ports.iter().any(|port| ask(*port, &words).is_ok_and(|reply| reply == ":1")) {
+                    assert!(begun.elapsed() < LIMIT, "job {job} is not taken");
+                }
+                std::thread::sleep(Duration::from_millis(2));
+            });
+            added.count()
+        });
+        cluster.version = None;
+        for n in 0..NODES {
+            cluster.stop(n);
+            cluster.run(n);
+            cluster.serves();
+        }
+        let walks = ["EVAL", "return #redis.call('keys', 'none')", "1", "{q}"];
+        eventually(&cluster, "scripts run once", || reply(&cluster.ports, &walks) == ":0");
+        is_upgraded.store(true, Ordering::Relaxed);
+        producer.join().unwrap()
+    });
+    assert_eq!(
+        [cluster.ask(&["HLEN", "{q}jobs"]), cluster.ask(&["LLEN", "{q}wait"])],
+        [(); 2].map(|()| format!(":{jobs}"))
+    );
     cluster.has_equal_copies();
 }
