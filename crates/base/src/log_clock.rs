@@ -5,7 +5,7 @@
 //! can put it back, together with every deadline: a [`Shift`]. A shift also makes up for time that it has lacked while it was in use,
 //! because the clocks disagreed: a jump would take that time from the keys that were written meanwhile.
 
-use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 
 use parking_lot::Mutex;
 
@@ -89,6 +89,8 @@ pub struct LogClock {
     /// Its time less the process's. On a leader it only grows.
     offset: AtomicI64,
     known: Mutex<Known>,
+    /// Whether anything was stamped since its lag arose.
+    is_used: AtomicBool,
 }
 
 /// What decides between a jump and a shift.
@@ -97,14 +99,19 @@ struct Known {
     setback: Setback,
     /// What a majority has said last.
     agreed: Option<Offsets>,
-    /// Milliseconds by which the clock may have been behind when it was last in use.
+    /// Milliseconds by which the clock may be behind.
     lag: i64,
 }
 
 impl LogClock {
     /// One that tells the process's time until it has seen another.
     pub fn new(clock: Clock) -> LogClock {
-        LogClock { clock, offset: AtomicI64::new(UNSET), known: Mutex::default() }
+        LogClock {
+            clock,
+            offset: AtomicI64::new(UNSET),
+            known: Mutex::default(),
+            is_used: AtomicBool::new(false),
+        }
     }
 
     /// The node's clock.
@@ -128,8 +135,22 @@ impl LogClock {
 
     /// The log has come to this time.
     pub fn reach(&self, time: LogTime) {
+        self.note_use();
         // Rounded down, or each change of leader could gain a millisecond.
         self.raise(time, self.clock.now() + 1);
+    }
+
+    /// Something is stamped with its time.
+    pub fn note_use(&self) {
+        if !self.is_used.load(SeqCst) {
+            self.is_used.store(true, SeqCst);
+        }
+    }
+
+    fn set_lag(&self, known: &mut Known, lag: i64) {
+        if std::mem::replace(&mut known.lag, lag) <= SLACK && lag > SLACK {
+            self.is_used.store(false, SeqCst);
+        }
     }
 
     fn raise(&self, time: LogTime, process: Millis) {
@@ -143,7 +164,7 @@ impl LogClock {
         if leader.shifts() != own.shifts() {
             return;
         }
-        known.lag = self.clock.machine() as i64 - leader.millis() as i64;
+        self.set_lag(&mut known, self.clock.machine() as i64 - leader.millis() as i64);
         // Monotonic clocks differ in rate, the more so while a time server corrects one. What this one has gained must not
         // expire keys here, nor everywhere once it leads.
         match own.0 > leader.0.saturating_add_signed(SLACK) {
@@ -158,11 +179,14 @@ impl LogClock {
         Offsets { least, most: least + age as i64 }
     }
 
-    /// The same of another machine's. If that may be about what this one's says, it is taken to be as near to it as it can: else
+    /// The same of another machine's. If that may be about what this one's says, it is taken to be nearer to it, by little: else
     /// a first answer that is slow would leave the log's clock behind, and the jump with the next would expire keys early.
     pub fn heard(&self, machine: Millis, age: Millis) -> Offsets {
         let (Offsets { least, most }, own) = (self.offsets(machine, age), self.own().least);
-        Offsets { least: if own <= most + SLACK { own.clamp(least, most) } else { least }, most }
+        Offsets {
+            least: if own <= most + SLACK { own.clamp(least, most.min(least + SLACK)) } else { least },
+            most,
+        }
     }
 
     /// Of this machine's clock.
@@ -182,7 +206,7 @@ impl LogClock {
         let earliest = process.saturating_add_signed(agreed.least.saturating_sub(shifted));
         self.raise(self.at(process).at(earliest), process);
         if agreed.most != i64::MAX {
-            known.lag = process as i64 + agreed.most - self.at(process).millis() as i64;
+            self.set_lag(&mut known, process as i64 + agreed.most - self.at(process).millis() as i64);
         }
     }
 
@@ -193,6 +217,7 @@ impl LogClock {
 
     fn shift_for(&self, Known { setback, agreed, lag }: Known) -> Option<Shift> {
         let (time, agreed) = self.now().zip(agreed)?;
+        let lag = if self.is_used.load(SeqCst) { lag } else { 0 };
         let offset = time.millis() as i64 - self.clock.now() as i64;
         let (behind, ahead) = (agreed.least.saturating_sub(offset), offset.saturating_sub(agreed.most));
         let is_undone = setback.by > 0
@@ -265,6 +290,11 @@ mod tests {
         let clock = clock();
         assert_eq!(clock.heard(NOW - 80, 100), between(0, 20));
         assert_eq!(clock.heard(NOW - 120, 100), between(-20, -20), "a little behind");
+        assert_eq!(
+            clock.heard(NOW - 3_000, 3_000),
+            between(SLACK - 3_000, 0),
+            "this one must not count twice"
+        );
         assert_eq!(clock.heard(NOW - HOUR as u64, 100), between(-HOUR, 100 - HOUR), "either may be wrong");
     }
 
@@ -275,6 +305,7 @@ mod tests {
         leader.agree(between(-HOUR, 0));
         follower.follow(LogTime(NOW - 60_000 + 1));
         for clock in [leader, follower] {
+            clock.note_use();
             clock.agree(between(0, 0));
             let (time, shift) = clock.now().zip(clock.wanted_shift()).unwrap();
             assert!(time.millis().abs_diff(NOW - 60_000) <= 1 && shift.by.abs_diff(60_000) <= 1, "{shift:?}");
@@ -282,6 +313,15 @@ mod tests {
             clock.agree(between(HOUR, HOUR));
             assert_eq!((clock.now().unwrap().millis(), clock.wanted_shift()), (NOW + HOUR as u64, None));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_that_it_lacked_while_nothing_was_written_has_passed() {
+        let clock = clock();
+        clock.reach(LogTime(NOW - 60_000));
+        clock.agree(between(-HOUR, 0));
+        clock.agree(between(0, 0));
+        assert_eq!((clock.now(), clock.wanted_shift()), (Some(LogTime(NOW)), None));
     }
 
     #[tokio::test(start_paused = true)]

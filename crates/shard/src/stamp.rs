@@ -64,6 +64,7 @@ impl Stamper {
             // Published before the entry takes its time: a read that misses it took its own time earlier still.
             self.oldest.store(now().0, Ordering::SeqCst);
         }
+        self.clock.note_use();
         let time = now().max(self.applied());
         under_way.push(time);
         time
