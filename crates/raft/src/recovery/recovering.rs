@@ -116,6 +116,14 @@ impl Inside {
             self.heed_witnesses();
         }
         let Some(doubt) = *eligibility.doubt.lock() else { return true };
+        // A term that it refuses to follow is one that it may have been in.
+        let term = match message {
+            Message::Vote(request) => Some(request.vote.leader_id.term),
+            _ => message.leader().map(|leader| leader.leader_id.term),
+        };
+        if let Some(term) = term.filter(|_| doubt.terms == Terms::Forgotten) {
+            self.revise(doubt, Doubt::forgetful(term));
+        }
         // By then the lease cannot rest on anything that this member has answered.
         let is_latest = message.is_leased() && self.inbox.heard().elapsed() > self.outside.promises;
         if let Some(leader) = message.leader().filter(|_| is_latest && doubt.terms == Terms::Forgotten) {
@@ -155,7 +163,9 @@ impl Inside {
     /// Takes what was found out about a doubt, unless that has become another meanwhile.
     fn revise(&self, before: Doubt, after: Doubt) {
         let mut doubt = self.outside.eligibility.doubt.lock();
-        doubt.iter_mut().filter(|doubt| doubt.terms == before.terms).for_each(|doubt| *doubt = after);
+        if let Some(doubt) = doubt.as_mut().filter(|doubt| doubt.terms == before.terms) {
+            *doubt = Doubt { term: doubt.term.max(after.term), ..after };
+        }
     }
 
     /// A node that has a voter of this group, or that answers.
@@ -269,7 +279,7 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
     }
 }
 
-/// Whether all of these members say that they know of no later change of members.
+/// Whether there are others among these members, and all say that they know of no later change of members.
 async fn is_last_change(
     inside: &Inside,
     known: &StoredMembership,
@@ -280,7 +290,8 @@ async fn is_last_change(
         let answer = inside.ask(*id, (node, Some(addr)), &Message::LastChange).await;
         matches!(answer, Some(Answer::LastChange(change)) if change <= *known.log_id())
     };
-    join_all(members.filter(|id| **id != inside.options.member).map(agrees)).await.into_iter().all(|it| it)
+    let others = join_all(members.filter(|id| **id != inside.options.member).map(agrees)).await;
+    !others.is_empty() && !others.contains(&false)
 }
 
 fn tell(inside: &Inside, membership: &Membership, missing: &BTreeSet<MemberId>) {

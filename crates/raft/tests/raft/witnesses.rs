@@ -85,6 +85,40 @@ fn voters_that_only_the_old_disk_names_cannot_tell_it_its_terms() {
 }
 
 #[test]
+fn after_the_wait_it_follows_no_earlier_leader_than_one_that_it_has_refused() {
+    in_virtual_time(async {
+        let (mut machines, [leader, forgetful, former]) = ten_entries().await;
+        let copy = machines.disks[forgetful].copy();
+        machines.vote_out(former).await;
+        sleep(A_WHILE).await;
+        machines.network.isolate(address(leader));
+        (0..4).for_each(|other| machines.network.reset(address(leader), address(other)));
+        machines.kill(forgetful).await;
+        machines.start_one(forgetful).await.unwrap();
+        machines.witness().await;
+        if machines.leader().await == forgetful {
+            machines.life(forgetful).group.transfer_leader(14).await.unwrap();
+        }
+        machines.write(payloads(10..20).into_iter()).await;
+        machines.kill(forgetful).await;
+        machines.disks[forgetful].put_back(&copy);
+        machines.start_one(forgetful).await.unwrap();
+        machines.witness().await;
+        machines.network.mend_all();
+        machines.network.isolate(address(3));
+        (0..3).for_each(|other| machines.network.reset(address(3), address(other)));
+        sleep(Timing::default().missing_copies + A_WHILE).await;
+        let outcome = timeout(A_WHILE, propose(&machines.life(leader).group, "deposed".into())).await;
+        let is_applied = matches!(outcome, Ok(Ok(Outcome::Applied { .. })));
+        assert!(
+            !is_applied
+                || machines.life(leader).group.state().borrow().term
+                    > machines.life(3).group.state().borrow().term
+        );
+    });
+}
+
+#[test]
 fn it_follows_a_leader_with_a_lease_at_once_whoever_the_voters_are_by_now() {
     in_virtual_time(async {
         let (mut machines, [_, forgetful, former]) = ten_entries().await;
