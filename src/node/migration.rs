@@ -251,6 +251,10 @@ impl Giver<'_> {
         id: TransferId,
         slot: u16,
     ) -> Result<Option<u32>, String> {
+        // There is one cut at a time, and large slots may follow each other for long.
+        if giver.proposer().is_some_and(|proposer| proposer.group().is_cut_wanted()) {
+            return Ok(None);
+        }
         let (workers, theirs) = (&self.hosted.workers, self.hosted.workers.clone());
         let begun = noted(workers, giver, move |departure, giver| {
             let copy = departure.copy_large(&giver.keyspace, slot).map(|copy| Strand::new(copy, theirs));

@@ -156,6 +156,11 @@ impl Group {
         matches!(answer, Ok(Answer::Accepted))
     }
 
+    /// Whether a follower has had to do without a snapshot just now, since another cut was running.
+    pub fn is_cut_wanted(&self) -> bool {
+        self.0.kept.is_follower_waiting()
+    }
+
     /// Whether the end of its log may be missing, so that it does not stand for election yet.
     pub fn is_doubted(&self) -> bool {
         self.0.outside.eligibility.doubt.lock().is_some()
@@ -185,9 +190,12 @@ impl Group {
         match timeout(limit, confirmed).await {
             // openraft has only waited until the entries were handed over.
             Ok(Ok(())) => {
-                match self.0.applier.call(|applier| applier.progress().outdated().is_none()).await {
-                    Some(true) => Ok(()),
-                    _ => Err(GroupError::Stopped("its machine applies nothing more".into())),
+                match timeout(limit, self.0.applier.call(|applier| applier.progress().outdated().is_none()))
+                    .await
+                {
+                    Ok(Some(true)) => Ok(()),
+                    Ok(_) => Err(GroupError::Stopped("its machine applies nothing more".into())),
+                    Err(_) => Err(GroupError::Unavailable(format!("its machine was busy for {limit:?}"))),
                 }
             }
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(leader)))) => {

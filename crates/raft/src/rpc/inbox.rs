@@ -26,6 +26,10 @@ use crate::workers::{Strand, Workers};
 /// Bytes of a snapshot taken in, at most; a longer one is refused.
 const MAX_SNAPSHOT: usize = 64 << 30;
 
+/// Bytes of committed entries that wait to be applied; beyond it no more are taken. They cannot leave memory, and a member that
+/// seemed to have caught up could be made leader and serve nothing.
+const MAX_UNAPPLIED: usize = 32 << 20;
+
 /// A snapshot whose chunks stop coming for so long is forgotten.
 const STALE: Duration = Duration::from_secs(30);
 
@@ -118,6 +122,9 @@ impl Inbox {
         under_lease: Option<FreshnessGrant>,
         time: Option<LogTime>,
     ) -> Result<Answer, String> {
+        if !request.entries.is_empty() && log.is_backlog_over(outside.progress.applied(), MAX_UNAPPLIED) {
+            return Err("its machine is far behind the log".into());
+        }
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let response = raft.append_entries(request).await.map_err(stopped)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {

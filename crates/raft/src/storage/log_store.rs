@@ -205,6 +205,17 @@ impl LogStore {
         self.log.lock().incomplete.iter().all(|first| *first > index)
     }
 
+    /// Whether the committed entries behind `applied` have more than so many bytes.
+    pub fn is_backlog_over(&self, applied: u64, limit: usize) -> bool {
+        let (log, mut bytes) = (self.log.lock(), 0);
+        let backlog = log.positions(applied + 1..=log.committed.map_or(0, |id| id.index));
+        log.bytes > limit
+            && log.entries.range(backlog).any(|entry| {
+                bytes += entry_bytes(entry);
+                bytes > limit
+            })
+    }
+
     /// Whether nothing will ever get there again.
     pub fn has_failed(&self) -> bool {
         self.durable.as_ref().is_some_and(|(wal, _)| wal.has_failed())

@@ -8,6 +8,7 @@ mod durable;
 mod lease;
 mod leaving;
 mod scale;
+mod slow;
 mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
