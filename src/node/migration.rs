@@ -158,8 +158,11 @@ impl Giver<'_> {
         if slots.is_empty() {
             return Err("they have gone, and this node doesn't know yet where to".into());
         }
-        self.bring(&giver, migration, slots).await?;
-        (self.since, self.at_once) = (None, (self.at_once * 2).min(AT_ONCE));
+        match self.bring(&giver, migration, slots).await? {
+            true => (self.since, self.at_once) = (None, (self.at_once * 2).min(AT_ONCE)),
+            // No failure, however long the snapshot takes.
+            false => sleep(PAUSE).await,
+        }
         Ok(())
     }
 
@@ -183,8 +186,13 @@ impl Giver<'_> {
         known.map_err(|_| "the topology has not changed here".to_owned()).map(drop)
     }
 
-    /// Brings some slots over, as many as go at once.
-    async fn bring(&mut self, giver: &Arc<Shard>, migration: &Migration, slots: Slots) -> Result<(), String> {
+    /// Brings some slots over, as many as go at once. False: the first is large, and waits for a snapshot to end.
+    async fn bring(
+        &mut self,
+        giver: &Arc<Shard>,
+        migration: &Migration,
+        slots: Slots,
+    ) -> Result<bool, String> {
         self.turn += 1;
         let state = giver.proposer().ok_or("its group is not open")?.group().state().borrow().clone();
         if !(state.am_leader && state.ready) {
@@ -203,11 +211,7 @@ impl Giver<'_> {
             false => (0, slots.iter().collect()),
             true => match self.copy_large(giver, migration, id, first).await? {
                 Some(steps) => (steps, VecDeque::new()),
-                // No failure, however long the snapshot takes.
-                None => {
-                    sleep(PAUSE).await;
-                    return Ok(());
-                }
+                None => return Ok(false),
             },
         };
         let (number, mut rest) = self.copy(giver, (migration.to, id), begun, is_large).await?;
@@ -240,7 +244,7 @@ impl Giver<'_> {
             migration.to,
             begun.elapsed()
         );
-        Ok(())
+        Ok(true)
     }
 
     /// Copies a large slot to the taker as it is now; how many steps that took. `None`: not while a snapshot is being written.
