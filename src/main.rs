@@ -54,11 +54,14 @@ fn run(config: Config) -> ExitCode {
     {
         tracing::warn!(%error, "the system's huge pages stay on");
     }
-    // Half a node is worse than none: the other nodes take over from a dead one within a second.
+    // Half a node is worse than none: the other nodes take over from a dead one within a second. Only a panic while a
+    // shard's entry is applied is less: it would end every node with a replica, and again at each start.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
-        std::process::abort();
+        if !slotcast_raft::halt::is_contained() {
+            std::process::abort();
+        }
     }));
     let mode = if config.startup.cluster_enabled { "cluster" } else { "single node" };
     tracing::info!(

@@ -4,6 +4,7 @@
 //! calling thread accepts and keeps the house; in a cluster one more runs the Raft groups and the bus, and leaves
 //! all keys to its workers, so that no command can hold up a heartbeat.
 
+pub mod comparison;
 mod descriptors;
 mod dump;
 pub mod hosted;

@@ -33,6 +33,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
+use crate::node::comparison::compare;
 use crate::node::hosted::Hosted;
 use crate::node::memory::reclaimer::help_to_expire;
 use crate::node::migration::migrate;
@@ -253,7 +254,8 @@ async fn live(
     };
     let change = join3(change, take_over, tell_caught_up(&cluster, &catching_up));
     let shape = Shape { shards: config.startup.cluster_shards, copies: config.startup.cluster_copies };
-    let arrange = join(migrate(&cluster, &hosted, config.clone()), cluster.arrange(hosted.clock, shape));
+    let keep = join(migrate(&cluster, &hosted, config.clone()), compare(&cluster, &hosted));
+    let arrange = join(keep, cluster.arrange(hosted.clock, shape));
     let stop = tokio::select! {
         _ = join4(hosted.follow(cluster.opened(), cluster.view()), go_home, change, arrange) => stopping.recv().await,
         stop = stopping.recv() => stop,

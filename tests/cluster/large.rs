@@ -231,7 +231,7 @@ fn a_write_that_waits_for_a_slow_reader_of_its_slot_causes_no_election() {
 
 #[test]
 fn a_large_slot_moves_while_it_is_written_to() {
-    let cluster = Cluster::start("large-slot", &["--enable-debug-command", "yes"]);
+    let cluster = Cluster::start("large-slot", &[]);
     let port = leader(&cluster, "{tag}");
     let (before, element) = (elections(&cluster), vec![b'x'; 100_000]);
     for n in 0..100 {

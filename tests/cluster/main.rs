@@ -26,6 +26,7 @@ mod reads;
 mod regions;
 mod replicas;
 mod restart;
+mod safety_nets;
 mod scripts;
 mod scripts_once;
 mod strangers;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slotcast::node::Rooms;
+use slotcast::node::comparison::compare;
 use slotcast::node::hosted::Hosted;
 use slotcast::node::housekeeping::keep;
 use slotcast::node::memory::hot_keys::share;
@@ -123,6 +124,8 @@ impl Node {
             let server = Arc::new(server);
             let (follower, opened, view) = (hosted.clone(), cluster.opened(), cluster.view());
             tokio::spawn(async move { follower.follow(opened, view).await });
+            let (comparer, replicas) = (cluster.clone(), hosted.clone());
+            tokio::spawn(async move { compare(&comparer, &replicas).await });
             let mover = cluster.clone();
             tokio::spawn(async move { migrate(&mover, &hosted, config).await });
             tokio::spawn(keep(server.clone()));

@@ -133,6 +133,9 @@ impl World {
             };
         }
         if let Some(node) = &self.nodes[number] {
+            if let Some(alarm) = node.cluster.inspector().differences().first_key_value() {
+                self.trace.violation(format!("node {number} finds that its replica differs: {alarm:?}"));
+            }
             for group in node.cluster.groups() {
                 let state = group.state();
                 let state = state.borrow();

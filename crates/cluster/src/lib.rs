@@ -125,7 +125,7 @@ impl Cluster {
             log_bytes: options.log_bytes,
             opened: open,
             open: BTreeMap::new(),
-            outdated: BTreeMap::new(),
+            halted: BTreeMap::new(),
             stopped: BTreeMap::new(),
             swept: 0,
             cluster: ClusterId(0),

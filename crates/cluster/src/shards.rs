@@ -8,7 +8,8 @@ use futures::stream::{self, StreamExt};
 use slotcast_base::id::{GroupId, MemberId};
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::Groups;
-use slotcast_raft::machine::{Machine, TooNew};
+use slotcast_raft::halt::Halt;
+use slotcast_raft::machine::Machine;
 use slotcast_raft::state::{GroupError, GroupOptions, Member};
 use slotcast_topology::change::Change;
 use slotcast_topology::{Shard, Topology};
@@ -45,8 +46,8 @@ pub(super) struct Shards {
     pub log_bytes: usize,
     pub opened: watch::Sender<OpenShards>,
     pub open: BTreeMap<GroupId, Open>,
-    /// Members that wait for a newer version to be started here.
-    pub outdated: BTreeMap<GroupId, MemberId>,
+    /// Members that have stopped before an entry: they do not start again in this process.
+    pub halted: BTreeMap<GroupId, Halted>,
     /// Members that could not go on with what they had on disk, and why: they never start again.
     pub stopped: BTreeMap<GroupId, (MemberId, String)>,
     /// As of this epoch nothing is on the disk that this node is to have no more.
@@ -61,6 +62,33 @@ pub(super) struct Shards {
 pub(super) struct Open {
     group: Group,
     tasks: JoinSet<()>,
+}
+
+/// A member that has stopped before an entry.
+pub(super) struct Halted {
+    member: MemberId,
+    why: Halt,
+    /// Its term then. For one that halts in a replay, the leader's in the first topology that is known to be current: an older
+    /// one would make a leader of long ago look new.
+    term: Option<u64>,
+}
+
+impl Halted {
+    /// What health and the log say of it.
+    fn explain(&self, group: GroupId) -> String {
+        let Halt::Panic { index, checksum } = self.why else { return "it needs a newer slotcast".into() };
+        format!(
+            "{}. If the shard is served, this copy is rebuilt after its next change of leader. If not, give the entry's writes up \
+             with CLUSTER SKIPENTRY {} {index} {checksum}, and restart the nodes that have stopped at it, one at a time",
+            self.why, group.0
+        )
+    }
+
+    /// Whether the others have got past the entry without this member: one of them has become the leader since.
+    fn is_passed(&self, shard: &Shard) -> bool {
+        matches!(self.why, Halt::Panic { .. })
+            && shard.leadership.is_some_and(|leadership| self.term.is_some_and(|term| leadership.term > term))
+    }
 }
 
 impl Shards {
@@ -86,17 +114,19 @@ impl Shards {
             if let Some(failed) = failure(&meta) {
                 break format!("its member of the metadata group has stopped: {failed}");
             }
-            if let Some(why) = outdated(&meta) {
+            if let Some(why) = halted(&meta) {
                 // Nobody knows what has become of the shards.
                 self.close_unwanted(&Topology::default()).await;
                 self.identity.stand_still(&format!("{}: {why}", meta.id())).await;
                 continue;
             }
+            self.groups.skip(now.skips.iter().map(|skip| (skip.shard, skip.index, skip.checksum)));
             self.bequeath(&now).await;
             self.close_unwanted(&now).await;
             self.discard_remains(&meta).await;
-            self.close_outdated().await;
+            self.close_halted().await;
             self.open_wanted(&now).await;
+            self.date_halts(&meta);
             self.renew_stopped().await;
             tokio::select! {
                 biased;
@@ -172,20 +202,40 @@ impl Shards {
         self.swept = topology.epoch;
     }
 
-    /// Copies whose log goes on with what this version does not understand.
-    async fn close_outdated(&mut self) {
-        let why = |(id, open): (&GroupId, &Open)| Some((*id, outdated(&open.group)?));
-        for (id, why) in self.open.iter().filter_map(why).collect::<Vec<_>>() {
+    /// Copies whose log goes on with what they cannot apply.
+    async fn close_halted(&mut self) {
+        let why = |(id, open): (&GroupId, &Open)| {
+            Some((*id, halted(&open.group)?, open.group.state().borrow().term))
+        };
+        for (id, why, term) in self.open.iter().filter_map(why).collect::<Vec<_>>() {
             if let Some(member) = self.close(id).await {
-                self.await_upgrade(id, member, &why);
+                self.note_halt(id, member, why, Some(term));
             }
         }
     }
 
-    fn await_upgrade(&mut self, id: GroupId, member: MemberId, why: &TooNew) {
-        tracing::error!("{id}: {why}");
-        self.identity.wait_for(Some(&format!("{id}: {why}")));
-        self.outdated.insert(id, member);
+    /// See [`Halted::term`].
+    fn date_halts(&mut self, meta: &Group) {
+        let is_recent = meta.as_of().is_some_and(|as_of| as_of.elapsed() < GLANCE);
+        let topology = self.identity.topology().borrow().clone();
+        for (id, halted) in self.halted.iter_mut().filter(|(_, halted)| is_recent && halted.term.is_none()) {
+            halted.term =
+                topology.shards.get(id).map(|shard| shard.leadership.map_or(0, |leadership| leadership.term));
+        }
+    }
+
+    fn note_halt(&mut self, id: GroupId, member: MemberId, why: Halt, term: Option<u64>) {
+        let halted = Halted { member, why, term };
+        match &halted.why {
+            Halt::Panic { .. } => {
+                tracing::error!("{id}: this node's copy has stopped: {}", halted.explain(id))
+            }
+            Halt::TooNew(why) => {
+                tracing::error!("{id}: {why}");
+                self.identity.wait_for(Some(&format!("{id}: {why}")));
+            }
+        }
+        self.halted.insert(id, halted);
     }
 
     async fn close(&mut self, id: GroupId) -> Option<MemberId> {
@@ -202,7 +252,7 @@ impl Shards {
     async fn open_wanted(&mut self, topology: &Topology) {
         let is_there = |id: &GroupId, member: &MemberId| {
             self.open.contains_key(id)
-                || self.outdated.get(id) == Some(member)
+                || self.halted.get(id).is_some_and(|halted| halted.member == *member)
                 || self.stopped.get(id).is_some_and(|(stopped, _)| stopped == member)
         };
         let wanted = self.wanted(topology).into_iter().filter(|(id, member)| !is_there(id, member));
@@ -222,7 +272,7 @@ impl Shards {
                     tracing::error!("{id}: this node's copy cannot go on: {why}");
                     self.stopped.insert(id, (member, why));
                 }
-                Err(GroupError::Outdated(why)) => self.await_upgrade(id, member, &why),
+                Err(GroupError::Halted(why)) => self.note_halt(id, member, why, None),
                 Err(why) => tracing::error!("{id}: this node's copy cannot be opened: {why}"),
             }
         }
@@ -281,16 +331,22 @@ impl Shards {
     /// A member that has stopped (a snapshot did not fit, what it had on disk is not all there) needs a fresh id to begin anew.
     /// Not if the disk has failed: that may happen to most nodes at once, and new members are no majority.
     async fn renew_stopped(&mut self) {
-        let wanted = self.wanted(&self.identity.topology().borrow().clone());
+        let topology = self.identity.topology().borrow().clone();
+        let wanted = self.wanted(&topology);
         self.stopped.retain(|group, (member, _)| wanted.get(group) == Some(member));
+        self.halted.retain(|group, halted| wanted.get(group) == Some(&halted.member));
+        let passed = self.halted.iter().filter(|(group, halted)| {
+            topology.shards.get(group).is_some_and(|shard| halted.is_passed(shard))
+        });
+        let passed = passed.map(|(group, halted)| (*group, halted.member, halted.why.to_string()));
         let failed =
             |(group, open): (&GroupId, &Open)| Some((*group, open.group.member(), failure(&open.group)?));
         let stopped = self.stopped.iter().map(|(group, (member, why))| (*group, *member, why.clone()));
-        let all: Vec<_> = self.open.iter().filter_map(failed).chain(stopped).collect();
+        let all: Vec<_> = self.open.iter().filter_map(failed).chain(stopped).chain(passed).collect();
         let reasons = all.iter().map(|(group, _, why)| (*group, why.clone()));
-        let outdated = self.outdated.keys().map(|group| (*group, "it needs a newer slotcast".to_owned()));
+        let halted = self.halted.iter().map(|(group, halted)| (*group, halted.explain(*group)));
         *self.identity.stopped.lock() =
-            reasons.chain(outdated).filter(|(group, _)| wanted.contains_key(group)).collect();
+            reasons.chain(halted).filter(|(group, _)| wanted.contains_key(group)).collect();
         if self.groups.has_disk_failed() {
             return;
         }
@@ -322,6 +378,6 @@ fn failure(group: &Group) -> Option<String> {
     group.state().borrow().failed.clone()
 }
 
-fn outdated(group: &Group) -> Option<TooNew> {
-    group.state().borrow().outdated.clone()
+fn halted(group: &Group) -> Option<Halt> {
+    group.state().borrow().halted.clone()
 }

@@ -1,12 +1,13 @@
 //! What only this node knows of its part in the cluster, for CLUSTER HEALTH.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_raft::group::Group;
 use slotcast_topology::Topology;
-use slotcast_topology::health::Standing;
+use slotcast_topology::health::{Difference, Standing};
 
 use crate::meta::identity::NodeIdentity;
 
@@ -33,11 +34,31 @@ impl Inspector {
         }
         let remark =
             |aside| format!("has set files aside in {aside}. Remove them once you need nothing of them.");
-        Standing {
-            is_governed: identity.group().is_some_and(|group| self.is_led(&group)),
-            troubles,
-            remarks: identity.aside().map(remark).into_iter().collect(),
+        let mut remarks: Vec<String> = identity.aside().map(remark).into_iter().collect();
+        for (GroupId(shard), difference) in self.differences() {
+            match difference {
+                Difference::Undecided => troubles.push(format!(
+                    "has a copy of shard {shard} that differs from another, and no majority tells which is right. Replace the \
+                     node whose copy is to go."
+                )),
+                Difference::Outvoted => remarks.push(format!("has given up a copy of shard {shard} that differed from the others.")),
+            }
         }
+        Standing { is_governed: identity.group().is_some_and(|group| self.is_led(&group)), troubles, remarks }
+    }
+
+    /// The shards whose replicas here have differed from others.
+    pub fn differences(&self) -> BTreeMap<GroupId, Difference> {
+        self.0.differences.lock().clone()
+    }
+
+    /// Notes what comparing a shard's replicas has found; `None`: an undecided difference is over.
+    pub fn note_difference(&self, shard: GroupId, difference: Option<Difference>) {
+        let mut differences = self.0.differences.lock();
+        match difference {
+            Some(difference) => differences.insert(shard, difference),
+            None => differences.remove(&shard),
+        };
     }
 
     fn is_led(&self, group: &Group) -> bool {
@@ -70,6 +91,11 @@ impl Inspector {
                 those(&|group| group.is_some_and(|group| !self.is_led(group))),
                 "hears no leader of these shards",
                 "If others do, look at the network between them",
+            ),
+            (
+                those(&|group| group.is_some_and(|group| group.state().borrow().stalled_since.is_some())),
+                "has applied no entry for seconds, though some are committed, in these shards",
+                "A slow command holds them up: see SLOWLOG once it has ended",
             ),
             (
                 those(&|group| group.is_some_and(is_ahead)),

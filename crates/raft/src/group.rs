@@ -89,7 +89,8 @@ impl Group {
 
     /// Whether the state here is at most so much older than the leader's.
     pub fn is_within(&self, limit: Duration, now: Instant) -> bool {
-        self.0.inbox.freshness.is_within(limit, now)
+        let is_sound = self.0.condemned.get().is_none() && self.0.outside.progress.halted().is_none();
+        is_sound && self.0.inbox.freshness.is_within(limit, now)
     }
 
     /// The last moment as of which a quorum is known to have stood behind the state here: by this member's lease if it
@@ -190,7 +191,7 @@ impl Group {
         match timeout(limit, confirmed).await {
             // openraft has only waited until the entries were handed over.
             Ok(Ok(())) => {
-                match timeout(limit, self.0.applier.call(|applier| applier.progress().outdated().is_none()))
+                match timeout(limit, self.0.applier.call(|applier| applier.progress().halted().is_none()))
                     .await
                 {
                     Ok(Some(true)) => Ok(()),
@@ -313,6 +314,19 @@ impl Group {
     /// The last log index in the newest snapshot file.
     pub fn saved_snapshot(&self) -> Option<u64> {
         self.0.kept.newest()
+    }
+
+    /// Has the machine's workers do something between two entries, unless it has halted. Bound what you queue yourself.
+    pub fn between_entries(&self, work: impl FnOnce() + Send + 'static) {
+        self.0
+            .applier
+            .post(move |applier| applier.progress().halted().is_none().then(work).unwrap_or_default());
+    }
+
+    /// Stops this member as one that has [failed](GroupState::failed): its state is wrong.
+    pub async fn condemn(&self, why: &str) {
+        let _ = self.0.condemned.set(why.to_owned());
+        self.shutdown().await;
     }
 
     /// Stops this member: ends the lease, leaves the directory, ends all its tasks.

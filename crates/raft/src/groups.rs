@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::format::wire::{self, Answer, RAFT_SERVICE};
 use crate::group::Group;
+use crate::halt::Skips;
 use crate::machine::Machine;
 use crate::member::driver;
 use crate::member::inside::{Inside, Members};
@@ -60,6 +61,7 @@ pub struct Groups {
     members: Arc<Members>,
     sending: Arc<Semaphore>,
     saving: Arc<Semaphore>,
+    skips: Arc<Skips>,
     durable: Option<Arc<Durable>>,
 }
 
@@ -130,12 +132,12 @@ impl Groups {
         bus.serve(RAFT_SERVICE, Arc::new(move |from, body| Box::pin(answer(directory.clone(), from, body))));
         let sending = Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE));
         let saving = Arc::new(Semaphore::new(1));
-        Groups { bus, members, sending, saving, durable }
+        Groups { bus, members, sending, saving, skips: Arc::default(), durable }
     }
 
     /// Starts a member. Its tasks run on the calling runtime; a member that is new to its group does nothing
     /// until it is named in [`Group::initialize`] or added by the leader. `Stopped`: it has been here before, but
-    /// cannot go on; it must be replaced by a new one, unless the disk has failed. `Outdated`: it must not be started again
+    /// cannot go on; it must be replaced by a new one, unless the disk has failed. `Halted`: it must not be started again
     /// by this process. `Unavailable`: the system is short of something; try again.
     pub fn start(
         &self,
@@ -165,8 +167,8 @@ impl Groups {
                 format!("member {later} of {} was here since: this topology is an old one", options.group);
             return Err(refused(why));
         }
-        let there = kept.clone();
-        let opening = move || Applier::open(machine, &there, progress).map_err(RestoreError::from);
+        let (there, skips) = (kept.clone(), (options.group, self.skips.clone()));
+        let opening = move || Applier::open(machine, &there, progress, skips).map_err(RestoreError::from);
         let (applier, log) = self.restored(&options, &outside.eligibility, opening).await?;
         let adapter = Adapter::new(applier, kept.clone());
         let applier = adapter.applier.clone();
@@ -188,6 +190,7 @@ impl Groups {
             rests: AtomicBool::new(false),
             descent: Descent::default(),
             applier,
+            condemned: OnceLock::new(),
             inbox,
             kept,
             saving: self.saving.clone(),
@@ -324,6 +327,12 @@ impl Groups {
     /// Removes all snapshots, or sets them aside if they are to be `kept`: their members are over. Blocking.
     pub fn clear_snapshots(disk: &dyn Disk, kept: bool) -> io::Result<()> {
         snapshot_file::clear_all(disk, kept)
+    }
+
+    /// Has members leave these entries out, now and when they replay their logs: group, index and checksum of a
+    /// [panic](crate::halt::Halt::Panic).
+    pub fn skip(&self, entries: impl Iterator<Item = (GroupId, u64, u32)>) {
+        *self.skips.0.write() = entries.collect();
     }
 
     /// The write-ahead log, if there is one.

@@ -11,6 +11,7 @@
 mod format;
 pub mod group;
 pub mod groups;
+pub mod halt;
 pub mod machine;
 pub mod member;
 pub mod proposal;

@@ -28,13 +28,18 @@ pub trait Machine: Send + 'static {
     /// Applies the committed entry at `index`. Deterministic in `bytes`; it cannot fail, wait, or read a clock.
     /// `local` is there only on the node that proposed the entry (and only if it has not restarted since); it may
     /// decide who is answered, never what the state becomes. `Err`: the entry is of a newer version. The member then stops
-    /// ([`crate::state::GroupState::outdated`]); nothing is applied or read any more.
+    /// ([`crate::state::GroupState::halted`]); nothing is applied or read any more.
     fn apply(&mut self, index: u64, term: u64, bytes: &Bytes, local: Option<Local>) -> Result<(), TooNew>;
 
     /// Applies committed entries of one term from `first` on, when a member comes back: nobody waits for them, and nobody reads
     /// between them. The state must be the same as if each had been applied by itself.
     fn replay(&mut self, first: u64, term: u64, entries: &[&[u8]]) -> Result<(), TooNew> {
         apply_each(self, first, term, entries)
+    }
+
+    /// The last entry that it has applied as a whole, if it keeps count: where in a [replay](Machine::replay) it has panicked.
+    fn last_applied(&self) -> Option<u64> {
+        None
     }
 
     /// The clock that its entries are stamped by, if they have times: the group keeps it with a majority's clocks.
@@ -46,7 +51,7 @@ pub trait Machine: Send + 'static {
     fn begin_era(&mut self, _index: u64) {}
 
     /// The threads on which it is called, and its cuts and staged states. By default that is the Raft thread: then every call
-    /// must be short.
+    /// must be short, and a panic is not [contained](crate::halt).
     fn workers(&self) -> Workers {
         Workers::default()
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use tokio::time::Instant;
 
-use crate::machine::TooNew;
+use crate::halt::Halt;
 use crate::wal::disk::Disk;
 
 /// Where a member lives.
@@ -106,8 +106,10 @@ pub struct GroupState {
     pub followers: BTreeMap<MemberId, Follower>,
     /// Why this member has stopped for good; it must be replaced by a new one.
     pub failed: Option<String>,
-    /// Why it has stopped until a newer version is started on this node; its log stays.
-    pub outdated: Option<TooNew>,
+    /// Why it has stopped before an entry; its log stays.
+    pub halted: Option<Halt>,
+    /// Since when committed entries wait and none is applied, once that has lasted for seconds.
+    pub stalled_since: Option<Instant>,
 }
 
 /// Why a group operation failed.
@@ -124,8 +126,8 @@ pub enum GroupError {
     Refused(String),
     /// The member has stopped.
     Stopped(String),
-    /// The member waits for a newer version to be started on this node; its log stays.
-    Outdated(TooNew),
+    /// The member has stopped before an entry; its log stays.
+    Halted(Halt),
 }
 
 impl fmt::Display for GroupError {
@@ -140,7 +142,7 @@ impl fmt::Display for GroupError {
             GroupError::Unavailable(why) => write!(f, "not possible now: {why}"),
             GroupError::Refused(why) => write!(f, "refused: {why}"),
             GroupError::Stopped(why) => write!(f, "the member has stopped: {why}"),
-            GroupError::Outdated(why) => why.fmt(f),
+            GroupError::Halted(why) => why.fmt(f),
         }
     }
 }

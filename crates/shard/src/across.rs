@@ -57,6 +57,7 @@ impl Shard {
             waiters: Waiters::default(),
             spare: Default::default(),
             last_fulfilled: Default::default(),
+            samples: Default::default(),
             databases: Databases::default(),
         }
     }

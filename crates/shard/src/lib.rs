@@ -38,6 +38,7 @@ use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::overlay::Spare;
 use tokio::time::Instant;
 
+use crate::apply::samples::Samples;
 use crate::blocking::waiters::Waiters;
 use crate::history::History;
 use crate::log::proposer::Proposer;
@@ -72,6 +73,8 @@ pub struct Shard {
     spare: Mutex<Option<Spare>>,
     /// The seed of the last entry whose condition was fulfilled.
     last_fulfilled: AtomicU64,
+    /// What it is compared with the other replicas by.
+    pub samples: Samples,
     /// A single node's further databases.
     databases: Databases<Shard>,
 }
@@ -99,6 +102,7 @@ impl Shard {
             waiters: Waiters::default(),
             spare: Mutex::default(),
             last_fulfilled: AtomicU64::default(),
+            samples: Samples::default(),
             databases: Databases::default(),
         }
     }

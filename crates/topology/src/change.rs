@@ -11,6 +11,7 @@ use slotcast_base::version::FIRST;
 use crate::accounts::AccountsChange;
 use crate::arrangement::{self, Arrangement, Wish};
 use crate::migrations::{self, Ranges, Wanted};
+use crate::skips::{self, Skip};
 use crate::slot_map::SlotMap;
 use crate::{Founder, Leadership, Node, Shard, Topology, regions, revival};
 
@@ -123,6 +124,8 @@ pub enum Change {
         /// When somebody said so.
         now: Millis,
     },
+    /// No replica is to apply an entry.
+    Skip(Skip),
     /// A shard's leader says so itself.
     Lead {
         /// Which shard.
@@ -141,7 +144,7 @@ impl Change {
             Change::Inherit(_) => false,
             Change::Arrange(_) | Change::Forget { .. } => false,
             Change::Reshape(_) | Change::Promote { .. } | Change::Spared { .. } => true,
-            Change::Revive { .. } => true,
+            Change::Revive { .. } | Change::Skip(_) => true,
             Change::Renew { id, .. } | Change::Home { id, .. } => *id == node,
             Change::Lead { leadership, .. } => leadership.node == node,
             Change::Accounts(_) | Change::Migrate { .. } | Change::CancelMigrations { .. } => true,
@@ -164,6 +167,7 @@ impl Change {
             Change::Inherit(_) => FIRST,
             Change::Promote { .. } => regions::SINCE,
             Change::Revive { .. } => revival::SINCE,
+            Change::Skip(_) => skips::SINCE,
             Change::Reshape(_) | Change::Arrange(_) | Change::Spared { .. } | Change::Forget { .. } => {
                 arrangement::SINCE
             }
@@ -190,6 +194,7 @@ impl Topology {
             Change::Inherit(heritage) => self.inherit(heritage),
             Change::Arrange(arrangement) => self.arrange(epoch, arrangement),
             Change::Spared { shard, since, copies } => self.spare(*shard, *since, copies),
+            Change::Skip(skip) => skips::add(&mut self.skips, *skip),
             Change::Forget { id } => self.forget(*id),
             Change::Accounts(change) => self.accounts.apply(change).is_ok(),
             Change::Lead { shard, leadership } => self.lead(*shard, *leadership),

@@ -56,6 +56,15 @@ pub struct Standing {
     pub remarks: Vec<String>,
 }
 
+/// What has come of a replica here that differed from another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Difference {
+    /// No majority of the others agrees, so it goes on.
+    Undecided,
+    /// It was stopped, to be rebuilt.
+    Outvoted,
+}
+
 /// What is known of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Known {

@@ -20,6 +20,7 @@ pub mod planning;
 pub mod regions;
 pub mod revival;
 pub mod route;
+pub mod skips;
 pub mod slot_map;
 pub mod view;
 
@@ -32,6 +33,7 @@ use slotcast_base::version::first;
 use crate::accounts::Accounts;
 use crate::migrations::Migrations;
 use crate::origin::Origin;
+use crate::skips::Skip;
 use crate::slot_map::SlotMap;
 
 /// The metadata group's state. Cloned and published whole on each change.
@@ -70,6 +72,9 @@ pub struct Topology {
     /// The clusters that this one goes on from; none: it was formed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+    /// Entries of shards' logs that no replica applies. The newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skips: Vec<Skip>,
 }
 
 /// How a cluster is to be divided.

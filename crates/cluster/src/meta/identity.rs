@@ -23,6 +23,7 @@ use slotcast_raft::wal::disk::{Disk, SHORTAGE_PAUSE};
 use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
+use slotcast_topology::health::Difference;
 use slotcast_topology::{Node, Ports, Topology, regions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -116,6 +117,8 @@ pub struct NodeIdentity {
     caller: Mutex<Option<(ClusterId, SocketAddr, Instant)>>,
     /// The copies here that cannot go on, and why.
     pub(crate) stopped: Mutex<BTreeMap<GroupId, String>>,
+    /// Replicas here that have differed from others.
+    pub(crate) differences: Mutex<BTreeMap<GroupId, Difference>>,
 }
 
 /// See the module.
@@ -175,6 +178,7 @@ impl NodeIdentity {
             summoned,
             caller,
             stopped,
+            differences: Mutex::default(),
         }
     }
 
@@ -432,7 +436,7 @@ impl NodeIdentity {
         };
         match started {
             Ok(()) => Ok(()),
-            Err(GroupError::Outdated(why)) => loop {
+            Err(GroupError::Halted(why)) => loop {
                 self.stand_still(&format!("{}: {why}", GroupId::META)).await;
             },
             // Nobody else may have what it begins with.

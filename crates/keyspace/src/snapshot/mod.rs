@@ -10,6 +10,7 @@
 pub mod ahead;
 pub mod cut;
 pub(crate) mod item;
+pub mod sample;
 mod transfer;
 
 use std::borrow::Borrow;

@@ -17,6 +17,7 @@ use slotcast_net::bus::call::Peer;
 use tokio::time::{Instant, sleep_until};
 
 use crate::member::inside::Inside;
+use crate::member::stall::Stall;
 use crate::member::succession::{Link, Succession};
 use crate::recovery::doubt::NOBODY;
 use crate::runtime::draw;
@@ -51,6 +52,7 @@ pub async fn drive(inside: Arc<Inside>) {
         succession: Succession::new(Instant::now(), draw(Duration::ZERO, inside.options.timing.election_min)),
         is_settled: false,
         beaten: None,
+        stall: Stall::default(),
         term_began: (Instant::now(), 0),
         inside,
     };
@@ -119,6 +121,7 @@ struct Driver {
     is_settled: bool,
     /// When the last heartbeats were sent.
     beaten: Option<Instant>,
+    stall: Stall,
     /// When the term or the leader changed last, and the last entry applied then.
     term_began: (Instant, u64),
 }
@@ -191,6 +194,8 @@ impl Driver {
             self.observe_members(metrics);
         }
         self.extend_lease(metrics, ready, now);
+        let progress = &self.inside.outside.progress;
+        self.stall.look(progress.applied(), progress.reached(), now);
         self.is_settled = !leads || self.inside.lease.lasts(now);
         if published != self.published || looks {
             if published.leader != self.published.leader || published.term != self.published.term {
@@ -291,7 +296,8 @@ impl Driver {
             followers: followers.collect(),
             log_bytes: self.inside.log.bytes(),
             failed: None,
-            outdated: None,
+            halted: None,
+            stalled_since: self.stall.since(),
         }
     }
 
@@ -357,19 +363,20 @@ impl Driver {
 
     /// Why openraft's core or the machine has stopped.
     fn stopped(&self, metrics: &Metrics) -> Option<String> {
-        let machine = self.inside.outside.progress.outdated().map(ToString::to_string);
+        let halted = self.inside.outside.progress.halted().map(ToString::to_string);
+        let machine = halted.or_else(|| self.inside.condemned.get().cloned());
         machine.or_else(|| metrics.running_state.as_ref().err().map(ToString::to_string))
     }
 
     fn fail(&self, why: String) {
         let group = self.inside.options.group;
-        let outdated = self.inside.outside.progress.outdated().cloned();
-        if !self.inside.stopped.load(Ordering::Acquire) && outdated.is_none() {
+        let halted = self.inside.outside.progress.halted().cloned();
+        if !self.inside.stopped.load(Ordering::Acquire) && halted.is_none() {
             tracing::error!(%group, why, "a raft member has stopped");
         }
-        let failed = outdated.is_none().then_some(why);
+        let failed = halted.is_none().then_some(why);
         self.inside.state.send_modify(|state| {
-            *state = GroupState { term: state.term, failed, outdated, ..GroupState::default() };
+            *state = GroupState { term: state.term, failed, halted, ..GroupState::default() };
         });
     }
 }

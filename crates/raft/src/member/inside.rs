@@ -1,8 +1,8 @@
 //! One member's inside: what its handle, its driver and its inbox share.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,6 +62,8 @@ pub struct Inside {
     pub descent: Descent,
     /// Its machine; a job runs behind the entries that openraft has handed over.
     pub applier: Strand<Applier>,
+    /// Why its state is not to be used, if somebody has found that.
+    pub condemned: OnceLock<String>,
     pub inbox: Inbox,
     pub kept: Arc<Kept>,
     /// Leave to write a snapshot because the log has grown; the node's: one at a time.

@@ -6,4 +6,5 @@ mod leaving;
 pub mod membership;
 mod propose;
 pub(crate) mod queue;
+mod stall;
 mod succession;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use openraft::vote::RaftLeaderId;
 
 use crate::format::stored::{decode_payload, proposal_in};
+use crate::halt::Halt;
 use crate::machine::TooNew;
 use crate::recovery::era::term_of;
 use crate::recovery::heir::first_vote;
@@ -47,8 +48,8 @@ pub enum RestoreError {
     Gap(io::Error),
     /// An entry cannot be read.
     Unreadable(io::Error),
-    /// An entry that a newer version wrote: it can go on later.
-    Outdated(TooNew),
+    /// An entry that it cannot apply: it may go on later.
+    Halted(Halt),
 }
 
 impl RestoreError {
@@ -75,7 +76,7 @@ impl fmt::Display for RestoreError {
             }
             RestoreError::Gap(error) => error.fmt(f),
             RestoreError::Unreadable(error) => write!(f, "its log cannot be read: {error}"),
-            RestoreError::Outdated(why) => why.fmt(f),
+            RestoreError::Halted(why) => why.fmt(f),
         }
     }
 }
@@ -85,7 +86,7 @@ impl std::error::Error for RestoreError {}
 impl From<RestoreError> for GroupError {
     fn from(error: RestoreError) -> GroupError {
         match error {
-            RestoreError::Outdated(why) => GroupError::Outdated(why),
+            RestoreError::Halted(why) => GroupError::Halted(why),
             error if error.disk_error().is_some_and(is_shortage) => {
                 GroupError::Unavailable(error.to_string())
             }
@@ -98,7 +99,7 @@ impl From<SnapshotError> for RestoreError {
     fn from(error: SnapshotError) -> RestoreError {
         match error {
             // It is what was written, by its checksums; who has written it is another version.
-            SnapshotError::Unfit(path, _) => RestoreError::Outdated(TooNew(format!("a snapshot ({path})"))),
+            SnapshotError::Unfit(path, _) => too_new(format!("a snapshot ({path})")),
             error => RestoreError::Snapshot(error),
         }
     }
@@ -111,7 +112,7 @@ pub fn restore(
     (wal, key): (Wal, Key),
     found: &Found,
 ) -> Result<LogStore, RestoreError> {
-    rest.into_iter().try_for_each(|entry| applier.apply(entry)).map_err(RestoreError::Outdated)?;
+    rest.into_iter().try_for_each(|entry| applier.apply(entry)).map_err(RestoreError::Halted)?;
     let snapshot = applier.applied();
     if !found.follows(snapshot.map(|id| id.index)) {
         return Err(RestoreError::Hole { snapshot: snapshot.map(|id| id.index) });
@@ -170,16 +171,20 @@ fn apply(
             true => applier.apply(decode(term, index, body)?),
             false => applier.replay(index, term, &proposals),
         };
-        applied.map_err(RestoreError::Outdated)?;
+        applied.map_err(RestoreError::Halted)?;
         let taken = proposals.len().max(1);
         (index, bodies) = (index + taken as u64, &bodies[taken..]);
     }
     Ok(())
 }
 
+fn too_new(what: String) -> RestoreError {
+    RestoreError::Halted(Halt::TooNew(TooNew(what)))
+}
+
 fn decode(term: u64, index: u64, body: &[u8]) -> Result<Entry, RestoreError> {
     // Its checksum was right, so it is what somebody wrote.
-    let unknown = |error| RestoreError::Outdated(TooNew(format!("an entry of an unknown form ({error})")));
+    let unknown = |error| too_new(format!("an entry of an unknown form ({error})"));
     decode_payload(term, index, Bytes::copy_from_slice(body)).map_err(unknown)
 }
 
@@ -225,7 +230,8 @@ mod tests {
         let options = WalOptions { disk, sync: Sync::Background, boot, draw: 1, sizes: Default::default() };
         let (wal, _, mut past) = open(options).unwrap();
         let kept = Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))));
-        let (mut applier, _) = Applier::open(Box::new(Stateless), &kept, Arc::default())?;
+        let (mut applier, _) =
+            Applier::open(Box::new(Stateless), &kept, Arc::default(), (KEY.0, Arc::default()))?;
         let state = vec![Entry { log_id: log_id_of(2, 5), payload: EntryPayload::Blank }];
         let found = past.members.remove(&KEY).unwrap_or_default();
         let log = restore((&mut applier, state), (wal.clone(), KEY), &found)?;
@@ -277,6 +283,6 @@ mod tests {
     fn an_entry_of_an_unknown_form_waits_for_an_upgrade() {
         let disk = SimulatedDisk::default();
         start(&disk, (2, 6, u8::MAX)).unwrap();
-        assert!(matches!(start(&disk, (2, 7, BLANK)), Err(RestoreError::Outdated(_))));
+        assert!(matches!(start(&disk, (2, 7, BLANK)), Err(RestoreError::Halted(_))));
     }
 }

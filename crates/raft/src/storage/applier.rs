@@ -5,12 +5,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use openraft::EntryPayload;
-use slotcast_base::id::MemberId;
+use slotcast_base::id::{GroupId, MemberId};
 use tokio::sync::Notify;
 
 use crate::format::encoding::log_id_of;
+use crate::halt::{Halt, Skips, contain, panic_at};
 use crate::machine::{InstallError, Machine, Staged, TooNew};
+use crate::proposal::Proposal;
 use crate::recovery::era::{era_of, term_of};
 use crate::runtime::types::{Entry, LogId, SnapshotMeta, StoredMembership};
 use crate::storage::kept::Kept;
@@ -23,7 +26,7 @@ use crate::workers::Workers;
 pub struct Progress {
     reached: AtomicU64,
     applied: AtomicU64,
-    outdated: OnceLock<TooNew>,
+    halted: OnceLock<Halt>,
     /// Wakes the driver when the machine has stopped.
     pub stops: Notify,
 }
@@ -45,8 +48,8 @@ impl Progress {
     }
 
     /// Why the machine applies nothing more.
-    pub fn outdated(&self) -> Option<&TooNew> {
-        self.outdated.get()
+    pub fn halted(&self) -> Option<&Halt> {
+        self.halted.get()
     }
 }
 
@@ -56,6 +59,9 @@ pub struct Applier {
     applied: Option<LogId>,
     membership: StoredMembership,
     progress: Arc<Progress>,
+    /// Whether a panic only halts this member.
+    contains_panics: bool,
+    skips: (GroupId, Arc<Skips>),
 }
 
 impl Applier {
@@ -65,9 +71,11 @@ impl Applier {
         machine: Box<dyn Machine>,
         kept: &Kept,
         progress: Arc<Progress>,
+        skips: (GroupId, Arc<Skips>),
     ) -> Result<(Applier, Vec<Entry>), SnapshotError> {
         let (meta, rest) = kept.load(&machine.stager())?.unwrap_or_default();
-        let mut applier = Applier { machine, applied: None, membership: meta.last_membership, progress };
+        let (membership, contains_panics) = (meta.last_membership, !machine.workers().are_inline());
+        let mut applier = Applier { machine, applied: None, membership, progress, contains_panics, skips };
         applier.arrive(meta.last_log_id);
         Ok((applier, rest))
     }
@@ -99,13 +107,16 @@ impl Applier {
     }
 
     /// Applies the next entry, which is committed. After an error nothing is applied any more.
-    pub fn apply(&mut self, entry: Entry) -> Result<(), TooNew> {
+    pub fn apply(&mut self, entry: Entry) -> Result<(), Halt> {
         let id = entry.log_id;
         self.enter(id)?;
         match entry.payload {
-            EntryPayload::Normal(proposal) => {
-                let applied = self.machine.apply(id.index, term_of(&id), &proposal.bytes, proposal.local);
-                applied.inspect_err(|why| self.stop(why))?;
+            EntryPayload::Normal(proposal) if self.skips(id.index, &proposal.bytes) => {
+                tracing::warn!("{}: entry {} is skipped, as an operator has asked", self.skips.0, id.index);
+            }
+            EntryPayload::Normal(Proposal { bytes, local }) => {
+                let applied = self.run(|machine| machine.apply(id.index, term_of(&id), &bytes, local));
+                self.check(applied, || panic_at(id.index, &bytes))?;
             }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(id), membership);
@@ -117,16 +128,27 @@ impl Applier {
     }
 
     /// The same for proposals of one term, at least one, that a member finds in its log when it comes back.
-    pub fn replay(&mut self, first: u64, term: u64, proposals: &[&[u8]]) -> Result<(), TooNew> {
+    pub fn replay(&mut self, first: u64, term: u64, proposals: &[&[u8]]) -> Result<(), Halt> {
+        if (first..).zip(proposals).any(|(index, bytes)| self.skips(index, bytes)) {
+            return (first..).zip(proposals).try_for_each(|(index, bytes)| {
+                let proposal = Proposal { bytes: Bytes::copy_from_slice(bytes), local: None };
+                self.apply(Entry { log_id: log_id_of(term, index), payload: EntryPayload::Normal(proposal) })
+            });
+        }
         self.enter(log_id_of(term, first))?;
-        self.machine.replay(first, term, proposals)?;
+        let replayed = self.run(|machine| machine.replay(first, term, proposals));
+        self.check(replayed, || {
+            let whole = self.machine.last_applied().map_or(0, |last| (last + 1).saturating_sub(first));
+            let nth = (whole as usize).min(proposals.len() - 1);
+            panic_at(first + nth as u64, proposals[nth])
+        })?;
         self.arrive(Some(log_id_of(term, first + proposals.len() as u64 - 1)));
         Ok(())
     }
 
     /// The state as it is now. `None` while an earlier cut is being pulled, or if the machine has stopped inside an entry.
     pub fn cut(&mut self) -> Option<Pulling> {
-        if self.progress.outdated().is_some() {
+        if self.progress.halted().is_some() {
             return None;
         }
         Some(Pulling::new(self.machine.snapshot()?, self.machine.workers()))
@@ -141,8 +163,8 @@ impl Applier {
     }
 
     /// The next entry is about to be applied.
-    fn enter(&mut self, id: LogId) -> Result<(), TooNew> {
-        if let Some(why) = self.progress.outdated() {
+    fn enter(&mut self, id: LogId) -> Result<(), Halt> {
+        if let Some(why) = self.progress.halted() {
             return Err(why.clone());
         }
         if self.applied.is_some_and(|before| era_of(term_of(&before)) != era_of(term_of(&id))) {
@@ -159,8 +181,22 @@ impl Applier {
         self.progress.applied.store(index, Ordering::Release);
     }
 
-    fn stop(&self, why: &TooNew) {
-        let _ = self.progress.outdated.set(why.clone());
-        self.progress.stops.notify_one();
+    fn skips(&self, index: u64, bytes: &[u8]) -> bool {
+        self.skips.1.contain(self.skips.0, index, bytes)
+    }
+
+    /// `None`: it has panicked.
+    fn run<R>(&mut self, work: impl FnOnce(&mut dyn Machine) -> R) -> Option<R> {
+        let machine = &mut *self.machine;
+        if self.contains_panics { contain(|| work(machine)) } else { Some(work(machine)) }
+    }
+
+    /// Halts unless entries were applied.
+    fn check(&self, applied: Option<Result<(), TooNew>>, panic: impl FnOnce() -> Halt) -> Result<(), Halt> {
+        let applied = applied.map_or_else(|| Err(panic()), |applied| applied.map_err(Halt::TooNew));
+        applied.inspect_err(|why| {
+            let _ = self.progress.halted.set(why.clone());
+            self.progress.stops.notify_one();
+        })
     }
 }

@@ -70,7 +70,7 @@ impl Adapter {
 
     /// An error ends openraft's core.
     fn check(&self) -> Result<(), io::Error> {
-        self.progress.outdated().map_or(Ok(()), |why| Err(io::Error::other(why.clone())))
+        self.progress.halted().map_or(Ok(()), |why| Err(io::Error::other(why.clone())))
     }
 }
 
@@ -169,6 +169,7 @@ mod tests {
 
     use bytes::Bytes;
     use futures::{FutureExt, stream};
+    use slotcast_base::id::GroupId;
 
     use super::*;
     use crate::format::encoding::log_id_of;
@@ -201,7 +202,8 @@ mod tests {
     fn slow() -> (Adapter, Sender<()>) {
         let (go, told) = channel();
         let kept = Arc::new(Kept::new(None, None, Arc::new(Semaphore::new(1))));
-        let (applier, _) = Applier::open(Box::new(Slow(told)), &kept, Arc::default()).unwrap();
+        let (applier, _) =
+            Applier::open(Box::new(Slow(told)), &kept, Arc::default(), (GroupId(1), Arc::default())).unwrap();
         (Adapter::new(applier, kept), go)
     }
 

@@ -16,6 +16,7 @@ mod lookup;
 pub(crate) mod masters;
 mod migrations;
 mod promotion;
+mod skipping;
 mod status;
 
 use slotcast_base::id::NodeId;
@@ -99,6 +100,8 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("cluster", "3.0.0", "O(1)", "Does nothing on a node without a cluster: a cluster has one epoch."),
     Row::new("replicate", 3, forming::replicate).flags(FORMS)
         .docs("cluster", "3.0.0", "O(1)", "Does nothing: the cluster chooses the nodes with copies itself."),
+    Row::new("skipentry", 5, skipping::skip_entry).flags(ADMIN)
+        .docs("cluster", "7.4.0", "O(1)", "Has all replicas of a shard leave out a log entry that they cannot apply."),
     Row::new("migrateslots", -4, migrations::migrate).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))
         .docs("cluster", "9.0.0", "O(N) where N is the number of slots", "Moves slots of this node to other nodes, while clients go on."),
     Row::new("getslotmigrations", 2, migrations::list).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))

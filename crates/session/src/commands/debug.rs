@@ -51,6 +51,7 @@ fn debug(
         }
         (b"digest", 2) => reply.simple(&format!("{:040x}", digest_of_all(context))),
         (b"object", 3..) => object(session, context, args.at(2), reply)?,
+        (b"diverge", 3) => reply.integer(diverge(context, args.at(2)) as i64),
         (b"protocol", 3) => protocol(args.at(2), reply)?,
         _ => {
             let word = String::from_utf8_lossy(args.at(1));
@@ -69,6 +70,14 @@ fn digest_of_all(context: &Context) -> u64 {
     keyspaces
         .flat_map(|keyspace| (0..SLOTS as u16).map(|slot| digest(keyspace, slot)))
         .fold(0, u64::wrapping_add)
+}
+
+/// Removes a key behind the log's back, to test that replicas are compared. From how many keyspaces.
+fn diverge(context: &Context, key: &[u8]) -> usize {
+    let (slot, now) = (slot_of(key), context.time_of(slot_of(key)));
+    let shards = context.keyspaces.load();
+    let holding = shards.values().filter(|keyspace| keyspace.slot_len(slot) > 0);
+    holding.filter(|keyspace| Locked::new(keyspace, &Needs::Slot(slot), now, 0, &Nobody).remove(key)).count()
 }
 
 /// What is known of a key's record. There is no address to show.

@@ -28,6 +28,7 @@ const OWN: &[&str] = &[
     "cluster|promote",
     "cluster|recover",
     "cluster|health",
+    "cluster|skipentry",
     "invalidations",
     "invalidations|ack",
     "invalidations|help",

@@ -3,4 +3,5 @@
 pub(crate) mod lookahead;
 pub mod machine;
 pub mod replica;
+pub mod samples;
 mod snapshot;

@@ -1,4 +1,5 @@
-//! A shard's state machine as a node runs it: [`ShardMachine`], on the node's workers.
+//! A shard's state machine as a node runs it: [`ShardMachine`], on the node's workers, and with [samples](crate::apply::samples)
+//! taken between its entries.
 
 use std::sync::Arc;
 
@@ -9,27 +10,60 @@ use slotcast_raft::workers::Workers;
 
 use crate::Shard;
 use crate::apply::machine::ShardMachine;
+use crate::apply::samples::PERIOD;
+
+/// For tests of a replica that stops: applying an entry that holds the bytes of this environment variable panics.
+const PANIC_ON: &str = "SLOTCAST_PANIC_ON";
 
 /// What a shard's Raft group replicates into.
 pub struct Replica {
     machine: ShardMachine,
     workers: Workers,
+    /// See [`PANIC_ON`].
+    poison: Option<String>,
 }
 
 impl Replica {
     /// Its entries are applied, and its snapshots cut and installed, by `workers`.
     pub fn new(shard: Arc<Shard>, workers: Workers) -> Replica {
-        Replica { machine: ShardMachine::new(shard), workers }
+        let poison = std::env::var(PANIC_ON).ok().filter(|poison| !poison.is_empty());
+        Replica { machine: ShardMachine::new(shard), workers, poison }
+    }
+
+    fn is_poisoned(&self, entry: &[u8]) -> bool {
+        self.poison
+            .as_ref()
+            .is_some_and(|poison| entry.windows(poison.len()).any(|bytes| bytes == poison.as_bytes()))
+    }
+
+    fn period(&self) -> u64 {
+        self.machine.shard.stamp.applied().millis() / PERIOD
     }
 }
 
 impl Machine for Replica {
     fn apply(&mut self, index: u64, term: u64, bytes: &Bytes, local: Option<Local>) -> Result<(), TooNew> {
-        self.machine.apply(index, term, bytes, local)
+        assert!(!self.is_poisoned(bytes), "{PANIC_ON} asks for it");
+        let before = self.period();
+        self.machine.apply(index, term, bytes, local)?;
+        if self.period() != before {
+            let Shard { samples, keyspace, history, .. } = &*self.machine.shard;
+            samples.take(keyspace, history, self.period());
+        }
+        Ok(())
     }
 
     fn replay(&mut self, first: u64, term: u64, entries: &[&[u8]]) -> Result<(), TooNew> {
-        self.machine.replay(first, term, entries)
+        let sound = entries.iter().take_while(|entry| !self.is_poisoned(entry)).count();
+        if sound > 0 {
+            self.machine.replay(first, term, &entries[..sound])?;
+        }
+        assert!(sound == entries.len(), "{PANIC_ON} asks for it");
+        Ok(())
+    }
+
+    fn last_applied(&self) -> Option<u64> {
+        Some(self.machine.shard.history.applied())
     }
 
     fn clock(&self) -> Option<Arc<LogClock>> {
