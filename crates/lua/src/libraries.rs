@@ -16,7 +16,7 @@ use crate::logged;
 use crate::program::Function;
 use crate::sources::{Sha, sha_of};
 
-/// The first version of log entries in which libraries are accepted as by Redis 7.4.
+/// The first version of log entries in which libraries and scripts are accepted as by Redis 7.4.
 pub const SINCE: u16 = 5;
 /// Bytes of all libraries; beyond it none is loaded.
 const MAX_BYTES: usize = 64 << 20;

@@ -91,14 +91,7 @@ pub(super) fn run(
     let given: SmallVec<[&[u8]; 8]> = args.from(3).iter().collect();
     let (declared, arguments) = given.split_at(count);
     let bounds = Bounds { only_reads, home: declared.first().map(|key| slot_of(key)) };
-    let call = Call {
-        keys: declared,
-        arguments,
-        seed: keys.random(),
-        now: keys.now(),
-        limit: MAX_REPLY,
-        has_copies: true,
-    };
+    let call = Call { keys: declared, arguments, seed: keys.random(), now: keys.now(), limit: MAX_REPLY };
     let answer = &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
         let (reply, checked) = (&mut Reply::new(out, proto), keys.permit.len() as u64 / PERMIT_BYTES);
         let work = call_command(keys, request, bounds, reply).map_err(|error| reply.error(&error.0));

@@ -10,7 +10,9 @@ pub mod run;
 pub mod source;
 
 use slotcast_keyspace::locked::Locked;
+use slotcast_lua::libraries::SINCE;
 use slotcast_lua::logged::interpreter;
+use slotcast_lua::script::check;
 use slotcast_lua::sources::sha_of;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -110,7 +112,9 @@ pub const ROWS: &[Command] = &[
 
 fn load(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let text = args.at(2);
-    interpreter::check(&sha_of(text).into(), text).map_err(|error| CommandError(error.into()))?;
+    let checked =
+        if keys.rules >= SINCE { check(text) } else { interpreter::check(&sha_of(text).into(), text) };
+    checked.map_err(|error| CommandError(error.into()))?;
     reply.bulk(keys.keyspace().scripts.add(text).as_bytes());
     Ok(())
 }

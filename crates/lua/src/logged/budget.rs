@@ -1,12 +1,10 @@
 //! How much a script may do, counted in instructions of the interpreter.
 //!
 //! Instructions are the same on every copy, seconds are not. But some take long by themselves (comparing two huge strings),
-//! so the bytes that a script goes through are counted as well, where they can be seen; and where there is one copy only, the
-//! clock ends a script too.
+//! so the bytes that a script goes through are counted as well, where they can be seen.
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
 
@@ -15,8 +13,6 @@ use crate::meter::{MAX_TEXT, Meter, NO_MEMORY};
 /// Instructions a script may take; more ends it, whatever it catches. That is about a quarter of a second, for which other
 /// requests for the same slots wait.
 pub const INSTRUCTIONS: u64 = if cfg!(test) { 2_000_000 } else { 100_000_000 };
-/// The same in time, where that may count.
-const LONGEST: Duration = if cfg!(test) { Duration::from_millis(200) } else { Duration::from_secs(5) };
 /// Bytes a script may go through, in replies, texts and garbage; more ends it. That takes some seconds.
 const BYTES: u64 = if cfg!(test) { 2 << 30 } else { 16 << 30 };
 /// A byte that is looked at by itself counts as so many that are copied.
@@ -36,17 +32,15 @@ pub struct Budget(Rc<Left>);
 struct Left {
     instructions: Cell<u64>,
     bytes: Cell<u64>,
-    until: Cell<Option<Instant>>,
     lacks_memory: Cell<bool>,
     has_overflowed: Cell<bool>,
 }
 
 impl Budget {
-    /// Begins anew. `by_clock`: the time counts too.
-    pub fn begin(&self, by_clock: bool) {
+    /// Begins anew.
+    pub fn begin(&self) {
         self.0.instructions.set(INSTRUCTIONS);
         self.0.bytes.set(BYTES);
-        self.0.until.set(by_clock.then(|| Instant::now() + LONGEST));
         self.0.lacks_memory.set(false);
     }
 
@@ -54,9 +48,6 @@ impl Budget {
     pub fn watch(&self, lua: &Lua) -> mlua::Result<()> {
         let budget = self.clone();
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(STEP), move |_, _| {
-            if budget.0.until.get().is_some_and(|until| Instant::now() > until) {
-                budget.0.instructions.set(0);
-            }
             budget.spend(STEP.into()).map(|()| VmState::Continue).map_err(mlua::Error::runtime)
         })
     }

@@ -400,8 +400,7 @@ mod tests {
         let (sha, mut out, mut asked) = (sha_of(text.as_bytes()).into(), Vec::new(), Vec::new());
         let long = vec![b'k'; 70_000];
         let (keys, arguments) = ([&b"key"[..], &long], [&b""[..], b"\0\xff"]);
-        let call =
-            Call { keys: &keys, arguments: &arguments, seed: 1, now: 0, limit: 1 << 20, has_copies: false };
+        let call = Call { keys: &keys, arguments: &arguments, seed: 1, now: 0, limit: 1 << 20 };
         let answer = &mut |request: Args<'_>, _: Proto, out: &mut Vec<u8>| {
             asked = request.iter().collect::<Vec<_>>().join(&b' ');
             out.extend_from_slice(with);
