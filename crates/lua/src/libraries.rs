@@ -11,7 +11,7 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use slotcast_wire::inline;
 
-use crate::engine::interpreter::{Reach, functions_of};
+use crate::engine::interpreter::functions_of;
 use crate::logged;
 use crate::program::Function;
 use crate::sources::{Sha, sha_of};
@@ -51,14 +51,13 @@ impl Library {
     fn of_old_entry(text: &[u8]) -> Result<Library, String> {
         let name = logged::metadata::name_of(text)?;
         let logged = logged::interpreter::functions_of(&sha_of(text).into(), text)?;
-        let functions = functions_of(text, Reach::Everything).unwrap_or_else(|_| logged.clone());
+        let functions = functions_of(text).unwrap_or_else(|_| logged.clone());
         Ok(Library { logged: logged.into(), ..Library::new(name, text, functions) })
     }
 
     /// As any version has accepted it.
     fn stored(text: &[u8]) -> Result<Library, String> {
-        let today = name_of(text)
-            .and_then(|name| Ok(Library::new(name, text, functions_of(text, Reach::Everything)?)));
+        let today = name_of(text).and_then(|name| Ok(Library::new(name, text, functions_of(text)?)));
         today.or_else(|error| Library::of_old_entry(text).map_err(|_| error))
     }
 }
@@ -152,7 +151,7 @@ impl Libraries {
         }
         let name = name_of(text)?;
         self.0.lock().expect_free(&name, replace)?;
-        let functions = functions_of(text, Reach::Registration)?;
+        let functions = functions_of(text)?;
         self.insert(Library::new(name, text, functions), replace, Clash::InAnyCase)
     }
 
@@ -274,8 +273,8 @@ mod tests {
         for (text, accepted_by) in [
             (library("a", "", "'f'"), [true, true]),
             (library("\"a\"", "", "'f'"), [false, true]),
-            (library("a", "local floor = math.floor", "'f'"), [true, false]),
-            (library("a", "redis.setresp(3)", "'f'"), [true, false]),
+            (library("a", "local floor = math.floor", "'f'"), [true, true]),
+            (library("a", "redis.setresp(3)", "'f'"), [true, true]),
             (b"#! lua name=a\nredis.register_function('f', function() end)".to_vec(), [true, false]),
             // More garbage than a load without collections has room for.
             (

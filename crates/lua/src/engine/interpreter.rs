@@ -34,15 +34,6 @@ const MAX_SOURCE: usize = 256;
 
 const SANDBOX: &CStr = c"=sandbox";
 
-/// What a library's text can reach while it is loaded.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
-    /// `redis.register_function` and `redis.log`, as in Redis.
-    Registration,
-    /// All that its functions can, but commands: earlier releases allowed that, and their libraries are still stored.
-    Everything,
-}
-
 /// Runs a program on this thread's interpreter with KEYS and ARGV, and writes its result of at most `limit` bytes. `Err`: the
 /// error for the client; a part of the result may have been written.
 pub fn run(
@@ -75,12 +66,12 @@ pub fn check(text: &[u8]) -> Result<(), String> {
 }
 
 /// What a library registers. `Err`: what is wrong with it.
-pub fn functions_of(text: &[u8], reach: Reach) -> Result<Vec<Function>, String> {
+pub fn functions_of(text: &[u8]) -> Result<Vec<Function>, String> {
     repeatably(|interpreter, running| {
         let (mut functions, mut room) = (Vec::new(), text.len() + MAX_REGISTERED);
         // SAFETY: see the module. `load` leaves the list on top of the stack.
         let read = |state| unsafe { read_functions(state, &mut functions, &mut room) };
-        interpreter.load(text, reach, running, read)?;
+        interpreter.load(text, running, read)?;
         if functions.is_empty() { Err("ERR No functions registered".to_owned()) } else { Ok(functions) }
     })
 }
@@ -139,8 +130,6 @@ struct Fixtures {
     /// The content of `_G`.
     globals: Kept,
     load_library: Kept,
-    /// `_G` for [`Reach::Registration`].
-    for_loading: Kept,
 }
 
 struct Interpreter {
@@ -234,13 +223,7 @@ impl Interpreter {
     }
 
     /// Runs a library's text; `then` finds its callbacks by name, and on top of them the list of its functions.
-    fn load(
-        &self,
-        text: &[u8],
-        reach: Reach,
-        running: &Running<'_>,
-        mut then: impl FnMut(State),
-    ) -> Result<(), String> {
+    fn load(&self, text: &[u8], running: &Running<'_>, mut then: impl FnMut(State)) -> Result<(), String> {
         let library = self.compile(text, true, running)?;
         // A library is the same whichever call loads it, and that call is the same as one that finds it loaded.
         let (random, now) = (running.random.replace(0), running.now.replace(0));
@@ -252,10 +235,6 @@ impl Interpreter {
                 self.fixtures.load_library.push(state);
                 library.push(state);
                 library.release(state);
-                if reach == Reach::Registration {
-                    self.fixtures.for_loading.push(state);
-                    ffi::lua_setfenv(state, -2);
-                }
                 ffi::lua_call(state, 1, 2);
                 then(state);
             })
@@ -295,7 +274,7 @@ impl Interpreter {
         }
         let mut callbacks = Kept::default();
         // SAFETY: see the module.
-        self.load(program.text, Reach::Everything, running, |state| unsafe {
+        self.load(program.text, running, |state| unsafe {
             ffi::lua_pop(state, 1);
             callbacks = Kept::new(state);
         })?;
@@ -393,15 +372,15 @@ unsafe fn furnish(state: State) -> Fixtures {
         ffi::lua_pushlightuserdata(state, base::content_key());
         ffi::lua_pushcfunction(state, is_loading);
         push_strings(state, &flags::NAMES.map(str::as_bytes));
-        ffi::lua_call(state, 3, 4);
+        ffi::lua_call(state, 3, 3);
         // From now on, whatever is compiled has the read-only globals.
         ffi::lua_replace(state, ffi::LUA_GLOBALSINDEX);
-        let [for_loading, load_library, globals] = [(); 3].map(|()| Kept::new(state));
+        let [load_library, globals] = [(); 2].map(|()| Kept::new(state));
         let [explain, enter] = [explain as ffi::lua_CFunction, enter].map(|function| {
             ffi::lua_pushcfunction(state, function);
             Kept::new(state)
         });
-        Fixtures { explain, enter, globals, load_library, for_loading }
+        Fixtures { explain, enter, globals, load_library }
     }
 }
 

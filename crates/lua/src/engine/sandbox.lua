@@ -112,16 +112,8 @@ local function load_library(library)
     return by_name, in_order
 end
 
--- All that FUNCTION LOAD lets a library reach. Functions have it too.
-local for_loading = {
-    log = redis.log, LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
-    REDIS_VERSION = "7.4.0", REDIS_VERSION_NUM = 0x070400,
-}
-for name, value in pairs(for_loading) do
-    redis[name] = value
-end
-for_loading.register_function = register_function
-
+redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
+redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.4.0", 0x070400
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 function redis.replicate_commands() return true end
 -- As in Redis outside a debugging session.
@@ -163,4 +155,4 @@ end
 local environment = strict(globals)
 globals._G = environment
 
-return globals, load_library, strict({ redis = strict(for_loading) }), environment
+return globals, load_library, environment
