@@ -140,6 +140,8 @@ fn scripts_keep_to_maxmemory_and_can_always_release_a_lock() {
     let endless =
         "local value = string.rep('x', 1e6) for n = 1, 1e9 do redis.call('set', KEYS[1] .. n, value) end";
     assert!(eval(&mut client, endless, &["{a}"]).contains("OOM"));
+    let greedy = "redis.call('set', KEYS[1], 1) return string.rep('x', 1e9)";
+    assert!(eval(&mut client, greedy, &["{a}"]).contains("not enough memory"));
     assert_eq!(
         [client.ask("DBSIZE"), client.ask("SET lock me"), client.ask("CONFIG SET maxmemory 1")],
         ["(integer) 0", "OK", "OK"]

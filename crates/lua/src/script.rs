@@ -48,6 +48,8 @@ pub type Answer<'a> = dyn FnMut(Args<'_>, Proto, &mut Vec<u8>) -> Result<(), Sto
 pub enum Ended {
     /// With this error, for the client.
     Error(String),
+    /// By the limit of its interpreter's memory, with this error.
+    NoMemory(String),
     /// By its [`Patience`], or by an answer.
     Stopped,
 }
@@ -68,7 +70,11 @@ pub fn run(
     let mark = reply.mark();
     interpreter::run(program, [keys, arguments], &running, limit, reply).map_err(|error| {
         reply.truncate(mark);
-        if running.end() == Some(End::Stopped) { Ended::Stopped } else { Ended::Error(error) }
+        match running.end() {
+            Some(End::Stopped) => Ended::Stopped,
+            Some(End::NoMemory) => Ended::NoMemory(error),
+            None => Ended::Error(error),
+        }
     })
 }
 
@@ -113,7 +119,7 @@ mod tests {
         assert!(ended.is_ok() || out.is_empty());
         match ended {
             Ok(()) => String::from_utf8_lossy(&out).replace("\r\n", " "),
-            Err(Ended::Error(error)) => error,
+            Err(Ended::Error(error) | Ended::NoMemory(error)) => error,
             Err(Ended::Stopped) => STOPPED.to_owned(),
         }
     }

@@ -7,7 +7,7 @@
 //! nodes without one: who subscribes at any node gets it once. Lost are, as with any message, those of a node that dies
 //! before its subscribers have read them, and those a copy skipped because a snapshot brought it what they led to.
 //!
-//! What scripts publish goes the same way.
+//! What scripts in entries of rules before 5 publish goes the same way.
 //!
 //! Called under the slots' locks, so it only writes the messages down; in a cluster another thread delivers them.
 

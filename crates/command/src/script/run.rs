@@ -275,6 +275,7 @@ impl Running<'_, '_> {
                 reply.error(&error);
                 Ok(())
             }
+            Err(Ended::NoMemory(error)) => Err(Halt::Failed(CommandError(error.into()))),
             Err(Ended::Stopped) => {
                 self.progress.script = Some(script);
                 let is_killed =
