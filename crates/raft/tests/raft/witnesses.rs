@@ -85,7 +85,7 @@ fn voters_that_only_the_old_disk_names_cannot_tell_it_its_terms() {
 }
 
 #[test]
-fn after_the_wait_it_follows_no_earlier_leader_than_one_that_it_has_refused() {
+fn after_the_wait_it_follows_no_leader_of_an_earlier_term_than_its_witness_names() {
     in_virtual_time(async {
         let (mut machines, [leader, forgetful, former]) = ten_entries().await;
         let copy = machines.disks[forgetful].copy();
