@@ -1,4 +1,4 @@
-//! EVAL and its kin. A script is [run](run) once, wherever its caller has a [`Stage`](run::Stage) for it, and the log holds its writes.
+//! EVAL and its kin. A script is [run] once, wherever its caller has a [`Stage`](run::Stage) for it, and the log holds its writes.
 //!
 //! The functions in the rows are those for entries that hold the script itself (`logged`). The texts that EVALSHA knows are part of a
 //! shard's state.
