@@ -111,7 +111,10 @@ impl Judge<'_> {
                 self.replicas.suspects.lock().insert(id, group.member());
                 match self.differences(&[id]).await.remove(&id) {
                     Some((again, difference)) if again.member() == group.member() => found = difference,
-                    _ => continue,
+                    _ => {
+                        self.replicas.suspects.lock().remove(&id);
+                        continue;
+                    }
                 }
             }
             inspector.note_difference(id, Some(found));

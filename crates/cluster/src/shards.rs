@@ -78,8 +78,9 @@ impl Halted {
     fn explain(&self, group: GroupId) -> String {
         let Halt::Panic { index, checksum } = self.why else { return "it needs a newer slotcast".into() };
         format!(
-            "{}. If the shard is served, this copy is rebuilt after its next change of leader. If not, give the entry's writes up \
-             with CLUSTER SKIPENTRY {} {index} {checksum}, and restart the nodes that have stopped at it, one at a time",
+            "{}. If the shard is served, this copy is rebuilt after its next change of leader. If not, restart the nodes that \
+             have stopped. Only if every copy then stops at this entry, give its writes up with CLUSTER SKIPENTRY {} {index} \
+             {checksum}, and restart them again, one at a time",
             self.why, group.0
         )
     }

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::ffi::{CStr, c_int};
+use std::mem::ManuallyDrop;
 use std::sync::{Arc, Weak};
 use std::{mem, ptr};
 
@@ -48,14 +49,11 @@ pub fn run(
     }
     INTERPRETER.with(|kept| {
         let mut kept = kept.try_borrow_mut().map_err(|_| "ERR a script is running on this thread")?;
-        let interpreter = match &mut *kept {
-            Some(interpreter) => interpreter,
-            None => kept.insert(Interpreter::new()?),
-        };
+        // A panic leaves Lua's stack half unwound. Such an interpreter can neither run nor be freed.
+        let mut interpreter = ManuallyDrop::new(kept.take().map_or_else(Interpreter::new, Ok)?);
         let ended = interpreter.run(program, given, running, limit, reply);
-        if running.end() == Some(End::NoMemory) || !interpreter.tidy_up(running) {
-            *kept = None;
-        }
+        let is_sound = running.end() != Some(End::NoMemory) && interpreter.tidy_up(running);
+        *kept = Some(ManuallyDrop::into_inner(interpreter)).filter(|_| is_sound);
         ended
     })
 }

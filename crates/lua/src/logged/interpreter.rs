@@ -5,6 +5,7 @@
 //! (`heard`), which collects at the same points on every copy.
 
 use std::cell::{Cell, RefCell};
+use std::mem::ManuallyDrop;
 use std::rc::Rc;
 
 use foldhash::HashMap;
@@ -121,7 +122,10 @@ fn with<R>(f: impl FnOnce(&mut Interpreter) -> R) -> Option<R> {
                 Err(error) => tracing::error!(%error, "no interpreter for scripts"),
             }
         }
-        let done = interpreter.as_mut().map(f);
+        // A panic leaves Lua's stack half unwound. Such an interpreter can neither run nor be freed.
+        let mut taken = ManuallyDrop::new(interpreter.take());
+        let done = taken.as_mut().map(f);
+        *interpreter = ManuallyDrop::into_inner(taken);
         interpreter.take_if(|interpreter| !interpreter.tidy_up());
         done
     })

@@ -104,6 +104,11 @@ impl Kept {
         self.wanting.lock().is_some_and(|since| since.elapsed() < WAY)
     }
 
+    /// Whether a snapshot is being written, or waits for its cut.
+    pub fn is_saving(&self) -> bool {
+        self.saving.try_lock().is_err()
+    }
+
     /// The one place and the turn to write a snapshot there; `None` where nothing is kept.
     pub async fn turn_to_save(&self) -> Option<(&SnapshotDir, MutexGuard<'_, ()>)> {
         Some((self.dir.as_ref()?, self.saving.lock().await))
