@@ -20,10 +20,15 @@ const EVERY: u64 = 10;
 /// Waits until the cluster is in good health, and tries whether it is; how long that took (ms). `None`: never.
 pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
     let begun = world.now;
-    if !world
-        .step_until(PATIENCE, |world| world.now.is_multiple_of(EVERY) && missing(world.nodes()).is_none())
+    // Every replica has to come as far as any was when the cluster first looked healthy: one may still wait for a snapshot.
+    let mut goals = None;
+    let mut lacks = |nodes: &[Option<Node>]| {
+        missing(nodes)
+            .or_else(|| behind(nodes, goals.get_or_insert_with(|| applied(nodes).collect::<Vec<_>>())))
+    };
+    if !world.step_until(PATIENCE, |world| world.now.is_multiple_of(EVERY) && lacks(world.nodes()).is_none())
     {
-        let why = missing(world.nodes());
+        let why = lacks(world.nodes());
         world.trace.violation(format!("not in good health after {PATIENCE} ms: {why:?}"));
         return None;
     }
@@ -43,6 +48,18 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
         return None;
     }
     Some(healthy - begun)
+}
+
+/// How far each replica is.
+fn applied(nodes: &[Option<Node>]) -> impl Iterator<Item = (GroupId, u64)> {
+    let groups = nodes.iter().flatten().flat_map(|node| node.cluster.groups());
+    groups.map(|group| (group.id(), group.state().borrow().last_applied))
+}
+
+/// A replica that has not reached one of its group's goals.
+fn behind(nodes: &[Option<Node>], goals: &[(GroupId, u64)]) -> Option<String> {
+    let is_behind = |(id, index): &(GroupId, u64)| goals.iter().any(|(of, goal)| of == id && goal > index);
+    applied(nodes).find(is_behind).map(|(id, index)| format!("a replica of {id} stays at entry {index}"))
 }
 
 /// What keeps the nodes from agreeing that all copies vote; `None`: nothing, and any one of them may be lost.
