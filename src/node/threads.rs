@@ -14,6 +14,7 @@ use slotcast_cluster::directory::{lock, node_id};
 use slotcast_cluster::options::ClusterOptions;
 use slotcast_cluster::standing::Inspector;
 use slotcast_config::Config;
+use slotcast_keyspace::memory::record::with_pool_spares;
 use slotcast_lua::STACK;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::secret::Secret;
@@ -171,7 +172,7 @@ impl ClusterThread {
 /// The threads that apply, cut and move shards: the cluster runtime's pool for blocking work. It starts a thread whenever all are
 /// busy, so one shard's long entry holds up no other. Whatever takes its place needs stacks of [`STACK`] bytes, for scripts.
 fn workers(runtime: Handle) -> Workers {
-    Workers::new(move |work| drop(runtime.spawn_blocking(work)))
+    Workers::new(move |work| drop(runtime.spawn_blocking(|| with_pool_spares(work))))
 }
 
 /// What the thread gives out; see [`ClusterThread`].

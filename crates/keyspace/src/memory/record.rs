@@ -28,6 +28,7 @@ use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use parking_lot::Mutex;
 use slotcast_base::time::Millis;
 
 use slotcast_base::prefetch::prefetch;
@@ -74,6 +75,16 @@ const FETCHED_OF_A_SPARE: usize = 2048;
 thread_local! {
     /// Evicted records that are not boxed, so that they own nothing but their allocation.
     static SPARES: RefCell<Spares<Record>> = const { RefCell::new(Spares::new()) };
+}
+
+/// Does a pooled thread's work with the spares that the pool shares. Otherwise each of its threads would keep its own while it is idle.
+pub fn with_pool_spares(work: impl FnOnce()) {
+    static POOL: Mutex<Spares<Record>> = Mutex::new(Spares::new());
+    SPARES.with_borrow_mut(|own| std::mem::swap(own, &mut POOL.lock()));
+    work();
+    let mut own = SPARES.replace(Spares::new());
+    // The smaller set is freed after the lock is given back.
+    own.trade_up(&mut POOL.lock());
 }
 
 /// One key and what it holds.

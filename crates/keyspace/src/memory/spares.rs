@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// Blocks of these sizes are kept. Smaller ones are a line or two, and for larger ones the allocator costs little beside the copy.
 pub const SIZES: std::ops::RangeInclusive<usize> = 256..=16 << 10;
-/// Bytes that one thread keeps. Beyond that all go back to the allocator: nobody has wanted their sizes.
+/// Bytes that one thread keeps, or all idle threads of a pool together. Beyond that all go back to the allocator: nobody has wanted their sizes.
 const MAX_BYTES: usize = 4 << 20;
 
 /// One thread's blocks, by size.
@@ -29,6 +29,13 @@ impl<T> Spares<T> {
         }
         self.by_size.entry(size).or_default().push(block);
         self.bytes += size;
+    }
+
+    /// Leaves the larger of two sets in `kept`.
+    pub fn trade_up(&mut self, kept: &mut Self) {
+        if self.bytes > kept.bytes {
+            std::mem::swap(self, kept);
+        }
     }
 
     /// A block of this size, and the one that will be taken after it.
