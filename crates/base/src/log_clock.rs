@@ -19,6 +19,9 @@ const MAX_SHIFTS: u64 = (1 << 14) - 1;
 const TOLERANCE: i64 = 2_000;
 /// A follower's clock that is ahead of what its leader's said by more than this, which a message may take, is put back.
 const SLACK: i64 = 500;
+/// Time that a clock lacks because the clocks disagreed is worth a shift if it is more than this. Where they agree, only more than
+/// [`SLACK`] is: a message's delay explains the rest.
+const SLIGHT: i64 = 20;
 /// For so long a shift back is undone if the clocks return to where they were.
 const UNDONE_WITHIN: Millis = 24 * 60 * 60 * 1000;
 /// The offset of a clock that has seen no time yet.
@@ -99,7 +102,7 @@ struct Known {
     setback: Setback,
     /// What a majority has said last.
     agreed: Option<Offsets>,
-    /// Milliseconds by which the clock may be behind.
+    /// Milliseconds by which the clock may be behind; 0: too few to matter.
     lag: i64,
 }
 
@@ -147,8 +150,9 @@ impl LogClock {
         }
     }
 
-    fn set_lag(&self, known: &mut Known, lag: i64) {
-        if std::mem::replace(&mut known.lag, lag) <= SLACK && lag > SLACK {
+    fn set_lag(&self, known: &mut Known, lag: i64, ignored: i64) {
+        let lag = if lag > ignored { lag } else { 0 };
+        if std::mem::replace(&mut known.lag, lag) == 0 && lag > 0 {
             self.is_used.store(false, SeqCst);
         }
     }
@@ -164,7 +168,7 @@ impl LogClock {
         if leader.shifts() != own.shifts() {
             return;
         }
-        self.set_lag(&mut known, self.clock.machine() as i64 - leader.millis() as i64);
+        self.set_lag(&mut known, self.clock.machine() as i64 - leader.millis() as i64, SLACK);
         // Monotonic clocks differ in rate, the more so while a time server corrects one. What this one has gained must not
         // expire keys here, nor everywhere once it leads.
         match own.0 > leader.0.saturating_add_signed(SLACK) {
@@ -206,7 +210,13 @@ impl LogClock {
         let earliest = process.saturating_add_signed(agreed.least.saturating_sub(shifted));
         self.raise(self.at(process).at(earliest), process);
         if agreed.most != i64::MAX {
-            self.set_lag(&mut known, process as i64 + agreed.most - self.at(process).millis() as i64);
+            let is_disputed = agreed.most.saturating_sub(agreed.least) > TOLERANCE;
+            let ignored = if is_disputed || shifted > 0 { SLIGHT } else { SLACK };
+            self.set_lag(
+                &mut known,
+                process as i64 + agreed.most - self.at(process).millis() as i64,
+                ignored,
+            );
         }
     }
 
@@ -226,7 +236,7 @@ impl LogClock {
         let by = match ahead > TOLERANCE {
             true => -ahead,
             false if is_undone => behind.min(lag.max(setback.by as i64)),
-            false if behind.min(lag) > SLACK => behind.min(lag),
+            false if behind.min(lag) > SLIGHT => behind.min(lag),
             false => return None,
         };
         Some(Shift { after: time.shifts(), by })
@@ -312,6 +322,19 @@ mod tests {
             clock.restart(time.shifted(shift).unwrap(), Setback::default());
             clock.agree(between(HOUR, HOUR));
             assert_eq!((clock.now().unwrap().millis(), clock.wanted_shift()), (NOW + HOUR as u64, None));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn so_is_a_fraction_of_a_second_unless_a_slow_answer_explains_it() {
+        for (first, by) in [(between(-HOUR, 0), Some(300)), (between(-300, 0), None)] {
+            let clock = clock();
+            clock.reach(LogTime(NOW - 300 + 1));
+            clock.agree(first);
+            clock.note_use();
+            (0..2).for_each(|_| clock.agree(between(0, 0)));
+            assert_eq!(clock.wanted_shift().map(|shift| shift.by), by);
+            assert_eq!(clock.now(), Some(LogTime(NOW - by.unwrap_or(0) as u64)));
         }
     }
 
