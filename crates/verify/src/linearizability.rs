@@ -8,9 +8,11 @@
 //! Two things keep long histories cheap. A set is kept as how many of the answered calls are in order without a hole
 //! and which are ahead of the hole: its size follows the number of clients, not the history's length. And of two ways
 //! to put the same answered calls in order, with the same state, the one that used fewer of the unanswered ones can
-//! do all that the other can, so that the other is not followed.
+//! do all that the other can, so that the other is not followed. For that the fewer must be found first: the search goes
+//! on where most answered calls are in order, and there with the fewest unanswered ones.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 
 /// Sets of calls looked at, at most; a history that takes more is undecided.
@@ -66,6 +68,10 @@ struct Answered {
 type Lost = Vec<u32>;
 
 impl Answered {
+    fn count(&self) -> usize {
+        self.prefix as usize + self.ahead.len()
+    }
+
     fn with(&self, call: u32) -> Answered {
         let mut ahead = with(&self.ahead, call);
         let whole = ahead.iter().zip(self.prefix..).take_while(|(call, next)| *call == next).count();
@@ -140,13 +146,13 @@ pub fn check_from<O: Clone, X: Object<O>>(
     history: &[Call<O>],
 ) -> Verdict {
     let calls = Calls::new(object, history);
-    let mut search = Search { seen: HashMap::new(), open: Vec::new(), count: 0 };
+    let mut search = Search { seen: HashMap::new(), open: BTreeMap::new(), count: 0 };
     initials.into_iter().for_each(|state| search.visit(Answered::default(), state, Lost::new()));
     let mut most = 0;
-    while let Some((taken, state, used)) = search.open.pop() {
+    while let Some((_, (taken, state, used))) = search.open.pop_last() {
         let Some((answered, lost)) = calls.candidates(&taken, &used) else { return Verdict::Linearizable };
-        most = most.max(taken.prefix as usize + taken.ahead.len() + used.len());
-        // The last one visited is followed first: lost calls only if need be.
+        most = most.max(taken.count() + used.len());
+        // Among equals, the last one visited is followed first.
         for at in lost.into_iter().rev() {
             for state in object.after(&state, &calls.lost[at as usize]) {
                 search.visit(taken.clone(), state, with(&used, at));
@@ -164,10 +170,13 @@ pub fn check_from<O: Clone, X: Object<O>>(
     Verdict::Broken(most)
 }
 
+/// The highest is followed next: by answered calls in order, by unanswered ones, and by when it was found.
+type Rank = (usize, Reverse<usize>, usize);
+
 /// Where the search has been, and where it has still to go.
 struct Search<S> {
     seen: HashMap<(Answered, S), Vec<Lost>>,
-    open: Vec<(Answered, S, Lost)>,
+    open: BTreeMap<Rank, (Answered, S, Lost)>,
     count: usize,
 }
 
@@ -176,7 +185,7 @@ impl<S: Clone + Eq + Hash> Search<S> {
         let known = self.seen.entry((taken.clone(), state.clone())).or_default();
         if !known.iter().any(|fewer| is_part(fewer, &used)) {
             known.push(used.clone());
-            self.open.push((taken, state, used));
+            self.open.insert((taken.count(), Reverse(used.len()), self.count), (taken, state, used));
             self.count += 1;
         }
     }
@@ -265,6 +274,33 @@ mod tests {
         assert_eq!(check(&Register, 0, &history), Verdict::Linearizable);
         history[301].op = Op::Read(149);
         assert_eq!(check(&Register, 0, &history), Verdict::Broken(301));
+    }
+
+    /// Two registers, and calls that name one.
+    struct Two;
+
+    impl Object<(usize, Op)> for Two {
+        type State = [u8; 2];
+
+        fn after(&self, state: &[u8; 2], timed: &Call<(usize, Op)>) -> Vec<[u8; 2]> {
+            let (which, op) = timed.op;
+            let values = Register.after(&state[which], &call(op, 0, 0)).into_iter();
+            values.map(|value| if which == 0 { [value, state[1]] } else { [state[0], value] }).collect()
+        }
+    }
+
+    #[test]
+    fn many_unanswered_writes_leave_a_history_decided() {
+        let lost = (1..=60).map(|n| Call { op: (n as usize % 2, Op::Write(n)), invoked: 0, returned: None });
+        let read = |n: u8, value| Call {
+            op: (n as usize % 2, Op::Read(value)),
+            invoked: 10 * u64::from(n),
+            returned: Some(10 * u64::from(n) + 1),
+        };
+        let mut history: Vec<_> = lost.chain((2..=40).map(|n| read(n, 62 - n))).collect();
+        assert_eq!(check(&Two, [0; 2], &history), Verdict::Linearizable);
+        history.push(read(41, 0));
+        assert!(matches!(check(&Two, [0; 2], &history), Verdict::Broken(_)));
     }
 
     #[test]
