@@ -46,6 +46,8 @@ pub struct Client {
     pub rng: SmallRng,
     pub trace: Trace,
     pub doors: Doors,
+    /// See [`PATIENCE`].
+    pub patience: std::ops::Range<u64>,
     connections: [Option<Connection>; NODES],
     at: usize,
     pub cache: Cache,
@@ -56,7 +58,7 @@ impl Client {
     pub fn new(number: usize, seed: u64, doors: Doors, trace: Trace) -> Client {
         let rng = SmallRng::seed_from_u64(seed.wrapping_mul(101).wrapping_add(number as u64));
         let (connections, cache) = (Default::default(), Cache::new());
-        Client { number, rng, trace, doors, connections, at: number % NODES, cache }
+        Client { number, rng, trace, doors, patience: PATIENCE, connections, at: number % NODES, cache }
     }
 
     /// Waits up to so many milliseconds.
@@ -109,7 +111,7 @@ impl Client {
             self.disconnect(node);
             return Err(None);
         };
-        let patience = Duration::from_millis(self.rng.random_range(PATIENCE));
+        let patience = Duration::from_millis(self.rng.random_range(self.patience.clone()));
         let replies = timeout(patience, self.replies(node, count)).await.ok().flatten();
         match replies.map(|replies| connection::read(request, replies)) {
             Some(Answer::Replies(replies)) => {

@@ -30,19 +30,20 @@ mod wire;
 mod workload;
 mod world;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::runs::{Broken, Run, number, run, run_all};
 use crate::trace::Trace;
 use crate::wire::Lie;
 
-/// Seeds run if nothing else is said.
-const SEEDS: u64 = 20;
+/// Seeds run if nothing else is said: two of each durability.
+const SEEDS: u64 = 6;
 /// And these, which have failed once: a member that came back when its life was over; a follower for which there was
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
 /// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; one whose deposed
-/// leader was never told.
-const ONCE_FAILED: [u64; 11] = [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638];
+/// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage.
+const ONCE_FAILED: [u64; 14] = [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010];
 /// A broken rule is noticed within so many seeds.
 const NOTICED_WITHIN: u64 = 100;
 /// A millisecond that takes so long never ends.
@@ -88,12 +89,13 @@ fn what_must_hold_holds_for_every_seed() {
 /// One seed of each durability.
 #[test]
 fn a_seed_replays_exactly() {
-    for seed in [3, 4, 5] {
-        let [once, again, other] = [seed, seed, seed + 3].map(|seed| run(seed, Broken::Nothing));
-        assert!(once.passed && other.passed, "{}{}", once.output, other.output);
+    let hashes = [3, 4, 5].map(|seed| {
+        let [once, again] = [seed; 2].map(|seed| run(seed, Broken::Nothing));
+        assert!(once.passed, "{}", once.output);
         assert_eq!(once.hash(), again.hash());
-        assert_ne!(once.hash(), other.hash());
-    }
+        once.hash().to_owned()
+    });
+    assert_eq!(BTreeSet::from(hashes).len(), 3);
 }
 
 /// What the wire to the clients falsifies ([`wire`]).

@@ -29,6 +29,8 @@ use crate::{absence, outage, put_back};
 pub const CHAOS: u64 = 5_000;
 /// Between two faults, or behind them, caches are right at once; and so long (ms) that is looked at.
 const CALM: u64 = 500;
+/// A near cache takes in a frame a millisecond, so it needs so long (ms) for those that have waited behind a late one.
+const CATCHING_UP: u64 = 600;
 /// Long enough for every key's time to live to be over, every push to arrive, every write to be on the disks (ms).
 pub const REST: u64 = 1_200;
 
@@ -71,7 +73,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     }
     world.trace.note("all is mended".into());
     world.staleness.set_weather(Weather::Mended);
-    let heard_all = world.now + LATE.1 + 100;
+    let heard_all = world.now + LATE.1 + CATCHING_UP;
     faults.heal(world);
     let recovery = recover(world, seed)?;
     let mended = world.now;

@@ -34,6 +34,9 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
     }
     let healthy = world.now;
     let mut client = Client::new(98, seed, world.doors.clone(), world.trace.clone());
+    let limit = WRITES + CLIENTS as u64 * world.round_trip;
+    // Other clients give up at random, also sooner than two round trips.
+    client.patience = limit..limit + 1;
     let probing = world.spawn(async move {
         for number in 0..CLIENTS {
             if !matches!(client.request(&probe(number)).await, Outcome::Replies(_)) {
@@ -42,7 +45,6 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
         }
         true
     });
-    let limit = WRITES + CLIENTS as u64 * world.round_trip;
     if world.wait_for(probing, limit) != Some(true) {
         world.trace.violation(format!("healthy, and yet not all writes succeed within {limit} ms"));
         return None;
