@@ -15,7 +15,9 @@ fn grows_without_evicting(name: &str, nodes: usize, grow: fn(&mut Cluster), grow
     const LIMIT: usize = 16 * MB;
     let flags = ["--maxmemory", &LIMIT.to_string(), "--maxmemory-policy", "allkeys-lru"];
     let mut cluster = Cluster::of(nodes, name, &flags);
-    let keys = Cache::at(&cluster.ports).fill("key", LARGE, &[], LIMIT * 8 / 10);
+    let mut cache = Cache::at(&cluster.ports);
+    cache.maxmemory = LIMIT;
+    let keys = cache.fill("key", LARGE, &[], LIMIT * 8 / 10);
     grow(&mut cluster);
     let says = |port, words: &[&str], expected: &str| ask(port, words).is_ok_and(|answer| answer == expected);
     let (nodes, shards) = grown;
@@ -96,6 +98,7 @@ fn assert_within(cache: &mut Cache, limits: [usize; NODES]) {
 fn evicts_for_the_smallest(name: &str, limits: [usize; NODES]) {
     let cluster = differing(name, "allkeys-lru", limits);
     let (mut cache, smallest) = (Cache::at(&cluster.ports), limits[1] * MB);
+    cache.maxmemory = smallest;
     // All shards, and then only one that another node leads.
     for prefix in ["key".to_owned(), tag_led_by(&mut cache, cluster.ports[0])] {
         for keys in named(&prefix, 0..smallest / VALUE * 3 / 2).chunks(500) {
@@ -123,6 +126,7 @@ fn without_eviction_a_leader_refuses_what_a_follower_has_no_room_for() {
     for (name, limits) in [("full-refusing", [48, 12, 24]), ("full-refusing-unlimited", [0, 12, 0])] {
         let cluster = differing(name, "noeviction", limits);
         let mut cache = Cache::at(&cluster.ports);
+        cache.maxmemory = limits[1] * MB;
         let tag = tag_led_by(&mut cache, cluster.ports[0]);
         cache.fill_until_refused(&tag, 14 * MB);
         cluster.has_equal_copies();
@@ -187,6 +191,7 @@ fn catches_up_from_the_log(name: &str, leave: fn(&mut Cluster, usize), come_back
     let logged = cluster.log(follower).len();
     leave(&mut cluster, follower);
     let mut cache = Cache::at(&[cluster.ports[leader]]);
+    cache.maxmemory = 32 * MB;
     cache.write(&named("key", 0..100_000_000 / LARGE), LARGE, &[]);
     come_back(&mut cluster, follower);
     cluster.serves();

@@ -8,6 +8,7 @@ use crate::full_cache_client::{Cache, FOR_AN_HOUR, MB, VALUE, at_last, figure, i
 
 /// Gives all nodes the same limit and policy.
 pub fn limit(cache: &mut Cache, bytes: usize, policy: &str) {
+    cache.maxmemory = bytes;
     for port in cache.ports.clone() {
         let words = ["CONFIG", "SET", "maxmemory", &bytes.to_string(), "maxmemory-policy", policy];
         let reply = cache.ask(port, &words);

@@ -22,8 +22,10 @@ pub const FOR_AN_HOUR: &[&str] = &["EX", "3600"];
 const LIMIT: Duration = Duration::from_secs(60);
 /// Requests of a pipeline, at most,
 const DEPTH: usize = 500;
-/// and the bytes at which it ends: little beside the smallest `maxmemory`.
-const PIPELINE_BYTES: usize = 64 << 10;
+/// and the part of `maxmemory` at which it ends: little beside it.
+const PIPELINE_PART: usize = 64;
+/// The `maxmemory` that is assumed if none is known.
+const SMALLEST: usize = 4 * MB;
 
 /// Looks again and again, until it is as it should be; an error says how it is instead.
 #[track_caller]
@@ -59,6 +61,8 @@ pub fn figure(text: &str, name: &str) -> usize {
 pub struct Cache {
     /// The nodes that are asked.
     pub ports: Vec<u16>,
+    /// The lowest of their limits.
+    pub maxmemory: usize,
     /// Who is believed to serve each slot.
     owners: Vec<u16>,
     streams: BTreeMap<u16, TcpStream>,
@@ -66,7 +70,16 @@ pub struct Cache {
 
 impl Cache {
     pub fn at(ports: &[u16]) -> Cache {
-        Cache { ports: ports.to_vec(), owners: vec![ports[0]; SLOTS], streams: BTreeMap::new() }
+        Cache {
+            ports: ports.to_vec(),
+            maxmemory: SMALLEST,
+            owners: vec![ports[0]; SLOTS],
+            streams: BTreeMap::new(),
+        }
+    }
+
+    fn pipeline_bytes(&self) -> usize {
+        self.maxmemory / PIPELINE_PART
     }
 
     /// One request to one node.
@@ -99,7 +112,7 @@ impl Cache {
     /// `command key rest...` for each key; the replies in the keys' order.
     pub fn each(&mut self, command: &str, keys: &[String], rest: &[&str]) -> Vec<Frame> {
         let bytes: usize = rest.iter().map(|word| word.len()).sum();
-        let depth = (PIPELINE_BYTES / bytes.max(1)).clamp(1, DEPTH);
+        let depth = (self.pipeline_bytes() / bytes.max(1)).clamp(1, DEPTH);
         keys.chunks(depth).flat_map(|keys| self.pipeline(command, keys, rest)).collect()
     }
 
@@ -120,7 +133,7 @@ impl Cache {
     /// Writes new keys until a node uses so many bytes; gives them.
     #[track_caller]
     pub fn fill(&mut self, prefix: &str, length: usize, options: &[&str], bytes: usize) -> Vec<String> {
-        let (mut keys, step) = (Vec::new(), PIPELINE_BYTES / (length + 64));
+        let (mut keys, step) = (Vec::new(), self.pipeline_bytes() / (length + 64));
         while self.used() < bytes {
             assert!(
                 keys.len() * (length + 16) < bytes,
@@ -137,7 +150,7 @@ impl Cache {
     /// Writes new keys without a deadline until one is refused for memory, which must be before so many bytes.
     #[track_caller]
     pub fn fill_until_refused(&mut self, prefix: &str, bytes: usize) {
-        for keys in named(prefix, 0..bytes / VALUE).chunks(PIPELINE_BYTES / VALUE) {
+        for keys in named(prefix, 0..bytes / VALUE).chunks(self.pipeline_bytes() / VALUE) {
             if let Some(refusal) = self.try_write(keys, VALUE, &[]).into_iter().find(|reply| !is_ok(reply)) {
                 assert!(refusal.as_error().is_some_and(|error| error.starts_with("OOM ")), "{refusal}");
                 return;

@@ -1,4 +1,6 @@
 //! A hundred nodes with a thousand shards, in virtual time: what one process a machine could not show.
+//!
+//! That takes long, so the gate runs a fifth of it, and `scripts/test --long` all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Journal, Node, eventually, host, in_virtual_time, network, write};
 
-const NODES: usize = 100;
-const SHARDS: usize = 1000;
+const SHARDS_PER_NODE: usize = 10;
 const COPIES: usize = 3;
 /// Of the metadata group.
 const VOTERS: usize = 5;
@@ -39,14 +40,14 @@ async fn join(node: &Node, group: GroupId, member: MemberId) -> (Group, Journal)
 /// The groups' members by number, all with a leader.
 async fn form(nodes: &[Node]) -> Vec<BTreeMap<usize, Group>> {
     let mut shards = Vec::new();
-    for shard in 0..SHARDS {
+    for shard in 0..nodes.len() * SHARDS_PER_NODE {
         let mut members = BTreeMap::new();
-        for n in (0..COPIES).map(|copy| (shard + copy) % NODES) {
+        for n in (0..COPIES).map(|copy| (shard + copy) % nodes.len()) {
             members.insert(n, join(&nodes[n], GroupId(1 + shard as u32), n as MemberId).await.0);
         }
         let all: BTreeMap<MemberId, Member> =
             members.keys().map(|n| (*n as MemberId, nodes[*n].as_member())).collect();
-        members[&(shard % NODES)].initialize(all).await.unwrap();
+        members[&(shard % nodes.len())].initialize(all).await.unwrap();
         shards.push(members);
     }
     for members in &shards {
@@ -65,17 +66,27 @@ fn led(members: &BTreeMap<usize, Group>, lost: Option<usize>) -> Option<usize> {
 
 #[test]
 fn a_dead_nodes_shards_are_led_by_others_within_a_second_and_news_reach_all_nodes() {
+    lose_one_of(20);
+}
+
+#[test]
+#[ignore = "takes half a minute: scripts/test --long"]
+fn the_same_holds_of_a_hundred_nodes() {
+    lose_one_of(100);
+}
+
+fn lose_one_of(count: usize) {
     seed_elections(1);
     in_virtual_time(async {
         let network = network(1);
         let mut nodes = Vec::new();
-        for n in 0..NODES {
+        for n in 0..count {
             nodes.push(Node::start(1 + n as u8, Some(&network)).await);
         }
         let shards = form(&nodes).await;
-        let lost = NODES / 2;
+        let lost = count / 2;
         let its: Vec<_> = shards.iter().filter(|members| led(members, None) == Some(lost)).collect();
-        assert!(its.len() >= SHARDS / NODES / 2, "it leads {} shards", its.len());
+        assert!(its.len() >= SHARDS_PER_NODE / 2, "it leads {} shards", its.len());
 
         let begun = Instant::now();
         network.die(host(1 + lost as u8), false);
@@ -95,7 +106,7 @@ fn a_dead_nodes_shards_are_led_by_others_within_a_second_and_news_reach_all_node
 /// The metadata group tells all nodes that are there of a new topology.
 async fn tell_all(nodes: &[Node], lost: usize) {
     let mut members = Vec::new();
-    for n in (0..NODES).filter(|n| *n != lost) {
+    for n in (0..nodes.len()).filter(|n| *n != lost) {
         members.push((n, join(&nodes[n], GroupId::META, n as MemberId).await));
     }
     let member = |n: usize| (n as MemberId, nodes[n].as_member());
