@@ -54,7 +54,7 @@ const LARGE_SLOT: usize = 4 << 20;
 const LARGE_STEP_BYTES: usize = 512 << 10;
 /// Slots are frozen when so few bytes are left.
 const REST_BYTES: usize = 64 << 10;
-/// Steps with what happens meanwhile, at most; then changes come too fast, and fewer slots are tried at once.
+/// Steps in a row that bring the end no nearer, at most; then changes come too fast, and fewer slots are tried at once.
 const MAX_ROUNDS: usize = 100;
 /// Bytes of a step in one call.
 const CALL_BYTES: usize = 1 << 20;
@@ -224,9 +224,11 @@ impl Giver<'_> {
         if giver.ownership.giving() != Some(id) {
             return Err("it does not freeze them".into());
         }
-        rest.extend_from_slice(&noted(workers, giver, |departure, _| departure.pull()).await?);
+        let (last, left) =
+            noted(workers, giver, |departure, _| Ok((departure.pull()?, departure.waiting()))).await?;
+        rest.extend_from_slice(&last);
         // Requests wait meanwhile. If something long has come just before the freeze, another attempt is better.
-        let standing = match rest.len() <= STEP_BYTES {
+        let standing = match left == 0 && rest.len() <= STEP_BYTES {
             true => {
                 let step =
                     TransferStep::Adopt { number, clock: giver.stamp.applied().millis(), pieces: &rest };
@@ -290,7 +292,7 @@ impl Giver<'_> {
         (mut number, mut slots): (u32, VecDeque<u16>),
         is_large: impl Fn(&Shard, u16) -> bool + Copy + Send + 'static,
     ) -> Result<(u32, Vec<u8>), String> {
-        let (mut bytes, mut rounds, at_once) = (0, 0, self.at_once);
+        let (mut bytes, mut rounds, mut least, at_once) = (0, 0, usize::MAX, self.at_once);
         loop {
             let copied = noted(&self.hosted.workers, giver, move |departure, giver| {
                 while departure.waiting() < STEP_BYTES
@@ -302,15 +304,18 @@ impl Giver<'_> {
                         false => bytes += departure.copy(&giver.keyspace, slot),
                     }
                 }
-                Ok((departure.pull()?, slots, bytes))
+                Ok((departure.waiting(), departure.pull()?, slots, bytes))
             });
-            let pieces;
-            (pieces, slots, bytes) = copied.await?;
+            let (waiting, pieces);
+            (waiting, pieces, slots, bytes) = copied.await?;
             let is_all = slots.is_empty() || bytes >= at_once;
-            if is_all && pieces.len() <= REST_BYTES && number > 0 {
+            if is_all && waiting <= REST_BYTES && number > 0 {
                 return Ok((number, pieces));
             }
-            rounds += usize::from(is_all);
+            match is_all && waiting.saturating_add(STEP_BYTES) <= least {
+                true => (rounds, least) = (0, waiting),
+                false => rounds += usize::from(is_all),
+            }
             if rounds > MAX_ROUNDS {
                 self.at_once = (self.at_once / 2).max(1);
                 return Err("changes come faster than they can be brought over".into());

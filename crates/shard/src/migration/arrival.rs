@@ -225,6 +225,25 @@ mod tests {
     }
 
     #[test]
+    fn what_has_gathered_for_long_goes_over_in_short_steps() {
+        let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
+        let _puller = giver.depart(false);
+        (0..300).for_each(|n| giver.execute(1_000, &format!("set {{a}}{n} {}", "x".repeat(10_000))));
+        let steps = std::iter::from_fn(|| Some(giver.pull().unwrap()).filter(|step| !step.is_empty()));
+        let mut number = 0;
+        for pieces in steps {
+            assert!(pieces.len() < 600_000, "{} bytes", pieces.len());
+            assert_eq!(
+                taker.step(&TransferStep::Take { number, pieces: &pieces }),
+                TransferState::Open(number + 1)
+            );
+            number += 1;
+        }
+        let adopt = TransferStep::Adopt { number, clock: 1_000, pieces: &[] };
+        assert_eq!((taker.step(&adopt), taker.held()), (TransferState::Ended(true), giver.held()));
+    }
+
+    #[test]
     fn the_taker_has_what_the_giver_had_when_it_froze_the_slot() {
         let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
         giver.shard.history.begin(7);

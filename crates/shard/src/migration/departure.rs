@@ -6,7 +6,7 @@
 //!
 //! A large slot is not copied at once: a [`LargeCopy`] writes it as it was, while the entries behind it wait here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -34,6 +34,9 @@ use crate::migration::transfer::Piece;
 /// is more.
 const MAX_WAITING: usize = 64 << 20;
 
+/// Bytes that are pulled at once, about. What gathers behind a large slot must not become one entry of the taker's log.
+const STEP_BYTES: usize = 512 << 10;
+
 /// A request of a unit.
 type Request<'a> = (&'static Command, Args<'a>);
 
@@ -44,11 +47,14 @@ pub struct Departure {
     pub id: TransferId,
     /// The slots that are copied.
     slots: Slots,
+    /// Pieces that wait, in steps that are full.
+    steps: VecDeque<Vec<u8>>,
+    /// Those behind them.
     pieces: Vec<u8>,
-    /// Bytes of them that are no copies.
-    noted: usize,
+    /// Bytes in `steps`.
+    backlog: usize,
     /// See [`MAX_WAITING`].
-    max_noted: usize,
+    max_backlog: usize,
     /// Scripts that the taker has been given.
     lent: BTreeSet<Box<[u8]>>,
     lost: Option<&'static str>,
@@ -64,9 +70,10 @@ impl Departure {
             puller: Arc::downgrade(&puller),
             id,
             slots: Slots::default(),
+            steps: VecDeque::new(),
             pieces: Vec::new(),
-            noted: 0,
-            max_noted: MAX_WAITING,
+            backlog: 0,
+            max_backlog: MAX_WAITING,
             lent: BTreeSet::new(),
             lost: None,
             lends_functions: false,
@@ -93,7 +100,7 @@ impl Departure {
         let (cut, mut versions) = (cut_slot(keyspace, slot)?, Vec::new());
         keyspace.write_versions(slot, &mut versions);
         self.begin_slot(keyspace, slot, &versions);
-        self.max_noted = MAX_WAITING.max(keyspace.usage().bytes.max(0) as usize / 4);
+        self.max_backlog = MAX_WAITING.max(keyspace.usage().bytes.max(0) as usize / 4);
         Some(LargeCopy { slot, cut })
     }
 
@@ -132,19 +139,20 @@ impl Departure {
 
     /// Bytes that wait.
     pub fn waiting(&self) -> usize {
-        self.pieces.len()
+        self.backlog + self.pieces.len()
     }
 
-    /// What waits; an error if something is missing.
+    /// The next step of what waits. An error if something is missing.
     pub fn pull(&mut self) -> Result<Vec<u8>, &'static str> {
-        self.noted = 0;
-        self.check().map(|()| std::mem::take(&mut self.pieces))
+        self.check()?;
+        let full = self.steps.pop_front().inspect(|step| self.backlog -= step.len());
+        Ok(full.unwrap_or_else(|| std::mem::take(&mut self.pieces)))
     }
 
     /// The transfer has to begin anew.
     pub(crate) fn lose(&mut self, why: &'static str) {
         self.lost = self.lost.or(Some(why));
-        (self.pieces, self.slots) = (Vec::new(), Slots::default());
+        (self.steps, self.pieces, self.backlog, self.slots) = Default::default();
     }
 
     /// Notes what has just been executed, if it concerns slots that are copied.
@@ -164,7 +172,9 @@ impl Departure {
             _ => None,
         };
         let slot = requests.iter().find_map(slot).filter(|slot| self.slots.contains(*slot));
-        if let Some(slot) = slot {
+        if let Some(slot) = slot
+            && self.make_room()
+        {
             requests.iter().for_each(|request| self.explain(keyspace, slot, *request, executed));
             self.put(keyspace, (slot, keyspace.version(slot)), unit, executed);
         }
@@ -173,7 +183,7 @@ impl Departure {
     /// Notes a key that has just been removed since its time had come, or memory was short.
     pub fn note_removed(&mut self, keyspace: &Keyspace, key: &[u8], cause: Cause, executed: Occasion) {
         let slot = slot_of(key);
-        if self.slots.contains(slot) {
+        if self.slots.contains(slot) && self.make_room() {
             let unit = match cause {
                 Cause::Expiry => Unit::Expire(vec![key]),
                 Cause::Eviction(_) => Unit::Evict(vec![key]),
@@ -207,10 +217,18 @@ impl Departure {
         proposal::put(unit, &mut entry);
         let lineage = keyspace.lineage.load(Ordering::Acquire);
         Piece::Entry { slot, version, lineage, entry: &entry }.put(&mut self.pieces);
-        self.noted += entry.len();
-        if self.noted > self.max_noted {
+    }
+
+    /// Begins another step if this one is full. False: too much waits, and the departure is lost.
+    fn make_room(&mut self) -> bool {
+        if self.pieces.len() >= STEP_BYTES {
+            self.backlog += self.pieces.len();
+            self.steps.push_back(std::mem::take(&mut self.pieces));
+        }
+        if self.backlog > self.max_backlog {
             self.lose("changes come faster than they can be brought over");
         }
+        self.lost.is_none()
     }
 }
 
