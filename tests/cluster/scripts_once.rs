@@ -78,6 +78,9 @@ fn a_script_without_keys_sees_all_that_its_node_leads_with_its_own_writes() {
         redis.call('flushall') redis.call('set', 'a', before) return redis.call('dbsize')";
     assert_eq!(eval(&mut client, anew, &[]), "(integer) 1");
     assert_eq!([client.ask("GET a"), client.ask("DBSIZE")], ["\"30\"", "(integer) 1"]);
+    let waits = "return redis.call('wait', 2, 0) + #redis.call('waitaof', 1, 2, 0)";
+    assert_eq!(eval(&mut client, waits, &[]), "(integer) 2");
+    assert!(eval(&mut client, "return redis.call('select', 1)", &[]).contains("not allowed in cluster mode"));
     assert_eq!(eval(&mut client, "return 1", &[]), "(integer) 1");
     assert_eq!(client.ask("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0"), "(integer) 1");
 }

@@ -109,3 +109,41 @@ fn what_a_script_does_is_tracked_shown_and_counted() {
     let incrby = stats.split("cmdstat_").find(|line| line.starts_with("incrby:")).unwrap();
     assert!(incrby.contains(":calls=1,") && incrby.contains("failed_calls=1"), "{incrby}");
 }
+
+#[test]
+fn a_script_reaches_other_databases_and_leaves_its_connection_where_it_was() {
+    let node = Node::start(&[]);
+    let (mut client, mut third) = (node.connect(), node.connect());
+    assert_eq!(third.ask("SELECT 3"), "OK");
+    third.send(b"BLPOP queue 0\r\n");
+    let script = "redis.call('incr', 'n') redis.call('select', 3) redis.call('rpush', 'queue', 'job', 'next')
+        redis.call('set', 'moved', redis.call('llen', 'queue')) redis.call('move', 'moved', 0)
+        redis.call('select', 0) return redis.call('incr', 'moved')";
+    assert_eq!(eval(&mut client, script), "(integer) 3");
+    assert!(next(&mut third).contains("job"));
+    assert_eq!(
+        [client.ask("GET n"), client.ask("DBSIZE"), third.ask("DBSIZE")],
+        ["\"1\"", "(integer) 2", "(integer) 1"]
+    );
+    assert!(eval(&mut client, "return redis.call('select', 16)").contains("DB index is out of range"));
+    assert_eq!(eval(&mut client, "return redis.call('flushall')"), "OK");
+    assert_eq!([client.ask("DBSIZE"), third.ask("DBSIZE")], ["(integer) 0"; 2]);
+}
+
+#[test]
+fn scripts_that_want_each_others_databases_run_one_after_the_other() {
+    let node = Node::start(&["--io-threads", "2"]);
+    let counted = |own: u32| {
+        let (mut client, other) = (node.connect(), 1 - own);
+        assert_eq!(client.ask(&format!("SELECT {own}")), "OK");
+        let script = format!(
+            "local n = redis.call('get', 'n') or 0 redis.call('select', {other}) local m = redis.call('incr', 'n')
+            redis.call('select', {own}) redis.call('set', 'n', n + 1) return m - n"
+        );
+        (0..200).for_each(|_| assert_eq!(eval(&mut client, &script), "(integer) 1"));
+    };
+    std::thread::scope(|scope| {
+        [0, 1].map(|own| scope.spawn(move || counted(own))).map(|done| done.join().unwrap())
+    });
+    assert_eq!(node.connect().ask("GET n"), "\"400\"");
+}

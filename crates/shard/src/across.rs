@@ -72,20 +72,53 @@ impl Shard {
         reply: &mut Reply<'_>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let needed = needed(watched, requests);
-        let mut held: BTreeMap<u32, Locked<'_>> = needed
-            .iter()
-            .map(|(number, needs)| (*number, self.database(*number).lock_for(needs, occasion)))
-            .collect();
+        let held = self.lock_each(&needed, occasion);
         if held.values().any(|locked| locked.keyspace().reserved.is_any()) {
             return Err(Held);
         }
-        held.values_mut().for_each(|locked| locked.execution = Execution::Alone);
         let is_same = |(number, key, stamp): &(u32, &[u8], KeyVersion)| {
             held.get(number).is_some_and(|locked| locked.stamp(key) == *stamp)
         };
         if !watched.iter().all(is_same) {
             return Ok(None);
         }
+        let ends = self.execute_held(held, requests, (setting, occasion), reply);
+        needed.keys().for_each(|number| self.database(*number).attend());
+        Ok(Some(ends))
+    }
+
+    /// Executes a call of the script that has reserved these databases. Their waiters are served when it has ended.
+    pub(crate) fn across_reserved(
+        self: &Arc<Self>,
+        call: Placed<'_>,
+        (setting, occasion): (Setting<'_>, Occasion),
+        reply: &mut Reply<'_>,
+    ) {
+        let calls = &[call];
+        self.execute_held(self.lock_each(&needed(&[], calls), occasion), calls, (setting, occasion), reply);
+    }
+
+    fn lock_each<'k>(
+        self: &'k Arc<Self>,
+        needed: &BTreeMap<u32, Needs>,
+        occasion: Occasion<'k>,
+    ) -> BTreeMap<u32, Locked<'k>> {
+        let lock = |(number, needs): (&u32, &Needs)| {
+            let mut locked = self.database(*number).lock_for(needs, occasion);
+            locked.execution = Execution::Alone;
+            (*number, locked)
+        };
+        needed.iter().map(lock).collect()
+    }
+
+    /// Where each reply ends.
+    fn execute_held(
+        self: &Arc<Self>,
+        mut held: BTreeMap<u32, Locked<'_>>,
+        requests: &[Placed<'_>],
+        (setting, occasion): (Setting<'_>, Occasion),
+        reply: &mut Reply<'_>,
+    ) -> Vec<usize> {
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
         for Placed { request: (command, args), databases } in requests {
@@ -103,9 +136,7 @@ impl Shard {
             ends.push(reply.mark() - start);
         }
         held.iter_mut().for_each(|(number, locked)| _ = self.database(*number).conclude(locked, occasion));
-        drop(held);
-        needed.keys().for_each(|number| self.database(*number).attend());
-        Ok(Some(ends))
+        ends
     }
 }
 

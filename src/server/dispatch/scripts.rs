@@ -133,7 +133,7 @@ impl<'a> Dispatch<'a> {
                 Ran::Interrupted(progress, reservation) => {
                     let (job, begun) = (self.job(scripted, memory), (*progress, out.split_off(mark)));
                     Unfinished::Step(Step::Script(self.go_on(
-                        shard.clone(),
+                        self.shards.get(&shard.id).unwrap_or(shard).clone(),
                         job,
                         begun,
                         (occasion, reservation),
@@ -147,7 +147,7 @@ impl<'a> Dispatch<'a> {
     /// Lets a single node's script go on on a thread of its own, whatever becomes of its connection.
     fn go_on(
         &self,
-        shard: Arc<Shard>,
+        first: Arc<Shard>,
         job: Job,
         (progress, mut bytes): (Progress, Vec<u8>),
         (occasion, reservation): (Occasion<'static>, Reservation),
@@ -161,15 +161,15 @@ impl<'a> Dispatch<'a> {
             let (caller, patience, Occasion { now, seed, .. }) =
                 (&*job.caller, &running.patience(), occasion);
             let setting = Setting { caller, patience, now, seed, memory: job.memory, database };
-            let (ends, index) = shard.go_on(
-                (&job.resolved(), progress),
+            let (ends, index) = first.go_on(
+                (&job, progress),
                 (setting, occasion),
                 &running,
                 &mut Reply::new(&mut bytes, proto),
             );
             drop(running);
             let mut stamp = Vec::new();
-            shard.put_stamp(&job, (occasion.asker, index), &mut stamp);
+            first.database(database.unwrap_or(0)).put_stamp(&job, (occasion.asker, index), &mut stamp);
             bytes.splice(..0, stamp);
             let _ = tell.send(Answer { bytes, ends: Some(ends), ..Answer::default() });
         });

@@ -61,15 +61,19 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
 }
 
 impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
-    fn admit(&self, args: Args<'_>) -> Result<(&'static Command, u16), CommandError> {
+    fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, u16), CommandError> {
         let (server, session, entry) = (self.server.borrow(), self.session.borrow(), entry(args, UNKNOWN)?);
         // What would wait for an element answers at once, as in a transaction.
         if entry.command.flags.has(Flags::NOSCRIPT) && !entry.command.flags.has(Flags::BLOCKING) {
             return Err(NOT_ALLOWED);
         }
         session.admit_in_script(&server.context, entry, args).map_err(|denied| denied.script_error())?;
-        server.show_call(session.database, &"lua", entry, args);
+        server.show_call(database, &"lua", entry, args);
         Ok((entry.command, entry.number))
+    }
+
+    fn databases(&self) -> u32 {
+        self.server.borrow().context.config.startup.databases
     }
 
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError> {
@@ -86,6 +90,13 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
                 Verdict::Replied => Ok(()),
                 Verdict::Publish { sharded } => {
                     self.receivers(sharded, args.at(1)).map(|count| reply.integer(count as i64))
+                }
+                // As in Redis it does not wait, and no replica has a script's writes before its end.
+                Verdict::Wait(copies) => {
+                    let figures = if copies.on_disk.is_some() { 2 } else { 1 };
+                    copies.on_disk.iter().for_each(|_| reply.array(figures));
+                    (0..figures).for_each(|_| reply.integer(0));
+                    Ok(())
                 }
                 // It would have to wait.
                 _ => Err(NOT_ALLOWED),

@@ -19,6 +19,7 @@ use smallvec::SmallVec;
 
 use crate::error::{CommandError, Outcome};
 use crate::execute::{execute, note_misses, refusal};
+use crate::keys::databases::{database, named};
 use crate::needs::needs;
 use crate::reply_limit::{MAX_REPLY, share_limit};
 use crate::script::heard::{Heard, Strayed};
@@ -39,7 +40,6 @@ pub(super) const ONLY_READS: CommandError =
     CommandError::text("ERR Write commands are not allowed from read-only scripts.");
 const CROSS_SLOT: CommandError =
     CommandError::text("ERR Script attempted to access keys that do not hash to the same slot");
-const OTHER_DATABASE: CommandError = CommandError::text("ERR A script cannot select another database");
 const TOO_MUCH: CommandError =
     CommandError::text("OOM Script was ended: it has written more than 'maxmemory' leaves room for");
 const STRAYED: CommandError = CommandError::text(
@@ -61,6 +61,14 @@ pub enum Halt {
     Failed(CommandError),
 }
 
+/// The databases that a call is about.
+pub struct Among {
+    /// The one that its script has selected.
+    pub selected: u32,
+    /// Those that it names; `None`: all.
+    pub named: Option<Vec<u32>>,
+}
+
 /// Where commands on keys are executed.
 pub trait Stage: Texts {
     /// Executes one that needs these slots.
@@ -70,6 +78,16 @@ pub trait Stage: Texts {
         needs: &Needs,
         reply: &mut Reply<'_>,
     ) -> Result<(), Halt>;
+    /// The same on a single node, in other databases than the request's own.
+    fn execute_among(
+        &mut self,
+        _: Among,
+        _: (&'static Command, Args<'_>),
+        _: &Needs,
+        _: &mut Reply<'_>,
+    ) -> Result<(), Halt> {
+        Err(Halt::Elsewhere)
+    }
     /// A number that grows by the bytes that are written.
     fn bytes(&self) -> i64;
     /// Whether it holds locks between two calls, which a question about the node might want.
@@ -81,7 +99,9 @@ pub trait Stage: Texts {
 /// The user who has sent a script, and the node.
 pub trait Caller {
     /// The row of what a script calls and the number that it is counted under, if the user may call it.
-    fn admit(&self, args: Args<'_>) -> Result<(&'static Command, u16), CommandError>;
+    fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, u16), CommandError>;
+    /// How many databases the node has.
+    fn databases(&self) -> u32;
     /// `redis.acl_check_cmd`.
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError>;
     /// Answers a command that is not about keys. PUBLISH is only told how many would receive it.
@@ -138,6 +158,8 @@ pub struct Progress {
     /// The script under way, and what it has heard.
     script: Option<Script>,
     heard: Heard,
+    /// The database that it has selected, as of the last thing that it has heard.
+    selected: Option<u32>,
     /// [`Stage::bytes`] before the first call that takes memory.
     bytes_before: Option<i64>,
 }
@@ -162,8 +184,13 @@ impl Progress {
         self.can_go_on = false;
         // Then it need not take the same way again.
         if !self.has_written && self.messages.is_empty() {
-            self.heard.clear();
+            self.forget_calls();
         }
+    }
+
+    fn forget_calls(&mut self) {
+        self.heard.clear();
+        self.selected = None;
     }
 }
 
@@ -199,7 +226,7 @@ pub fn perform(
         share_limit(reply, (start, mark), command.is_write());
         progress.ends.push(reply.mark() - start);
         progress.script = None;
-        progress.heard.clear();
+        progress.forget_calls();
     }
     Ok(())
 }
@@ -320,7 +347,7 @@ impl Running<'_, '_> {
                 None,
                 caller.is_permitted(args.from(1)).map(|is| reply.integer(is.into())).map_err(Into::into),
             ),
-            _ => match caller.admit(args) {
+            _ => match caller.admit(args, self.selected()) {
                 Ok((command, number)) => (Some(number), self.call(script, command, args, reply)),
                 Err(error) => (None, Err(error.into())),
             },
@@ -368,9 +395,29 @@ impl Running<'_, '_> {
                 return Err(Unanswered::Halted(Halt::Failed(TOO_MUCH)));
             }
         }
-        self.stage.execute((command, args), &needs, reply).map_err(Unanswered::Halted)?;
+        let executed = match self.among(command, args) {
+            None => self.stage.execute((command, args), &needs, reply),
+            Some(among) => self.stage.execute_among(among, (command, args), &needs, reply),
+        };
+        executed.map_err(Unanswered::Halted)?;
         self.progress.note(command, args);
         Ok(())
+    }
+
+    fn selected(&self) -> u32 {
+        self.progress.selected.or(self.setting.database).unwrap_or(0)
+    }
+
+    /// `None`: the call stays in the request's own database.
+    fn among(&self, command: &Command, args: Args<'_>) -> Option<Among> {
+        let (own, selected) = (self.setting.database?, self.selected());
+        let named = match (command.run, self.setting.caller.databases()) {
+            (Run::Across(beside, _), count @ 2..) => named(beside, args, count),
+            _ => Some(Vec::new()),
+        };
+        let stays =
+            selected == own && named.as_ref().is_some_and(|named| named.iter().all(|one| *one == own));
+        (!stays).then_some(Among { selected, named })
     }
 
     /// What only a cluster refuses.
@@ -397,15 +444,23 @@ impl Running<'_, '_> {
         args: Args<'_>,
         reply: &mut Reply<'_>,
     ) -> Result<(), Unanswered> {
-        let Setting { caller, now, database, .. } = self.setting;
+        let Setting { caller, now, .. } = self.setting;
         match command.name {
             "time" => {
                 reply.array(2);
                 reply.bulk((now / 1000).to_string().as_bytes());
                 reply.bulk((now % 1000 * 1000).to_string().as_bytes());
             }
-            "select" if parse_i64(args.at(1)) == Some(database.unwrap_or(0).into()) => reply.ok(),
-            "select" => return Err(OTHER_DATABASE.into()),
+            "select"
+                if self.setting.database.is_none()
+                    && parse_i64(args.at(1)).is_some_and(|number| number != 0) =>
+            {
+                return Err(CommandError::not_in_cluster("select").into());
+            }
+            "select" => {
+                self.progress.selected = Some(database(args.at(1), caller.databases())?);
+                reply.ok();
+            }
             "publish" | "spublish" if script.only_reads => return Err(ONLY_READS.into()),
             "publish" | "spublish" if self.progress.message_bytes > MAX_MESSAGES => {
                 return Err(CommandError::text("ERR A script can publish at most 256 MiB").into());

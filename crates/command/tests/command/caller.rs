@@ -22,7 +22,7 @@ const WITHOUT_KEYS: &[Command] = &[
 pub struct Anybody;
 
 impl Caller for Anybody {
-    fn admit(&self, args: Args<'_>) -> Result<(&'static Command, u16), CommandError> {
+    fn admit(&self, args: Args<'_>, _: u32) -> Result<(&'static Command, u16), CommandError> {
         let without_keys =
             || WITHOUT_KEYS.iter().find(|row| args.name().eq_ignore_ascii_case(row.name.as_bytes()));
         let row = find(args.name())
@@ -37,8 +37,12 @@ impl Caller for Anybody {
         }
     }
 
+    fn databases(&self) -> u32 {
+        1
+    }
+
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError> {
-        self.admit(args).map(|_| true)
+        self.admit(args, 0).map(|_| true)
     }
 
     fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {

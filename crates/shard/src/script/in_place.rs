@@ -1,12 +1,12 @@
 //! Scripts that run on the keys themselves: all of a single node, and in a cluster those that only read.
 //!
 //! They begin on their connection's thread, under the locks of their slots. One of a single node that takes too long for that reserves
-//! its database, lets go of the locks and goes on on a thread of its own, so that the others can be told BUSY.
+//! its database, lets go of the locks and [goes on](crate::script::going_on) on a thread of its own, so that the others can be told BUSY.
 
 use std::sync::Arc;
 
 use slotcast_command::error::CommandError;
-use slotcast_command::script::run::{Caller, Halt, Progress, Setting, Stage, killed, perform};
+use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage, perform};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
@@ -16,13 +16,12 @@ use slotcast_lua::sources::Sha;
 use slotcast_wire::reply::Reply;
 
 use crate::Shard;
-use crate::asker::{Asker, Occasion};
-use crate::script::running::Running;
+use crate::asker::Occasion;
 use crate::unit::{Resolved, needs_of_all};
 
 /// In a transaction that holds several databases a script cannot leave its thread.
 const CANNOT_MOVE: CommandError = CommandError::text(
-    "ERR Script was ended: in a transaction over several databases it can neither run for long nor ask about the server",
+    "ERR Script was ended: in a transaction over several databases it cannot run for long, ask about the server or go to another database",
 );
 
 /// How far requests with scripts have come on their connection's thread.
@@ -58,7 +57,8 @@ impl Shard {
         }
         let mut progress = Progress::new(is_alone, occasion.asker.tracking);
         let setting = Setting { now: locked.now(), ..setting };
-        let mut stage = Locking { shard: self, locked: &mut locked, occasion, caller: setting.caller };
+        let mut stage =
+            Locking { shard: self, locked: &mut locked, occasion, caller: setting.caller, can_move: true };
         let ended = match needs {
             // With all slots locked, keys of other shards would seem to be absent.
             Needs::Everything if !is_alone => Err(Halt::Elsewhere),
@@ -69,7 +69,8 @@ impl Shard {
         match ended {
             Ok(()) => {
                 drop(locked);
-                self.end_in_place(setting.caller, &progress);
+                progress.messages.iter().for_each(|message| setting.caller.publish(message.as_args()));
+                self.attend();
                 Ran::Through(Some(progress.ends), index)
             }
             Err(_) if !is_alone => Ran::Halted,
@@ -82,33 +83,6 @@ impl Shard {
         }
     }
 
-    /// Brings requests that were interrupted to their end; as [`Ran::Through`]. Blocking.
-    pub fn go_on(
-        &self,
-        (requests, mut progress): (&[Resolved<'_>], Progress),
-        (setting, occasion): (Setting<'_>, Occasion<'_>),
-        running: &Running,
-        reply: &mut Reply<'_>,
-    ) -> (Vec<usize>, u64) {
-        progress.move_on();
-        let occasion = Occasion { asker: Asker { stamped: false, ..occasion.asker }, ..occasion };
-        let texts = &mut self.lock_for(&Needs::Nothing, occasion);
-        texts.execution = Execution::Alone;
-        let mut stage = Reserving { shard: self, texts, occasion, running };
-        // Nothing halts them here but an error, which is one request's reply.
-        let _ = perform(requests, &mut stage, (setting, &mut progress), reply);
-        self.remember_all(progress.read.iter().flatten(), occasion.asker);
-        let index = self.history.applied();
-        running.release();
-        self.end_in_place(setting.caller, &progress);
-        (progress.ends, index)
-    }
-
-    fn end_in_place(&self, caller: &dyn Caller, progress: &Progress) {
-        progress.messages.iter().for_each(|message| caller.publish(message.as_args()));
-        self.attend();
-    }
-
     /// Runs a script of a transaction over several databases, in the selected one.
     pub(crate) fn run_across(
         &self,
@@ -117,8 +91,10 @@ impl Shard {
         reply: &mut Reply<'_>,
     ) {
         let setting = Setting { database: Some(locked.keyspace().number), now: locked.now(), ..setting };
-        let (mut stage, mut progress) =
-            (Locking { shard: self, locked, occasion, caller: setting.caller }, Progress::default());
+        let (mut stage, mut progress) = (
+            Locking { shard: self, locked, occasion, caller: setting.caller, can_move: false },
+            Progress::default(),
+        );
         if perform(&[request], &mut stage, (setting, &mut progress), reply).is_err() {
             reply.error(&CANNOT_MOVE.0);
         }
@@ -132,6 +108,8 @@ struct Locking<'a, 'k> {
     locked: &'a mut Locked<'k>,
     occasion: Occasion<'a>,
     caller: &'a dyn Caller,
+    /// Whether its script may go on on another thread.
+    can_move: bool,
 }
 
 impl Texts for Locking<'_, '_> {
@@ -157,61 +135,25 @@ impl Stage for Locking<'_, '_> {
         Ok(())
     }
 
+    fn execute_among(
+        &mut self,
+        among: Among,
+        request: Resolved<'_>,
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Halt> {
+        // Where it has to stay, a command for all databases finds only this one.
+        match !self.can_move && among.named.is_none() && among.selected == self.locked.keyspace().number {
+            true => self.execute(request, needs, reply),
+            false => Err(Halt::Elsewhere),
+        }
+    }
+
     fn bytes(&self) -> i64 {
         self.locked.bytes()
     }
 
     fn holds_locks(&self) -> bool {
         true
-    }
-}
-
-/// The stage on a thread of its own: each call locks what it needs.
-struct Reserving<'a, 'k> {
-    shard: &'a Shard,
-    /// Holds nothing.
-    texts: &'a mut Locked<'k>,
-    occasion: Occasion<'a>,
-    running: &'a Running,
-}
-
-impl Texts for Reserving<'_, '_> {
-    fn remember(&mut self, text: &[u8]) -> Sha {
-        self.texts.remember(text)
-    }
-
-    fn recall(&mut self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {
-        self.texts.recall(sha)
-    }
-
-    fn libraries(&self) -> Option<&Libraries> {
-        self.texts.libraries()
-    }
-}
-
-impl Stage for Reserving<'_, '_> {
-    fn execute(
-        &mut self,
-        (command, args): Resolved<'_>,
-        needs: &Needs,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), Halt> {
-        if !command.may_change(args) {
-            self.shard.read((command, args), needs, self.occasion, reply);
-        } else if self.running.commits(true) {
-            self.shard.write_locked(
-                self.shard.lock_for(needs, self.occasion),
-                (command, args),
-                self.occasion,
-                reply,
-            );
-        } else {
-            return Err(Halt::Failed(killed(self.running.request.0)));
-        }
-        Ok(())
-    }
-
-    fn bytes(&self) -> i64 {
-        self.texts.bytes()
     }
 }

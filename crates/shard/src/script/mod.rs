@@ -7,6 +7,7 @@
 
 pub mod aside;
 mod draft;
+pub mod going_on;
 pub mod in_place;
 pub mod job;
 mod rehearsal;
