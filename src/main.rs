@@ -59,7 +59,7 @@ fn run(config: Config) -> ExitCode {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
-        if !slotcast_raft::halt::is_contained() {
+        if !slotcast_raft::halt::note_panic() {
             std::process::abort();
         }
     }));

@@ -23,6 +23,11 @@ fn poison(cluster: &mut Cluster, nodes: impl Iterator<Item = usize>) {
     cluster.through.extend(nodes.map(|n| (n, vec!["env".into(), "SLOTCAST_PANIC_ON=poison".into()])));
 }
 
+/// The words of the last `CLUSTER SKIPENTRY` that a log suggests.
+fn advised(log: &str) -> Vec<&str> {
+    log[log.rfind("CLUSTER SKIPENTRY").unwrap()..].split(',').next().unwrap().split(' ').collect()
+}
+
 #[test]
 fn a_leader_that_differs_from_its_followers_is_rebuilt_from_them() {
     let cluster = Cluster::start("differs", &[]);
@@ -59,9 +64,7 @@ fn an_entry_that_panics_everywhere_stops_its_shard_until_it_is_skipped() {
         health(cluster.ports[1]).matches("CLUSTER SKIPENTRY").count() == NODES
     });
     assert!((0..NODES).all(|n| !cluster.log(n).contains("is replaced")), "their logs are all there is");
-    let log = cluster.log(0);
-    let command = log[log.rfind("CLUSTER SKIPENTRY").unwrap()..].split(',').next().unwrap();
-    assert_eq!(cluster.ask(&command.split(' ').collect::<Vec<_>>()), "+OK");
+    assert_eq!(cluster.ask(&advised(&cluster.log(0))), "+OK");
     for n in 0..NODES {
         cluster.stop(n);
         cluster.run(n);
@@ -69,6 +72,19 @@ fn an_entry_that_panics_everywhere_stops_its_shard_until_it_is_skipped() {
     }
     assert_eq!([cluster.ask(&["INCR", "a"]), cluster.ask(&["EXISTS", "{a}x", "{a}y", "{a}z"])], [":2", ":2"]);
     assert_eq!(cluster.ask(&["EXISTS", "{a}x"]), ":0");
+}
+
+#[test]
+fn an_entry_that_other_replicas_have_applied_is_not_skipped() {
+    let mut cluster = Cluster::planned(NODES, "skip-refused", &PATIENT);
+    poison(&mut cluster, 0..1);
+    (0..NODES).for_each(|n| cluster.run(n));
+    cluster.serves();
+    let key = ["a", "b", "c"].into_iter().find(|key| leader(&cluster, key) != 0).unwrap();
+    assert_eq!(cluster.ask(&["SET", key, "poison"]), "+OK");
+    cluster.eventually("health names it", || health(cluster.ports[1]).contains("CLUSTER SKIPENTRY"));
+    let refusal = ask(cluster.ports[1], &advised(&cluster.log(0))).unwrap();
+    assert_eq!(refusal, "-ERR A replica has applied that entry, or is about to");
 }
 
 #[test]

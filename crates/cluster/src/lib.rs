@@ -267,6 +267,7 @@ async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shard
         shards.cluster = cluster;
         let why = shards.follow(&life).await;
         identity.stopped.lock().clear();
+        identity.panics.lock().clear();
         if identity.life().borrow().resumed.is_some() && identity.runs(life.incarnation).is_none() {
             continue; // It has gone over into another cluster, with what it has.
         }

@@ -12,6 +12,7 @@ use slotcast_raft::halt::Halt;
 use slotcast_raft::machine::Machine;
 use slotcast_raft::state::{GroupError, GroupOptions, Member};
 use slotcast_topology::change::Change;
+use slotcast_topology::health::Position;
 use slotcast_topology::{Shard, Topology};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -348,6 +349,11 @@ impl Shards {
         let halted = self.halted.iter().map(|(group, halted)| (*group, halted.explain(*group)));
         *self.identity.stopped.lock() =
             reasons.chain(halted).filter(|(group, _)| wanted.contains_key(group)).collect();
+        let panics = self.halted.iter().filter_map(|(group, halted)| match halted.why {
+            Halt::Panic { index, checksum } => Some((*group, Position::Panicked(index, checksum))),
+            Halt::TooNew(_) => None,
+        });
+        *self.identity.panics.lock() = panics.collect();
         if self.groups.has_disk_failed() {
             return;
         }

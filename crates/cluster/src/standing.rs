@@ -7,7 +7,7 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_raft::group::Group;
 use slotcast_topology::Topology;
-use slotcast_topology::health::{Difference, Standing};
+use slotcast_topology::health::{Difference, Position, Standing};
 
 use crate::meta::identity::NodeIdentity;
 
@@ -44,7 +44,10 @@ impl Inspector {
                 Difference::Outvoted => remarks.push(format!("has given up a copy of shard {shard} that differed from the others.")),
             }
         }
-        Standing { is_governed: identity.group().is_some_and(|group| self.is_led(&group)), troubles, remarks }
+        let is_governed = identity.group().is_some_and(|group| self.is_led(&group));
+        let reached = |id: &GroupId| Some((*id, Position::Reached(identity.member_of(*id)?.reached())));
+        let positions = topology.shards.keys().filter_map(reached).chain(identity.panics.lock().clone());
+        Standing { is_governed, troubles, remarks, positions: positions.collect() }
     }
 
     /// The shards whose replicas here have differed from others.

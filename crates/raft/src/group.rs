@@ -87,6 +87,11 @@ impl Group {
         self.0.state.subscribe()
     }
 
+    /// The last entry that is applied here, or is about to be.
+    pub fn reached(&self) -> u64 {
+        self.0.outside.progress.reached()
+    }
+
     /// Whether the state here is at most so much older than the leader's.
     pub fn is_within(&self, limit: Duration, now: Instant) -> bool {
         let is_sound = self.0.condemned.get().is_none() && self.0.outside.progress.halted().is_none();

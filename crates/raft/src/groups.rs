@@ -24,7 +24,6 @@ use crate::machine::Machine;
 use crate::member::driver;
 use crate::member::inside::{Inside, Members};
 use crate::member::queue::Queue;
-use crate::reads::lease::Lease;
 use crate::recovery::doubt::Doubt;
 use crate::recovery::era::Descent;
 use crate::recovery::recovering::resolve_doubt;
@@ -221,7 +220,7 @@ impl Groups {
             cuts: Mutex::default(),
             kept,
             transfers: AtomicU64::new(0),
-            lease: Lease::new(Instant::now()),
+            lease: progress.lease.clone(),
             promises: options.timing.election_max,
             clock: machine.clock(),
             eligibility: Eligibility::default(),

@@ -4,7 +4,7 @@
 //! halted is not simply replaced. An entry that panics can be skipped; it is named by its checksum too, so that a mistyped index
 //! skips nothing.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,9 +13,11 @@ use parking_lot::RwLock;
 use slotcast_base::id::GroupId;
 
 use crate::machine::TooNew;
+use crate::reads::lease::Lease;
 
 thread_local! {
-    static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
+    /// Of the member whose entry this thread applies.
+    static AT_STAKE: RefCell<Option<Lease>> = const { RefCell::new(None) };
 }
 
 /// Why a machine applies nothing more.
@@ -61,15 +63,40 @@ pub(crate) fn panic_at(index: u64, bytes: &[u8]) -> Halt {
     Halt::Panic { index, checksum: crc32c::crc32c(bytes) }
 }
 
-/// Whether a panic on this thread now only halts a member. A panic hook that ends the process must let it unwind.
-pub fn is_contained() -> bool {
-    IS_CONTAINED.get()
+/// For the panic hook. True: the panic only halts a member, so the hook must let it unwind.
+///
+/// That member's lease ends here, because unwinding frees the locks over half an entry, and reads may be waiting for them.
+pub fn note_panic() -> bool {
+    AT_STAKE.try_with(|lease| lease.borrow().as_ref().map(Lease::forfeit).is_some()).unwrap_or(false)
 }
 
-/// Runs `work`; `None`: it has panicked, and nothing that it has touched may be used again.
-pub(crate) fn contain<R>(work: impl FnOnce() -> R) -> Option<R> {
-    IS_CONTAINED.set(true);
+/// Runs `work` for the member with this lease; `None`: it has panicked, and nothing that it has touched may be used again.
+pub(crate) fn contain<R>(lease: &Lease, work: impl FnOnce() -> R) -> Option<R> {
+    AT_STAKE.set(Some(lease.clone()));
     let result = catch_unwind(AssertUnwindSafe(work));
-    IS_CONTAINED.set(false);
+    AT_STAKE.set(None);
     result.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use slotcast_base::log_clock::Offsets;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::reads::lease::Backing;
+
+    #[test]
+    fn a_panic_ends_the_lease_before_it_unwinds_and_no_renewal_brings_it_back() {
+        let (lease, now) = (Lease::default(), Instant::now());
+        let backing = Backing::new(now, Duration::from_secs(60), Offsets { least: 0, most: 0 });
+        lease.extend(backing);
+        assert!(!note_panic() && contain(&lease, || lease.is_valid(now)) == Some(true));
+        assert_eq!(contain(&lease, || (note_panic(), lease.is_revoked())), Some((true, true)));
+        lease.revoke();
+        lease.extend(backing);
+        assert!(!lease.is_valid(now) && lease.until().is_none() && !note_panic());
+    }
 }

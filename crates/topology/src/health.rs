@@ -54,6 +54,17 @@ pub struct Standing {
     pub troubles: Vec<String>,
     /// The same of what can wait.
     pub remarks: Vec<String>,
+    /// How far its replicas have come, those that run and those that have panicked.
+    pub positions: BTreeMap<GroupId, Position>,
+}
+
+/// Where a replica stands in its shard's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Position {
+    /// It runs, and applies nothing beyond this entry unless a leader says so.
+    Reached(u64),
+    /// It has stopped at the entry with this index and checksum.
+    Panicked(u64, u32),
 }
 
 /// What has come of a replica here that differed from another.

@@ -21,6 +21,7 @@ use slotcast_session::VERSION;
 use slotcast_session::context::Context;
 use slotcast_topology::Node;
 use slotcast_topology::health::{Health, Known, Report, Standing, examine};
+use slotcast_topology::view::View;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
@@ -137,16 +138,19 @@ impl Examiner {
         health
     }
 
-    /// Asks everybody.
     async fn examine(&self) -> Health {
         let Some(view) = self.context.view() else { return Health::default() };
+        let nodes = self.ask_all(&view).await;
+        // What has become known while they were asked counts.
+        examine(&self.context.view().unwrap_or(view), &nodes)
+    }
+
+    /// What every node says of itself now.
+    pub async fn ask_all(&self, view: &View) -> BTreeMap<NodeId, Known> {
         let others = view.topology.nodes.iter().filter(|(id, _)| **id != view.me);
         let asked = join_all(others.map(async |(id, node)| (*id, self.ask(*id, node).await)));
         let (others, report) = futures::future::join(asked, self.report()).await;
-        let mut nodes: BTreeMap<NodeId, Known> = others.into_iter().collect();
-        nodes.insert(view.me, Known::Says(report, 0));
-        // What has become known while they were asked counts.
-        examine(&self.context.view().unwrap_or(view), &nodes)
+        others.into_iter().chain([(view.me, Known::Says(report, 0))]).collect()
     }
 
     async fn ask(&self, id: NodeId, node: &Node) -> Known {

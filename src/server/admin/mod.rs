@@ -3,3 +3,4 @@
 pub(crate) mod backup;
 pub(crate) mod examining;
 pub(crate) mod scraping;
+pub(crate) mod skipping;

@@ -22,6 +22,7 @@ use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::server::admin::skipping;
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
 use crate::server::wait::pending::Deferred;
@@ -147,6 +148,11 @@ impl Connection {
         let (Some(changes), Some(mut routes)) = (&context.changes, self.server.routes.clone()) else {
             return Err(CommandError::text("ERR This node cannot change the cluster"));
         };
+        if let (Change::Skip(skip), Some(examiner), Some(view)) =
+            (change, &self.server.examiner, context.view())
+        {
+            skipping::check(*skip, &view.topology, &examiner.ask_all(&view).await)?;
+        }
         let (done, answer) = oneshot::channel();
         let proposed = Proposed { change: change.clone(), done };
         changes.try_send(proposed).map_err(|_| CommandError::text("ERR Too many changes are under way"))?;

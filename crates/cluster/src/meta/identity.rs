@@ -23,7 +23,7 @@ use slotcast_raft::wal::disk::{Disk, SHORTAGE_PAUSE};
 use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
-use slotcast_topology::health::Difference;
+use slotcast_topology::health::{Difference, Position};
 use slotcast_topology::{Node, Ports, Topology, regions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -117,6 +117,8 @@ pub struct NodeIdentity {
     caller: Mutex<Option<(ClusterId, SocketAddr, Instant)>>,
     /// The copies here that cannot go on, and why.
     pub(crate) stopped: Mutex<BTreeMap<GroupId, String>>,
+    /// The entries at which some of those have panicked.
+    pub(crate) panics: Mutex<BTreeMap<GroupId, Position>>,
     /// Replicas here that have differed from others.
     pub(crate) differences: Mutex<BTreeMap<GroupId, Difference>>,
 }
@@ -162,7 +164,7 @@ impl NodeIdentity {
         let rng = Mutex::new(rng);
         let life = watch::Sender::new(memory.map_or_else(|| Life::new(&rng), Life::remembered));
         let (ending, waits, gathering) = (Default::default(), watch::Sender::new(None), Arc::default());
-        let (promised, calls, summoned, caller, stopped) = Default::default();
+        let (promised, calls, summoned, caller, stopped, panics) = Default::default();
         NodeIdentity {
             site,
             bus,
@@ -178,6 +180,7 @@ impl NodeIdentity {
             summoned,
             caller,
             stopped,
+            panics,
             differences: Mutex::default(),
         }
     }

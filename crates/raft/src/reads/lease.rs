@@ -28,8 +28,18 @@ pub struct Lease {
 #[derive(Debug, Default)]
 struct Span {
     since: AtomicU64,
-    /// 0: no lease.
+    /// Or [`NONE`], or [`NEVER_AGAIN`].
     until: AtomicU64,
+}
+
+const NONE: u64 = 0;
+/// In the same word as the lease's end, so that no renewal can overtake it.
+const NEVER_AGAIN: u64 = 1;
+
+impl Default for Lease {
+    fn default() -> Lease {
+        Lease::new(Instant::now())
+    }
 }
 
 impl Lease {
@@ -44,7 +54,7 @@ impl Lease {
     pub fn is_valid(&self, now: Instant) -> bool {
         #[cfg(feature = "broken")]
         if slotcast_base::broken::breaks(slotcast_base::broken::Rule::ReadWithoutLease) {
-            return self.span.until.load(Ordering::Acquire) > 0;
+            return !self.is_revoked();
         }
         self.lasts(now)
     }
@@ -68,24 +78,34 @@ impl Lease {
     /// Whether there is none, whatever the time.
     #[inline]
     pub fn is_revoked(&self) -> bool {
-        self.span.until.load(Ordering::Acquire) == 0
+        self.span.until.load(Ordering::Acquire) <= NEVER_AGAIN
     }
 
     /// When it ends, or has ended; `None`: there is none.
     pub fn until(&self) -> Option<Instant> {
         let until = self.span.until.load(Ordering::Acquire);
-        (until > 0).then(|| self.start + Duration::from_nanos(until))
+        (until > NEVER_AGAIN).then(|| self.start + Duration::from_nanos(until))
     }
 
     /// Lets it last as long as this majority stands behind it.
     pub(crate) fn extend(&self, backing: Backing) {
-        self.span.until.store(self.nanos(backing.until), Ordering::Release);
+        self.end_at(self.nanos(backing.until));
         self.span.since.store(self.nanos(backing.since), Ordering::Release);
     }
 
     /// Ends it at once.
     pub(crate) fn revoke(&self) {
-        self.span.until.store(0, Ordering::Release);
+        self.end_at(NONE);
+    }
+
+    /// Ends it at once and for good: the state behind it is damaged.
+    pub(crate) fn forfeit(&self) {
+        self.span.until.store(NEVER_AGAIN, Ordering::Release);
+    }
+
+    fn end_at(&self, until: u64) {
+        let unless_forfeited = |before| (before != NEVER_AGAIN).then_some(until);
+        let _ = self.span.until.fetch_update(Ordering::AcqRel, Ordering::Acquire, unless_forfeited);
     }
 }
 

@@ -14,6 +14,7 @@ use crate::format::encoding::log_id_of;
 use crate::halt::{Halt, Skips, contain, panic_at};
 use crate::machine::{InstallError, Machine, Staged, TooNew};
 use crate::proposal::Proposal;
+use crate::reads::lease::Lease;
 use crate::recovery::era::{era_of, term_of};
 use crate::runtime::types::{Entry, LogId, SnapshotMeta, StoredMembership};
 use crate::storage::kept::Kept;
@@ -29,6 +30,8 @@ pub struct Progress {
     halted: OnceLock<Halt>,
     /// Wakes the driver when the machine has stopped.
     pub stops: Notify,
+    /// The member's, which ends for good when the machine panics.
+    pub lease: Lease,
 }
 
 impl Progress {
@@ -188,7 +191,11 @@ impl Applier {
     /// `None`: it has panicked.
     fn run<R>(&mut self, work: impl FnOnce(&mut dyn Machine) -> R) -> Option<R> {
         let machine = &mut *self.machine;
-        if self.contains_panics { contain(|| work(machine)) } else { Some(work(machine)) }
+        if self.contains_panics {
+            contain(&self.progress.lease, || work(machine))
+        } else {
+            Some(work(machine))
+        }
     }
 
     /// Halts unless entries were applied.
