@@ -146,8 +146,10 @@ class SlotcastCluster(Cluster):
     """Three nodes started by scripts/cluster in a folder and on ports of their own. With `tls` they have certificates, and
 speak TLS on further ports; with `replicas` clients find them as replicas on further ones."""
 
-    def __init__(self, flags="", tls=False, replicas=False):
+    def __init__(self, flags="", tls=False, replicas=False, binary=None):
         super().__init__(MASTERS)
+        # Nodes that start from now on run this one; None: the current build.
+        self.binary = binary
         # scripts/cluster puts the node's number in place of {node}; the first port is a multiple of ten.
         self.flags = flags + (f" --replica-port {(self.base + 2000) // 10}{{node}}" if replicas else "")
         self.certificates = certificates.make(self.data / "certificates") if tls else None
@@ -158,7 +160,8 @@ speak TLS on further ports; with `replicas` clients find them as replicas on fur
 
     def script(self, *words):
         tls = ["--tls", self.certificates] if self.certificates else []
-        command = [ROOT / "scripts/cluster", "--data", self.data, "--base-port", str(self.base), f"--flags={self.flags}", *tls, *map(str, words)]
+        binary = ["--binary", self.binary] if self.binary else []
+        command = [ROOT / "scripts/cluster", *binary, "--data", self.data, "--base-port", str(self.base), f"--flags={self.flags}", *tls, *map(str, words)]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=900)
         if done.returncode != 0:
             raise RuntimeError(f"scripts/cluster {' '.join(map(str, words))} failed:\n{done.stdout}")

@@ -39,6 +39,15 @@ def dated(numbers: range) -> list[Words]:
     return [*each("HSET dated", lambda n: [f"e{n}", n])(numbers), ["HEXPIRE", "dated", FAR_FUTURE_S, "FIELDS", len(fields), *fields]]
 
 
+def scripted(numbers: range) -> list[Words]:
+    """Keys all over the slots, and functions that read one, or so many."""
+    library = """#!lua name=growth
+        redis.register_function('one', function(keys) return redis.call('GET', keys[1]) end)
+        redis.register_function('many', function(_, args) for n = 1, args[1] do redis.call('GET', 'e' .. n) end end)"""
+    load: list[Words] = [["FUNCTION", "LOAD", library]] if numbers.start == 0 else []
+    return [*load, *each("MSET", lambda n: [f"e{n}", n])(numbers)]
+
+
 # The requests that add some of a family's elements.
 FILL: dict[str, Callable[[range], list[Words]]] = {
     "string": lambda numbers: [["APPEND", "string", "x" * len(numbers)]],
@@ -54,6 +63,7 @@ FILL: dict[str, Callable[[range], list[Words]]] = {
     "geo": each("GEOADD geo", lambda n: [n % 1000 / 100, n // 1000 / 100 % 80, f"e{n}"]),
     "stream": stream,
     "keys": each("MSET", lambda n: [f"{{tag}}:{n}", n]),
+    "script": scripted,
 }
 BEFORE = ["XGROUP CREATE stream group 0 MKSTREAM", "XGROUP CREATECONSUMER stream group idle",
           "SADD few e1 e2 other", "ZADD zfew 1 e1 2 e2 3 other"]
@@ -83,9 +93,10 @@ CASES = {
                "XACK stream group MID, XCLAIM stream group busy 0 MID FORCE", "XAUTOCLAIM stream group busy 0 MID COUNT 10",
                "XINFO STREAM stream", "XADD stream MAXLEN SIZE * field value"],
     "keys": ["GET {tag}:MID", "SET {tag}:new 1, DEL {tag}:new", "SCAN CURSOR", "RANDOMKEY", "DBSIZE"],
+    "script": ["FCALL one 1 eMID", "FCALL many 0 MID"],
 }
 # These have a goal for their cost too, not only for its growth.
-SHORT_ANSWERS = ("ZSCAN", "SCAN", "RANDOMKEY", "XPENDING", "PFCOUNT")
+SHORT_ANSWERS = ("ZSCAN", "SCAN", "RANDOMKEY", "XPENDING", "PFCOUNT", "FCALL")
 
 
 @dataclass

@@ -195,8 +195,8 @@ class ThreeNodes:
 
     name = "slotcast x 3"
 
-    def __init__(self, stack, flags=""):
-        self.cluster = cluster = stack.enter_context(SlotcastCluster(flags))
+    def __init__(self, stack, flags="", binary=None):
+        self.cluster = cluster = stack.enter_context(SlotcastCluster(flags, binary=binary))
         self.port = cluster.port(1)
         self.pids = [int(fields(cluster.ask(node, "INFO", "server"))["process_id"]) for node in (1, 2, 3)]
 

@@ -17,6 +17,9 @@ import threading
 import time
 from dataclasses import dataclass
 
+from clusters import wait_until
+from resp import fields
+
 KILL = "kill -9"
 PAUSE = "SIGSTOP"
 RESHARD = "4,096 slots moved"
@@ -72,6 +75,20 @@ def run_reshards(cluster, log, count):
         reshard.end = now_ms()
         reshards.append(reshard)
     return reshards
+
+
+def run_upgrade(cluster, log):
+    """Restarts one node after the other with the current build, and goes on until the cluster uses its format."""
+    def version():
+        return int(fields(cluster.ask(1, "CLUSTER", "INFO"))["cluster_version"])
+
+    before, cluster.binary = version(), None
+    restarts = [run_fault(cluster, log, "SIGTERM", cluster.terminate, cluster.restart, node) for node in (1, 2, 3)]
+    wait_until(f"the cluster is beyond version {before}", lambda: version() > before, 30)
+    log(f"# the cluster went from version {before} to {version()}")
+    time.sleep(SETTLE_S)
+    restarts[-1].end = now_ms()
+    return restarts
 
 
 def run_fault(cluster, log, name, strike, cure, victim):
