@@ -54,7 +54,7 @@ const LARGE_SLOT: usize = 4 << 20;
 const LARGE_STEP_BYTES: usize = 512 << 10;
 /// Slots are frozen when so few bytes are left.
 const REST_BYTES: usize = 64 << 10;
-/// Steps in a row that bring the end no nearer, at most; then changes come too fast, and fewer slots are tried at once.
+/// Steps that bring the end no nearer, at most; then changes come too fast, and fewer slots are tried at once.
 const MAX_ROUNDS: usize = 100;
 /// Bytes of a step in one call.
 const CALL_BYTES: usize = 1 << 20;
@@ -292,7 +292,7 @@ impl Giver<'_> {
         (mut number, mut slots): (u32, VecDeque<u16>),
         is_large: impl Fn(&Shard, u16) -> bool + Copy + Send + 'static,
     ) -> Result<(u32, Vec<u8>), String> {
-        let (mut bytes, mut rounds, mut least, at_once) = (0, 0, usize::MAX, self.at_once);
+        let (mut bytes, mut rounds, mut before, at_once) = (0, 0, 0, self.at_once);
         loop {
             let copied = noted(&self.hosted.workers, giver, move |departure, giver| {
                 while departure.waiting() < STEP_BYTES
@@ -312,10 +312,8 @@ impl Giver<'_> {
             if is_all && waiting <= REST_BYTES && number > 0 {
                 return Ok((number, pieces));
             }
-            match is_all && waiting.saturating_add(STEP_BYTES) <= least {
-                true => (rounds, least) = (0, waiting),
-                false => rounds += usize::from(is_all),
-            }
+            rounds += usize::from(is_all && waiting + REST_BYTES > before);
+            before = waiting;
             if rounds > MAX_ROUNDS {
                 self.at_once = (self.at_once / 2).max(1);
                 return Err("changes come faster than they can be brought over".into());

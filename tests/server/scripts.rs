@@ -116,6 +116,7 @@ fn a_script_reaches_other_databases_and_leaves_its_connection_where_it_was() {
     let (mut client, mut third) = (node.connect(), node.connect());
     assert_eq!(third.ask("SELECT 3"), "OK");
     third.send(b"BLPOP queue 0\r\n");
+    until("it waits", || client.ask("INFO clients").contains("blocked_clients:1"));
     let script = "redis.call('incr', 'n') redis.call('select', 3) redis.call('rpush', 'queue', 'job', 'next')
         redis.call('set', 'moved', redis.call('llen', 'queue')) redis.call('move', 'moved', 0)
         redis.call('select', 0) return redis.call('incr', 'moved')";
@@ -137,13 +138,21 @@ fn scripts_that_want_each_others_databases_run_one_after_the_other() {
         let (mut client, other) = (node.connect(), 1 - own);
         assert_eq!(client.ask(&format!("SELECT {own}")), "OK");
         let script = format!(
-            "local n = redis.call('get', 'n') or 0 redis.call('select', {other}) local m = redis.call('incr', 'n')
-            redis.call('select', {own}) redis.call('set', 'n', n + 1) return m - n"
+            "local n = redis.call('incr', 'n') redis.call('select', {other}) return redis.call('incr', 'n') - n"
         );
-        (0..200).for_each(|_| assert_eq!(eval(&mut client, &script), "(integer) 1"));
+        (0..200).for_each(|_| assert_eq!(eval(&mut client, &script), "(integer) 0"));
     };
     std::thread::scope(|scope| {
         [0, 1].map(|own| scope.spawn(move || counted(own))).map(|done| done.join().unwrap())
     });
     assert_eq!(node.connect().ask("GET n"), "\"400\"");
+}
+
+#[test]
+fn a_script_that_has_changed_its_thread_draws_anew_at_each_call() {
+    let script = "redis.call('info', 'server') for n = 1, 100 do redis.call('sadd', 'set', n) end
+        for _ = 1, 50 do redis.call('sadd', 'drawn', redis.call('srandmember', 'set')) end
+        return redis.call('scard', 'drawn') > 10";
+    let node = Node::start(&[]);
+    assert_eq!(eval(&mut node.connect(), script), "(integer) 1");
 }

@@ -236,7 +236,8 @@ impl LogClock {
         let by = match ahead > TOLERANCE {
             true => -ahead,
             false if is_undone => behind.min(lag.max(setback.by as i64)),
-            false if behind.min(lag) > SLIGHT => behind.min(lag),
+            // A shift forward makes the setback forgotten, which a few milliseconds are not worth.
+            false if behind.min(lag) > if setback.by == 0 { SLIGHT } else { SLACK } => behind.min(lag),
             false => return None,
         };
         Some(Shift { after: time.shifts(), by })

@@ -104,6 +104,12 @@ impl<'a> Dispatch<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(Option<Vec<usize>>, u64), Unfinished> {
         let memory = self.memory_for(shard, scripted).map_err(Unfinished::Step)?;
+        let scripts = &self.server.scripts;
+        let turn = self.view.is_none().then(|| scripts.in_place.lock());
+        if turn.is_some() && scripts.are_any() {
+            let busy = scripts.busy(self.overdue_since(), |_| true);
+            return Err(busy.map_or(Unfinished::Step(Step::AwaitScript), Unfinished::Error));
+        }
         let (occasion, mark) = (self.occasion(shard), out.len());
         let time = match self.view {
             None => ON_ITS_THREAD.min(self.server.context.config.live().busy_reply_threshold).max(ALLOWANCE),
@@ -162,7 +168,7 @@ impl<'a> Dispatch<'a> {
                 (&*job.caller, &running.patience(), occasion);
             let setting = Setting { caller, patience, now, seed, memory: job.memory, database };
             let (ends, index) = first.go_on(
-                (&job, progress),
+                (&job.resolved(), progress),
                 (setting, occasion),
                 &running,
                 &mut Reply::new(&mut bytes, proto),

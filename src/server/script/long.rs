@@ -29,13 +29,15 @@ pub struct LongScripts {
     count: AtomicUsize,
     /// Leave to run one in a cluster.
     pub turns: Semaphore,
+    /// Held while a single node's script runs in place. If two could go on at once, each might need the other's database.
+    pub in_place: Mutex<()>,
     released: Notify,
 }
 
 impl Default for LongScripts {
     fn default() -> Self {
-        let (all, count, released) = Default::default();
-        Self { all, count, turns: Semaphore::new(MAX_RUNNING), released }
+        let (all, count, in_place, released) = Default::default();
+        Self { all, count, turns: Semaphore::new(MAX_RUNNING), in_place, released }
     }
 }
 

@@ -1,13 +1,10 @@
 //! A single node's script on a thread of its own. It reserves each database that it comes to, and each call locks what it needs.
 //!
-//! Two scripts may each want the other's database. One that has not written gives its own back and begins again when it can have all.
-//! Others wait, which is safe only in ascending order.
+//! No other script runs on the node meanwhile, so it never waits for a reservation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Among, Halt, Progress, Setting, Stage, killed, perform};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
@@ -19,51 +16,34 @@ use slotcast_wire::reply::Reply;
 use crate::Shard;
 use crate::across::Placed;
 use crate::asker::{Asker, Occasion};
-use crate::script::job::Job;
 use crate::script::running::Running;
 use crate::unit::Resolved;
 
-/// Between two looks at a database that another script has.
-const LOOK: Duration = Duration::from_millis(1);
-/// Looks of a script that waits out of order; then it is ended.
-const MAX_LOOKS: usize = 5_000;
-
-const CROSSED: CommandError =
-    CommandError::text("ERR Script was ended: it has waited too long for a database that another script has");
-
 impl Shard {
-    /// Brings a job that was interrupted to its end, on the node whose first database this is. Where each reply ends, and the index
+    /// Brings requests that were interrupted to their end, on the node whose first database this is. Where each reply ends, and the index
     /// as of which they are true. Blocking.
     pub fn go_on(
         self: &Arc<Self>,
-        (job, mut progress): (&Job, Progress),
+        (requests, mut progress): (&[Resolved<'_>], Progress),
         (setting, occasion): (Setting<'_>, Occasion<'_>),
         running: &Running,
         reply: &mut Reply<'_>,
     ) -> (Vec<usize>, u64) {
         progress.move_on();
         let occasion = Occasion { asker: Asker { stamped: false, ..occasion.asker }, ..occasion };
-        let (requests, number) = (job.resolved(), setting.database.unwrap_or(0));
-        let own = self.database(number);
+        let own = self.database(setting.database.unwrap_or(0));
         let texts = &mut own.lock_for(&Needs::Nothing, occasion);
         texts.execution = Execution::Alone;
-        let may_begin_again = job.watched.is_none() && !progress.has_written;
-        let (wanted, added) = (BTreeSet::from([number]), 0);
-        let mut stage =
-            Reserving { first: self, own, texts, setting, occasion, running, wanted, may_begin_again, added };
-        // Any other halt is one request's reply.
-        while perform(&requests, &mut stage, (setting, &mut progress), reply) == Err(Halt::Elsewhere) {
-            progress = Progress::new(false, occasion.asker.tracking);
-            if !stage.reserve_anew() {
-                reply.error(&killed(running.request.0).0);
-                progress.ends.push(reply.mark());
-            }
-        }
+        let others = BTreeSet::new();
+        let mut stage = Reserving { first: self, own, texts, setting, occasion, running, others, added: 0 };
+        // Nothing halts them here but an error, which is one request's reply.
+        let _ = perform(requests, &mut stage, (setting, &mut progress), reply);
         self.remember_all(progress.read.iter().flatten(), occasion.asker);
         let index = self.history.applied();
         running.release();
         progress.messages.iter().for_each(|message| setting.caller.publish(message.as_args()));
-        stage.wanted.iter().for_each(|number| self.database(*number).attend());
+        own.attend();
+        stage.others.iter().for_each(|number| self.database(*number).attend());
         (progress.ends, index)
     }
 }
@@ -77,66 +57,46 @@ struct Reserving<'a, 'k> {
     setting: Setting<'a>,
     occasion: Occasion<'a>,
     running: &'a Running,
-    /// The databases that it has come to.
-    wanted: BTreeSet<u32>,
-    /// Nothing has happened yet that relies on its reservations.
-    may_begin_again: bool,
-    /// Bytes that it has added to other databases than its own.
+    /// The further databases that it has reserved.
+    others: BTreeSet<u32>,
+    /// Bytes that it has added to those.
     added: i64,
 }
 
-impl Reserving<'_, '_> {
-    /// Whether it has a database now.
-    fn try_reserve(&self, number: u32) -> bool {
-        let database = self.first.database(number);
-        let keyspace = &database.keyspace;
-        if self.running.has(keyspace, 0) {
-            return true;
+impl<'a> Reserving<'a, '_> {
+    /// Whether it did not have this database before.
+    fn reserve(&mut self, number: u32) -> bool {
+        let is_new = number != self.own.keyspace.number && self.others.insert(number);
+        if is_new {
+            // Whatever runs there ends first, and whatever comes later looks at the reservation under its lock.
+            let database = self.first.database(number);
+            let _all = database.lock_for(&Needs::Everything, self.occasion);
+            self.running.reserving(&database.keyspace, Reservation::take_all);
         }
-        // Whatever runs there ends first, and whatever comes later looks at the reservation under its lock.
-        let all = (!keyspace.reserved.is_any()).then(|| database.lock_for(&Needs::Everything, self.occasion));
-        all.is_some()
-            && !keyspace.reserved.is_any()
-            && self.running.reserving(keyspace, Reservation::take_all)
+        is_new
     }
 
-    fn reserve(&mut self, number: u32) -> Result<(), Halt> {
-        self.wanted.insert(number);
-        let mut looks = 0;
-        while !self.try_reserve(number) {
-            looks += usize::from(self.wanted.last() != Some(&number));
-            if self.may_begin_again {
-                return Err(Halt::Elsewhere);
-            } else if self.running.is_killed() || looks > MAX_LOOKS {
-                return Err(Halt::Failed(CROSSED));
-            }
-            std::thread::sleep(LOOK);
-        }
-        Ok(())
-    }
-
-    /// Waits, with none of them, until it can have all databases that it wants. False: it was killed.
-    fn reserve_anew(&self) -> bool {
+    /// Reserves all that are in use, also those that clients open meanwhile.
+    fn reserve_all(&mut self) -> Vec<u32> {
         loop {
-            self.running.release();
-            // Waiters that it has kept from their elements.
-            self.wanted.iter().for_each(|number| self.first.database(*number).attend());
-            std::thread::sleep(LOOK);
-            if self.running.is_killed() || self.wanted.iter().all(|number| self.try_reserve(*number)) {
-                return !self.running.is_killed();
+            let all: Vec<u32> = self.first.keyspace.databases().map(|keyspace| keyspace.number).collect();
+            if all.iter().filter(|number| self.reserve(**number)).count() == 0 {
+                return all;
             }
         }
     }
 
-    /// Before a write, which cannot be taken back.
-    fn commit(&mut self) -> Result<(), Halt> {
-        self.may_begin_again = false;
-        if self.running.commits(true) { Ok(()) } else { Err(Halt::Failed(killed(self.running.request.0))) }
+    /// Of the next call, which has its own random numbers. A write cannot be taken back, so no kill may come after it.
+    fn begin(&mut self, (command, args): Resolved<'_>) -> Result<Occasion<'a>, Halt> {
+        if command.may_change(args) && !self.running.commits(true) {
+            return Err(Halt::Failed(killed(self.running.request.0)));
+        }
+        self.occasion.seed = self.occasion.seed.wrapping_add(1);
+        Ok(self.occasion)
     }
 
     fn bytes_of_others(&self) -> i64 {
-        let others = self.wanted.iter().filter(|number| **number != self.own.keyspace.number);
-        others.map(|number| self.first.database(*number).keyspace.usage().bytes).sum()
+        self.others.iter().map(|number| self.first.database(*number).keyspace.usage().bytes).sum()
     }
 }
 
@@ -156,11 +116,11 @@ impl Texts for Reserving<'_, '_> {
 
 impl Stage for Reserving<'_, '_> {
     fn execute(&mut self, request: Resolved<'_>, needs: &Needs, reply: &mut Reply<'_>) -> Result<(), Halt> {
+        let occasion = self.begin(request)?;
         if request.0.may_change(request.1) {
-            self.commit()?;
-            self.own.write_locked(self.own.lock_for(needs, self.occasion), request, self.occasion, reply);
+            self.own.write_locked(self.own.lock_for(needs, occasion), request, occasion, reply);
         } else {
-            self.own.read(request, needs, self.occasion, reply);
+            self.own.read(request, needs, occasion, reply);
         }
         Ok(())
     }
@@ -172,16 +132,13 @@ impl Stage for Reserving<'_, '_> {
         _: &Needs,
         reply: &mut Reply<'_>,
     ) -> Result<(), Halt> {
-        let opened = || self.first.keyspace.databases().map(|keyspace| keyspace.number).collect();
-        let mut all = BTreeSet::from_iter(among.named.unwrap_or_else(opened));
-        all.insert(among.selected);
-        all.iter().try_for_each(|number| self.reserve(*number))?;
-        if request.0.may_change(request.1) {
-            self.commit()?;
-        }
-        all.remove(&among.selected);
-        let (databases, before) = ([among.selected].into_iter().chain(all).collect(), self.bytes_of_others());
-        self.first.across_reserved(Placed { request, databases }, (self.setting, self.occasion), reply);
+        let occasion = self.begin(request)?;
+        let mut named = BTreeSet::from_iter(among.named.unwrap_or_else(|| self.reserve_all()));
+        named.remove(&among.selected);
+        let databases: Vec<u32> = [among.selected].into_iter().chain(named).collect();
+        databases.iter().for_each(|number| _ = self.reserve(*number));
+        let before = self.bytes_of_others();
+        self.first.across_reserved(Placed { request, databases }, (self.setting, occasion), reply);
         self.added += self.bytes_of_others() - before;
         Ok(())
     }
