@@ -98,7 +98,7 @@ impl Inspector {
             (
                 those(&|group| group.is_some_and(|group| group.state().borrow().stalled_since.is_some())),
                 "has applied no entry for seconds, though some are committed, in these shards",
-                "A slow command holds them up: see SLOWLOG once it has ended",
+                "Usually a command on a very large value holds them up, until it has ended",
             ),
             (
                 those(&|group| group.is_some_and(is_ahead)),

@@ -22,7 +22,9 @@ pub fn check(skip: Skip, topology: &Topology, nodes: &BTreeMap<NodeId, Known>) -
                 standing.positions.get(&skip.shard).copied()
             }
             Some(_) => {
-                return Err(CommandError::text("ERR A node does not say where its replica stands, try again"));
+                return Err(CommandError::text(
+                    "ERR A node does not say where its replica stands, try again",
+                ));
             }
         };
         replicas.push((position, !shard.following.contains(node)));
