@@ -78,6 +78,7 @@ pub enum Difference {
 
 /// What is known of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "one for each node, and most say something")]
 pub enum Known {
     /// What it says, and by how many milliseconds its clock is ahead of this node's for certain.
     Says(Report, i64),
