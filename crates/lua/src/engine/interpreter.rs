@@ -259,7 +259,7 @@ impl Interpreter {
     }
 
     /// A library's callbacks by name.
-    fn library(&mut self, program: Program<'_>, running: &Running<'_>) -> Result<Kept, String> {
+    fn loaded_library(&mut self, program: Program<'_>, running: &Running<'_>) -> Result<Kept, String> {
         if let Some(instance) = self.libraries.get(&address(program.sha)) {
             running.proto.set(instance.proto);
             return Ok(instance.callbacks);
@@ -306,7 +306,7 @@ impl Interpreter {
         reply: &mut Reply<'_>,
     ) -> Result<(), String> {
         let kept = if program.function.is_some() {
-            self.library(program, running)
+            self.loaded_library(program, running)
         } else {
             self.script(program, running)
         }?;

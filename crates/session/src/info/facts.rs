@@ -112,7 +112,7 @@ impl Facts {
     /// What the node has allocated besides keys and values, as far as it is counted.
     pub fn overhead(&self) -> u64 {
         let parts = self.memory_parts.iter().filter(|part| part.is_overhead).map(|part| part.bytes);
-        parts.sum::<u64>() + self.scripts.script_bytes + self.scripts.library_bytes
+        parts.sum::<u64>() + self.scripts.script_bytes + self.scripts.function_bytes
     }
 
     /// The share of keys and values in what has been allocated since the start, in percent.

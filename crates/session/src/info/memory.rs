@@ -93,7 +93,7 @@ pub struct Scripts {
     /// What FUNCTION LOAD has brought.
     pub libraries: usize,
     /// Of their texts.
-    pub library_bytes: u64,
+    pub function_bytes: u64,
     /// What FCALL knows.
     pub functions: usize,
 }
@@ -109,7 +109,7 @@ impl Scripts {
                 scripts.insert(sha);
             }
             for library in keyspace.libraries.all() {
-                counted.library_bytes += library.text.len() as u64;
+                counted.function_bytes += library.text.len() as u64;
                 libraries.insert(library.name.clone(), library.functions.len());
             }
         }

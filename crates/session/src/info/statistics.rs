@@ -76,7 +76,7 @@ fn integers(facts: &Facts, keys: u64) -> Vec<(&'static str, i64)> {
         ("clients.slaves", 0),
         ("aof.buffer", 0),
         ("lua.caches", facts.scripts.script_bytes),
-        ("functions.caches", facts.scripts.library_bytes),
+        ("functions.caches", facts.scripts.function_bytes),
         ("overhead.total", facts.overhead()),
         ("allocator.allocated", allocated),
         ("allocator.active", active),
