@@ -21,6 +21,7 @@ mod nodes;
 mod notifications;
 mod operator_cases;
 mod operators;
+mod pipelines;
 mod pubsub;
 mod reads;
 mod regions;

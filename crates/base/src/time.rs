@@ -105,7 +105,15 @@ impl Alarm {
 
     /// What `work` comes to; `None`: it takes longer than `limit`.
     pub async fn within<T>(&mut self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-        let deadline = tokio::time::Instant::now() + limit;
+        self.before(tokio::time::Instant::now() + limit, work).await
+    }
+
+    /// The same with a deadline.
+    pub async fn before<T>(
+        &mut self,
+        deadline: tokio::time::Instant,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),

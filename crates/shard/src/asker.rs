@@ -57,8 +57,8 @@ pub enum PieceReply {
         transaction: Option<Option<Vec<usize>>>,
         /// The entry's log index.
         index: u64,
-        /// Requests that were refused since their slots had gone: where in `bytes` their replies belong, and the slot.
-        refused: Vec<(usize, u16)>,
+        /// Requests that were refused since their slots had gone, by their place in the piece. They have no replies.
+        refused: Vec<usize>,
     },
     /// The answer to so many of its requests; the others were not executed, and can be sent again at once.
     Partly(usize, Box<PieceReply>),

@@ -2,51 +2,102 @@
 //!
 //! Memory grows with what has arrived, never with what was only announced: it doubles, but not beyond the end of a
 //! request whose length is known, and what is no longer needed is given back.
+//!
+//! The requests of a [run](crate::server::dispatch::piece) go to several shards at once, and some may have to be routed again.
+//! Those behind them that are executed already stay here, with their replies, until their turn comes.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 
 /// Bytes that may stay free behind a request: the next read needs no further memory.
 const ROOM: usize = 64 << 10;
 
 /// See the module's documentation.
 #[derive(Default)]
-pub struct Input(Vec<u8>);
+pub struct Input {
+    bytes: Vec<u8>,
+    /// The last first. They belong to one run, which bounds them.
+    early: Vec<Early>,
+}
+
+/// Consecutive requests that were executed before their turn.
+pub struct Early {
+    /// Their place in the input.
+    pub requests: Range<usize>,
+    /// Their replies.
+    pub replies: Vec<u8>,
+}
 
 impl Deref for Input {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 }
 
 impl Input {
     /// Appends bytes. `whole`: what the request they belong to is known to take; 0 if it is not known yet.
     pub fn append(&mut self, bytes: &[u8], whole: usize) {
-        let needed = self.0.len() + bytes.len();
-        if needed > self.0.capacity() {
+        let needed = self.bytes.len() + bytes.len();
+        if needed > self.bytes.capacity() {
             let most = if whole > 0 { whole + ROOM } else { usize::MAX };
-            let wanted = (self.0.capacity() * 2).min(most).max(needed);
-            self.0.reserve_exact(wanted - self.0.len());
+            let wanted = (self.bytes.capacity() * 2).min(most).max(needed);
+            self.bytes.reserve_exact(wanted - self.bytes.len());
         }
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
     }
 
     /// Forgets the first bytes: they are executed.
     pub fn consume(&mut self, count: usize) {
-        if count >= self.0.len() {
-            self.0 = Vec::new();
+        for Early { requests, .. } in &mut self.early {
+            *requests = requests.start.saturating_sub(count)..requests.end.saturating_sub(count);
+        }
+        if count >= self.bytes.len() {
+            self.bytes = Vec::new();
             return;
         }
-        self.0.drain(..count);
-        if self.0.capacity() > ROOM.max(self.0.len() * 4) {
-            self.0.shrink_to_fit();
+        self.bytes.drain(..count);
+        if self.bytes.capacity() > ROOM.max(self.bytes.len() * 4) {
+            self.bytes.shrink_to_fit();
         }
+    }
+
+    /// Keeps replies until their turn. They are in order, and in front of all that are kept.
+    pub fn keep(&mut self, early: Vec<Early>) {
+        self.early.extend(early.into_iter().rev());
+    }
+
+    /// Whether replies are kept.
+    pub fn has_replies(&self) -> bool {
+        !self.early.is_empty()
+    }
+
+    /// With all before `at` answered: appends the replies whose turn it is. Returns what has to be executed next.
+    pub fn advance(&mut self, mut at: usize, out: &mut Vec<u8>) -> Range<usize> {
+        while let Some(early) = self.early.pop_if(|early| early.requests.start <= at) {
+            out.extend_from_slice(&early.replies);
+            at = early.requests.end;
+        }
+        at..self.early.last().map_or(self.bytes.len(), |early| early.requests.start)
+    }
+
+    /// The parts of `range` that are not executed.
+    pub fn unexecuted(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
+        let early = self.early.iter().rev().map(|early| early.requests.clone());
+        let early = early.take_while(move |requests| requests.start < range.end);
+        early.chain(std::iter::once(range.end..range.end)).scan(range.start, |from, requests| {
+            self.bytes.get(std::mem::replace(from, requests.end)..requests.start)
+        })
+    }
+
+    /// Bytes of the replies that are kept.
+    pub fn replies_len(&self) -> usize {
+        self.early.iter().map(|early| early.replies.len()).sum()
     }
 
     /// Memory beyond the bytes.
     pub fn free(&self) -> usize {
-        self.0.capacity() - self.0.len()
+        self.bytes.capacity() - self.bytes.len()
     }
 }
 
@@ -65,6 +116,21 @@ mod tests {
             assert!(input.free() <= input.len().max(ROOM), "announced, not arrived: {}", input.free());
         }
         assert!(input.free() <= ROOM, "{}", input.free());
+    }
+
+    #[test]
+    fn early_replies_come_in_their_turn() {
+        let (mut input, mut out) = (Input::default(), Vec::new());
+        let early = |requests, replies: &str| Early { requests, replies: replies.into() };
+        input.append(b"abcdefgh", 0);
+        input.keep(vec![early(3..4, "D"), early(5..7, "FG")]);
+        assert_eq!(input.unexecuted(0..8).collect::<Vec<_>>(), [&b"abc"[..], b"e", b"h"]);
+        input.consume(1);
+        input.keep(vec![early(1..2, "C")]);
+        assert_eq!((input.advance(0, &mut out), out.len()), (0..1, 0));
+        assert_eq!((input.advance(1, &mut out), input.has_replies()), (3..4, true));
+        assert_eq!((input.advance(4, &mut out), input.has_replies()), (6..7, false));
+        assert_eq!(out, b"CDFG");
     }
 
     #[test]

@@ -10,7 +10,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod handshakes;
-mod input;
+pub(crate) mod input;
 pub mod listener;
 mod refused;
 pub mod socket;
@@ -44,6 +44,7 @@ use crate::server::dispatch::{Dispatch, Step};
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
 use crate::server::wait::pending::Pending;
+use crate::server::wait::written::Written;
 
 /// Bytes read at once.
 const READ_BYTES: usize = 64 << 10;
@@ -102,8 +103,8 @@ pub(crate) struct Connection {
     pub(super) alarm: Alarm,
     /// What the request that waits was routed by.
     pub(super) routed_by: Option<Arc<View>>,
-    /// The last write of this connection, for WAIT.
-    pub(super) last_write: Option<(GroupId, u64)>,
+    /// For WAIT.
+    pub(super) written: Written,
 }
 
 /// What a turn ends with.
@@ -148,7 +149,7 @@ impl Connection {
             waits_until: None,
             alarm: Alarm::default(),
             routed_by: None,
-            last_write: None,
+            written: Written::default(),
         }
     }
 
@@ -206,7 +207,7 @@ impl Connection {
             own: size_of::<Self>() + self.socket.bytes(),
             input: self.input.len(),
             input_free: self.input.free(),
-            output: self.output.capacity(),
+            output: self.output.capacity() + self.input.replies_len(),
             transaction: self.session.transaction.bytes(),
             waiter,
             names: self.session.bytes_of_names(),
@@ -233,7 +234,8 @@ impl Connection {
                 }
                 // What cannot be sent yet stays in the outbox, which is bounded.
                 ready!(self.poll_flush(task))?;
-                let may_push = !self.interrupted.as_ref().is_some_and(Pending::is_backup);
+                let may_push =
+                    !self.holds_pushes() && !self.interrupted.as_ref().is_some_and(Pending::is_backup);
                 if may_push
                     && !self.gathers(task)
                     && self.outbox.drain(self.session.push_form(), &mut self.output)
@@ -254,7 +256,7 @@ impl Connection {
                     true => self.serve_kept(scratch),
                     false => ready!(self.poll_receive(task, scratch))?,
                 };
-                if !matches!(&halt, Halt::Wait(pending) if pending.has_begun()) {
+                if !self.holds_pushes() && !matches!(&halt, Halt::Wait(pending) if pending.has_begun()) {
                     self.outbox.drain(self.session.push_form(), &mut scratch.output);
                 }
                 self.send(task, scratch)?;
@@ -266,6 +268,11 @@ impl Connection {
                 }
             }
         })
+    }
+
+    /// Whether replies wait for their turn that a push might invalidate.
+    pub(super) fn holds_pushes(&self) -> bool {
+        self.input.has_replies() && self.session.tracking.on
     }
 
     /// Whether pushes that are queued wait until the thread has looked at its sockets once more, which is at once if it
@@ -317,8 +324,19 @@ impl Connection {
     /// Executes what is whole of the kept input.
     fn serve_kept(&mut self, scratch: &mut Scratch) -> Halt {
         let mut input = std::mem::take(&mut self.input);
-        let (consumed, halt) = self.serve(&input, &mut scratch.output, &mut scratch.batch);
-        input.consume(consumed);
+        let (mut at, waits_until) = (0, self.waits_until);
+        let halt = loop {
+            let due = input.advance(at, &mut scratch.output);
+            let (consumed, halt) = self.serve(&input[due.clone()], &mut scratch.output, &mut scratch.batch);
+            at = due.start + consumed;
+            if !matches!(halt, Halt::Starved) || at < due.end || !input.has_replies() {
+                break halt;
+            }
+        };
+        input.consume(at);
+        if input.has_replies() {
+            self.waits_until = waits_until;
+        }
         self.input = input;
         if self.input.len() as u64 > self.server.context.config.live().client_query_buffer_limit {
             debug!(client = self.session.client.id, "closed: its request exceeds client-query-buffer-limit");
@@ -437,7 +455,7 @@ fn defer(
         Step::Done => (consumed, Halt::Full),
         Step::Close => (consumed, Halt::Close),
         Step::Propose(shard) => {
-            (0, Halt::Wait(Gather { dispatch, limits }.submit(&shard, rest, batch, number)))
+            (0, Halt::Wait(Pending::Run(Gather { dispatch, limits }.submit(&shard, rest, batch, number))))
         }
         step @ (Step::Park(_)
         | Step::AwaitMove

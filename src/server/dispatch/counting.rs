@@ -4,6 +4,7 @@
 //! replies, whoever has written them: behind a request that is answered at once, behind each request of a transaction, and at
 //! the end of a wait. A request that turns out not to have executed is taken back.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use slotcast_base::metrics::calls::{Calls, Figures, SAMPLED};
@@ -21,7 +22,7 @@ use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::{Dispatch, Step};
-use crate::server::wait::pending::{Deferred, Pending};
+use crate::server::wait::pending::{Deferred, Pending, Run};
 
 /// How the errors begin with which a request is refused before it executes (`rejected_calls`).
 const REJECTIONS: [&str; 13] = [
@@ -136,6 +137,11 @@ impl Dispatch<'_> {
         }
     }
 
+    /// Whether somebody would see a request twice that is counted, taken back and counted again.
+    pub(super) fn shows_each(&self) -> bool {
+        self.is_attended || self.slower_than.is_zero()
+    }
+
     /// Only a slow log that keeps every request keeps one whose time is not known.
     #[inline]
     fn count_untimed(&self, entry: &Entry, args: Args<'_>) {
@@ -170,17 +176,15 @@ impl Connection {
             (_, Deferred::Again) => 0,
             (_, Deferred::Answered { consumed }) => *consumed,
         };
-        let (Pending::Piece { consumed, .. } | Pending::Step(_, consumed)) = *pending;
+        let (Pending::Run(Run { consumed, .. }) | Pending::Step(_, consumed)) = *pending;
         if answered < consumed {
-            entries(self.input.get(answered..consumed).unwrap_or_default())
+            self.input
+                .unexecuted(answered..consumed)
+                .flat_map(entries)
                 .for_each(|entry| figures(entry).withdraw());
         }
         match pending {
             _ if matches!(deferred, Deferred::Again) => return,
-            // The turn has counted the first.
-            Pending::Piece { replies: count @ 2.., .. } => {
-                context.metrics.commands_processed.add(*count as u64 - 1)
-            }
             Pending::Step(Step::Queue(place), _) => {
                 let args = place.waiter.request().1;
                 if let Some(took) =
@@ -193,18 +197,29 @@ impl Connection {
             _ => {}
         }
         let written = self.output.get(mark..).unwrap_or_default();
-        if !written.contains(&b'-') {
-            return;
-        }
-        if answered == 0 {
+        if answered > 0 {
+            self.count_errors(0..answered, written);
+        } else if written.contains(&b'-') {
             // Its request has left the input.
             let entry = find_full(self.session.last_command.as_bytes());
             count_error(context, entry.map(figures), first_reply(written).0);
-        } else if replies(written).any(|reply| reply.starts_with(b"-")) {
-            for (entry, reply) in
-                entries(self.input.get(..answered).unwrap_or_default()).zip(replies(written))
+        }
+    }
+
+    /// So many requests of a run were executed. The turn has counted the first.
+    pub(crate) fn count_run(&self, executed: usize) {
+        if executed > 1 {
+            self.server.context.metrics.commands_processed.add(executed as u64 - 1);
+        }
+    }
+
+    /// Counts the errors among the replies to a part of the input.
+    pub(crate) fn count_errors(&self, requests: Range<usize>, written: &[u8]) {
+        let context = &*self.server.context;
+        if written.contains(&b'-') && replies(written).any(|reply| reply.starts_with(b"-")) {
+            for (entry, reply) in entries(self.input.get(requests).unwrap_or_default()).zip(replies(written))
             {
-                count_error(context, Some(figures(entry)), reply);
+                count_error(context, Some(Calls::of(context.metrics.calls.here(), entry.number)), reply);
             }
         }
     }
@@ -262,6 +277,11 @@ fn replies(mut written: &[u8]) -> impl Iterator<Item = &[u8]> {
         (reply, written) = first_reply(written);
         Some(reply).filter(|reply| !reply.is_empty())
     })
+}
+
+/// Bytes of the first reply with its attribute.
+pub(crate) fn reply_length(written: &[u8]) -> usize {
+    written.len() - first_reply(written).1.len()
 }
 
 /// The first reply without its attribute, and what is behind it.

@@ -5,7 +5,7 @@
 //! be finished at once comes back as a [`Step`] for the connection to wait on. It doesn't know sockets.
 
 mod attending;
-mod counting;
+pub(crate) mod counting;
 mod databases;
 pub mod moving;
 pub(crate) mod piece;

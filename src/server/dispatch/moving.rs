@@ -15,9 +15,7 @@ use slotcast_topology::Topology;
 use slotcast_topology::arrangement::Wish;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::{State, Wanted, each};
-use slotcast_topology::route::{Route, route};
 use slotcast_topology::view::View;
-use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -59,54 +57,6 @@ impl Dispatch<'_> {
 }
 
 impl Connection {
-    /// Puts redirects where the replies of those requests of a piece belong that were refused, since their slots had gone.
-    pub(crate) async fn redirected(&mut self, bytes: Vec<u8>, refused: Vec<(usize, u16)>) -> Vec<u8> {
-        if refused.is_empty() {
-            return bytes;
-        }
-        let (mut replies, mut done) = (Vec::with_capacity(bytes.len()), 0);
-        for (at, slot) in refused {
-            let redirect = self.whereabouts(slot).await.to_string();
-            replies.extend_from_slice(bytes.get(done..at).unwrap_or_default());
-            Reply::new(&mut replies, self.session.proto).error(&redirect);
-            done = at;
-        }
-        replies.extend_from_slice(bytes.get(done..).unwrap_or_default());
-        replies
-    }
-
-    /// Where a slot is that has gone. This node may lead its next owner too, and is then named itself: the request cannot be
-    /// executed again between others that have been.
-    async fn whereabouts(&mut self, slot: u16) -> Redirect {
-        loop {
-            let Some(view) = self.server.context.view() else {
-                return Redirect::ClusterDown(ClusterDown::Cluster);
-            };
-            match route(&view, slot, false, self.session.port) {
-                Route::Redirect(redirect) => return redirect,
-                Route::Lead(group)
-                    if self
-                        .server
-                        .shards
-                        .load()
-                        .get(&group)
-                        .is_some_and(|shard| shard.ownership.serves(slot)) =>
-                {
-                    let Some(me) = view.topology.nodes.get(&view.me) else {
-                        return Redirect::ClusterDown(ClusterDown::Cluster);
-                    };
-                    let port = me.ports().of(self.session.port.tls);
-                    return Redirect::Moved { slot, host: me.host.clone(), port };
-                }
-                Route::Lead(_) | Route::Follow(_) | Route::Park => {}
-            }
-            self.routed_by = Some(view);
-            if !self.park().await {
-                return Redirect::ClusterDown(ClusterDown::Cluster);
-            }
-        }
-    }
-
     /// Changes the topology, and answers when the change holds here.
     pub(crate) async fn change_topology(&mut self, change: &Change) -> Deferred {
         let changed = self.changed_topology(change).await;

@@ -1,15 +1,19 @@
-//! Gathering a connection's consecutive requests for one shard into one [`Piece`].
+//! Gathering a connection's consecutive requests into a [`Run`]: one [`Piece`] for each shard, all submitted at once.
 //!
-//! The first is a write that has to go through the log. Behind it come the writes for the same shard, and the plain
-//! reads between them, which will be executed where their turn comes. The first request that is anything else ends
-//! the piece; it is executed when the piece has been answered.
+//! The first is a write that has to go through the log. Behind it come the writes for the shards that this node leads, and the
+//! plain reads between them, which will be executed where their turn comes. The first request that is anything else ends the run;
+//! it is executed when the run has been answered. So the requests of one slot take effect in their order, those of different shards
+//! in any.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use slotcast_base::id::GroupId;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::{Command, Flags};
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
+use slotcast_session::entry::Entry;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::mailbox::ReturnAddress;
@@ -18,15 +22,16 @@ use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::{UNIT_HEAD, put_permit, put_request};
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::server::asker;
 use crate::server::connection::batch::{Batch, MAX_BATCH, Prepared};
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::scripts::Scripted;
-use crate::server::wait::pending::Pending;
+use crate::server::wait::pending::Run;
 
-/// Requests in a piece.
+/// Requests in a run.
 const MAX_STEPS: usize = 1024;
 /// Bytes of its writes, unless one alone is larger.
 const MAX_BYTES: usize = 128 << 10;
@@ -39,44 +44,153 @@ pub struct Gather<'a, 'd> {
     pub limits: &'a Limits,
 }
 
-impl Gather<'_, '_> {
-    /// Submits the piece that begins with the batch's request number `first`, at the start of `buf`. Where it goes on behind
+/// A piece in the making.
+struct Draft {
+    shard: Arc<Shard>,
+    steps: Vec<PieceStep>,
+    units: Vec<u8>,
+    /// Bytes by which the shard may grow.
+    room: u64,
+}
+
+/// A run in the making.
+#[derive(Default)]
+struct Drafts {
+    pieces: SmallVec<[Draft; 2]>,
+    /// Bytes of the units of all.
+    bytes: usize,
+    /// The piece that has scripts. They may come to keys of any shard, and load texts for all: nothing in another piece follows.
+    scripts: Option<usize>,
+    /// The slots of the reads that are in no piece. Nothing that is in one may overtake them.
+    put_off: BTreeSet<u16>,
+}
+
+impl<'d> Gather<'_, 'd> {
+    /// Submits the run that begins with the batch's request number `first`, at the start of `buf`. Where it goes on behind
     /// the batch, that is filled anew.
-    pub fn submit(mut self, shard: &Arc<Shard>, buf: &[u8], batch: &mut Batch, first: usize) -> Pending {
-        let (mut next, mut end, count) = (first, 0, batch.requests().len() - first);
-        let mut steps = Vec::with_capacity(count);
-        let mut units = Vec::with_capacity(buf.len().min(MAX_BYTES) + count * UNIT_HEAD);
-        let (room, mut has_scripts) = (self.dispatch.room(shard).unwrap_or(0), false);
+    pub fn submit(mut self, shard: &Arc<Shard>, buf: &[u8], batch: &mut Batch, first: usize) -> Run {
+        let (mut next, count) = (first, batch.requests().len() - first);
+        let mut run = Run { requests: SmallVec::with_capacity(count), ..Run::default() };
+        let mut drafts = Drafts::default();
+        drafts.pieces.push(self.draft(shard, count, buf.len()));
         while let Some(prepared) = batch.requests().get(next) {
-            let rest = &buf[end..];
-            let step = match steps.is_empty() {
-                true => Some(self.first_step(shard, prepared, rest)),
+            let rest = &buf[run.consumed..];
+            let piece = match run.requests.is_empty() {
+                true => {
+                    let step = self.first_step(shard, prepared, rest);
+                    Some(self.add(&mut drafts, (0, step), prepared, rest))
+                }
                 // A piece with scripts cannot go in parts.
-                false if has_scripts && end + prepared.consumed() > MAX_BYTES => None,
-                false => self.step(shard, prepared, rest, (units.len() + prepared.consumed()) as u64 <= room),
+                false if drafts.scripts.is_some() && run.consumed + prepared.consumed() > MAX_BYTES => break,
+                false => match self.place(&mut drafts, prepared, rest) {
+                    Some(piece) => piece,
+                    None => break,
+                },
             };
-            let Some(step) = step else { break };
-            if matches!(step, PieceStep::Logged) {
-                let permit = prepared.entry.and_then(|entry| self.dispatch.session.permit(entry.command));
-                put_permit(permit.as_deref().unwrap_or_default(), &mut units);
-                put_request(prepared.encoded(rest), &mut units);
-            }
-            has_scripts |= matches!(step, PieceStep::Script(_));
-            steps.push(step);
-            (next, end) = (next + 1, end + prepared.consumed());
-            if steps.len() >= MAX_STEPS || units.len() >= MAX_BYTES || !self.dispatch.session.is_undisturbed()
-            {
+            run.requests.push((piece, prepared.consumed()));
+            (next, run.consumed) = (next + 1, run.consumed + prepared.consumed());
+            let is_full = run.requests.len() >= MAX_STEPS || drafts.bytes >= MAX_BYTES;
+            if is_full || !self.dispatch.session.is_undisturbed() {
                 break;
             }
             if next == MAX_BATCH {
                 // What is no request is met again when its turn comes.
-                batch.parse(&buf[end..], &mut RequestParser::default(), self.limits, |_, _| None);
+                batch.parse(&buf[run.consumed..], &mut RequestParser::default(), self.limits, |_, _| None);
                 next = 0;
             }
         }
-        let replies = steps.len();
-        let reply = propose(self.dispatch.session, shard, steps, units);
-        Pending::Piece { reply, replies, consumed: end, shard: shard.id }
+        let session = &*self.dispatch.session;
+        let submit = |Draft { shard, steps, units, .. }| (shard.id, propose(session, &shard, steps, units));
+        run.pieces.extend(drafts.pieces.into_iter().map(submit));
+        run
+    }
+
+    /// With memory for about so many requests and bytes.
+    fn draft(&self, shard: &Arc<Shard>, count: usize, bytes: usize) -> Draft {
+        Draft {
+            shard: shard.clone(),
+            steps: Vec::with_capacity(count),
+            units: Vec::with_capacity(bytes.min(MAX_BYTES) + count * UNIT_HEAD),
+            room: self.dispatch.room(shard).unwrap_or(0),
+        }
+    }
+
+    /// Appends a step to a piece, whose number is returned.
+    fn add(
+        &self,
+        drafts: &mut Drafts,
+        (piece, step): (usize, PieceStep),
+        prepared: &Prepared,
+        buf: &[u8],
+    ) -> u16 {
+        let Draft { steps, units, .. } = &mut drafts.pieces[piece];
+        if matches!(step, PieceStep::Logged) {
+            let (permit, before) =
+                (prepared.entry.and_then(|entry| self.dispatch.session.permit(entry.command)), units.len());
+            put_permit(permit.as_deref().unwrap_or_default(), units);
+            put_request(prepared.encoded(buf), units);
+            drafts.bytes += units.len() - before;
+        }
+        if prepared.entry.is_some_and(|entry| entry.command.runs_scripts()) {
+            drafts.scripts = Some(piece);
+        }
+        steps.push(step);
+        piece as u16
+    }
+
+    /// Takes a further request into the run, and says into which piece; `None`: it ends the run.
+    fn place(&mut self, drafts: &mut Drafts, prepared: &Prepared, buf: &[u8]) -> Option<Option<u16>> {
+        let (entry, args) = (prepared.entry.filter(|entry| entry.session.is_none())?, prepared.args(buf));
+        // What is denied is answered by itself, and noted.
+        self.dispatch.session.admits(entry, args).ok()?;
+        let slot = prepared.slot.or_else(|| match needs(entry.command, args).map(Needs::closed) {
+            Ok(Needs::Slot(slot)) => Some(slot),
+            _ => None,
+        })?;
+        let owner = self.dispatch.view.as_ref()?.topology.slots.owner(slot)?;
+        // Reads are executed on the thread that applies, where a script would hold up the shard's writes.
+        let takes_long = entry.command.runs_scripts() && !entry.command.is_write();
+        if entry.command.flags.has(Flags::BLOCKING)
+            || takes_long
+            || self.dispatch.is_too_new(entry.command, args)
+            || drafts.put_off.contains(&slot)
+            || self.dispatch.is_attended
+                && self.dispatch.server.context.clients.pause.is_on(self.dispatch.now)
+        {
+            return None;
+        }
+        let known = drafts.pieces.iter().position(|draft| draft.shard.id == owner);
+        let piece = known.unwrap_or(drafts.pieces.len());
+        if drafts.scripts.is_some_and(|scripts| scripts != piece) {
+            return None;
+        }
+        if known.is_none() {
+            let shard = self.led(owner, slot)?;
+            if !entry.command.may_change(args) {
+                // It is worth no entry.
+                drafts.put_off.insert(slot);
+                return (!self.dispatch.shows_each())
+                    .then(|| self.dispatch.count_gathered(entry, args))
+                    .map(|()| None);
+            }
+            drafts.pieces.push(self.draft(shard, 0, buf.len() / (piece + 1)));
+        }
+        let Draft { shard, room, .. } = &drafts.pieces[piece];
+        let has_room = (drafts.bytes + prepared.consumed()) as u64 <= *room;
+        let Some(step) = self.step((shard, slot), (entry, args), has_room) else {
+            drafts.pieces.truncate(if known.is_some() { usize::MAX } else { piece });
+            return None;
+        };
+        Some(Some(self.add(drafts, (piece, step), prepared, buf)))
+    }
+
+    /// A shard that takes a slot's requests here and now.
+    fn led(&mut self, shard: GroupId, slot: u16) -> Option<&'d Arc<Shard>> {
+        let shards = self.dispatch.shards;
+        let is_led = self.dispatch.view.as_ref()?.serves(shard) && !self.dispatch.session.port.replica;
+        self.dispatch
+            .under_lease(shards.get(&shard).filter(|shard| is_led && shard.ownership.serves(slot))?)
+            .ok()
     }
 
     /// What the request is that the dispatcher has let begin a piece.
@@ -87,23 +201,14 @@ impl Gather<'_, '_> {
         job.map_or(PieceStep::Logged, |job| PieceStep::Script(Box::new(job)))
     }
 
-    /// What a request is in this piece; `None`: it ends it. `has_room`: memory allows the piece's writes with it.
-    fn step(&mut self, shard: &Shard, prepared: &Prepared, buf: &[u8], has_room: bool) -> Option<PieceStep> {
-        let (entry, args) = (prepared.entry.filter(|entry| entry.session.is_none())?, prepared.args(buf));
-        // What is denied is answered by itself, and noted.
-        self.dispatch.session.admits(entry, args).ok()?;
-        let slot = prepared.slot.or_else(|| match needs(entry.command, args).map(Needs::closed) {
-            Ok(Needs::Slot(slot)) => Some(slot),
-            _ => None,
-        })?;
-        let view = self.dispatch.view.as_ref()?;
-        if view.topology.slots.owner(slot) != Some(shard.id) || self.dispatch.is_too_new(entry.command, args)
-        {
-            return None;
-        }
-        // Reads are executed on the thread that applies, where a script would hold up the shard's writes.
-        let takes_long = entry.command.runs_scripts() && !entry.command.is_write();
-        if entry.command.flags.has(Flags::BLOCKING) || takes_long || shard.keyspace.reserved.has(slot) {
+    /// What a request is in its shard's piece; `None`: it ends the run. `has_room`: memory allows the run's writes with it.
+    fn step(
+        &mut self,
+        (shard, slot): (&Shard, u16),
+        (entry, args): (&Entry, Args<'_>),
+        has_room: bool,
+    ) -> Option<PieceStep> {
+        if shard.keyspace.reserved.has(slot) {
             return None;
         }
         if entry.command.runs_scripts() && self.dispatch.runs_scripts_once() {
@@ -118,22 +223,19 @@ impl Gather<'_, '_> {
             counted();
             return Some(PieceStep::Read(OwnedArgs::from(args)));
         }
-        // One that has to wait for room, or is refused, begins a piece of its own.
+        // One that has to wait for room, or is refused, begins a run of its own.
         let fits = !self.dispatch.may_grow(shard, entry.command, args)
             || has_room && self.dispatch.keeps_short(shard, entry.command, args).is_ok();
         fits.then(counted).map(|_| PieceStep::Logged)
     }
 }
 
-/// Of so many requests at the start of `input`, which were parsed before: the last one, and the bytes of all.
-pub fn first_requests(input: &[u8], mut count: usize) -> (OwnedArgs, usize) {
+/// The request at the start of `input`, which was parsed before, and its bytes.
+pub fn first_request(input: &[u8]) -> (OwnedArgs, usize) {
     let (mut parser, mut request, mut at) = (RequestParser::default(), Request::default(), 0);
     loop {
         match parser.parse(&input[at..], &Limits::TRUSTED, &mut request) {
-            Ok(Parsed::Request(length)) if count <= 1 => {
-                return (request.args(&input[at..]).into(), at + length);
-            }
-            Ok(Parsed::Request(length)) => (at, count) = (at + length, count - 1),
+            Ok(Parsed::Request(length)) => return (request.args(&input[at..]).into(), at + length),
             Ok(Parsed::Blank(length)) => at += length,
             Ok(Parsed::Incomplete) | Err(_) => return (OwnedArgs::default(), at),
         }

@@ -213,7 +213,7 @@ impl Connection {
             return Deferred::Close;
         }
         if index > 0 {
-            self.last_write = Some((place.shard.id, index));
+            self.written.note(place.shard.id, index);
         }
         self.output.extend_from_slice(bytes);
         Deferred::Answered { consumed }

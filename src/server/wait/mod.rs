@@ -5,5 +5,7 @@ mod copies;
 mod migrating;
 pub(crate) mod pending;
 pub(crate) mod place;
+mod run;
 mod script;
 mod waiting;
+pub(crate) mod written;

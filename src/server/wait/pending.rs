@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_shard::asker::PieceReply;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use crate::server::dispatch::Step;
@@ -27,19 +28,21 @@ pub fn outcome_timeout(length: usize) -> Duration {
 /// Replies as bytes; and of a transaction that was executed, where each ends, or `None` if a watched key had changed.
 pub type Replies = (Vec<u8>, Option<Option<Vec<usize>>>);
 
+/// Consecutive requests that are on their way through the logs, as one piece for each shard.
+#[derive(Default)]
+pub struct Run {
+    /// Each piece's shard, and what brings its answer.
+    pub pieces: SmallVec<[(GroupId, oneshot::Receiver<PieceReply>); 1]>,
+    /// Each request's piece and its bytes. A read in no piece is executed when its turn comes.
+    pub requests: SmallVec<[(Option<u16>, usize); 1]>,
+    /// The bytes of all.
+    pub consumed: usize,
+}
+
 /// What a connection waits for.
 pub enum Pending {
-    /// The log's answer to a piece; its requests are the next `consumed` bytes of the input.
-    Piece {
-        /// Brings it.
-        reply: oneshot::Receiver<PieceReply>,
-        /// Number of replies in it.
-        replies: usize,
-        /// See above.
-        consumed: usize,
-        /// The shard.
-        shard: GroupId,
-    },
+    /// The logs' answers to the requests at the start of the input.
+    Run(Run),
     /// Something about the next `consumed` bytes of the input (nothing, if it was taken out of it already).
     Step(Step, usize),
 }
@@ -52,7 +55,7 @@ impl Pending {
 
     /// Whether something may have been read for it already: its replies go before any push. And a backup has written its beginning.
     pub fn has_begun(&self) -> bool {
-        matches!(self, Pending::Piece { .. } | Pending::Step(Step::Backup(_) | Step::Script(_), _))
+        matches!(self, Pending::Run(_) | Pending::Step(Step::Backup(_) | Step::Script(_), _))
     }
 
     /// Whether a file is being sent. Nothing is pushed from then on: it would stand in the file.

@@ -75,8 +75,10 @@ impl Connection {
                     (Committed::All, indexes) => {
                         let mut bytes = Vec::new();
                         let home = aside.home().and_then(|home| indexes.get_key_value(&home.id));
-                        let last = home.or(indexes.last_key_value()).map(|(shard, index)| (*shard, *index));
-                        self.last_write = last.or(self.last_write);
+                        indexes
+                            .iter()
+                            .chain(home)
+                            .for_each(|(shard, index)| self.written.note(*shard, *index));
                         let transaction = aside.answer(answer, &indexes, &mut bytes);
                         return Some((bytes, transaction));
                     }

@@ -43,7 +43,7 @@ use crate::server::admin::backup::Backup;
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
 use crate::server::dispatch::Step;
-use crate::server::dispatch::piece::{first_requests, propose};
+use crate::server::dispatch::piece::propose;
 use crate::server::dispatch::transaction::{Plan, opts_in, sweeping};
 use crate::server::wait::pending::{Deferred, OUTCOME_TIMEOUT, Pending, Replies, UNCERTAIN, outcome_timeout};
 
@@ -60,7 +60,7 @@ impl Connection {
         self.runnable = true;
         let mark = self.output.len();
         let client = self.session.client.clone();
-        let pushes = self.pushes(pending.may_be_overtaken());
+        let pushes = self.pushes(pending.may_be_overtaken() && !self.holds_pushes());
         let (is_blocking, is_queued) =
             (pending.is_blocking(), matches!(pending, Pending::Step(Step::Queue(_), _)));
         if is_blocking {
@@ -82,8 +82,9 @@ impl Connection {
         match deferred {
             Deferred::Answered { consumed } => {
                 self.input.consume(consumed);
-                self.runnable = !(self.input.is_empty() && matches!(pending, Pending::Piece { .. }));
-                self.waits_until = None;
+                self.runnable = !(self.input.is_empty() && matches!(pending, Pending::Run(_)));
+                // The gaps of one run have one patience together.
+                self.waits_until = self.waits_until.filter(|_| self.input.has_replies());
                 if self.session.is_muted() {
                     self.output.truncate(mark);
                 }
@@ -149,9 +150,7 @@ impl Connection {
     /// Waits, and answers what can be answered. May be dropped, and called again with what there is in `pending` then.
     async fn wait_for(&mut self, pending: &mut Pending) -> Deferred {
         match pending {
-            Pending::Piece { reply, replies, consumed, shard } => {
-                self.take_piece(reply, (*replies, *consumed), *shard).await
-            }
+            Pending::Run(run) => self.take_run(run).await,
             Pending::Step(Step::Aside(job), consumed) => self.wait_aside(job, *consumed).await,
             Pending::Step(Step::Script(answer), _) => self.wait_for_script(answer).await,
             Pending::Step(Step::AwaitScript, _) => {
@@ -251,9 +250,14 @@ impl Connection {
         Deferred::Answered { consumed: 0 }
     }
 
-    async fn wait_aside(&mut self, job: &Job, consumed: usize) -> Deferred {
-        let replies = self.run_aside(job.clone()).await;
-        self.answer_or_route(replies, (1, consumed)).await
+    /// Runs a script that takes so many bytes of the input.
+    pub(super) async fn wait_aside(&mut self, job: &Job, consumed: usize) -> Deferred {
+        let Some((bytes, _)) = self.run_aside(job.clone()).await else {
+            return self.again_or_down(consumed, 1).await;
+        };
+        self.send_later(bytes);
+        self.session.tracking.caching = false;
+        Deferred::Answered { consumed }
     }
 
     async fn wait_for_script(&mut self, answer: &mut oneshot::Receiver<Answer>) -> Deferred {
@@ -262,66 +266,16 @@ impl Connection {
         Deferred::Answered { consumed: 0 }
     }
 
-    /// Waits for the answer to a piece of so many requests and bytes.
-    async fn take_piece(
-        &mut self,
-        reply: &mut oneshot::Receiver<PieceReply>,
-        mut size: (usize, usize),
-        shard: GroupId,
-    ) -> Deferred {
-        let replies = match self.alarm.within(outcome_timeout(size.1), reply).await.and_then(Result::ok) {
-            Some(PieceReply::Aside) => {
-                let (request, length) = first_requests(&self.input, 1);
-                size = (1, length);
-                // It was routed when its piece was submitted.
-                let routed_by = self.routed_by.clone();
-                let job = self.dispatching(|dispatch| dispatch.job_of(request.as_args(), shard));
-                self.routed_by = routed_by;
-                match job {
-                    Some(job) => self.run_aside(job).await,
-                    None => None,
-                }
-            }
-            Some(PieceReply::Partly(requests, reply)) => {
-                size = (requests, first_requests(&self.input, requests).1);
-                self.replies(Some(*reply), requests, shard).await
-            }
-            reply => self.replies(reply, size.0, shard).await,
-        };
-        self.answer_or_route(replies, size).await
-    }
-
-    /// The replies to so many requests, out of the answer to their piece, if there was one in time. `None`: nothing was done.
-    async fn replies(
-        &mut self,
-        answer: Option<PieceReply>,
-        requests: usize,
-        shard: GroupId,
-    ) -> Option<Replies> {
+    /// The reply to a transaction, out of the answer to its piece, if there was one in time. `None`: nothing was done.
+    fn replies(&mut self, answer: Option<PieceReply>, shard: GroupId) -> Option<Replies> {
         match answer {
-            Some(PieceReply::Applied { bytes, transaction, index, refused }) => {
-                self.last_write = Some((shard, index));
-                Some((self.redirected(bytes, refused).await, transaction))
+            Some(PieceReply::Applied { bytes, transaction, index, .. }) => {
+                self.written.note(shard, index);
+                Some((bytes, transaction))
             }
             Some(_) => None,
-            None => {
-                let mut bytes = Vec::new();
-                (0..requests).for_each(|_| Reply::new(&mut bytes, self.session.proto).error(UNCERTAIN));
-                Some((bytes, None))
-            }
+            None => Some((format!("-{UNCERTAIN}\r\n").into(), None)),
         }
-    }
-
-    /// Sends the replies to so many requests and bytes; without any, routes them again.
-    async fn answer_or_route(
-        &mut self,
-        replies: Option<Replies>,
-        (requests, consumed): (usize, usize),
-    ) -> Deferred {
-        let Some((bytes, _)) = replies else { return self.again_or_down(consumed, requests).await };
-        self.send_later(bytes);
-        self.session.tracking.caching = false;
-        Deferred::Answered { consumed }
     }
 
     /// Routes the requests again once the routes are other ones.
@@ -468,7 +422,7 @@ impl Connection {
                 propose(&self.session, shard, vec![PieceStep::Script(Box::new(job.clone()))], Vec::new());
             let answer = self.alarm.within(OUTCOME_TIMEOUT, &mut reply).await.and_then(Result::ok);
             if answer != Some(PieceReply::Aside) {
-                return self.replies(answer, 1, shard.id).await;
+                return self.replies(answer, shard.id);
             }
         }
         self.run_aside(job).await
@@ -477,7 +431,9 @@ impl Connection {
     /// Writes the reply of an EXEC that has gone through the log.
     fn put_together(&mut self, queued: &Queued, shard: &Shard, (bytes, ends): Replies) {
         let Some(ends) = ends else { return self.output.extend_from_slice(&bytes) };
-        if let Some((_, index)) = self.last_write.filter(|(id, _)| self.session.stamped && *id == shard.id) {
+        if let Some((_, index)) =
+            self.written.last().filter(|(id, _)| self.session.stamped && *id == shard.id)
+        {
             self.output.extend_from_slice(&shard.stamp_of(index, -1));
         }
         self.dispatching(|dispatch| dispatch.put_together(queued, &bytes, ends.as_deref()));
@@ -502,7 +458,7 @@ impl Connection {
                     let limit = outcome_timeout(units.len());
                     let mut reply = propose(&self.session, &shard, vec![PieceStep::Logged], units);
                     let answer = self.alarm.within(limit, &mut reply).await.and_then(Result::ok);
-                    match self.replies(answer, 1, shard.id).await {
+                    match self.replies(answer, shard.id) {
                         Some((_, Some(Some(_)))) if !self.sweep_others(queued, shard.id).await => {
                             return Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
                         }

@@ -289,7 +289,7 @@ impl ShardMachine {
                 PieceStep::Script(_) | PieceStep::Cut => break,
             }
             share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
-            refused.extend(entry.refused.take().map(|slot| (mark, slot)));
+            refused.extend(entry.refused.take().map(|_| answered));
             answered += 1;
         }
         // A condition stands at the beginning of a piece.

@@ -1,4 +1,4 @@
-//! A connection's consecutive requests for one shard, on their way through the log.
+//! What a connection has for one shard at a time, on its way through the log.
 //!
 //! The writes among them are bytes in the entry; the piece itself stays on this node and tells the apply loop whose
 //! they are, which reads lie between them, and where the replies go. So the replies are written once, in order, by
