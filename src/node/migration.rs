@@ -214,7 +214,7 @@ impl Giver<'_> {
                 None => return Ok(false),
             },
         };
-        let (number, mut rest) = self.copy(giver, (migration.to, id), begun, is_large).await?;
+        let (number, mut rest) = self.copy(giver, (migration, id), begun, is_large).await?;
         let frozen = noted(workers, giver, |departure, _| Ok(departure.slots().clone())).await?;
         if giver.due_shift().is_some() {
             return Err("its time is about to be put right".into());
@@ -274,13 +274,19 @@ impl Giver<'_> {
             number = self.hand((migration.to, id), number, pieces).await?;
             pieces = next.await.ok_or(STOPPING)??;
             noted(workers, giver, |departure, _| departure.check()).await?;
-            let view = self.cluster.view().load_full();
-            let is_wanted = |open: &Migration| open.id == migration.id && open.state != State::Cancelled;
-            if !view.serves(migration.from) || !view.topology.migrations.open.iter().any(is_wanted) {
-                return Err("it is cancelled, or another node leads".into());
-            }
+            self.check_wanted(migration)?;
         }
         Ok(Some(number))
+    }
+
+    /// Asked between steps that may go on for long.
+    fn check_wanted(&self, migration: &Migration) -> Result<(), String> {
+        let view = self.cluster.view().load_full();
+        let is_wanted = |open: &Migration| open.id == migration.id && open.state != State::Cancelled;
+        match view.serves(migration.from) && view.topology.migrations.open.iter().any(is_wanted) {
+            true => Ok(()),
+            false => Err("it is cancelled, or another node leads".into()),
+        }
     }
 
     /// Copies slots to the taker, which has had `number` steps, and what happens there meanwhile, until little is left. That, and
@@ -288,7 +294,7 @@ impl Giver<'_> {
     async fn copy(
         &mut self,
         giver: &Arc<Shard>,
-        transfer: (GroupId, TransferId),
+        (migration, id): (&Migration, TransferId),
         (mut number, mut slots): (u32, VecDeque<u16>),
         is_large: impl Fn(&Shard, u16) -> bool + Copy + Send + 'static,
     ) -> Result<(u32, Vec<u8>), String> {
@@ -318,7 +324,8 @@ impl Giver<'_> {
                 self.at_once = (self.at_once / 2).max(1);
                 return Err("changes come faster than they can be brought over".into());
             }
-            number = self.hand(transfer, number, pieces).await?;
+            number = self.hand((migration.to, id), number, pieces).await?;
+            self.check_wanted(migration)?;
         }
     }
 
