@@ -107,11 +107,19 @@ fn who_may_not_read_all_keys_does_not_hear_of_them() {
         "INVALIDATIONS SUBSCRIBE PREFIX a:x PREFIX a",
         "XREAD STREAMS __inval__:{x} 0",
         "XRANGE __inval__:{x} - +",
+        "XREAD PREFIX a: PREFIX b: STREAMS __inval__:{x} 0",
+        "XRANGE __inval__:{x} - + PREFIX a",
     ] {
         assert_eq!(user.ask(request), DENIED_KEY, "{request}");
     }
     assert_eq!(user.ask("INVALIDATIONS PREFIXES"), "1) \"a:\"");
     assert_eq!(admin.ask("INVALIDATIONS PREFIXES"), "1) \"\"", "all");
+    user.ask("XRANGE __inval__:{x} - + PREFIX a:");
+    admin.ask("MSET a:1 x b:1 x");
+    for request in ["XREAD PREFIX a: STREAMS __inval__:{x} 0", "XRANGE __inval__:{x} - + PREFIX a:"] {
+        let changes = user.ask(request);
+        assert!(changes.contains("a:1") && !changes.contains("b:1"), "{changes}");
+    }
     assert_eq!(user.ask("CLIENT TRACKING ON BCAST PREFIX a:"), "OK");
     admin.ask("ACL SETUSER bob resetkeys %R~a:x*");
     assert_eq!(user.next(), None, "what it hears is not allowed any more");

@@ -24,32 +24,34 @@ pub struct Excerpt {
     pub lineage: u64,
     /// In order, each under its entry's log index and its number among the entry's.
     pub changes: Vec<(StreamId, Change)>,
+    /// The log index up to which the log was searched.
+    pub searched: u64,
 }
 
 impl Excerpt {
     /// What comes after an id, up to another, and `count` changes at most. If the log does not reach back so far, it
-    /// begins with a change of everything.
-    pub fn after(ring: &Ring, after: StreamId, upto: StreamId, count: usize) -> Self {
+    /// begins with a change of everything. With `prefixes`, keys that begin with none of them are left out.
+    pub fn after(ring: &Ring, after: StreamId, upto: StreamId, count: usize, prefixes: &[Box<[u8]>]) -> Self {
         let extent = ring.extent();
         // Whoever has all of an entry needs only later ones; of another entry the rest must be there.
         let seen = if after.seq == u64::MAX { after.ms } else { after.ms.saturating_sub(1) };
-        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new() };
+        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0 };
         if seen >= extent.floor {
-            excerpt.walk(ring, seen, (after, upto), count);
+            excerpt.walk(ring, seen, (after, upto), count, prefixes);
         } else {
             let floor = StreamId { ms: extent.floor, seq: u64::MAX };
             excerpt.changes.push((floor, Change::All(Reason::Window)));
-            excerpt.walk(ring, extent.floor, (floor, upto), count);
+            excerpt.walk(ring, extent.floor, (floor, upto), count, prefixes);
         }
         excerpt
     }
 
     /// What the log holds, up to an id.
-    pub fn from_floor(ring: &Ring, upto: StreamId, count: usize) -> Self {
+    pub fn from_floor(ring: &Ring, upto: StreamId, count: usize, prefixes: &[Box<[u8]>]) -> Self {
         let extent = ring.extent();
-        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new() };
+        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0 };
         let floor = StreamId { ms: extent.floor, seq: u64::MAX };
-        excerpt.walk(ring, extent.floor, (floor, upto), count);
+        excerpt.walk(ring, extent.floor, (floor, upto), count, prefixes);
         excerpt
     }
 
@@ -58,7 +60,14 @@ impl Excerpt {
         self.changes.is_empty()
     }
 
-    fn walk(&mut self, ring: &Ring, from: u64, (after, upto): (StreamId, StreamId), count: usize) {
+    fn walk(
+        &mut self,
+        ring: &Ring,
+        from: u64,
+        (after, upto): (StreamId, StreamId),
+        count: usize,
+        prefixes: &[Box<[u8]>],
+    ) {
         let mut cursor = Cursor::at(self.lineage, from);
         let mut last = StreamId { ms: from, seq: u64::MAX };
         while self.changes.len() < count && cursor.index < upto.ms {
@@ -71,10 +80,17 @@ impl Excerpt {
                 } else {
                     StreamId { ms: index, seq: 0 }
                 };
-                if last > after && last <= upto && changes.len() < count {
+                let is_wanted = match touched {
+                    Touched::Key(_, key) if !prefixes.is_empty() => {
+                        prefixes.iter().any(|prefix| key.starts_with(prefix))
+                    }
+                    _ => true,
+                };
+                if is_wanted && last > after && last <= upto && changes.len() < count {
                     changes.push((last, change(touched)));
                 }
             });
+            self.searched = cursor.index;
         }
     }
 }
@@ -116,20 +132,28 @@ mod tests {
     #[test]
     fn it_goes_on_behind_any_change() {
         let ring = ring();
-        let all = keys(&Excerpt::from_floor(&ring, StreamId::MAX, 100));
+        let all = keys(&Excerpt::from_floor(&ring, StreamId::MAX, 100, &[]));
         let names: String = all.iter().map(|(_, name)| name.as_str()).collect();
         assert_eq!((names.as_str(), all[1].0, all[5].0), ("abcdef", id(11, 1), id(13, 2)));
         for (seen, (after, _)) in all.iter().enumerate() {
-            assert_eq!(keys(&Excerpt::after(&ring, *after, StreamId::MAX, 100)), all[seen + 1..]);
+            assert_eq!(keys(&Excerpt::after(&ring, *after, StreamId::MAX, 100, &[])), all[seen + 1..]);
         }
-        assert_eq!(keys(&Excerpt::after(&ring, id(10, u64::MAX), id(12, 0), 100)), all[..3]);
-        assert_eq!(keys(&Excerpt::after(&ring, id(11, 0), StreamId::MAX, 2)), all[1..3]);
+        assert_eq!(keys(&Excerpt::after(&ring, id(10, u64::MAX), id(12, 0), 100, &[])), all[..3]);
+        assert_eq!(keys(&Excerpt::after(&ring, id(11, 0), StreamId::MAX, 2, &[])), all[1..3]);
+    }
+
+    #[test]
+    fn prefixes_leave_out_keys_and_keep_the_ids() {
+        let only =
+            |prefix: &[u8]| Excerpt::after(&ring(), id(10, u64::MAX), StreamId::MAX, 1, &[prefix.into()]);
+        assert_eq!(keys(&only(b"e")), [(id(13, 1), "e".to_owned())]);
+        assert_eq!((only(b"x").is_empty(), only(b"x").searched), (true, 13));
     }
 
     #[test]
     fn what_the_log_has_forgotten_is_everything() {
         let ring = ring();
-        let excerpt = Excerpt::after(&ring, id(3, 0), StreamId::MAX, 100);
+        let excerpt = Excerpt::after(&ring, id(3, 0), StreamId::MAX, 100, &[]);
         assert_eq!(excerpt.changes[0], (id(10, u64::MAX), Change::All(Reason::Window)));
         assert_eq!(excerpt.changes.len(), 7);
     }

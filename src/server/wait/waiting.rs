@@ -13,7 +13,6 @@ use futures::future::{FutureExt, join_all};
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::answer_nowhere;
-use slotcast_session::commands::log_stream::NO_PREFIX;
 use slotcast_session::rights::NO_AUTH;
 use slotcast_session::shared::clients::Unblocked;
 use slotcast_session::shared::proposed::Failure;
@@ -555,13 +554,14 @@ impl Connection {
     /// Waits until there is something new to read, or the client has waited long enough or has gone.
     pub(crate) async fn read_log(&mut self, reading: &Reading) {
         let context = self.server.context.clone();
+        let mut reading = reading.clone();
         let until = reading.block.and_then(|block| self.wait_until(block));
         let bell = Arc::new(Bell(Notify::new()));
         let listening = Listening::join(context.rings.clone(), bell.clone());
         loop {
             listening.reader().looks();
             self.session.renew_rights(&context);
-            if let Err(error) = self.session.check_hearing(&context, NO_PREFIX) {
+            if let Err(error) = self.session.check_hearing(&context, &reading.prefixes) {
                 return Reply::new(&mut self.output, self.session.proto).error(&error.0);
             }
             if reading.read(&context, &mut self.output) {

@@ -217,13 +217,7 @@ fn parse(args: Args<'_>) -> Result<Asked, CommandError> {
     while let Some(word) = words.next() {
         match word.to_ascii_uppercase().as_slice() {
             b"PREFIX" => {
-                let prefix = words.next().ok_or(CommandError::SYNTAX)?;
-                if prefix.len() > MAX_PREFIX || asked.wishes.prefixes.len() == MAX_PREFIXES {
-                    let text =
-                        format!("ERR At most {MAX_PREFIXES} prefixes of {MAX_PREFIX} bytes are allowed");
-                    return Err(CommandError(text.into()));
-                }
-                asked.wishes.prefixes.push(prefix.into());
+                add_prefix(&mut asked.wishes.prefixes, words.next())?;
             }
             b"SLOTS" => {
                 let mut slots = Slots::default();
@@ -243,6 +237,17 @@ fn parse(args: Args<'_>) -> Result<Asked, CommandError> {
         }
     }
     Ok(asked)
+}
+
+/// Takes the argument of a `PREFIX` option.
+pub(crate) fn add_prefix(prefixes: &mut Vec<Box<[u8]>>, word: Option<&[u8]>) -> Result<(), CommandError> {
+    let prefix = word.ok_or(CommandError::SYNTAX)?;
+    if prefix.len() > MAX_PREFIX || prefixes.len() == MAX_PREFIXES {
+        let text = format!("ERR At most {MAX_PREFIXES} prefixes of {MAX_PREFIX} bytes are allowed");
+        return Err(CommandError(text.into()));
+    }
+    prefixes.push(prefix.into());
+    Ok(())
 }
 
 fn number(word: Option<&[u8]>, range: std::ops::RangeInclusive<i64>) -> Result<u64, CommandError> {

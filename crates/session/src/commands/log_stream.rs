@@ -15,15 +15,18 @@ use slotcast_command::spec::Flags;
 use slotcast_command::stream::{UNBALANCED, id, interval, timeout};
 use slotcast_topology::view::View;
 use slotcast_tracking::excerpt::Excerpt;
+use slotcast_tracking::feed::SlotOwners;
 use slotcast_tracking::ring::Ring;
 use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::number::parse_i64;
+use slotcast_wire::position::Position;
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
 use crate::Session;
+use crate::commands::invalidations::add_prefix;
 use crate::context::Context;
 use crate::row::Row;
 use crate::state::following::ShardSlots;
@@ -37,8 +40,6 @@ pub const ROWS: &[Row] = &[
     Row::new("xinfo|stream", -3, describe).flags(Flags::READONLY),
 ];
 
-/// Whoever reads a log learns of all keys.
-pub const NO_PREFIX: &[&[u8]] = &[];
 /// Changes in a reply, at most.
 const MAX_COUNT: usize = 10_000;
 /// Logs read at once.
@@ -46,17 +47,14 @@ const MAX_STREAMS: usize = 1024;
 
 const NO_STREAM: CommandError =
     CommandError::text("ERR Invalidation logs and other streams cannot be read at once");
-/// XREAD [COUNT n] [BLOCK ms] STREAMS key... id...
+/// XREAD [COUNT n] [BLOCK ms] [PREFIX p]... STREAMS key... id...
 fn read(
     session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    session.check_hearing(context, NO_PREFIX)?;
-    // First of all: from here on no change is left out.
-    context.rings.want();
-    let reading = parse(args, session, context)?;
+    let mut reading = parse(args, session, context)?;
     let mut frames = Vec::new();
     if reading.read(context, &mut frames) {
         reply.raw(&frames);
@@ -69,7 +67,13 @@ fn read(
 }
 
 fn parse(args: Args<'_>, session: &Session, context: &Context) -> Result<Reading, CommandError> {
-    let mut reading = Reading { streams: Vec::new(), count: MAX_COUNT, block: None, proto: session.proto };
+    let mut reading = Reading {
+        streams: Vec::new(),
+        count: MAX_COUNT,
+        prefixes: Vec::new(),
+        block: None,
+        proto: session.proto,
+    };
     let mut at = 1;
     loop {
         let word = args.get(at).ok_or(CommandError::SYNTAX)?.to_ascii_uppercase();
@@ -77,6 +81,7 @@ fn parse(args: Args<'_>, session: &Session, context: &Context) -> Result<Reading
         match word.as_slice() {
             b"STREAMS" => break,
             b"COUNT" => reading.count = count(args.get(at))?,
+            b"PREFIX" => add_prefix(&mut reading.prefixes, args.get(at))?,
             b"BLOCK" => {
                 let wait = timeout(args.get(at).unwrap_or_default())?;
                 reading.block = Some(Duration::from_millis(wait));
@@ -85,6 +90,9 @@ fn parse(args: Args<'_>, session: &Session, context: &Context) -> Result<Reading
         }
         at += 1;
     }
+    session.check_hearing(context, &reading.prefixes)?;
+    // Before `$` is looked up: from here on no change is left out.
+    context.rings.want();
     let rest = args.len() - at;
     if rest == 0 || !rest.is_multiple_of(2) || rest / 2 > MAX_STREAMS {
         return Err(UNBALANCED);
@@ -101,40 +109,44 @@ fn parse(args: Args<'_>, session: &Session, context: &Context) -> Result<Reading
     Ok(reading)
 }
 
-/// XRANGE key start end [COUNT n]
+/// XRANGE key start end [COUNT n] [PREFIX p]...
 fn range(
     session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    session.check_hearing(context, NO_PREFIX)?;
+    let (mut most, mut prefixes) = (MAX_COUNT, Vec::new());
+    for at in (4..args.len()).step_by(2) {
+        match (args.at(at).to_ascii_uppercase().as_slice(), args.get(at + 1)) {
+            (b"COUNT", word @ Some(_)) => most = count(word)?,
+            (b"PREFIX", word) => add_prefix(&mut prefixes, word)?,
+            _ => return Err(CommandError::SYNTAX),
+        }
+    }
+    session.check_hearing(context, &prefixes)?;
     context.rings.want();
     let (shard, ring) = log_of(args.at(1), session, context)?;
     let (start, end) = interval(args.at(2), args.at(3))?;
-    let count = match args.get(4) {
-        None => MAX_COUNT,
-        Some(word) if word.eq_ignore_ascii_case(b"count") && args.len() == 6 => count(args.get(5))?,
-        Some(_) => return Err(CommandError::SYNTAX),
-    };
     let excerpt = match start.previous() {
-        Some(after) => Excerpt::after(&ring, after, end, count),
-        None => Excerpt::from_floor(&ring, end, count),
+        Some(after) => Excerpt::after(&ring, after, end, most, &prefixes),
+        None => Excerpt::from_floor(&ring, end, most, &prefixes),
     };
     write(&excerpt, &ShardSlots(context.view()), shard, reply);
     Ok(Verdict::Replied)
 }
 
-/// XINFO STREAM key
+/// XINFO STREAM key [FULL]
 fn describe(
     session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let (_, ring) = log_of(args.at(2), session, context)?;
+    let (shard, ring) = log_of(args.at(2), session, context)?;
     let extent = ring.extent();
-    reply.map(5);
+    let is_full = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"full"));
+    reply.map(6 + usize::from(is_full));
     for (name, index) in [("last-generated-id", extent.head), ("max-deleted-entry-id", extent.floor)] {
         reply.bulk(name.as_bytes());
         reply.bulk(StreamId { ms: index, seq: u64::MAX }.to_string().as_bytes());
@@ -142,6 +154,16 @@ fn describe(
     for (name, value) in [("lineage", extent.lineage), ("bytes", extent.bytes as u64), ("groups", 0)] {
         reply.bulk(name.as_bytes());
         reply.integer(value as i64);
+    }
+    // As text, because some clients round large integers.
+    let position = Position { shard: shard.0, lineage: extent.lineage, index: extent.head };
+    reply.bulk(b"position");
+    reply.bulk(position.to_string().as_bytes());
+    if is_full {
+        let ranges = ShardSlots(context.view()).slots(shard).0.ranges();
+        let ranges: Vec<String> = ranges.iter().map(|(first, last)| format!("{first}-{last}")).collect();
+        reply.bulk(b"slots");
+        reply.bulk(ranges.join(",").as_bytes());
     }
     Ok(Verdict::Replied)
 }

@@ -11,11 +11,14 @@ use crate::context::Context;
 use crate::state::following::ShardSlots;
 
 /// An XREAD, as it is tried and tried again.
+#[derive(Clone)]
 pub struct Reading {
     /// Their keys, their shards, and the ids already seen.
     pub streams: Vec<(Box<[u8]>, GroupId, StreamId)>,
     /// Changes of each, at most.
     pub count: usize,
+    /// Only keys that begin with one of these; none: all keys.
+    pub prefixes: Vec<Box<[u8]>>,
     /// How long it waits (zero: without limit); none: not at all.
     pub block: Option<Duration>,
     /// How the reply is written.
@@ -24,13 +27,17 @@ pub struct Reading {
 
 impl Reading {
     /// Appends the reply, if there is anything new.
-    pub fn read(&self, context: &Context, out: &mut Vec<u8>) -> bool {
+    pub fn read(&mut self, context: &Context, out: &mut Vec<u8>) -> bool {
         let shard_slots = ShardSlots(context.view());
         let (mut found, mut frames) = (0, Vec::new());
-        for (key, shard, after) in &self.streams {
+        for (key, shard, after) in &mut self.streams {
             let Some(ring) = context.rings.ring(*shard) else { continue };
-            let excerpt = Excerpt::after(&ring, *after, StreamId::MAX, self.count);
+            let excerpt = Excerpt::after(&ring, *after, StreamId::MAX, self.count, &self.prefixes);
             if excerpt.is_empty() {
+                // The next try need not search the keys of other prefixes again.
+                if excerpt.searched > after.ms {
+                    *after = StreamId { ms: excerpt.searched, seq: u64::MAX };
+                }
                 continue;
             }
             found += 1;
