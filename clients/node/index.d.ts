@@ -1,7 +1,12 @@
 import type { EventEmitter } from "node:events";
 import type { Cluster, Redis } from "ioredis";
 
+/** Two keys are the same if their bytes are; text counts as UTF-8. */
+export type Key = string | Uint8Array;
+
 export interface Options {
+  /** What `INVALIDATIONS CACHES` calls this cache (`host:pid`). */
+  name?: string;
   /** Values kept in this process, at most (10,000). What was not used lately goes. */
   maxEntries?: number;
   /** Their size, at most, by the length of their encoded texts (64 MiB). */
@@ -18,20 +23,57 @@ export interface Options {
   softTimeoutMs?: number;
   /** Who has none waits so long (5,000). */
   hardTimeoutMs?: number;
+  /** Who has such a value waits for a loader so long, and then gets that value. The load goes on (no limit). */
+  loadSoftTimeoutMs?: number;
+  /** Who has none waits so long. The load goes on for up to a minute, and is kept (unset: a loader fails after `leaseMs`). */
+  loadHardTimeoutMs?: number;
+  /** After this fraction of a value's time, the next read with a loader has it loaded anew in the background (1: never). */
+  refreshAt?: number;
   /** How long a loader may take, while other processes wait for what it brings (5,000). */
   leaseMs?: number;
   /** Writes remembered while the cluster is away, of a key the last one (10,000; 0: such writes fail). */
   maxIntents?: number;
+  /**
+   * Of writes that cross, the one made last by the cluster's clock is kept (false: the key is removed). All writers of a key need it,
+   * and their user must be allowed to run scripts.
+   */
+  newestWins?: boolean;
   /** How values are written in the cluster (JSON). */
   codec?: { encode(value: any): string; decode(text: string): any };
+  /** Where `changed` and `dropped` go on from after a restart: what {@link NearCache.positions} gave, or a store that the cache keeps up. */
+  positions?: readonly string[] | PositionStore;
+  /** There are no positions: build from the source. It is awaited before the cache serves, and may use the cache itself. */
+  onFirstSync?: StartHook;
+  /** The same if there are some, but the changes since are no longer known. */
+  onColdStart?: StartHook;
+}
+
+/** `slots`: those of which nothing is known. Keys that change while it runs are reported after it. */
+export type StartHook = (start: { slots: [first: number, last: number][] }) => unknown;
+
+/** Keeps positions, each `shard:lineage:index`. They are saved once a second and at `close`, after the listeners have been called. */
+export interface PositionStore {
+  load(): Iterable<string> | Promise<Iterable<string>>;
+  save(positions: string[]): unknown;
+}
+
+/** A file with one position a line, which is replaced atomically. */
+export class PositionFile implements PositionStore {
+  constructor(path: string);
+  load(): Promise<string[]>;
+  save(positions: string[]): Promise<void>;
 }
 
 export interface Lifetime {
+  /** A fraction is rounded up. */
   ttlMs?: number;
 }
 
+/** Options for one read. */
+export type Policy = Lifetime & Pick<Options, "staleForMs" | "loadSoftTimeoutMs" | "loadHardTimeoutMs" | "refreshAt">;
+
 /** Brings a value from where it is at home. `null` and `undefined`: there is none. */
-export type Loader<T> = (key: string) => Promise<T | null | undefined>;
+export type Loader<T, K = string> = (key: K) => Promise<T | null | undefined>;
 
 export interface Read<T> {
   /** `undefined`: there is no such key. `null`: a loader found nothing. */
@@ -67,12 +109,12 @@ export interface Stats {
 }
 
 /**
- * What happens, for `cache.on(name, listener)`. Of changes those are told that concern shards this process has read from. When a
- * listener is called the cache has taken it in.
+ * What happens, for `cache.on(name, listener)`. Of changes those are told that concern shards this process has used; with
+ * `positions` or a start-up hook, all. When a listener is called the cache has taken it in.
  */
 export interface Events {
-  /** A key has changed, or was removed: any, also those that caches use beside values (`{…}:lease:…`). */
-  changed: [key: string];
+  /** A key has changed, or was removed: any, also those that caches use beside values (`…:lease:…`). `bytes`: if it is no UTF-8. */
+  changed: [key: string, bytes?: Buffer];
   /** Any key in these slots may have changed: from a first to a last one each. So it is also told when a shard begins to be listened to. */
   dropped: [slots: [first: number, last: number][]];
   /** A shard doesn't answer, and is asked by one read at a time; or it answers again. `slot`: one of its slots, if that is known. */
@@ -81,6 +123,24 @@ export interface Events {
   loaded: [key: string, error: unknown];
   /** What has become of a write that had to wait: see {@link Stats}. */
   ended: [key: string, how: "recovered" | "overtaken" | "dropped"];
+  /** Something cannot work, and no caller gets the error. Without a listener it is a process warning, and never ends the process. */
+  error: [error: Error];
+}
+
+/** Writes and removals that leave together, of each key the last; up to 10,000 keys. They are not one transaction. */
+export interface Batch {
+  set(key: Key, value: any, lifetime?: Lifetime): Batch;
+
+  delete(key: Key): Batch;
+
+  /** What the batch holds of the key, or else what the cache has. */
+  get<T = any>(key: Key): Promise<T | null | undefined>;
+
+  /** Sends all, and ends the batch. `later`: some were deferred. If some are refused it fails, after the others were sent. */
+  commit(): Promise<Sent>;
+
+  /** Removes all its keys instead, because nobody knows what the source has done, and ends the batch. */
+  abort(): Promise<Sent>;
 }
 
 /**
@@ -118,11 +178,13 @@ export interface WriteBehind<T> {
 export interface Scope {
   /** A key's present name. */
   key(key: string): Promise<string>;
+  key(key: Key): Promise<Key>;
 
   /** The same, of a key that also goes with each of these tags. All who use the key must name the same, in any order. */
-  tagged(key: string, tags: string[]): Promise<string>;
+  tagged(key: string, tags: Key[]): Promise<string>;
+  tagged(key: Key, tags: Key[]): Promise<Key>;
 
-  removeByTag(tag: string): Promise<Sent>;
+  removeByTag(tag: Key): Promise<Sent>;
 
   /** Drops all there is in it. */
   clear(): Promise<Sent>;
@@ -133,36 +195,58 @@ export interface Scope {
  * Values are shared by all who read them: don't change them.
  */
 export class NearCache extends EventEmitter<Events> {
-  /** The client stays yours; the cache opens connections of its own beside it. */
+  /** The client stays yours; the cache opens connections of its own beside it. Its `keyPrefix` is put before all keys. */
   constructor(client: Cluster | Redis, options?: Options);
 
-  get<T = any>(key: string): Promise<T | null | undefined>;
+  /** Resolves when the start-up hook has ended and the changes since the positions were reported. Reads wait for that by themselves. */
+  ready(): Promise<void>;
+
+  get<T = any>(key: Key): Promise<T | null | undefined>;
+
+  /** The values in the order of the keys. What is missing here is fetched from all nodes in parallel. */
+  getMany<T = any>(keys: Iterable<Key>): Promise<(T | null | undefined)[]>;
 
   /** The value, or else what `load` brings, which is then kept in the cluster. One load at a time for a key, in all processes. */
-  getOrLoad<T = any>(key: string, load: Loader<T>, lifetime?: Lifetime): Promise<T | null | undefined>;
+  getOrLoad<T = any>(key: string, load: Loader<T>, policy?: Policy): Promise<T | null | undefined>;
+  getOrLoad<T = any>(key: Key, load: Loader<T, Key>, policy?: Policy): Promise<T | null | undefined>;
 
   /** Like the two above, and says where the value came from. */
-  read<T = any>(key: string, load?: Loader<T>, lifetime?: Lifetime): Promise<Read<T>>;
+  read<T = any>(key: string, load?: Loader<T>, policy?: Policy): Promise<Read<T>>;
+  read<T = any>(key: Key, load?: Loader<T, Key>, policy?: Policy): Promise<Read<T>>;
 
-  set(key: string, value: any, lifetime?: Lifetime): Promise<Sent>;
+  set(key: Key, value: any, lifetime?: Lifetime): Promise<Sent>;
+
+  /** Writes to all nodes in parallel, and ends like {@link Batch.commit}. */
+  setMany(entries: Iterable<readonly [key: Key, value: any]>, lifetime?: Lifetime): Promise<Sent>;
+
+  /** Gives `request` a batch, and commits it when the request has ended; if that fails, it aborts it. */
+  batch<R>(request: (batch: Batch) => R): Promise<Awaited<R>>;
+  /** A batch to commit yourself. */
+  batch(): Batch;
 
   /** Also ends loads that are under way: what they bring isn't kept. */
-  delete(key: string): Promise<Sent>;
+  delete(key: Key): Promise<Sent>;
 
   /**
    * Has `store` bring the value to the source, then keeps it. If others change the key meanwhile, or `store` fails, the key is removed and
    * loaded anew: of two writers only the source knows who was the last.
    */
-  writeThrough(key: string, value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
+  writeThrough(key: Key, value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
 
   /** Keys of their own that the source gets later. The name is part of theirs. */
   writeBehind<T = any>(name: string): WriteBehind<T>;
 
-  /** Keys that can be dropped together. The name is a key of its own, and holds a string: the codec must be able to write one. */
-  scope(name: string): Scope;
+  /** Keys that can be dropped together. The name is a key of its own, and holds a token. The names are those of the cache for Rust. */
+  scope(name: Key): Scope;
+
+  /** How far the listeners have been told, as `shard:lineage:index`; none before the cache is ready. */
+  positions(): string[];
 
   stats(): Stats;
 
   /** Ends the cache's own connections, and workers behind what they are storing. What waits to be written here is lost. */
   close(): void;
+
+  /** Saves the positions in their store now. `close` begins that too, but cannot wait for it. */
+  savePositions(): Promise<void>;
 }

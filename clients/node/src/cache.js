@@ -6,23 +6,36 @@
 // the value. Other processes wait until that is gone instead of loading too.
 //
 // What can't be written is remembered (recovery.js) and written when the cluster is back. Until then this process reads it.
-import { randomUUID } from "node:crypto";
+//
+// Behind the public methods a key is its id (keys.js), with the client's `keyPrefix` in front.
+import { randomBytes, randomUUID } from "node:crypto";
 import { EventEmitter } from "node:events";
-import { setTimeout as sleep } from "node:timers/promises";
-import calculateSlot from "cluster-key-slot";
-import { Breaker } from "./breaker.js";
+import { hostname } from "node:os";
+import { LRUCache } from "lru-cache";
+import { Batch, forAll, together } from "./batch.js";
 import { Content, UndecodableError } from "./content.js";
+import { MisdirectedError, isRefused, reporter } from "./errors.js";
 import { Flights } from "./flights.js";
 import { Follower } from "./follower.js";
+import { bytesOf, idOf, join, nameOf, slotOf, slotsIn } from "./keys.js";
 import { L1 } from "./l1.js";
-import { indexOf, readAt, tagOf, transact } from "./position.js";
+import { Link } from "./link.js";
+import { Newest } from "./newest.js";
+import { readAt, transact } from "./position.js";
 import { Recovery } from "./recovery.js";
-import { Scope } from "./scope.js";
+import { Remote } from "./remote.js";
+import { Scope, wordCodec } from "./scope.js";
+import { Startup } from "./startup.js";
 import { within } from "./within.js";
 import { WriteBehind } from "./write_behind.js";
+import { Writer } from "./writer.js";
+
+export { PositionFile } from "./position_file.js";
 
 /** @import { Cluster, Redis } from "ioredis" */
-/** @import { Events, Lifetime, Loader, NearCache as Interface, Options } from "../index.js" */
+/** @import { Events, Key, Lifetime, Loader, NearCache as Interface, Options, Policy } from "../index.js" */
+/** @import { Breaker } from "./breaker.js" */
+/** @import { Entry, Log } from "./l1.js" */
 
 const DEFAULTS = {
   maxEntries: 10_000,
@@ -33,24 +46,22 @@ const DEFAULTS = {
   staleForMs: 0,
   softTimeoutMs: 100,
   hardTimeoutMs: 5_000,
+  loadSoftTimeoutMs: Infinity,
+  loadHardTimeoutMs: Infinity,
+  refreshAt: 1,
   leaseMs: 5_000,
   maxIntents: 10_000,
+  newestWins: false,
   codec: { encode: JSON.stringify, decode: JSON.parse },
 };
 
 /** While there is a last value, a loader that has failed is left alone for so long. */
 const RETRY_MS = 1_000;
-/** While something waits to be written, that is looked at so often, and so many are written at once. */
-const LOOKS_MS = 100;
-const AT_ONCE = 64;
-/** What a node answers that can't serve a request now, or doesn't know what has become of it. Other errors are the last word. */
-const UNSERVED = /^(UNCERTAIN|EXECABORT|CLUSTERDOWN|LOADING|MASTERDOWN|READONLY|TRYAGAIN|MOVED|ASK)\b/;
-
-/** @param {string} key */
-const leaseOf = (key) => `{${tagOf(calculateSlot(key))}}:lease:${key}`;
-
-/** @param {any} error */
-const isRefused = (error) => error?.name === "ReplyError" && !UNSERVED.test(error.message);
+/** A loader that outlives its callers is given up after this, and so many loads are under way before no more such are begun. */
+const LONGEST_LOAD_MS = 60_000;
+const MAX_LOADS = 16_384;
+/** Keys that are known to hold a scope's word. A scope names its key again before each use. */
+const MAX_SCOPES = 10_000;
 
 /**
  * Tells an event, if anybody listens: when what is being done now is done. So a listener finds the cache as it is then, and what it
@@ -58,111 +69,147 @@ const isRefused = (error) => error?.name === "ReplyError" && !UNSERVED.test(erro
  * @typedef {<E extends keyof Events>(name: E, ...told: Events[E]) => void} Tell
  */
 
+/**
+ * One key's load. `given` is the key as the application wrote it. `isAway`: the cluster isn't asked. A value there with `dueMs` or less
+ * to live is to be replaced.
+ * @typedef {{ key: string, given: Key, load: Loader<any, any>, content: Content, policy?: Policy, isAway?: boolean, dueMs?: number }} Job
+ */
+
 /** @extends {EventEmitter<Events>} @implements {Interface} */
 export class NearCache extends EventEmitter {
   #client;
   #options;
   #content;
+  #words;
+  /** @type {LRUCache<string, true> | undefined} */
+  #scopes;
+  #remote;
   #l1;
   #follower;
-  #fetches = new Flights();
-  #loads = new Flights();
+  #fetches;
+  #loads;
   #recovery;
-  #isReplaying = false;
-  /** Keys of writes that nobody waits for any more, but that the client may still send. @type {Map<string, Promise<unknown>>} */
-  #late = new Map();
+  #writer;
+  #startup;
+  #isStarting = false;
   #closing = new AbortController();
   /** @type {Tell} */
   #tell = (name, ...told) => {
     if (this.listenerCount(name)) process.nextTick(() => this.emit(name, .../** @type {any} */ (told)));
   };
-  /** Whether the cluster answers, for those who know no log of the shard. */
-  #breaker = new Breaker((isOpen) => this.#tell("breaker", undefined, isOpen));
+  #report = reporter(this);
   #counts = { near: 0, cluster: 0, loader: 0, stale: 0 };
 
   /** @param {Cluster | Redis} client @param {Options} [options] */
   constructor(client, options = {}) {
-    const { keyPrefix, db, redisOptions } = /** @type {any} */ (client.options);
-    if (keyPrefix || db || redisOptions?.keyPrefix) throw new Error("the near cache needs a client without keyPrefix, of database 0");
+    if (/** @type {any} */ (client.options).db) throw new Error("the near cache needs a client of database 0");
     super();
+    const given = /** @type {Options} */ (Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)));
     this.#client = client;
-    this.#options = { ...DEFAULTS, ...options };
-    this.#content = new Content(this.#options.codec);
+    this.#options = { ...DEFAULTS, name: `${hostname()}:${process.pid}`, ...given };
+    const { codec, hardTimeoutMs, maxIntents, maxStalenessMs, name, newestWins } = this.#options;
+    const [id, report] = [randomBytes(8).toString("hex"), this.#report];
+    this.#content = new Content(codec);
+    this.#words = new Content(wordCodec(codec));
     this.#l1 = new L1(this.#options);
-    this.#recovery = new Recovery(this.#options.maxIntents, this.#tell);
-    this.#follower = new Follower(client, this.#l1, this.#recovery, this.#tell);
+    this.#fetches = new Flights(maxStalenessMs);
+    this.#loads = new Flights(maxStalenessMs);
+    const remote = (this.#remote = new Remote(client, hardTimeoutMs, this.#tell, report));
+    const recovery = (this.#recovery = new Recovery(maxIntents, this.#tell));
+    const audience = { change: this.#change.bind(this), changeSlots: this.#changeSlots.bind(this) };
+    const follower = (this.#follower = new Follower(remote.client, new Link(client, { id, name }, report), audience, this.#tell, report));
+    const newest = newestWins ? new Newest(remote.client, id) : undefined;
+    const written = (/** @type {string} */ key) => {
+      this.#loads.leave(key);
+      this.#forget(key);
+    };
+    this.#writer = new Writer({ remote, follower, recovery, newest, defers: maxIntents > 0, closed: this.#closing.signal, written, report });
+    if (!given.positions && !given.onFirstSync && !given.onColdStart) return;
+    this.#startup = new Startup(given, follower, report);
+    this.#isStarting = true;
+    this.#startup.ready.then(() => (this.#isStarting = false), () => {});
   }
 
-  /** @param {string} key */
+  async ready() {
+    await this.#startup?.ready;
+  }
+
+  /** @param {Key} key */
   async get(key) {
     return (await this.read(key)).value;
   }
 
-  /** @param {string} key @param {Loader<any>} load @param {Lifetime} [lifetime] */
-  async getOrLoad(key, load, lifetime) {
-    return (await this.read(key, load, lifetime)).value;
+  /** @param {Iterable<Key>} keys */
+  getMany(keys) {
+    return forAll([...keys], (key) => this.get(key));
   }
 
-  /** @param {string} key @param {Loader<any>} [load] @param {Lifetime & { staleForMs?: number }} [lifetime] @returns {Promise<any>} */
-  async read(key, load, lifetime) {
+  /** @param {Key} key @param {Loader<any, any>} load @param {Policy} [policy] */
+  async getOrLoad(key, load, policy) {
+    return (await this.read(key, load, policy)).value;
+  }
+
+  /** @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] @returns {Promise<any>} */
+  async read(given, load, policy) {
+    const key = this.#idOf(given);
+    if (this.#isStarting) await this.#startup?.admit(this.#options.hardTimeoutMs);
     const now = performance.now();
     const unwritten = this.#recovery.waiting(key, now);
     const isNewest = unwritten && unwritten.text !== null && !unwritten.isOvertaken;
-    if (unwritten && (isNewest || !load)) return this.#answer("stale", this.#content.decode(key, unwritten.text));
+    if (unwritten && (isNewest || !load)) return this.#answer("stale", this.#contentOf(key).decode(key, unwritten.text));
     const entry = unwritten ? undefined : this.#l1.find(key, now);
-    if (entry && (entry.value !== undefined || !load)) return this.#answer("near", entry.value);
-    const last = unwritten ? undefined : this.#l1.findLast(key, now, lifetime?.staleForMs);
-    const breaker = last?.log.breaker ?? this.#breaker;
-    if (last && ((load && now < last.retryAt) || !breaker.admits(now))) return this.#answer("stale", last.value);
-
-    let isLoading = false;
-    let isAway = unwritten !== undefined || (!last && load !== undefined && !breaker.admits(now));
-    try {
-      const isPatient = !last && !(load && breaker.isOpen);
-      const fetched = isAway ? undefined : await this.#fetch(key, breaker, isPatient).catch((error) => {
-        if (load && error instanceof UndecodableError) return; // what is loaded takes its place
-        if (last || !load) throw error;
-        isAway = true; // with nothing at hand the loader is asked all the same
-      });
-      if (fetched !== undefined || !load) return this.#answer("cluster", fetched);
-      isLoading = true;
-      return this.#answer("loader", await this.#loads.join(key, () => this.#load(key, load, isAway, lifetime)));
-    } catch (error) {
-      if (!last || error instanceof UndecodableError) throw error;
-      if (isLoading) last.retryAt = performance.now() + RETRY_MS;
-      return this.#answer("stale", last.value);
-    }
+    if (!entry || (entry.value === undefined && load)) return this.#miss(key, given, load, policy, unwritten !== undefined);
+    const refreshAt = policy?.refreshAt ?? this.#options.refreshAt;
+    if (load && refreshAt < 1) this.#refreshIfDue(entry, refreshAt, now, { key, given, load, policy });
+    return this.#answer("near", entry.value);
   }
 
-  /** @param {string} key @param {any} value @param {Lifetime} [lifetime] */
-  async set(key, value, { ttlMs = this.#options.ttlMs } = {}) {
-    const text = this.#content.encode(value);
-    return this.#write(key, () => this.#client.set(key, text, "PX", ttlMs), { text, ttlMs });
+  /** @param {Key} key @param {any} value @param {Lifetime} [lifetime] */
+  async set(key, value, lifetime) {
+    return this.#prepare(key, value, lifetime)();
   }
 
-  /** @param {string} key */
+  /** @param {Iterable<readonly [Key, any]>} entries @param {Lifetime} [lifetime] */
+  async setMany(entries, lifetime) {
+    const writes = new Map(Array.from(entries, ([key, value]) => [idOf(key), this.#prepare(key, value, lifetime)]));
+    return together(await forAll([...writes.values()], (send) => send()));
+  }
+
+  /** @param {Key} key */
   async delete(key) {
-    return this.#write(key, () => this.#client.del(key, leaseOf(key)));
+    return this.#writer.delete(this.#idOf(key));
   }
 
-  /** @param {string} key @param {any} value @param {() => Promise<unknown>} store @param {Lifetime} [lifetime] */
-  async writeThrough(key, value, store, { ttlMs = this.#options.ttlMs } = {}) {
+  /** @param {(batch: Batch) => unknown} [request] @returns {any} */
+  batch(request) {
+    const batch = new Batch(this, this.#prepare.bind(this));
+    if (!request) return batch;
+    const failed = async (/** @type {unknown} */ error) => {
+      await batch.abort().catch((cause) => this.#report(cause, "the keys of a failed batch were not removed"));
+      throw error;
+    };
+    return (async () => request(batch))().then((result) => batch.commit().then(() => result), failed);
+  }
+
+  /** @param {Key} given @param {any} value @param {() => Promise<unknown>} store @param {Lifetime} [lifetime] */
+  async writeThrough(given, value, store, { ttlMs = this.#options.ttlMs } = {}) {
+    const [key, { client }] = [this.#idOf(given), this.#remote];
     const text = this.#content.encode(value);
-    const asking = readAt(this.#client, calculateSlot(key), ["call", "version", key]);
+    const asking = readAt(client, slotOf(key), ["call", "version", nameOf(key)]);
     const known = await within("the cluster", asking, this.#options.softTimeoutMs).catch(() => undefined);
     try {
       await store();
     } catch (error) {
-      await this.delete(key).catch(() => {}); // nobody knows what the source has done
+      // Nobody knows what the source has done.
+      await this.delete(given).catch((cause) => this.#report(cause, "a key was not removed after its source had failed"));
       throw error;
     }
-    let isKept = false;
-    const keep = async () => {
-      isKept = (await this.#client.call("set", key, text, "PX", ttlMs, "IFVERSION", known?.replies[0])) !== null;
-    };
-    const sent = known && (await this.#write(key, keep).catch(() => undefined));
-    if (sent && (isKept || sent === "later")) return sent;
-    return this.delete(key).catch((cause) => {
+    /** @type {unknown} */
+    let kept = null;
+    const keep = async () => (kept = await client.call("set", nameOf(key), text, "PX", Math.ceil(ttlMs), "IFVERSION", known?.replies[0]));
+    const sent = known && (await this.#writer.write(key, keep).catch((error) => this.#reportRefusal(error, "a value was not cached")));
+    if (sent && (kept !== null || sent === "later")) return sent;
+    return this.delete(given).catch((cause) => {
       throw new Error(`the source has the value of ${key}, the cluster perhaps an old one`, { cause });
     });
   }
@@ -174,14 +221,19 @@ export class NearCache extends EventEmitter {
       options: this.#options,
       content: this.#content,
       closed: this.#closing.signal,
-      ask: (reply) => this.#ask(reply),
-      write: (key, send) => this.#writeOnce(key, send),
+      ask: (reply) => this.#remote.ask(reply),
+      write: (key, send) => this.#writer.writeOnce(this.#idOf(key), send),
+      report: this.#report,
     });
   }
 
-  /** @param {string} name @returns {Scope} */
+  /** @param {Key} name @returns {Scope} */
   scope(name) {
-    return new Scope(this, name);
+    return new Scope(this, name, (key) => void (this.#scopes ??= new LRUCache({ max: MAX_SCOPES })).set(this.#idOf(key), true));
+  }
+
+  positions() {
+    return this.#isStarting ? [] : this.#follower.positions();
   }
 
   stats() {
@@ -189,9 +241,26 @@ export class NearCache extends EventEmitter {
     return { ...this.#counts, ...this.#follower.counts, ...this.#recovery.counts, waiting, entries: this.#l1.size };
   }
 
+  async savePositions() {
+    await this.#startup?.save();
+  }
+
   close() {
     this.#closing.abort();
     this.#follower.close();
+    this.#remote.close();
+    this.#startup?.close();
+  }
+
+  /** @param {Key} key */
+  #idOf(key) {
+    const { prefix } = this.#remote;
+    return idOf(prefix === "" ? key : join(prefix, key));
+  }
+
+  /** @param {string} key */
+  #contentOf(key) {
+    return this.#scopes?.has(key) ? this.#words : this.#content;
   }
 
   /** @param {"near" | "cluster" | "loader" | "stale"} source @param {any} value */
@@ -200,121 +269,42 @@ export class NearCache extends EventEmitter {
     return { value, source };
   }
 
-  /**
-   * Sends a write. If that fails the key is written later: with a text, or without one it is removed. Reads from now on give this
-   * or something newer, also if it isn't known whether the write took place.
-   * @param {string} key @param {() => Promise<unknown>} send @param {{ text: string | null, ttlMs: number }} later
-   * @returns {Promise<"now" | "later">}
-   */
-  async #write(key, send, { text, ttlMs } = { text: null, ttlMs: Infinity }) {
-    const now = performance.now();
-    const log = this.#follower.logAt(calculateSlot(key));
-    const intent = this.#recovery.intend(key, text, now + ttlMs, log, now);
-    try {
-      // Without a log the value could only be given up later, so it is tried.
-      if (intent.sent.isLate || (log && !log.breaker.admits(now))) throw new Error("the cluster doesn't answer");
-      const writing = send();
-      // The client may still send what nobody waits for any more.
-      intent.sent.count++;
-      const settled = () => void intent.sent.count--;
-      writing.then(settled, settled);
-      await this.#ask(writing, log?.breaker);
-      this.#recovery.end(key, intent);
-      return "now";
-    } catch (error) {
-      const hasEnded = this.#closing.signal.aborted || this.#client.status === "end"; // there is no later
-      const isFinal = isRefused(error) || hasEnded;
-      if (isFinal) this.#recovery.refuse(key, intent);
-      const isLater = !isFinal && this.#recovery.wait(key, intent);
-      this.#replay();
-      if (isLater) return "later";
-      throw error;
-    } finally {
-      this.#loads.leave(key);
-      this.#forget(key);
-    }
+  /** For a failure that the caller doesn't get. An outage is no error. @param {unknown} error @param {string} what @returns {undefined} */
+  #reportRefusal(error, what) {
+    if (isRefused(error) && !(error instanceof MisdirectedError)) this.#report(error, what);
   }
 
-  /**
-   * Sends a write that isn't tried again from here. Not behind one of the same key that may still arrive: that would be the last word.
-   * @param {string} key @param {() => Promise<unknown>} send
-   */
-  async #writeOnce(key, send) {
-    if (this.#late.has(key)) throw new Error(`an earlier write of ${key} has not been answered yet`);
-    const breaker = this.#follower.logAt(calculateSlot(key))?.breaker ?? this.#breaker;
-    if (!breaker.admits(performance.now())) throw new Error("the cluster doesn't answer: nothing was written");
-    const writing = send();
-    try {
-      return await this.#ask(writing, breaker);
-    } catch (error) {
-      const late = Promise.allSettled([writing, this.#late.get(key)]);
-      this.#late.set(key, late);
-      late.then(() => this.#late.get(key) === late && this.#late.delete(key));
-      throw error;
-    } finally {
-      this.#loads.leave(key);
-      this.#forget(key);
-    }
+  /** @param {Key} given @param {unknown} value @param {Lifetime} [lifetime] */
+  #prepare(given, value, { ttlMs = this.#options.ttlMs } = {}) {
+    const key = this.#idOf(given);
+    const text = this.#contentOf(key).encode(value);
+    return () => this.#writer.set(key, text, Math.ceil(ttlMs));
   }
 
-  /** Writes what is left, until nothing is. */
-  async #replay() {
-    if (this.#isReplaying) return;
-    this.#isReplaying = true;
-    while (this.#recovery.size && !this.#closing.signal.aborted) {
-      await sleep(LOOKS_MS);
-      const due = this.#recovery.due(performance.now(), AT_ONCE);
-      const settling = due.map(([key, intent]) => this.#settle(key, intent).catch((error) => {
-        if (isRefused(error)) this.#recovery.end(key, intent, "dropped"); // others are tried again
-      }));
-      await Promise.all(settling);
+  /** @param {Log} log @param {string} key @param {number} index */
+  #change(log, key, index) {
+    this.#l1.change(log, key, index, performance.now());
+    this.#recovery.change(log, key, index);
+    this.#fetches.outdate(key);
+    this.#loads.outdate(key);
+    if (!this.listenerCount("changed")) return;
+    let name = nameOf(key);
+    if (this.#remote.prefix) {
+      const [bytes, prefix] = [bytesOf(name), bytesOf(this.#remote.prefix)];
+      if (!prefix.equals(bytes.subarray(0, prefix.length))) return;
+      name = nameOf(idOf(bytes.subarray(prefix.length)));
     }
-    this.#isReplaying = false;
+    if (typeof name === "string") this.#tell("changed", name);
+    else this.#tell("changed", name.toString(), name);
   }
 
-  /** @param {string} key @param {import("./recovery.js").Intent} intent */
-  async #settle(key, intent) {
-    const now = performance.now();
-    const slot = calculateSlot(key);
-    const breaker = intent.log?.breaker ?? this.#breaker;
-    if (!breaker.admits(now)) return;
-    const { lineage, id, replies } = await this.#ask(readAt(this.#client, slot, ["call", "version", key]), breaker);
-    const [version] = replies;
-    const verdict = this.#recovery.judge(intent, this.#follower.logOf(lineage, slot), indexOf(id), now);
-    // Meanwhile something newer may have been written.
-    if (verdict === "wait" || !this.#recovery.holds(key, intent)) return;
-    const how = await this.#carryOut(key, intent, { verdict, version, breaker });
-    if (!how) return; // changed after all: the log will say so
-    this.#recovery.end(key, intent, how);
-    this.#forget(key);
-  }
-
-  /**
-   * Does what was decided, and says what has become of the intent; undefined: nothing, since the key has another version by now. Each
-   * command asks for that itself: it may arrive when nobody waits for it any more.
-   * @param {string} key @param {import("./recovery.js").Intent} intent
-   * @param {{ verdict: "delete" | "write" | "yield", version: string, breaker: Breaker }} decided
-   * @returns {Promise<"recovered" | "overtaken" | "dropped" | undefined>}
-   */
-  async #carryOut(key, { text, until }, { verdict, version, breaker }) {
-    /** @param {(string | number)[][]} what */
-    const ask = (...what) => this.#ask(transact(this.#client, ["exists", key], ...what), breaker);
-    /** @type {"recovered" | "overtaken" | "dropped"} */
-    let how = text === null ? "recovered" : "overtaken";
-    if (verdict === "write") {
-      const left = Math.max(Math.ceil(until - performance.now()), 1);
-      const written = await ask(["set", key, text ?? "", "PX", left, "IFVERSION", version]).catch((error) => {
-        if (!isRefused(error)) throw error;
-      });
-      if (written) return written[1] === null ? undefined : "recovered";
-      how = "dropped"; // what is there is older, and would stay
-    }
-    if (verdict === "yield") {
-      const [, there, present] = await ask(["get", key], ["call", "version", key]);
-      if (there === text && present === version) return "overtaken";
-    }
-    const [, , isThere] = await ask(["call", "delex", key, "IFVERSION", version], ["exists", key]);
-    return isThere ? undefined : how;
+  /** @param {Log} log @param {import("./keys.js").Ranges} ranges @param {number} index @param {boolean} isAll */
+  #changeSlots(log, ranges, index, isAll) {
+    if (isAll) this.#l1.changeAll(log, index, performance.now());
+    else this.#l1.changeSlots(log, ranges, index, performance.now());
+    this.#recovery.changeSlots(log, ranges, index);
+    const slots = new Set(slotsIn(ranges));
+    for (const flights of [this.#fetches, this.#loads]) flights.outdateAll((key) => isAll || slots.has(slotOf(key)));
   }
 
   /** Something newer than what is known here is in the cluster. @param {string} key */
@@ -324,13 +314,48 @@ export class NearCache extends EventEmitter {
   }
 
   /**
+   * A read that this process cannot answer by itself. `isUnwritten`: a deferred write makes all that is known of the key void.
+   * @param {string} key @param {Key} given @param {Loader<any, any> | undefined} load @param {Policy | undefined} policy
+   * @param {boolean} isUnwritten
+   */
+  async #miss(key, given, load, policy, isUnwritten) {
+    const [now, content] = [performance.now(), this.#contentOf(key)];
+    const last = isUnwritten ? undefined : this.#l1.findLast(key, now, policy?.staleForMs);
+    const breaker = last?.log.breaker ?? this.#remote.breaker;
+    if (last && ((load && now < last.retryAt) || !breaker.admits(now))) return this.#answer("stale", last.value);
+
+    let isLoading = false;
+    let isAway = isUnwritten || (!last && load !== undefined && !breaker.admits(now));
+    try {
+      const isPatient = !last && !(load && breaker.isOpen);
+      const fetched = isAway ? undefined : await this.#fetch(key, content, breaker, isPatient).catch((error) => {
+        if (load && error instanceof UndecodableError) return; // what is loaded takes its place
+        if (last || load) this.#reportRefusal(error, "a value was not read from the cluster");
+        if (last || !load) throw error;
+        isAway = true; // with nothing at hand the loader is asked all the same
+      });
+      if (fetched !== undefined || !load) return this.#answer("cluster", fetched);
+      isLoading = true;
+      const { loadSoftTimeoutMs = this.#options.loadSoftTimeoutMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
+      const patience = Math.min(last ? loadSoftTimeoutMs : Infinity, loadHardTimeoutMs);
+      if (patience < Infinity && this.#loads.size >= MAX_LOADS) throw new Error(`${MAX_LOADS} keys are being loaded`);
+      return this.#answer("loader", await within("the loader", this.#joinLoad({ key, given, load, content, policy, isAway }), patience));
+    } catch (error) {
+      if (!last || error instanceof UndecodableError) throw error;
+      if (isLoading) last.retryAt = performance.now() + RETRY_MS;
+      return this.#answer("stale", last.value);
+    }
+  }
+
+  /**
    * From the cluster, and into the L1. Who has something else to go on with isn't patient, and doesn't wait at all while the
    * breaker is open.
-   * @param {string} key @param {Breaker} breaker @param {boolean} isPatient
+   * @param {string} key @param {Content} content @param {Breaker} breaker @param {boolean} isPatient
    */
-  async #fetch(key, breaker, isPatient) {
+  async #fetch(key, content, breaker, isPatient) {
     const { hardTimeoutMs, softTimeoutMs } = this.#options;
-    const flight = this.#fetches.join(key, (isCurrent) => this.#fetchAndKeep(key, breaker, isCurrent));
+    const start = (/** @type {() => boolean} */ isCurrent) => this.#fetchAndKeep(key, content, breaker, isCurrent);
+    const flight = this.#fetches.join(key, this.#follower.logAt(key), performance.now(), start);
     if (isPatient) return flight;
     const { isOpen } = breaker;
     return within("the cluster", flight, isOpen ? 0 : Math.min(softTimeoutMs, hardTimeoutMs)).catch((error) => {
@@ -339,54 +364,72 @@ export class NearCache extends EventEmitter {
     });
   }
 
-  /** @param {string} key @param {Breaker} breaker @param {() => boolean} isCurrent @returns {Promise<any>} */
-  async #fetchAndKeep(key, breaker, isCurrent) {
-    const askedAt = performance.now();
-    const slot = calculateSlot(key);
-    const reading = readAt(this.#client, slot, ["pttl", key], ["get", key]);
-    const { lineage, id, replies } = await this.#ask(reading, breaker);
-    const [ttl, text] = replies;
-    const value = this.#content.decode(key, text);
-    const log = this.#follower.logOf(lineage, slot);
+  /** @param {string} key @param {Content} content @param {Breaker} breaker @param {() => boolean} isCurrent @returns {Promise<any>} */
+  async #fetchAndKeep(key, content, breaker, isCurrent) {
+    const [askedAt, slot, name] = [performance.now(), slotOf(key), nameOf(key)];
+    const { history, index, replies } = await this.#remote.ask(readAt(this.#remote.client, slot, ["pttl", name], ["get", name]), breaker);
+    const [ttl, text] = [Number(replies[0]), replies[1]];
+    const value = content.decode(key, text);
+    const log = this.#follower.logOf(history, key, slot);
     log?.breaker.answered();
     if (log && isCurrent()) {
-      const read = { value, bytes: text?.length ?? 0, log, index: indexOf(id), askedAt, ttl: ttl < 0 ? Infinity : ttl };
-      this.#l1.keep(key, read, performance.now());
+      const read = { value, bytes: text?.length ?? 0, log, index, askedAt, ttl: ttl < 0 ? Infinity : ttl };
+      if (this.#l1.keep(key, read, performance.now())) log.confirm(index);
     }
     return value;
   }
 
-  /** @param {string} key @param {Loader<any>} load @param {boolean} isAway @param {Lifetime} [lifetime] */
-  async #load(key, load, isAway, { ttlMs = this.#options.ttlMs } = {}) {
+  /** Has a value loaded anew in the background. @param {Entry} entry @param {number} refreshAt @param {number} now @param {Omit<Job, "content">} job */
+  #refreshIfDue(entry, refreshAt, now, job) {
+    const life = entry.until - entry.askedAt;
+    if (!(now >= entry.askedAt + life * refreshAt) || now < entry.retryAt || this.#loads.size >= MAX_LOADS) return;
+    entry.retryAt = now + RETRY_MS;
+    // What another process has refreshed has more time to live than this entry had, halfway to being due.
+    const dueMs = life * (1 - refreshAt / 2);
+    this.#joinLoad({ ...job, content: this.#contentOf(job.key), dueMs }).catch((error) => this.#report(error, "an early refresh has failed"));
+  }
+
+  /** @param {Job} job */
+  #joinLoad(job) {
+    return this.#loads.join(job.key, this.#follower.logAt(job.key), performance.now(), () => this.#load(job));
+  }
+
+  /** @param {Job} job */
+  async #load(job) {
+    const { key, given, load, content, policy, isAway } = job;
     const { absentTtlMs, leaseMs } = this.#options;
+    const { ttlMs = this.#options.ttlMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
     const token = randomUUID();
-    const lease = isAway ? undefined : await this.#lease(key, token).catch(() => undefined);
+    const lease = isAway ? undefined : await this.#lease(job, token).catch((error) => this.#reportRefusal(error, "a value was not cached"));
     if (lease?.loaded !== undefined) return lease.loaded;
     try {
-      const value = (await within("the loader", Promise.resolve(load(key)), leaseMs)) ?? null;
-      if (value === null) ttlMs = absentTtlMs;
-      if (lease) await this.#finish(key, token, { text: this.#content.encode(value), ttlMs, version: lease.version });
-      this.#tell("loaded", key, undefined);
+      const longest = loadHardTimeoutMs < Infinity ? Math.max(loadHardTimeoutMs, LONGEST_LOAD_MS) : leaseMs;
+      const value = (await within("the loader", Promise.resolve(load(given)), longest)) ?? null;
+      const lifetime = Math.ceil(value === null ? absentTtlMs : ttlMs);
+      if (lease) await this.#finish(key, token, { text: content.encode(value), ttlMs: lifetime, version: lease.version });
+      this.#tell("loaded", given.toString(), undefined);
       return value;
     } catch (error) {
       if (lease) await this.#finish(key, token);
-      this.#tell("loaded", key, error);
+      this.#tell("loaded", given.toString(), error);
       throw error;
     }
   }
 
   /**
    * Waits until nobody else loads the key: then the lease is ours, and this is the key's version; or here is what was loaded.
-   * @param {string} key @param {string} token @returns {Promise<{ loaded?: any, version: string }>}
+   * @param {Job} job @param {string} token @returns {Promise<{ loaded?: any, version: string }>}
    */
-  async #lease(key, token) {
-    const { leaseMs } = this.#options;
+  async #lease({ key, content, dueMs = -1 }, token) {
+    const [remote, name, leaseMs] = [this.#remote, nameOf(key), Math.ceil(this.#options.leaseMs)];
     for (;;) {
-      const released = this.#follower.changeOf(leaseOf(key), leaseMs); // listens before it asks, so it can't miss the end
-      const take = ["set", leaseOf(key), token, "PX", leaseMs, "NX"];
-      const taking = transact(this.#client, take, ["get", key], ["call", "version", key]);
-      const [held, text, version] = await this.#ask(taking);
-      const loaded = this.#content.decodeKnown(key, text);
+      let released;
+      const [held, text, ttl, version] = await remote.ask(remote.withLease(key, (lease) => {
+        released = this.#follower.changeOf(lease, leaseMs); // listens before it asks, so it can't miss the end
+        const take = ["set", nameOf(lease), token, "PX", leaseMs, "NX"];
+        return transact(remote.client, take, ["get", name], ["pttl", name], ["call", "version", name]);
+      }));
+      const loaded = Number(ttl) >= 0 && Number(ttl) <= dueMs ? undefined : content.decodeKnown(key, text);
       if (loaded !== undefined) {
         if (held) await this.#finish(key, token);
         this.#forget(key);
@@ -403,26 +446,11 @@ export class NearCache extends EventEmitter {
    * @param {string} key @param {string} token @param {{ text: string, ttlMs: number, version: string }} [loaded]
    */
   async #finish(key, token, loaded) {
+    const [remote, name] = [this.#remote, nameOf(key)];
     // The client finds the node by a command that it knows.
-    const first = loaded ? ["set", key, loaded.text, "PX", loaded.ttlMs, "IFVERSION", loaded.version] : ["exists", key];
-    await this.#ask(transact(this.#client, first, ["call", "delex", leaseOf(key), "IFEQ", token])).catch(() => {});
+    const first = loaded ? ["set", name, loaded.text, "PX", loaded.ttlMs, "IFVERSION", loaded.version] : ["exists", name];
+    const finishing = transact(remote.client, first, ["call", "delex", nameOf(remote.leaseOf(key)), "IFEQ", token]);
+    await remote.ask(finishing).catch((error) => this.#reportRefusal(error, "a value was not cached"));
     if (loaded) this.#forget(key);
-  }
-
-  /** Waits for a reply, and tells the breaker whether there was one. @template T @param {Promise<T>} reply */
-  async #ask(reply, breaker = this.#breaker) {
-    try {
-      const answer = await within("the cluster", reply, this.#options.hardTimeoutMs);
-      breaker.answered();
-      return answer;
-    } catch (error) {
-      if (isRefused(error)) breaker.answered();
-      else {
-        breaker.failed(performance.now());
-        // A node that hangs keeps its connection, and the client goes on asking it until it looks who leads its shards now.
-        if ("nodes" in this.#client && this.#client.status === "ready") this.#client.refreshSlotsCache();
-      }
-      throw error;
-    }
   }
 }

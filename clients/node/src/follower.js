@@ -1,168 +1,406 @@
-// Reads the shards' invalidation logs and tells the L1 what has changed.
+// Reads the shards' invalidation logs and tells the cache what has changed.
 //
-// Each log is read by a loop of its own. A transaction on the shard's leader reads what is new, and so proves that nothing
-// acknowledged before is missing; then XREAD waits for news. A loop that gets no answer tries again from where it stood, at
-// whichever node leads the shard then. It doesn't need to tell anybody: without answers `verifiedAt` gets old by itself.
+// A transaction on a shard's leader reads what is new, and so proves that nothing acknowledged before is missing; then one XREAD
+// waits for news in all logs that the node leads. A log that gets no answer is tried again from where it stood, at whichever node
+// leads the shard then. Nobody needs to be told: without answers `verifiedAt` gets old by itself.
 //
-// Which shards there are is learned from the values that are read: each comes with its log's lineage.
+// A log is that of one *history*, `shard:lineage`. It is followed from the first use of one of its keys on, or from the start if all are.
 import { EventEmitter, once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Breaker } from "./breaker.js";
+import { explain, isForbidden, isRefused } from "./errors.js";
+import { bytesOf, idInSlot, idOf, nameOf, parseRanges, rangesOf, slotOf, slotsIn } from "./keys.js";
 import { Log } from "./l1.js";
-import { indexOf, logName, readAt } from "./position.js";
+import { describe, idAfter, indexOf, isInexact, logName, readAt } from "./position.js";
+import { Shards } from "./shards.js";
+import { within } from "./within.js";
 
-/** How long XREAD waits for news. Short, since logs led by one node wait one after the other on its connection. */
+/** @import { Ranges } from "./keys.js" */
+
+/** How long XREAD waits for news; so often each log is verified. */
 const WAIT_MS = 100;
-/** After a failure. */
+/** After a failure, and after a refusal. */
 const PAUSE_MS = 100;
-/** A connection that says nothing for so long is made anew. A node may take 2 s to answer while a shard has no leader. */
-const SILENT_MS = 2_500;
+const REFUSED_PAUSE_MS = 1_000;
+/** Who waits for a change that no log would report looks again after this. */
+const POLL_MS = 50;
 /** Changes in a reply, at most; the server's limit too. */
 const MAX_CHANGES = 10_000;
 /** Slots in which a log is looked for when it isn't where it was. */
 const MAX_GONE = 20;
 
 /**
- * How far a log was read, by the name that `slot` gives it; `gone` are slots where it was looked for in vain since.
- * @typedef {{ log: Log, slot: number, id: string, gone: Set<number> }} Cursor
+ * A log was read up to `id`, by the name that `slot` gives it, and listeners have heard of all up to the index `told`. `probe` is a key
+ * there that the user may read. `gone` are slots where it was looked for in vain since; `slots` are all that it was seen to have.
+ * @typedef {{ log: Log, slot: number, probe: string, id: string, told: number, gone: Set<number>, slots: Set<number>, lineage?: string,
+ *   isResumed: boolean, isReading: boolean, hasNews: boolean, askedAt: number }} Cursor
+ */
+
+/**
+ * Who takes the changes in. `isAll`: every key that was read with the log may have changed, in whichever slot.
+ * @typedef {{ change(log: Log, key: string, index: number): void,
+ *   changeSlots(log: Log, ranges: Ranges, index: number, isAll: boolean): void }} Audience
  */
 
 export class Follower {
-  #connection;
-  #l1;
-  #recovery;
+  #link;
+  #shards;
+  #audience;
   #tell;
-  /** By lineage; none: it is about to be followed. @type {Map<number | string, Log | null>} */
-  #logs = new Map();
-  /** Slot to the lineage of the log that its changes are in. @type {Map<number, number | string>} */
-  #lineages = new Map();
-  /** `key NAME` for who waits for a key's change; as many as there are loads. */
+  #report;
+  /** By history. @type {Map<string, Cursor>} */
+  #cursors = new Map();
+  /** Histories that are about to be followed. @type {Map<string, Promise<void>>} */
+  #beginning = new Map();
+  /** Addresses of the nodes whose logs a loop reads. @type {Set<string>} */
+  #watched = new Set();
+  /** Slots whose logs are to be followed once it is known which they are. @type {Set<number>} */
+  #wanted = new Set();
+  /** How the keys begin that the user may hear of; `[""]`: all. @type {string[] | undefined} */
+  #prefixes;
+  /** If all logs are followed: the indexes to go on from, by history. @type {Promise<Map<string, number>> | undefined} */
+  #saved;
+  /** `key ID` for who waits for a key's change; as many as there are loads. */
   #changes = new EventEmitter().setMaxListeners(0);
+  #isPaused = false;
+  #isSurveying = false;
+  #needsSurvey = false;
   #isClosed = false;
   /** What was read: changed keys, and times that whole slots were to be dropped. */
   counts = { changes: 0, flushes: 0 };
 
   /**
-   * @param {import("./position.js").Client} client @param {import("./l1.js").L1} l1 @param {import("./recovery.js").Recovery} recovery
-   * @param {import("./cache.js").Tell} tell
+   * @param {import("./position.js").Client} client @param {import("./link.js").Link} link @param {Audience} audience
+   * @param {import("./cache.js").Tell} tell @param {import("./errors.js").Report} report
    */
-  constructor(client, l1, recovery, tell) {
-    this.#l1 = l1;
-    this.#recovery = recovery;
+  constructor(client, link, audience, tell, report) {
+    this.#link = link;
+    this.#shards = new Shards(client);
+    this.#audience = audience;
     this.#tell = tell;
-    // Version 5 of ioredis replaces a cluster's redisOptions, with the password in them; version 6 merges.
-    const kept = "nodes" in client ? client.options.redisOptions : undefined;
-    const patient = { ...kept, socketTimeout: SILENT_MS, replyMapping: /** @type {const} */ ("legacy") };
-    const again = () => PAUSE_MS; // also if the client would give up
-    this.#connection =
-      "nodes" in client
-        ? client.duplicate([], { redisOptions: patient, clusterRetryStrategy: again })
-        : client.duplicate({ ...patient, retryStrategy: again });
-    this.#connection.on("error", () => {}); // each command fails for itself
+    this.#report = report;
   }
 
   /**
-   * The log with this lineage, which is that of a slot's shard. The first time there is none yet: it is followed from then on.
-   * @param {number | string} lineage @param {number} slot
+   * The log that reports a key's changes, now that the key was read in this history. The first time there is none yet: it is followed
+   * from then on.
+   * @param {string} history @param {string} key
    */
-  logOf(lineage, slot) {
-    this.#lineages.set(slot, lineage);
-    if (!this.#logs.has(lineage)) {
-      this.#logs.set(lineage, null);
-      this.#follow(lineage, slot).catch(() => {}).finally(() => this.#logs.delete(lineage));
-    }
-    return this.#logs.get(lineage);
+  logOf(history, key, slot = slotOf(key)) {
+    this.#shards.note(slot, history);
+    this.#follow(history, slot);
+    this.#cursors.get(history)?.slots.add(slot);
+    return this.logAt(key, slot);
   }
 
-  /** The log that a slot's changes are in, if something has been read there and it is followed. @param {number} slot */
-  logAt(slot) {
-    return this.#logs.get(this.#lineages.get(slot) ?? "") ?? undefined;
+  /** The log that is thought to report a key's changes, if it is followed. @param {string} key */
+  logAt(key, slot = slotOf(key)) {
+    const log = this.#cursors.get(this.#shards.at(slot) ?? "")?.log;
+    return log && this.#hears(key) ? log : undefined;
   }
 
-  /** Resolves when a key has changed, or after `ms`. @param {string} key @param {number} ms */
+  /** Has the log of a slot's shard followed, though nothing was read there. @param {number} slot */
+  want(slot) {
+    const history = this.#shards.at(slot);
+    if (history !== undefined) return void this.#follow(history, slot);
+    this.#wanted.add(slot);
+    this.#resurvey();
+  }
+
+  /** Resolves when a key may have changed, or after `ms`. @param {string} key @param {number} ms */
   async changeOf(key, ms) {
-    await once(this.#changes, `key ${key}`, { signal: AbortSignal.timeout(ms) }).catch(() => {});
+    const patience = this.logAt(key) && !this.#isPaused ? ms : Math.min(ms, POLL_MS);
+    await once(this.#changes, `key ${key}`, { signal: AbortSignal.timeout(patience) }).catch(() => {});
+  }
+
+  /**
+   * Takes a position in every log, the saved one where the log reaches back to it, and reads none until `catchUp`.
+   * @param {Promise<Map<string, number>>} saved @returns {Promise<Ranges>} The slots of the logs that could not be resumed.
+   */
+  async followAll(saved) {
+    this.#saved = saved;
+    this.#isPaused = true;
+    await saved;
+    while (!(await this.#survey())) await this.#idle();
+    return rangesOf([...this.#cursors.values()].flatMap(({ isResumed, slots }) => (isResumed ? [] : [...slots])));
+  }
+
+  /** Reads on, and resolves when listeners have heard of everything up to now. */
+  async catchUp() {
+    const now = performance.now();
+    this.#isPaused = false;
+    this.#attend();
+    do await this.#idle();
+    while ([...this.#cursors.values()].some(({ log }) => log.verifiedAt < now));
+  }
+
+  /** How far listeners have heard, as `shard:lineage:index`. */
+  positions() {
+    return Array.from(this.#cursors, ([history, { told }]) => (told < 0 ? [] : `${history}:${told}`)).flat().sort();
   }
 
   close() {
     this.#isClosed = true;
-    this.#connection.disconnect();
+    this.#link.close();
   }
 
-  /** Until the log is another one. @param {number | string} lineage @param {number} slot */
-  async #follow(lineage, slot) {
-    const name = logName(slot);
-    await this.#connection.xread("COUNT", 1, "STREAMS", name, "$"); // a single node notes changes from the first reader on
-    const begunAt = performance.now();
-    const { lineage: found, id } = await readAt(this.#connection, slot, ["exists", name]);
-    if (found !== lineage) return;
-    const breaker = new Breaker((isOpen) => this.#tell("breaker", slot, isOpen));
-    const log = new Log(lineage, indexOf(id), begunAt, breaker);
-    const cursor = { log, slot, id, gone: new Set() };
-    this.#logs.set(lineage, log);
-    this.#tellUnheard(lineage);
-    while (!this.#isClosed && log.verifiedAt > -Infinity) {
-      try {
-        const isAtEnd = await this.#readOn(cursor);
-        const present = logName(cursor.slot);
-        if (isAtEnd) await this.#connection.xread("COUNT", 1, "BLOCK", WAIT_MS, "STREAMS", present, cursor.id);
-      } catch {
-        await sleep(PAUSE_MS);
-      }
+  async #idle() {
+    await sleep(POLL_MS);
+    if (this.#isClosed) throw new Error("the cache was closed");
+  }
+
+  /** @param {string} key */
+  #hears(key) {
+    if (!this.#prefixes || this.#prefixes[0] === "") return Boolean(this.#prefixes);
+    const bytes = bytesOf(nameOf(key));
+    return this.#prefixes.map((prefix) => bytesOf(nameOf(prefix))).some((prefix) => prefix.equals(bytes.subarray(0, prefix.length)));
+  }
+
+  /** The options that confine XREAD and XRANGE to those keys. */
+  #filter() {
+    return (this.#prefixes ?? []).flatMap((prefix) => (prefix ? ["PREFIX", nameOf(prefix)] : []));
+  }
+
+  /** A key in a slot that the user may read. @param {number} slot */
+  #probeIn(slot) {
+    return this.#prefixes?.map((prefix) => (prefix ? idInSlot(slot, prefix) : logName(slot))).find(Boolean);
+  }
+
+  async #learnPrefixes() {
+    if (this.#prefixes) return;
+    const reply = await this.#link.connection.callBuffer("invalidations", "prefixes").catch((error) => {
+      if (!isRefused(error)) throw error;
+      return [""]; // the user may not ask, and perhaps still read all logs
+    });
+    if (this.#prefixes) return;
+    this.#prefixes = /** @type {Buffer[]} */ (reply).map(idOf);
+    if (!this.#prefixes.length) this.#report("nothing is kept in this process: the user may read no prefix as a whole");
+  }
+
+  /** Waits after a failure. An outage is the breakers' affair; what the cluster refuses is reported. @param {unknown} cause */
+  async #pauseAfter(cause) {
+    if (this.#isClosed) return;
+    const error = explain(cause, this.#link.connection);
+    if (isRefused(error)) this.#report(error, "the invalidation log cannot be read, so nothing is kept in this process");
+    if (isForbidden(error)) {
+      // The user's rights have changed.
+      for (const cursor of this.#cursors.values()) this.#end(cursor);
+      this.#prefixes = undefined;
     }
-    if (!this.#isClosed) this.#tellUnheard(lineage);
+    await sleep(isRefused(error) ? REFUSED_PAUSE_MS : PAUSE_MS);
   }
 
-  /** What has been read of a log may have changed unheard: before it was followed, or since it isn't any more. @param {number | string} lineage */
-  #tellUnheard(lineage) {
-    const slots = [...this.#lineages].filter(([, known]) => known === lineage);
-    if (slots.length) this.#tell("dropped", slots.map(([slot]) => [slot, slot]));
+  /** Surveys the shards soon. If all logs are to be followed, it goes on until they are. */
+  async #resurvey() {
+    this.#needsSurvey = true;
+    if (this.#isSurveying) return;
+    this.#isSurveying = true;
+    while (this.#needsSurvey && !this.#isClosed) {
+      this.#needsSurvey = false;
+      if (!(await this.#survey()) && this.#saved) this.#needsSurvey = true;
+    }
+    this.#isSurveying = false;
   }
 
-  /** Reads what is new; whether that was all of it. @param {Cursor} cursor */
-  async #readOn(cursor) {
-    const { log, slot } = cursor;
-    const asked = performance.now();
-    // EXISTS is only answered by the leader; XRANGE by every copy.
-    const range = ["xrange", logName(slot), `(${cursor.id}`, "+", "COUNT", MAX_CHANGES];
-    const { lineage, id, replies } = await readAt(this.#connection, slot, ["exists", logName(slot)], range);
-    if (lineage !== log.lineage) {
-      // The slot has moved to another shard, or the log has ended.
-      const next = cursor.gone.add(slot).size < MAX_GONE ? this.#l1.slotOf(log, cursor.gone) : undefined;
-      if (next === undefined) log.verifiedAt = -Infinity; // what was kept with it is never served again
-      else cursor.slot = next;
+  /** Learns which shards there are, and follows those that are wanted; whether all of them are followed now. */
+  async #survey() {
+    try {
+      await Promise.all([this.#shards.survey(), this.#learnPrefixes()]);
+    } catch (error) {
+      // The survey is no reason to doubt the logs that are being read.
+      if (isRefused(error) && this.#saved) this.#report(error, "the shards cannot be listed");
+      await (isForbidden(error) ? sleep(REFUSED_PAUSE_MS) : this.#pauseAfter(error));
       return false;
     }
-    cursor.gone.clear();
-    const changes = /** @type {[id: string, fields: string[]][]} */ (replies[1]);
-    for (const [at, fields] of changes) this.#apply(log, indexOf(at), fields);
-    const last = changes.at(-1)?.[0] ?? id;
-    const isAtEnd = changes.length < MAX_CHANGES;
-    cursor.id = isAtEnd && indexOf(last) <= indexOf(id) ? id : last;
-    log.index = indexOf(cursor.id);
-    if (isAtEnd) log.verifiedAt = asked;
-    return isAtEnd;
+    const wanted = new Set(this.#wanted);
+    this.#wanted.clear();
+    const following = Array.from(this.#shards.all(), async ([history, slots]) => {
+      const slot = slots.find((slot) => (this.#saved || wanted.has(slot)) && this.#probeIn(slot));
+      if (slot !== undefined) await this.#follow(history, slot);
+      const cursor = this.#cursors.get(history);
+      for (const owned of slots) cursor?.slots.add(owned);
+      if (cursor && this.#shards.ambiguous.has(history)) this.#end(cursor);
+      return slot === undefined || this.#cursors.has(history);
+    });
+    return (await Promise.all(following)).every(Boolean);
   }
 
-  /** A change is `lineage n key k`, or `lineage n flush reason slots 0-5461,7`. @param {Log} log @param {number} index @param {string[]} fields */
-  #apply(log, index, [, , what, name, , slots]) {
-    if (what === "key") {
-      this.counts.changes++;
-      this.#l1.change(log, name, index, performance.now());
-      this.#recovery.change(log, name, index);
-      this.#changes.emit(`key ${name}`);
-      this.#tell("changed", name);
-    } else {
-      this.counts.flushes++;
-      /** @type {[first: number, last: number][]} */
-      const ranges = slots.split(",").map((range) => {
-        const [first, last = first] = range.split("-").map(Number);
-        return [first, last];
-      });
-      this.#l1.changeSlots(log, ranges, index, performance.now());
-      this.#recovery.changeSlots(log, ranges, index);
-      for (const waited of this.#changes.eventNames()) this.#changes.emit(waited);
-      this.#tell("dropped", ranges);
+  /** @param {string} history @param {number} slot */
+  #follow(history, slot) {
+    if (!this.#cursors.has(history) && !this.#beginning.has(history) && !this.#isClosed) {
+      const beginning = this.#begin(history, slot).catch((error) => this.#pauseAfter(error));
+      this.#beginning.set(history, beginning.finally(() => this.#beginning.delete(history)));
     }
+    return this.#beginning.get(history);
+  }
+
+  /** @param {string} history @param {number} slot */
+  async #begin(history, slot) {
+    const { connection } = this.#link;
+    const [saved] = await Promise.all([this.#saved, this.#learnPrefixes()]);
+    const [prefixes, probe] = [this.#prefixes, this.#probeIn(slot)];
+    if (probe === undefined) return;
+    // A single node notes changes from the first reader on.
+    await connection.call("xread", "COUNT", 1, ...this.#filter(), "STREAMS", logName(slot), "$");
+    if (isInexact(history)) await this.#shards.survey();
+    if (this.#shards.ambiguous.has(history)) {
+      this.#report("nothing of some shards is kept in this process: this release of the server does not tell them apart; upgrade it");
+      return sleep(REFUSED_PAUSE_MS);
+    }
+    const begunAt = performance.now();
+    const found = await readAt(connection, slot, ["exists", nameOf(probe)]);
+    this.#shards.note(slot, found.history);
+    if (found.history !== history || prefixes !== this.#prefixes) return;
+    const from = saved?.get(history) ?? -1;
+    saved?.delete(history);
+    const isResumed = found.floor <= from && from <= found.index;
+    const log = new Log(history, isResumed ? from : found.index, begunAt, new Breaker((isOpen) => this.#tell("breaker", slot, isOpen)));
+    const state = { isResumed, isReading: false, hasNews: false, askedAt: -Infinity };
+    const slots = new Set(this.#shards.all().get(history));
+    const cursor = { log, slot, probe, id: idAfter(log.index), told: -1, gone: new Set(), slots, ...state };
+    this.#cursors.set(history, cursor);
+    if (!isResumed) this.#tell("dropped", rangesOf(slots)); // what was read before may have changed unheard
+    this.#advance(cursor, cursor.id);
+    this.#attend();
+    this.#resurvey();
+  }
+
+  /** What was kept with the log is never served again. @param {Cursor} cursor */
+  #end({ log, slots }) {
+    if (this.#cursors.get(log.history)?.log !== log) return;
+    this.#cursors.delete(log.history);
+    log.verifiedAt = -Infinity;
+    this.#wakeAll();
+    this.#tell("dropped", rangesOf(slots));
+    this.#resurvey();
+  }
+
+  #wakeAll() {
+    for (const waited of this.#changes.eventNames()) if (waited !== "error") this.#changes.emit(waited);
+  }
+
+  /** Sees to it that each log is read by the loop of the node that leads it. */
+  #attend() {
+    if (this.#isPaused || this.#isClosed) return;
+    for (const { slot } of this.#cursors.values()) {
+      const address = this.#link.addressOf(slot);
+      if (!this.#watched.has(address)) this.#watch(address);
+    }
+  }
+
+  /** Reads the logs that a node leads, for as long as there are any. @param {string} address */
+  async #watch(address) {
+    const led = () => [...this.#cursors.values()].filter(({ slot }) => this.#link.addressOf(slot) === address);
+    this.#watched.add(address);
+    for (let cursors = led(); cursors.length && !this.#isClosed; cursors = led()) {
+      const now = performance.now();
+      const due = cursors.filter(({ isReading, hasNews, askedAt }) => !isReading && (hasNews || now - askedAt >= WAIT_MS));
+      // A shard that doesn't answer must not hold up the others.
+      await within("a shard", Promise.all(due.map((cursor) => this.#read(cursor))), WAIT_MS).catch(() => {});
+      const idle = led().filter(({ isReading }) => !isReading);
+      if (!idle.some(({ hasNews }) => hasNews)) await this.#awaitNews(address, idle);
+      this.#attend();
+    }
+    this.#watched.delete(address);
+  }
+
+  /** @param {string} address @param {Cursor[]} cursors */
+  async #awaitNews(address, cursors) {
+    const node = this.#link.nodeAt(address);
+    if (!node || !cursors.length) return sleep(POLL_MS);
+    const names = cursors.map(({ slot }) => logName(slot));
+    try {
+      const streams = ["STREAMS", ...names, ...cursors.map(({ id }) => id)];
+      const news = /** @type {[name: string][] | null} */ (await node.call("xread", "COUNT", 1, "BLOCK", WAIT_MS, ...this.#filter(), ...streams));
+      for (const [name] of news ?? []) cursors[names.indexOf(name)].hasNews = true;
+    } catch {
+      await sleep(PAUSE_MS); // the next read finds the shard, or reports why it cannot
+    }
+  }
+
+  /** @param {Cursor} cursor */
+  async #read(cursor) {
+    Object.assign(cursor, { isReading: true, hasNews: false, askedAt: performance.now() });
+    await this.#readOn(cursor).catch((error) => this.#pauseAfter(error));
+    cursor.isReading = false;
+  }
+
+  /** @param {Cursor} cursor */
+  async #readOn(cursor) {
+    const { log, slot, askedAt } = cursor;
+    const [name, confirmed] = [logName(slot), log.confirmed];
+    // EXISTS is only answered by the leader; XRANGE by every copy.
+    const range = ["xrangeBuffer", name, `(${cursor.id}`, "+", "COUNT", MAX_CHANGES, ...this.#filter()];
+    const found = await readAt(this.#link.connection, slot, ["exists", nameOf(cursor.probe)], range, ["xinfo", "STREAM", name]);
+    if (log.verifiedAt === -Infinity) return;
+    if (found.history !== log.history) return this.#lookElsewhere(cursor, found.history);
+    const changes = /** @type {[id: Buffer, fields: Buffer[]][]} */ (found.replies[1]);
+    // Changes carry the exact lineage, in every release.
+    const lineage = changes[0]?.[1][1].toString() ?? cursor.lineage;
+    // A leader that is behind what a leader has confirmed was put back from a backup.
+    if (found.index < confirmed || lineage !== (cursor.lineage ??= lineage)) return this.#end(cursor);
+    log.confirm(found.index);
+    cursor.gone.clear();
+    this.#apply(cursor, changes);
+    const last = changes.at(-1)?.[0].toString() ?? cursor.id;
+    // XRANGE also stops short if the log forgets what it was about to read.
+    const { floor } = describe(found.replies[2]);
+    cursor.hasNews = changes.length === MAX_CHANGES || (floor !== found.floor && floor >= indexOf(last));
+    this.#advance(cursor, !cursor.hasNews && indexOf(last) <= found.index ? idAfter(found.index) : last);
+    if (!cursor.hasNews) log.verifiedAt = askedAt;
+  }
+
+  /** @param {Cursor} cursor @param {string} id */
+  #advance(cursor, id) {
+    const index = indexOf(id);
+    [cursor.id, cursor.log.index] = [id, index];
+    // After the events that are on their way to the listeners; and more changes of the same entry may follow.
+    process.nextTick(() => (cursor.told = id === idAfter(index) ? index : index - 1));
+  }
+
+  /** The cursor's slot has moved to another shard, or the log has ended. @param {Cursor} cursor @param {string} found */
+  async #lookElsewhere(cursor, found) {
+    const { log, gone } = cursor;
+    gone.add(cursor.slot);
+    await this.#shards.survey().catch(() => {});
+    this.#shards.note(cursor.slot, found);
+    const slot = this.#shards.all().get(log.history)?.reverse().find((slot) => !gone.has(slot) && this.#probeIn(slot));
+    if (slot === undefined || gone.size === MAX_GONE) return this.#end(cursor);
+    Object.assign(cursor, { slot, probe: this.#probeIn(slot), hasNews: true });
+    this.#attend();
+  }
+
+  /**
+   * A change is `lineage n key k`, or `lineage n flush reason slots 0-5461,7`.
+   * @param {Cursor} cursor @param {[id: Buffer, fields: Buffer[]][]} changes
+   */
+  #apply(cursor, changes) {
+    // A migration names each slot in a change of its own; those of one log entry are dropped together.
+    /** @type {Map<number, { ranges: Ranges, isAll: boolean }>} */
+    const flushes = new Map();
+    for (const [id, [, , what, name, , slots]] of changes) {
+      const index = indexOf(id.toString());
+      if (what.toString() === "key") {
+        const key = idOf(name);
+        this.counts.changes++;
+        this.#audience.change(cursor.log, key, index);
+        this.#changes.emit(`key ${key}`);
+        continue;
+      }
+      const flush = flushes.get(index) ?? { ranges: [], isAll: false };
+      flush.ranges.push(...parseRanges(slots.toString()));
+      flush.isAll ||= name.toString() !== "toomany";
+      flushes.set(index, flush);
+    }
+    for (const [index, { ranges, isAll }] of flushes) {
+      // A server may name only the slots that the shard has now, not those that left it unheard.
+      const dropped = rangesOf([...slotsIn(ranges), ...(isAll ? cursor.slots : [])]);
+      this.counts.flushes++;
+      this.#audience.changeSlots(cursor.log, dropped, index, isAll);
+      this.#tell("dropped", dropped);
+    }
+    if (!flushes.size) return;
+    this.#wakeAll();
+    this.#resurvey();
   }
 }

@@ -12,29 +12,31 @@
 //
 // What may not be served any more stays as the key's *last value*, for those to whom an old one is better than none.
 // Times are milliseconds since any fixed moment.
-import calculateSlot from "cluster-key-slot";
 import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
+import { slotOf, slotsIn } from "./keys.js";
 
 /** What surrounds a key and its value in memory, roughly. */
 const ENTRY_BYTES = 200;
 
-/** What is known of a shard's invalidation log. A `lineage` is one shard's history; another one is another log. */
+/** What is known of a shard's invalidation log. A `history` is a shard and its lineage; another one is another log. */
 export class Log {
   /** Slot to the index of its newest change. @type {Map<number, number>} */
   #changed = new Map();
   #start;
 
   /**
-   * @param {number | string} lineage @param {number} start Earlier changes are not known. @param {number} now
+   * @param {string} history @param {number} start Earlier changes are not known. @param {number} now
    * @param {Breaker} breaker Whether the shard answers.
    */
-  constructor(lineage, start, now, breaker = new Breaker()) {
-    this.lineage = lineage;
+  constructor(history, start, now, breaker = new Breaker()) {
+    this.history = history;
     this.breaker = breaker;
     this.#start = start;
     /** So far it has been read. */
     this.index = start;
+    /** So far a leader has said that it goes. */
+    this.confirmed = start;
     /** It has been followed since. */
     this.begunAt = now;
     /** Everything that had been acknowledged by then has been read. */
@@ -46,15 +48,26 @@ export class Log {
     this.#changed.set(slot, Math.max(index, this.newestChange(slot)));
   }
 
+  /** Any key may have changed. @param {number} index */
+  noteChangeOfAll(index) {
+    this.#start = Math.max(index, this.#start);
+  }
+
+  /** @param {number} index */
+  confirm(index) {
+    this.confirmed = Math.max(index, this.confirmed);
+  }
+
   /** @param {number} slot */
   newestChange(slot) {
-    return this.#changed.get(slot) ?? this.#start;
+    return Math.max(this.#changed.get(slot) ?? 0, this.#start);
   }
 }
 
 /**
  * `value` is undefined where the key doesn't exist; `index` is where it was read; `until` is when it ends, or has ended.
- * @typedef {{ value: any, log: Log, slot: number, index: number, until: number, bytes: number, retryAt: number, last?: Entry }} Entry
+ * @typedef {{ value: any, log: Log, slot: number, index: number, askedAt: number, until: number, bytes: number, retryAt: number,
+ *   last?: Entry }} Entry
  */
 
 /** The entries of all shards, bounded in number and bytes: what was not used lately goes. */
@@ -63,12 +76,19 @@ export class L1 {
   #staleForMs;
   /** @type {LRUCache<string, Entry>} */
   #entries;
+  /** The same by slot, so that dropping a slot costs only its own entries. @type {Set<Entry>[]} */
+  #slots = [];
 
   /** @param {{ maxEntries: number, maxBytes: number, maxStalenessMs: number, staleForMs: number }} limits */
   constructor({ maxEntries, maxBytes, maxStalenessMs, staleForMs }) {
     this.#maxStalenessMs = maxStalenessMs;
     this.#staleForMs = staleForMs;
-    this.#entries = new LRUCache({ max: maxEntries, maxSize: maxBytes, sizeCalculation: (entry) => entry.bytes });
+    this.#entries = new LRUCache({
+      max: maxEntries,
+      maxSize: maxBytes,
+      sizeCalculation: (entry) => entry.bytes,
+      dispose: (entry) => this.#slots[entry.slot]?.delete(entry),
+    });
   }
 
   get size() {
@@ -95,18 +115,19 @@ export class L1 {
    * @param {number} now
    */
   keep(key, { value, bytes, log, index, askedAt, ttl }, now) {
-    const slot = calculateSlot(key);
+    const slot = slotOf(key);
     if (askedAt < log.begunAt || index < log.newestChange(slot)) return false;
     const last = value === undefined ? this.findLast(key, now) : undefined;
     if (last) last.until = Math.min(last.until, now);
     const size = ENTRY_BYTES + 2 * key.length + bytes + (last?.bytes ?? 0);
-    this.#entries.set(key, { value, log, slot, index, until: askedAt + ttl, bytes: size, retryAt: 0, last });
+    const entry = { value, log, slot, index, askedAt, until: askedAt + ttl, bytes: size, retryAt: 0, last };
+    if (this.#entries.set(key, entry).has(key)) (this.#slots[slot] ??= new Set()).add(entry);
     return true;
   }
 
   /** Rule 3. @param {Log} log @param {string} key @param {number} index @param {number} now */
   change(log, key, index, now) {
-    log.noteChange(calculateSlot(key), index);
+    log.noteChange(slotOf(key), index);
     const entry = this.#entries.peek(key);
     if (entry && (entry.log !== log || entry.index < index)) entry.until = Math.min(entry.until, now);
   }
@@ -116,16 +137,16 @@ export class L1 {
    * @param {Log} log @param {[first: number, last: number][]} ranges @param {number} index @param {number} now
    */
   changeSlots(log, ranges, index, now) {
-    for (const [first, last] of ranges) for (let slot = first; slot <= last; slot++) log.noteChange(slot, index);
-    for (const entry of this.#entries.values()) {
-      const isNamed = ranges.some(([first, last]) => first <= entry.slot && entry.slot <= last);
-      if (isNamed && (entry.log !== log || entry.index < index)) entry.until = Math.min(entry.until, now);
+    for (const slot of slotsIn(ranges)) {
+      log.noteChange(slot, index);
+      for (const entry of this.#slots[slot] ?? []) if (entry.log === log && entry.index < index) entry.until = Math.min(entry.until, now);
     }
   }
 
-  /** A slot of which something is kept with this log, `but` not one of these. @param {Log} log @param {Set<number>} but */
-  slotOf(log, but) {
-    for (const entry of this.#entries.values()) if (entry.log === log && !but.has(entry.slot)) return entry.slot;
+  /** The same for every key that was read with a log. @param {Log} log @param {number} index @param {number} now */
+  changeAll(log, index, now) {
+    log.noteChangeOfAll(index);
+    for (const entry of this.#entries.values()) if (entry.log === log && entry.index < index) entry.until = Math.min(entry.until, now);
   }
 
   /** The key's value and its last one are of no use any more: it was written from here. @param {string} key */

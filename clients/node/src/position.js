@@ -1,17 +1,9 @@
 // Reads from a shard together with the position in its invalidation log, by ordinary commands.
-import calculateSlot from "cluster-key-slot";
+import { tagOf } from "./keys.js";
+
+export { tagOf };
 
 /** @typedef {import("ioredis").Cluster | import("ioredis").Redis} Client */
-
-/** Slot to a short text that lies in it. @type {string[]} */
-const tags = [];
-let tried = 0;
-
-/** A hash tag of a slot: `{tag}` in a name puts it there. @param {number} slot */
-export function tagOf(slot) {
-  for (; tags[slot] === undefined; tried++) tags[calculateSlot(String(tried))] ??= String(tried);
-  return tags[slot];
-}
 
 /** The name under which the log of a slot's shard is read. @param {number} slot */
 export const logName = (slot) => `__inval__:{${tagOf(slot)}}`;
@@ -19,9 +11,18 @@ export const logName = (slot) => `__inval__:{${tagOf(slot)}}`;
 /** The log index in an id. @param {string} id */
 export const indexOf = (id) => Number(id.slice(0, id.indexOf("-")));
 
+/** The id behind all changes of a log entry. @param {number} index */
+export const idAfter = (index) => `${index}-18446744073709551615`;
+
+/** Stands for the shard where a server of an earlier release doesn't name it. */
+const UNNAMED = "4294967295:";
+
+/** Whether a history is known only by its lineage, which the client may have rounded. @param {string} history */
+export const isInexact = (history) => history.startsWith(UNNAMED);
+
 /**
  * Runs commands on keys of one slot as a transaction: the shard's leader answers them all, or it fails as the first that did.
- * @param {Client} client @param {(string | number)[][]} commands @returns {Promise<any[]>}
+ * @param {Client} client @param {(string | number | Buffer)[][]} commands @returns {Promise<any[]>}
  */
 export async function transact(client, ...commands) {
   const replies = await client.multi(commands).exec().catch((/** @type {any} */ error) => {
@@ -35,15 +36,23 @@ export async function transact(client, ...commands) {
 }
 
 /**
- * The same, and where that is in the shard's log: what the commands read is at least as new as `id`. One of them must be one
+ * The same, and where that is in the shard's log: what the commands read is at least as new as `index`. One of them must be one
  * that only the leader answers; it has everything that was acknowledged before.
- * @param {Client} client @param {number} slot @param {(string | number)[][]} commands
- * @returns {Promise<{ lineage: number | string, id: string, replies: any[] }>}
+ * @param {Client} client @param {number} slot @param {(string | number | Buffer)[][]} commands
  */
 export async function readAt(client, slot, ...commands) {
   const [log, ...replies] = await transact(client, ["xinfo", "STREAM", logName(slot)], ...commands);
-  const { lineage, "last-generated-id": id } = fields(log);
-  return { lineage, id, replies };
+  return { ...describe(log), replies };
+}
+
+/**
+ * What XINFO says of a log. Its `history` is `shard:lineage`; it has all changes after `floor` up to `index`.
+ * @param {unknown} reply @returns {{ history: string, index: number, floor: number, slots?: string }}
+ */
+export function describe(reply) {
+  const { position, lineage, slots, "last-generated-id": last, "max-deleted-entry-id": floor } = fields(reply);
+  const history = position ? position.slice(0, position.lastIndexOf(":")) : `${UNNAMED}${BigInt(lineage)}`;
+  return { history, index: indexOf(last), floor: indexOf(floor), slots };
 }
 
 /** A reply of names and values, which ioredis gives as a list or as an object. @param {any} reply */

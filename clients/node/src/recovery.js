@@ -5,25 +5,46 @@
 // only the source knows. A single change that has made it that value is fine: most likely it is the first attempt, which has
 // arrived after all. If the cluster refuses a write that has taken the place of another, the key is removed: the other was promised,
 // and isn't the last value either. No clock of any machine takes part.
-import calculateSlot from "cluster-key-slot";
+//
+// The log also tells of this process's own earlier writes. Each that was acknowledged explains one change, unless a change was heard
+// of before the intent that may have been it.
+import { createHash } from "node:crypto";
+import { slotOf, slotsIn } from "./keys.js";
 
 /** An intent that is older is given up: so far back nodes remember changes by default. */
 const MAX_AGE_MS = 600_000;
 /** Texts of all intents; beyond it the oldest go. A key whose value is longer is to be removed instead. */
 const MAX_LENGTH = 64 << 20;
+/** Writes of a key with an unknown outcome that are recognized by their values. */
+const MAX_UNCERTAIN = 8;
+
+/** @param {string | null} text */
+const digest = (text) => (text === null ? "" : createHash("sha256").update(text).digest("base64"));
+
+/**
+ * This process's latest writes of a key, while a log was followed: so many were `acknowledged`, so many changes were `heard` of since the
+ * first, and those with these digests may have taken place.
+ * @typedef {{ log?: import("./l1.js").Log, slot: number, acknowledged: number, heard: number, uncertain: string[] }} Own
+ */
+
+/** How many of the changes since an intent are certainly this process's own, once the log has caught up. @param {Intent} intent */
+const explained = ({ own, heardBefore }) => Math.max(own.acknowledged - heardBefore, 0);
 
 /**
  * `text` is null for a removal; `until` is when the value would expire; so many `changes` of the key are known since, and without end
  * where nobody can tell; `sent` counts writes of the key that may yet arrive. It is late once nobody waits for one of them any more: it
  * may be written after what is sent now. An heir has taken the place of another one.
  * @typedef {{ text: string | null, until: number, since: number, log?: import("./l1.js").Log, index: number, changes: number,
- *   isHeir: boolean, isWaiting: boolean, sent: { count: number, isLate: boolean } }} Intent
+ *   isHeir: boolean, isWaiting: boolean, sent: { count: number, isLate: boolean }, own: Own, heardBefore: number,
+ *   stamp?: import("./newest.js").Stamp }} Intent
  */
 
 export class Recovery {
   #maxIntents;
   /** The oldest first. @type {Map<string, Intent>} */
   #intents = new Map();
+  /** The oldest first; as many as intents, at most. @type {Map<string, Own>} */
+  #own = new Map();
   #length = 0;
   /** What has become of intents that had to wait. */
   counts = { recovered: 0, overtaken: 0, dropped: 0 };
@@ -49,11 +70,16 @@ export class Recovery {
     const before = this.#intents.get(key);
     const sent = before?.sent.count ? before.sent : { count: 0, isLate: false };
     if (text && text.length > MAX_LENGTH) text = null;
-    const known = { log, index: log?.index ?? 0, changes: log ? 0 : Infinity };
+    const earlier = this.#own.get(key);
+    const own = earlier && earlier.log === log ? earlier : { log, slot: slotOf(key), acknowledged: 0, heard: 0, uncertain: [] };
+    const known = { log, index: log?.index ?? 0, changes: log ? 0 : Infinity, own, heardBefore: own.heard };
     const intent = { text, until, since: now, ...known, isHeir: before !== undefined, isWaiting: false, sent };
     this.#remove(key);
     if (!this.#maxIntents) return intent;
     this.#intents.set(key, intent);
+    this.#own.delete(key);
+    if (log) this.#own.set(key, own);
+    if (this.#own.size > this.#maxIntents) this.#own.delete(this.#own.keys().next().value ?? key);
     this.#length += text?.length ?? 0;
     while (this.size > this.#maxIntents || this.#length > MAX_LENGTH) {
       const [[oldest, lost]] = this.#intents;
@@ -66,6 +92,27 @@ export class Recovery {
   #remove(key) {
     this.#length -= this.#intents.get(key)?.text?.length ?? 0;
     this.#intents.delete(key);
+  }
+
+  /** The cluster has made a write, perhaps when nobody waited for it any more. @param {Intent} intent */
+  acknowledged(intent) {
+    intent.own.acknowledged++;
+  }
+
+  /** Nobody will say whether it has. @param {Intent} intent */
+  uncertain({ own, text }) {
+    own.uncertain = [digest(text), ...own.uncertain].slice(0, MAX_UNCERTAIN);
+  }
+
+  /** Whether a key holds what one of those writes would have left. @param {Intent} intent @param {string | null} text */
+  isOwn(intent, text) {
+    return intent.own.uncertain.includes(digest(text));
+  }
+
+  /** Own writes matter until the log has told of them. @param {string} key */
+  #tidy(key) {
+    const own = this.#own.get(key);
+    if (own && own.heard >= own.acknowledged && !this.#intents.has(key)) this.#own.delete(key);
   }
 
   /** The first attempt has failed. False: it isn't remembered. @param {string} key @param {Intent} intent */
@@ -91,6 +138,7 @@ export class Recovery {
       this.#tell("ended", key, how);
     }
     if (this.holds(key, intent)) this.#remove(key);
+    this.#tidy(key);
   }
 
   /** Whether this is still what the key is to be. @param {string} key @param {Intent} intent */
@@ -105,22 +153,27 @@ export class Recovery {
   waiting(key, now) {
     const intent = this.#intents.get(key);
     if (!intent?.isWaiting) return undefined;
-    return { text: now < intent.until ? intent.text : null, isOvertaken: intent.changes > 0 && intent.log !== undefined };
+    return { text: now < intent.until ? intent.text : null, isOvertaken: intent.changes > explained(intent) && intent.log !== undefined };
   }
 
   /** A key has changed. @param {import("./l1.js").Log} log @param {string} key @param {number} index */
   change(log, key, index) {
     const intent = this.#intents.get(key);
     if (intent?.log === log && index > intent.index) intent.changes++;
+    const own = this.#own.get(key);
+    if (own?.log !== log) return;
+    own.heard++;
+    this.#tidy(key);
   }
 
   /** Any key of these slots may have. @param {import("./l1.js").Log} log @param {[first: number, last: number][]} ranges @param {number} index */
   changeSlots(log, ranges, index) {
-    for (const [key, intent] of this.#intents) {
-      const slot = calculateSlot(key);
-      const isNamed = ranges.some(([first, last]) => first <= slot && slot <= last);
-      if (isNamed && intent.log === log && index > intent.index) intent.changes = Infinity;
+    const slots = new Set(slotsIn(ranges));
+    for (const intent of this.#intents.values()) {
+      if (intent.log === log && index > intent.index && slots.has(intent.own.slot)) intent.changes = Infinity;
     }
+    // The log may never tell of own writes there one by one.
+    for (const [key, own] of this.#own) if (own.log === log && slots.has(own.slot)) this.#own.delete(key);
   }
 
   /**
@@ -149,8 +202,23 @@ export class Recovery {
   judge(intent, log, index, now) {
     if (intent.sent.count) return "wait";
     if (intent.text === null) return "delete";
-    if (!log || intent.log !== log || intent.changes > 1 || now >= intent.until) return "delete";
+    return now >= intent.until ? "delete" : this.judgeChanges(intent, log, index);
+  }
+
+  /**
+   * The same by the log alone. `yield`: one change is unexplained, and may be an own write whose outcome is unknown.
+   * @param {Intent} intent @param {import("./l1.js").Log | undefined | null} log @param {number} index
+   * @returns {"delete" | "write" | "yield" | "wait"}
+   */
+  judgeChanges(intent, log, index) {
+    const unexplained = intent.changes - explained(intent);
+    if (!log || intent.log !== log || unexplained > 1) return "delete";
     if (log.index < index) return "wait";
-    return intent.changes ? "yield" : "write";
+    return unexplained > 0 ? "yield" : "write";
+  }
+
+  /** Whether the single unexplained change may be the one that made the key this intent's value. @param {Intent} intent */
+  mayHaveArrived(intent) {
+    return explained(intent) === 0;
   }
 }

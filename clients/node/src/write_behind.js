@@ -102,8 +102,9 @@ export class Round {
 
 /**
  * What the cache lends: `ask` waits for a reply, `write` also sees to it that nothing older is read here, `closed` is when it ends.
- * @typedef {{ client: import("./position.js").Client, options: Required<Options>, content: import("./content.js").Content,
- *   ask<T>(reply: Promise<T>): Promise<T>, write(key: string, send: () => Promise<unknown>): Promise<unknown>, closed: AbortSignal }} Lent
+ * @typedef {{ client: import("./position.js").Client, options: Required<Pick<Options, "ttlMs" | "absentTtlMs">>, content: import("./content.js").Content,
+ *   ask<T>(reply: Promise<T>): Promise<T>, write(key: string, send: () => Promise<unknown>): Promise<unknown>, closed: AbortSignal,
+ *   report: import("./errors.js").Report }} Lent
  */
 
 /** @implements {Interface<any>} */

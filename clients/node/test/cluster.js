@@ -85,11 +85,11 @@ async function allLead(port) {
 }
 
 /** Three nodes. `run` does what scripts/cluster offers: `await run("kill", 2)`; `limit` bounds their memory, 0: not at all. */
-export async function startCluster({ speaksTls = false } = {}) {
+export async function startCluster({ speaksTls = false, flags } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
   const port = await freePorts(3);
   const tls = speaksTls ? await certify(folder) : undefined;
-  const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : [])];
+  const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : []), ...(flags ? [`--flags=${flags}`] : [])];
   const run = (...words) => promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
   await run("up");
   const stop = async () => {

@@ -126,3 +126,12 @@ test("whatever the order, nothing older than a known change is served", () => {
   const lying = Array.from({ length: 500 }, (_, seed) => play(seed, () => Infinity));
   assert.ok(lying.some((stale) => stale > 0), "values without their true position must be noticed");
 });
+
+test("dropping a slot doesn't look at the entries of others", () => {
+  const { l1, log, keep } = start();
+  keep("b", 1, 10);
+  const entry = l1.find("b", 1);
+  for (const field of ["slot", "log"]) Object.defineProperty(entry, field, { get: () => assert.fail("it was looked at") });
+  l1.changeSlots(log, [[calculateSlot("a"), calculateSlot("a")]], 11, 1);
+  assert.equal(entry.until, Infinity);
+});

@@ -99,3 +99,17 @@ test("a shard that has failed is asked by one now and then until it answers", ()
   assert.ok(breaker.admits(10_000) && !breaker.isOpen);
   assert.deepEqual(told, [true, false]);
 });
+
+test("an own write explains one change, unless that may have been heard of before", () => {
+  for (const [heardBefore, verdict] of [[0, "write"], [1, "yield"]]) {
+    const [recovery, log] = [new Recovery(3), new Log(7, 10, 0)];
+    const first = recovery.intend("k", "first", 1_000, log, 0);
+    recovery.acknowledged(first);
+    recovery.end("k", first);
+    if (heardBefore) recovery.change(log, "k", ++log.index);
+    const second = recovery.intend("k", "second", 1_000, log, 1);
+    recovery.wait("k", second);
+    recovery.change(log, "k", ++log.index);
+    assert.equal(recovery.judge(second, log, log.index, 2), verdict);
+  }
+});

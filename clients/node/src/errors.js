@@ -1,0 +1,48 @@
+// Which failures are final, and how the application learns of those that no caller waits for.
+
+/** What a node answers that can't serve a request now, or doesn't know what has become of it. Other errors are the last word. */
+const UNSERVED = /^(UNCERTAIN|EXECABORT|CLUSTERDOWN|LOADING|MASTERDOWN|READONLY|TRYAGAIN|MOVED|ASK)\b/;
+/** Different warnings per cache in one period, at most; each is printed once in it. */
+const MAX_WARNINGS = 10;
+const WARNING_PERIOD_MS = 60_000;
+
+/** A client for one node was redirected, and cannot follow. */
+export class MisdirectedError extends Error {}
+
+/** Whether trying again is of no use. @param {any} error */
+export const isRefused = (error) => error instanceof MisdirectedError || (error?.name === "ReplyError" && !UNSERVED.test(error.message));
+
+/** @param {any} error */
+export const isForbidden = (error) => error?.name === "ReplyError" && error.message.startsWith("NOPERM");
+
+/** The error, or a final one if it is a redirect for a client of one node. @param {any} error @param {object} client */
+export function explain(error, client) {
+  if ("nodes" in client || error?.name !== "ReplyError" || !error.message.startsWith("MOVED ")) return error;
+  return new MisdirectedError("the server is a node of a cluster: give the near cache a Cluster client, not a Redis client", { cause: error });
+}
+
+/** @typedef {(error: unknown, what?: string) => void} Report `what`: what did not work because of it. */
+
+/**
+ * Emits `error`. Without a listener that would end the process, so it becomes a process warning.
+ * @param {import("node:events").EventEmitter<any>} emitter @returns {Report}
+ */
+export function reporter(emitter) {
+  const warned = new Set();
+  let since = -Infinity;
+  /** @param {Error} error */
+  const warn = ({ message }) => {
+    if (performance.now() - since > WARNING_PERIOD_MS) {
+      warned.clear();
+      since = performance.now();
+    }
+    if (warned.has(message) || warned.size === MAX_WARNINGS) return;
+    warned.add(message);
+    process.emitWarning(message, "NearCacheWarning");
+  };
+  return (cause, what) => {
+    const reason = cause instanceof Error ? cause.message : String(cause);
+    const error = cause instanceof Error && !what ? cause : new Error(what ? `${what}: ${reason}` : reason, { cause });
+    process.nextTick(() => (emitter.listenerCount("error") ? emitter.emit("error", error) : warn(error)));
+  };
+}

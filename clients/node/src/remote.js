@@ -1,0 +1,82 @@
+// The way to the cluster for reads and writes: the client, how long a reply is waited for, and the names of leases.
+import { Breaker } from "./breaker.js";
+import { MisdirectedError, explain, isForbidden, isRefused } from "./errors.js";
+import { idInSlot, slotOf, tagOf } from "./keys.js";
+import { within } from "./within.js";
+
+/** @import { Client } from "./position.js" */
+
+/** The same client with other options for its connections. @param {Client} client @param {object} options @param {object} [ofCluster] */
+export function duplicate(client, options, ofCluster) {
+  if (!("nodes" in client)) return client.duplicate({ ...options, keyPrefix: "" });
+  // Version 5 of ioredis replaces a cluster's redisOptions, with the password in them; version 6 merges.
+  const redisOptions = { ...client.options.redisOptions, ...options, keyPrefix: "" };
+  return client.duplicate([], { ...ofCluster, keyPrefix: "", redisOptions });
+}
+
+export class Remote {
+  /** It sends keys as they are. @type {Client} */
+  client;
+  /** The `keyPrefix` of the application's client. @type {string | Buffer} */
+  prefix;
+  /** Whether the cluster answers, for those who know no log of the shard. */
+  breaker;
+  #isConfined;
+  #timeoutMs;
+  #report;
+
+  /** @param {Client} client @param {number} timeoutMs @param {import("./cache.js").Tell} tell @param {import("./errors.js").Report} report */
+  constructor(client, timeoutMs, tell, report) {
+    const { keyPrefix, redisOptions } = /** @type {any} */ (client.options);
+    this.prefix = keyPrefix || redisOptions?.keyPrefix || "";
+    // ioredis would prefix the names of logs too, and not the keys of commands that it doesn't know.
+    this.client = this.prefix ? duplicate(client, {}) : client;
+    if (this.prefix) this.client.on("error", () => {}); // each command fails for itself
+    this.#isConfined = Boolean(this.prefix);
+    this.breaker = new Breaker((isOpen) => tell("breaker", undefined, isOpen));
+    this.#timeoutMs = timeoutMs;
+    this.#report = report;
+  }
+
+  /** Waits for a reply, and tells the breaker whether there was one. @template T @param {Promise<T>} reply */
+  async ask(reply, breaker = this.breaker) {
+    try {
+      const answer = await within("the cluster", reply, this.#timeoutMs);
+      breaker.answered();
+      return answer;
+    } catch (cause) {
+      const error = explain(cause, this.client);
+      if (error instanceof MisdirectedError) this.#report(error);
+      if (isRefused(error)) breaker.answered();
+      else {
+        breaker.failed(performance.now());
+        // A node that hangs keeps its connection, and the client goes on asking it until it looks who leads its shards now.
+        if ("nodes" in this.client && this.client.status === "ready") this.client.refreshSlotsCache();
+      }
+      throw error;
+    }
+  }
+
+  /** The lease on loading a key, in its slot. It begins with the key if the user is confined to prefixes. @param {string} key */
+  leaseOf(key) {
+    const slot = slotOf(key);
+    return (this.#isConfined && idInSlot(slot, `${key}:lease:`)) || `{${tagOf(slot)}}:lease:${key}`;
+  }
+
+  /**
+   * Sends something that names a key's lease. A refusal is how a confined user shows.
+   * @template T @param {string} key @param {(lease: string) => Promise<T>} send
+   */
+  withLease(key, send) {
+    const wasConfined = this.#isConfined;
+    return send(this.leaseOf(key)).catch((error) => {
+      if (wasConfined || !isForbidden(error)) throw error;
+      this.#isConfined = true;
+      return send(this.leaseOf(key));
+    });
+  }
+
+  close() {
+    if (this.prefix) this.client.disconnect();
+  }
+}

@@ -1,0 +1,57 @@
+// Clients and caches that end with their test.
+import { Redis } from "ioredis";
+import { NearCache } from "../src/cache.js";
+import { eventually, startLine } from "./cluster.js";
+
+/** For those who count reads: a slow machine is to send none past the cache. */
+export const PATIENT = { maxStalenessMs: 300_000, softTimeoutMs: 5_000 };
+
+export function during(t, client) {
+  t.after(() => client.disconnect());
+  return client.on("error", () => {}); // each command fails for itself
+}
+
+export const clientAt = (t, port, options) => during(t, new Redis(port, "127.0.0.1", { retryStrategy: () => 20, ...options }));
+
+export function cacheOver(t, client, options) {
+  const cache = new NearCache(client, { ...PATIENT, ...options });
+  t.after(() => cache.close());
+  return cache;
+}
+
+/** A cache behind a line of its own. `cut` resolves when its client knows. */
+export async function behindLine(t, port, options, clientOptions) {
+  const line = await startLine(port);
+  t.after(line.cut);
+  const client = clientAt(t, line.port, clientOptions);
+  if (clientOptions?.enableOfflineQueue === false) await eventually(() => client.status === "ready", "it is connected");
+  const cut = () => {
+    line.cut();
+    return eventually(() => client.status !== "ready", "the client knows of the cut");
+  };
+  return { client, cache: cacheOver(t, client, options), line, cut, mend: () => line.lead(port) };
+}
+
+/** Until a key has this value, from this process. */
+export function become(cache, key, expected) {
+  const has = () => cache.read(key).then(({ value, source }) => value === expected && source === "near", () => false);
+  return eventually(has, `${key} is ${expected}`);
+}
+
+/** What an event has said so far, by its first argument. */
+export function heard(cache, event) {
+  const all = [];
+  cache.on(event, (first) => all.push(first));
+  return all;
+}
+
+/** A loader that brings `value` when it is told to. */
+export function heldLoader(value) {
+  const held = { calls: 0 };
+  const released = new Promise((resolve) => (held.release = () => resolve(value)));
+  held.load = () => {
+    held.calls++;
+    return released;
+  };
+  return held;
+}

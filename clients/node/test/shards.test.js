@@ -1,0 +1,68 @@
+// A cluster with more shards than nodes.
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { Cluster } from "ioredis";
+import { eventually, startCluster } from "./cluster.js";
+import { become, cacheOver, clientAt, during, heard } from "./setup.js";
+
+const KEYS = Array.from({ length: 100 }, (_, n) => `key:${n}`);
+
+let cluster;
+before(async () => (cluster = await startCluster({ flags: "--cluster-shards 12" })));
+after(() => cluster.stop());
+
+const connect = (t, redisOptions) => during(t, new Cluster([{ host: "127.0.0.1", port: cluster.port }], { redisOptions }));
+
+/** Another client writes the keys twice, and the cache keeps each value. */
+async function follows(t, cache, keys, prefix = "") {
+  const writer = connect(t);
+  for (const value of [1, 2]) {
+    await Promise.all(keys.map((key) => writer.set(prefix ? prefix + key : key, value)));
+    await Promise.all(keys.map((key) => become(cache, key, value)));
+  }
+}
+
+test("each of 12 shards has a log of its own", async (t) => {
+  const cache = cacheOver(t, connect(t));
+  await follows(t, cache, [...KEYS, Buffer.from([0xff, 0xfe]), "half \ud83d"]);
+  assert.equal(new Set(cache.positions().map((position) => position.split(":")[0])).size, 12);
+});
+
+test("a client for one node is told that this is a cluster", async (t) => {
+  const cache = cacheOver(t, clientAt(t, cluster.port));
+  const errors = heard(cache, "error");
+  const outcomes = await Promise.all(KEYS.map((key) => cache.delete(`plain:${key}`).catch((error) => error.message)));
+  assert.ok(!outcomes.includes("later") && outcomes.some((outcome) => /Cluster client/.test(outcome)));
+  assert.match((await eventually(() => errors[0], "it is told")).message, /Cluster client/);
+});
+
+test("a user that may read only some prefixes has a near cache, with and without keyPrefix", async (t) => {
+  await connect(t).acl("SETUSER", "shop", "on", ">secret", "~shop:*", "~{cart}*", "~single", "+@all");
+  for (const n of [0, 1, 2]) await eventually(() => clientAt(t, cluster.port + n).acl("GETUSER", "shop"), "the node knows the user");
+  const login = { username: "shop", password: "secret" };
+  const [cache, prefixed] = [cacheOver(t, connect(t, login)), cacheOver(t, connect(t, { ...login, keyPrefix: "shop:" }))];
+  const [errors, changed] = [[cache, prefixed].map((each) => heard(each, "error")), heard(prefixed, "changed")];
+  await Promise.all([follows(t, cache, [...KEYS.map((key) => `shop:a${key}`), "{cart}1"]), follows(t, prefixed, KEYS, "shop:")]);
+  assert.ok(changed.includes(KEYS[0]) && !changed.includes("{cart}1"));
+  assert.equal(await cache.delete("shop:loaded"), "now");
+  assert.equal(await prefixed.getOrLoad("loaded", async (key) => key), "loaded");
+  assert.equal(await cache.getOrLoad("shop:loaded", assert.fail), "loaded");
+  await cache.get("single");
+  assert.equal((await cache.read("single")).source, "cluster", "its changes would not be heard of");
+  assert.deepEqual(errors, [[], []]);
+});
+
+test("a cache goes on from its positions in all shards", async (t) => {
+  const starts = [];
+  const first = cacheOver(t, connect(t), { onFirstSync: ({ slots }) => starts.push(slots) });
+  await first.ready();
+  const positions = first.positions();
+  first.close();
+  const writer = cacheOver(t, connect(t));
+  await writer.setMany(KEYS.map((key) => [`missed:${key}`, 1]));
+  const second = cacheOver(t, connect(t), { positions, onFirstSync: assert.fail, onColdStart: assert.fail });
+  const changed = heard(second, "changed");
+  await second.ready();
+  assert.deepEqual(starts, [[[0, 16_383]]]);
+  assert.deepEqual(changed.filter((key) => key.startsWith("missed:")).sort(), KEYS.map((key) => `missed:${key}`).sort());
+});
