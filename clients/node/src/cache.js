@@ -63,6 +63,9 @@ const MAX_LOADS = 16_384;
 /** Keys that are known to hold a scope's word. A scope names its key again before each use. */
 const MAX_SCOPES = 10_000;
 
+/** @param {{ value: any }} read */
+const valueOf = ({ value }) => value;
+
 /**
  * Tells an event, if anybody listens: when what is being done now is done. So a listener finds the cache as it is then, and what it
  * throws is its own affair. What waits is bounded by what one reply of the cluster brings.
@@ -135,8 +138,8 @@ export class NearCache extends EventEmitter {
   }
 
   /** @param {Key} key */
-  async get(key) {
-    return (await this.read(key)).value;
+  get(key) {
+    return this.read(key).then(valueOf);
   }
 
   /** @param {Iterable<Key>} keys */
@@ -145,8 +148,8 @@ export class NearCache extends EventEmitter {
   }
 
   /** @param {Key} key @param {Loader<any, any>} load @param {Policy} [policy] */
-  async getOrLoad(key, load, policy) {
-    return (await this.read(key, load, policy)).value;
+  getOrLoad(key, load, policy) {
+    return this.read(key, load, policy).then(valueOf);
   }
 
   /** @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] @returns {Promise<any>} */

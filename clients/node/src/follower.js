@@ -28,6 +28,8 @@ const POLL_MS = 50;
 const MAX_CHANGES = 10_000;
 /** Slots in which a log is looked for when it isn't where it was. */
 const MAX_GONE = 20;
+/** If all logs are followed, new shards are looked for so often: a log tells of slots that leave before another shard has them. */
+const SURVEY_MS = 1_000;
 
 /**
  * A log was read up to `id`, by the name that `slot` gives it, and listeners have heard of all up to the index `told`. `probe` is a key
@@ -62,6 +64,8 @@ export class Follower {
   #saved;
   /** `key ID` for who waits for a key's change; as many as there are loads. */
   #changes = new EventEmitter().setMaxListeners(0);
+  /** @type {NodeJS.Timeout | undefined} */
+  #surveys;
   #isPaused = false;
   #isSurveying = false;
   #needsSurvey = false;
@@ -129,6 +133,7 @@ export class Follower {
   async catchUp() {
     const now = performance.now();
     this.#isPaused = false;
+    if (!this.#isClosed) this.#surveys = setInterval(() => this.#resurvey(), SURVEY_MS).unref();
     this.#attend();
     do await this.#idle();
     while ([...this.#cursors.values()].some(({ log }) => log.verifiedAt < now));
@@ -141,6 +146,7 @@ export class Follower {
 
   close() {
     this.#isClosed = true;
+    clearInterval(this.#surveys);
     this.#link.close();
   }
 

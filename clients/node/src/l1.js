@@ -139,7 +139,7 @@ export class L1 {
   changeSlots(log, ranges, index, now) {
     for (const slot of slotsIn(ranges)) {
       log.noteChange(slot, index);
-      for (const entry of this.#slots[slot] ?? []) if (entry.log === log && entry.index < index) entry.until = Math.min(entry.until, now);
+      for (const entry of this.#slots[slot] ?? []) if (entry.log !== log || entry.index < index) entry.until = Math.min(entry.until, now);
     }
   }
 

@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Cluster } from "ioredis";
 import { eventually, startCluster } from "./cluster.js";
-import { become, cacheOver, clientAt, during, heard } from "./setup.js";
+import { cacheOver, clientAt, during, heard } from "./setup.js";
 
-const KEYS = Array.from({ length: 100 }, (_, n) => `key:${n}`);
+const KEYS = Array.from({ length: 60 }, (_, n) => `key:${n}`);
 
 let cluster;
 before(async () => (cluster = await startCluster({ flags: "--cluster-shards 12" })));
@@ -18,13 +18,14 @@ async function follows(t, cache, keys, prefix = "") {
   const writer = connect(t);
   for (const value of [1, 2]) {
     await Promise.all(keys.map((key) => writer.set(prefix ? prefix + key : key, value)));
-    await Promise.all(keys.map((key) => become(cache, key, value)));
+    const isNear = (read) => read.value === value && read.source === "near";
+    await eventually(async () => (await Promise.all(keys.map((key) => cache.read(key)))).every(isNear), `all are ${value}`, 30_000);
   }
 }
 
 test("each of 12 shards has a log of its own", async (t) => {
   const cache = cacheOver(t, connect(t));
-  await follows(t, cache, [...KEYS, Buffer.from([0xff, 0xfe]), "half \ud83d"]);
+  await follows(t, cache, [...KEYS, Buffer.from([0xff, 0xfe]), "half \ud83d", ...KEYS.slice(0, 6).map((key) => `{}{${key}}`)]);
   assert.equal(new Set(cache.positions().map((position) => position.split(":")[0])).size, 12);
 });
 
@@ -65,4 +66,20 @@ test("a cache goes on from its positions in all shards", async (t) => {
   await second.ready();
   assert.deepEqual(starts, [[[0, 16_383]]]);
   assert.deepEqual(changed.filter((key) => key.startsWith("missed:")).sort(), KEYS.map((key) => `missed:${key}`).sort());
+});
+
+test("a cache that follows all shards finds a new one without reading there", async (t) => {
+  // All slots look like those of the first shard until they have "moved".
+  const client = connect(t);
+  const { xinfo } = client;
+  let hasMoved = false;
+  client.xinfo = async (...words) => {
+    const reply = await xinfo.apply(client, words);
+    return hasMoved ? reply : reply.with(reply.indexOf("slots") + 1, "0-16383");
+  };
+  const cache = cacheOver(t, client, { positions: [] });
+  await cache.ready();
+  assert.equal(cache.positions().length, 1);
+  hasMoved = true;
+  await eventually(() => cache.positions().length === 12, "all are followed");
 });
