@@ -118,7 +118,7 @@ export class NearCache extends EventEmitter {
     this.#fetches = new Flights(maxStalenessMs);
     this.#loads = new Flights(maxStalenessMs);
     const remote = (this.#remote = new Remote(client, hardTimeoutMs, this.#tell, report));
-    const recovery = (this.#recovery = new Recovery(maxIntents, this.#tell));
+    const recovery = (this.#recovery = new Recovery(maxIntents, this.#tell, report));
     const audience = { change: this.#change.bind(this), changeSlots: this.#changeSlots.bind(this) };
     const follower = (this.#follower = new Follower(remote.client, new Link(client, { id, name }, report), audience, this.#tell, report));
     const newest = newestWins ? new Newest(remote.client, id) : undefined;

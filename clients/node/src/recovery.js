@@ -50,9 +50,11 @@ export class Recovery {
   counts = { recovered: 0, overtaken: 0, dropped: 0 };
 
   #tell;
+  #report;
 
-  /** @param {number} maxIntents 0: nothing is remembered. @param {import("./cache.js").Tell} tell */
-  constructor(maxIntents, tell = () => {}) {
+  /** @param {number} maxIntents 0: nothing is remembered. @param {import("./cache.js").Tell} tell @param {import("./errors.js").Report} report */
+  constructor(maxIntents, tell = () => {}, report = () => {}) {
+    this.#report = report;
     this.#maxIntents = maxIntents;
     this.#tell = tell;
   }
@@ -83,7 +85,7 @@ export class Recovery {
     this.#length += text?.length ?? 0;
     while (this.size > this.#maxIntents || this.#length > MAX_LENGTH) {
       const [[oldest, lost]] = this.#intents;
-      this.end(oldest, lost, "dropped");
+      this.#giveUp(oldest, lost, "too many writes wait for the cluster");
     }
     return intent;
   }
@@ -107,6 +109,12 @@ export class Recovery {
   /** Whether a key holds what one of those writes would have left. @param {Intent} intent @param {string | null} text */
   isOwn(intent, text) {
     return intent.own.uncertain.includes(digest(text));
+  }
+
+  /** @param {string} key @param {Intent} intent @param {string} why */
+  #giveUp(key, intent, why) {
+    if (intent.isWaiting) this.#report(why, "a deferred write was given up");
+    this.end(key, intent, "dropped");
   }
 
   /** Own writes matter until the log has told of them. @param {string} key */
@@ -183,7 +191,7 @@ export class Recovery {
   due(now, most) {
     const due = [];
     for (const [key, intent] of this.#intents) {
-      if (now - intent.since > MAX_AGE_MS) this.end(key, intent, "dropped");
+      if (now - intent.since > MAX_AGE_MS) this.#giveUp(key, intent, "the cluster was away for too long");
       else if (intent.isWaiting && due.length < most) due.push(/** @type {[string, Intent]} */ ([key, intent]));
     }
     for (const [key, intent] of due) {

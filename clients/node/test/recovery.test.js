@@ -113,3 +113,11 @@ test("an own write explains one change, unless that may have been heard of befor
     assert.equal(recovery.judge(second, log, log.index, 2), verdict);
   }
 });
+
+test("a write that is given up for room or age is reported", () => {
+  const reasons = [];
+  const recovery = new Recovery(1, undefined, (why) => reasons.push(why));
+  for (const key of ["a", "b"]) recovery.wait(key, recovery.intend(key, null, Infinity, undefined, 0));
+  recovery.due(600_001, 1);
+  assert.deepEqual(reasons, ["too many writes wait for the cluster", "the cluster was away for too long"]);
+});
