@@ -6,7 +6,11 @@ const KEYS = 16;
 const CACHES = 10;
 /** Entries of a log that are shown. */
 const ENTRIES = 40;
-const STATES = { c: "current", b: "overtaken", y: "from the cluster", m: "old, and marked", s: "stale", n: "no answer", "-": "not read" };
+/** How far back the charts reach, in seconds. */
+const CHART_S = 12;
+/** Events that are shown without unfolding the earlier ones. */
+const RECENT_EVENTS = 8;
+const STATES = { c: "current", b: "overtaken", y: "reloaded", m: "old, and marked", s: "stale", n: "no answer", "-": "not read" };
 
 const find = (selector, within = document) => within.querySelector(selector);
 
@@ -32,19 +36,54 @@ function press(element, isPressed, order) {
   element.dataset.order = order;
 }
 
+/** A row for each application and a column for each key. */
+function buildGrid() {
+  const keys = Array.from({ length: KEYS }, (_, key) => make("span", {}, key % 3 ? "" : String(key)));
+  const grid = make("div", { class: "grid" }, make("span", { class: "across" }, "key"), make("span", { class: "down" }, "application"), make("span"), ...keys);
+  for (let cache = 1; cache <= CACHES; cache++) {
+    grid.append(make("span", {}, String(cache)), ...Array.from({ length: KEYS }, () => make("i")));
+  }
+  return grid;
+}
+
+const axis = (...labels) => make("p", { class: "axis" }, ...labels.map((label) => make("span", {}, label)));
+
 function buildKinds(kinds) {
   const cards = kinds.map(({ title }) => {
-    const grid = make("div", { class: "grid" });
-    for (let cache = 1; cache <= CACHES; cache++) {
-      grid.append(make("span", {}, String(cache)), ...Array.from({ length: KEYS }, () => make("i")));
-    }
-    const stale = make("p", { class: "stale" }, make("b"), make("span"));
-    return make("article", {}, make("h2", {}, title), grid, stale, make("p", { class: "more" }), make("p", { class: "more" }));
+    const figure = (name, label) => make("p", { class: name }, make("b"), make("span", {}, label));
+    const figures = make("div", { class: "figures" }, figure("stale", "stale reads"), figure("reloads", "reloads"));
+    const svg = make("svg", { viewBox: `${-CHART_S} 0 ${CHART_S} 1`, preserveAspectRatio: "none", role: "img", "aria-label": "stale reads and reloads over time" });
+    const chart = make("div", { class: "chart" }, axis("100%", "0"), svg, axis(`${CHART_S} s ago`, "share of reads", "now"));
+    return make("article", {}, make("h2", {}, title), buildGrid(), figures, chart, make("p", { class: "more" }), make("p", { class: "more" }));
   });
   find("#kinds").replaceChildren(...cards);
 }
 
-function drawKind(card, kind) {
+/** The scenes of the last CHART_S seconds, the oldest first. */
+const scenes = [];
+
+function remember(scene) {
+  if (scene.seconds < scenes.at(-1)?.seconds) scenes.length = 0; // the simulator was started again
+  scenes.push(scene);
+  while (scenes[0].seconds < scene.seconds - CHART_S) scenes.shift();
+}
+
+/** What became of a kind's reads between each two scenes. All kinds have the same scale. */
+function drawChart(svg, number) {
+  const now = scenes.at(-1).seconds;
+  const bars = scenes.slice(1).flatMap((scene, n) => {
+    const before = scenes[n];
+    const added = (count) => scene.kinds[number][count] - before.kinds[number][count];
+    // A scenario resets the counts.
+    const share = (count) => (added("reads") > 0 ? Math.min(Math.max(added(count) / added("reads"), 0), 1) : 0);
+    const bar = (name, from, height) => make("rect", { class: name, x: before.seconds - now, width: scene.seconds - before.seconds, y: 1 - from - height, height });
+    const isCut = [before, scene].some(({ applications }) => applications.some(({ stream, data }) => stream !== "open" || data !== "open"));
+    return [bar("cut", 0, Number(isCut)), bar("reloaded", 0, share("reloads")), bar("old", share("reloads"), share("stale"))];
+  });
+  svg.replaceChildren(...bars);
+}
+
+function drawKind(card, kind, number) {
   const cells = card.querySelectorAll("i");
   [...kind.cells.join("")].forEach((letter, n) => {
     if (cells[n].className === letter) return;
@@ -54,9 +93,10 @@ function drawKind(card, kind) {
   const count = (number) => number.toLocaleString("en");
   find(".stale", card).classList.toggle("bad", kind.stale > 0);
   say(find(".stale b", card), count(kind.stale));
-  say(find(".stale span", card), `stale reads, ${(kind.longest_ms / 1000).toFixed(1)} s at most`);
-  const [asked, rest] = card.querySelectorAll(".more");
-  say(asked, `asked the cluster ${count(kind.reloads)}×, the database ${count(kind.queries)}×`);
+  say(find(".reloads b", card), count(kind.reloads));
+  drawChart(find("svg", card), number);
+  const [oldest, rest] = card.querySelectorAll(".more");
+  say(oldest, `oldest value ${(kind.longest_ms / 1000).toFixed(1)} s, ${count(kind.queries)} database queries`);
   say(rest, `${count(kind.marked)} marked as old, ${count(kind.unanswered)} without an answer`);
 }
 
@@ -88,12 +128,12 @@ function drawApplication(row, application, number) {
 function buildLogs(leaders) {
   const logs = leaders.map((_, n) => {
     const title = make("p", {}, make("span"), button("pause", `pause-leader ${n + 1}`), button("kill", `kill-leader ${n + 1}`));
-    const svg = make("svg", { viewBox: `0 0 ${ENTRIES + 1} ${CACHES}`, preserveAspectRatio: "none", role: "img", "aria-label": "positions of the caches" });
+    const svg = make("svg", { viewBox: `-0.5 -0.5 ${ENTRIES + 1.6} ${CACHES + 1}`, preserveAspectRatio: "none", role: "img", "aria-label": "positions of the caches" });
     for (let cache = 0; cache < CACHES; cache++) {
       svg.append(make("rect", { y: cache + 0.35, height: 0.3, x: ENTRIES, width: 0 }));
       svg.append(make("rect", { class: "cursor", y: cache + 0.1, height: 0.8, x: ENTRIES, width: 0.6 }));
     }
-    return make("div", { class: "log" }, title, svg);
+    return make("div", { class: "log" }, title, svg, axis(`${ENTRIES} or more entries behind`, "a row per cache", "newest"));
   });
   find("#logs").replaceChildren(...logs);
 }
@@ -115,12 +155,39 @@ function drawLog(log, number, scene) {
   });
 }
 
+/** "1-3, 7" */
+function ranges(numbers) {
+  const sorted = [...numbers].sort((a, b) => a - b);
+  const firsts = sorted.filter((number) => !numbers.has(number - 1));
+  const lasts = sorted.filter((number) => !numbers.has(number + 1));
+  return firsts.map((first, n) => (first === lasts[n] ? first : `${first}-${lasts[n]}`)).join(", ");
+}
+
+/** What several caches report within a second, with no order in between, becomes one line. */
+function merged(events) {
+  const lines = [];
+  let open = [];
+  for (const { at, text } of events) {
+    const [, cache, what] = text.match(/^cache (\d+): (.*)/) ?? [];
+    const same = open.find((line) => line.what === what && line.at - at < 1);
+    if (same) same.caches.add(Number(cache));
+    else {
+      lines.push({ at, text, what, caches: new Set([Number(cache)]) });
+      open = cache ? [...open, lines.at(-1)] : [];
+    }
+  }
+  return lines.map(({ at, text, what, caches }) => ({ at, text: caches.size > 1 ? `caches ${ranges(caches)}: ${what}` : text }));
+}
+
 function drawEvents(events) {
   const list = find("#events");
   const newest = events[0] ? `${events[0].at} ${events[0].text}` : "";
   if (list.dataset.newest === newest) return;
   list.dataset.newest = newest;
-  list.replaceChildren(...events.map(({ at, text }) => make("li", {}, make("time", {}, `${at.toFixed(1)} s`), make("span", {}, text))));
+  const items = merged(events).map(({ at, text }) => make("li", {}, make("time", {}, `${at.toFixed(1)} s`), make("span", {}, text)));
+  list.replaceChildren(...items.slice(0, RECENT_EVENTS));
+  find("#earlier").replaceChildren(...items.slice(RECENT_EVENTS));
+  find("details").hidden = items.length <= RECENT_EVENTS;
 }
 
 function draw(scene) {
@@ -129,7 +196,8 @@ function draw(scene) {
     buildApplications();
     buildLogs(scene.leaders);
   }
-  document.querySelectorAll("article").forEach((card, n) => drawKind(card, scene.kinds[n]));
+  remember(scene);
+  document.querySelectorAll("article").forEach((card, n) => drawKind(card, scene.kinds[n], n));
   const rows = document.querySelectorAll("#applications tr");
   scene.applications.forEach((application, n) => drawApplication(rows[n], application, n + 1));
   document.querySelectorAll(".log").forEach((log, n) => drawLog(log, n, scene));

@@ -100,7 +100,7 @@ pub struct Scenario {
 }
 
 /// All there are.
-pub const SCENARIOS: [Scenario; 8] = [
+pub const SCENARIOS: [Scenario; 9] = [
     Scenario {
         name: "cut-stream",
         about: "Half of the caches lose their streams for four seconds; the cluster still answers them.",
@@ -118,6 +118,18 @@ pub const SCENARIOS: [Scenario; 8] = [
                  3.2 mend 1-10
                  4.0 cut stream 1-10
                  4.2 mend",
+    },
+    Scenario {
+        name: "short-and-long",
+        about: "All streams break three times for half a second; then half of them for four seconds.",
+        script: "1.0 cut stream 1-10
+                 1.5 mend 1-10
+                 3.0 cut stream 1-10
+                 3.5 mend 1-10
+                 5.0 cut stream 1-10
+                 5.5 mend 1-10
+                 7.5 cut stream 1-5
+                 11.5 mend",
     },
     Scenario {
         name: "silent-stream",

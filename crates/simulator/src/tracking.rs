@@ -72,6 +72,7 @@ impl Cached for Tracking {
         if self.is_heard.get() && self.changes(key) == before {
             self.plain.keep(key, value);
         }
+        let from = if from == From::Cluster && !self.is_heard.get() { From::Bypass } else { from };
         Some(Read { version: value.version, from })
     }
 

@@ -91,12 +91,10 @@ fn told(before: &View, now: &View) -> Option<String> {
         (now.resumed.checked_sub(before.resumed)?, now.flushed.saturating_sub(before.flushed));
     let dropped = now.dropped.saturating_sub(before.dropped);
     match (before.is_vouched_for, now.is_vouched_for) {
-        (true, false) => Some("no news, it asks the cluster".to_owned()),
-        _ if flushed > 0 => Some(format!("a log doesn't reach back: drops all keys of it ({flushed}×)")),
-        _ if resumed > 0 => {
-            Some(format!("goes on where it stood (logs: {resumed}, keys dropped: {dropped})"))
-        }
-        (false, true) => Some("it has news again".to_owned()),
+        (true, false) => Some("not confirmed, reading from the cluster".to_owned()),
+        _ if flushed > 0 => Some(format!("too far behind (logs: {flushed}), all their keys dropped")),
+        _ if resumed > 0 => Some(format!("resumed (logs: {resumed}, keys dropped: {dropped})")),
+        (false, true) => Some("confirmed again".to_owned()),
         _ => None,
     }
 }
@@ -197,9 +195,9 @@ mod tests {
         let silent = View { is_vouched_for: false, ..well.clone() };
         let back = View { resumed: 6, dropped: 9, ..well.clone() };
         assert_eq!(told(&well, &well), None);
-        assert!(told(&well, &silent).unwrap().contains("asks the cluster"));
-        assert_eq!(told(&silent, &back).unwrap(), "goes on where it stood (logs: 3, keys dropped: 4)");
-        assert!(told(&well, &View { flushed: 1, ..back }).unwrap().contains("drops all keys"));
+        assert!(told(&well, &silent).unwrap().contains("reading from the cluster"));
+        assert_eq!(told(&silent, &back).unwrap(), "resumed (logs: 3, keys dropped: 4)");
+        assert!(told(&well, &View { flushed: 1, ..back }).unwrap().contains("all their keys dropped"));
         assert_eq!(told(&well, &View::default()), None, "it has begun anew");
     }
 }

@@ -41,24 +41,37 @@ async function test(page) {
   assert.equal(await stream.getAttribute("aria-pressed"), "true");
   console.log("ok - without its stream a cache asks the cluster");
 
+  await cells(page, { kind: 1, cache: 2, states: "y" });
+  const tracking = page.locator("article").nth(1);
+  await tracking.locator(".reloads b", { hasText: /[1-9]/ }).waitFor({ timeout: PATIENCE_MS });
+  await tracking.locator("rect.reloaded:not([height='0'])").first().waitFor({ state: "attached", timeout: PATIENCE_MS });
+  console.log("ok - so does CLIENT TRACKING, and its reloads are shown");
+
   await stream.click();
   await cells(page, { kind: 0, cache: 2, states: "cb" });
   assert.equal(await stream.getAttribute("aria-pressed"), "false");
-  await page.getByText(/cache 3: goes on where it stood/).first().waitFor({ state: "attached", timeout: PATIENCE_MS });
+  await page.getByText(/caches? [-\d, ]+: resumed/).first().waitFor({ state: "attached", timeout: PATIENCE_MS });
   console.log("ok - with it, it goes on where it stood");
   assert.equal(await page.locator("article .stale b").first().textContent(), "0");
   console.log("ok - nothing stale was served");
+
+  const reports = [7, 3, 2, 1].map((cache) => ({ at: 2, text: `cache ${cache}: confirmed again` }));
+  const orders = Array.from({ length: 40 }, () => ({ at: 1, text: "mend" }));
+  const shown = await page.evaluate((events) => {
+    drawEvents(events);
+    const list = document.querySelector("#events");
+    return { first: list.querySelector("span").textContent, lines: document.querySelectorAll("ol li").length, isClipped: list.scrollHeight > list.clientHeight };
+  }, [...reports, ...orders]);
+  assert.deepEqual(shown, { first: "caches 1-3, 7: confirmed again", lines: 41, isClipped: false });
+  console.log("ok - equal events are merged, and none is clipped");
 }
 
-/** The moment when half of the streams are cut, and those who don't notice serve old values. */
+/** Late in the long cut, with the short ones still in the charts: what either kind of cut costs. */
 async function picture(page, file) {
-  await page.selectOption("#scenario", "cut-stream");
+  await page.selectOption("#scenario", "short-and-long");
   await page.getByRole("button", { name: "Play" }).click();
-  const telling = () => {
-    const count = (kind, state) => document.querySelectorAll("article")[kind].querySelectorAll(`i.${state}`).length;
-    return count(0, "y") >= 60 && count(2, "s") >= 12;
-  };
-  await page.waitForFunction(telling, null, { timeout: PATIENCE_MS });
+  await page.getByText("cut stream 1-5").waitFor({ state: "attached", timeout: PATIENCE_MS });
+  await page.waitForTimeout(3_000);
   await page.screenshot({ path: file, fullPage: true });
 }
 
