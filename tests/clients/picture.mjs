@@ -13,7 +13,11 @@ try {
   assert.match(progress, /6\/6 +near cache/);
   const picture = readFileSync(file, "utf8");
   for (const name of ["no cache", "cache-aside", "near cache"]) assert.ok(picture.includes(`>${name}<`), name);
-  assert.equal(picture.match(/<circle /g).length, 6);
+  assert.equal(picture.match(/<circle /g).length, 12);
+  for (const label of ["visitors at once", "logarithmic scale", " ms<", "Database queries per 1,000 requests"]) assert.ok(picture.includes(label), label);
+  // Counted in equally many requests, or the faster cache would seem to spare the database more.
+  assert.equal(progress.match(/database queries in the first 100 requests/g).length, 3);
+  assert.match(progress, /no cache: 100 database queries/);
   assert.doesNotMatch(picture, /NaN|Infinity|undefined/);
   console.log("ok - is drawn, with three curves");
 } finally {
