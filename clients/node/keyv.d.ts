@@ -1,0 +1,32 @@
+import type { EventEmitter } from "node:events";
+import type { NearCache } from "./index.js";
+
+export interface KeyvSlotcastOptions {
+  /** The start of every key that the store uses in the cluster ("keyv"). */
+  name?: string;
+}
+
+/** A storage adapter for Keyv 5 and 6: `new Keyv({ store: new KeyvSlotcast(cache) })`. Give each Keyv its own; they may share the cache. */
+export class KeyvSlotcast extends EventEmitter {
+  /** The cache needs the default codec. It stays yours: Keyv's `disconnect` does not close it. */
+  constructor(cache: NearCache, options?: KeyvSlotcastOptions);
+
+  /** Keyv sets this. */
+  namespace: string | undefined;
+  opts: any;
+
+  get(key: string): Promise<any>;
+  /** `ttl` is in milliseconds. Without one, the value lives for up to a year. */
+  set(key: string, value: unknown, ttl?: number): Promise<boolean>;
+  /** Returns whether the key existed. */
+  delete(key: string): Promise<boolean>;
+  /** Invalidates the namespace in all processes, with one write. */
+  clear(): Promise<void>;
+  has(key: string): Promise<boolean>;
+  getMany(keys: string[]): Promise<any[]>;
+  /** Returns a boolean for each entry, which Keyv 5 passes on but declares as `void`. */
+  setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<any>;
+  /** Returns whether all keys existed. */
+  deleteMany(keys: string[]): Promise<boolean>;
+  hasMany(keys: string[]): Promise<boolean[]>;
+}

@@ -1,0 +1,3 @@
+import { handlers } from "./cache-handler.js";
+
+export default handlers.useCacheHandler;

@@ -1,0 +1,72 @@
+"""usage: recipes.py    (CLUSTER_NODE=host:port)
+The recipes for client-side caching in docs/clients.md. Python's runs as it is printed. For Java's and Go's, a plain socket sends the
+commands that Jedis and rueidis send for a cached read."""
+
+import os
+import re
+import socket
+import time
+from pathlib import Path
+
+from redis.cluster import RedisCluster
+
+HOST, PORT = os.environ["CLUSTER_NODE"].split(":")
+KEY = "user:7:name"
+PATIENCE_S = 30
+plain = RedisCluster(host=HOST, port=int(PORT))
+leader = plain.get_node_from_key(KEY)
+
+
+def gets():
+    return plain.get_redis_connection(leader).info("commandstats")["cmdstat_get"]["calls"]
+
+
+def python():
+    page = (Path(__file__).resolve().parents[3] / "docs/clients.md").read_text()
+    [recipe] = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "CacheConfig" in block]
+    plain.set(KEY, "Ada")
+    names = {}
+    exec(recipe.replace("127.0.0.1", HOST).replace("7001", PORT), names)  # noqa: S102 (the manual is what is tested)
+    before = gets()
+    assert names["name"] == names["cache"].get(KEY) == b"Ada"
+    assert gets() == before, "the second read went to the cluster"
+    plain.set(KEY, "Grace")
+    end = time.monotonic() + PATIENCE_S
+    while names["cache"].get(KEY) != b"Grace":
+        assert time.monotonic() < end, "the old value stays"
+        time.sleep(0.01)
+
+
+def read_until(connection, wanted):
+    received = b""
+    while wanted not in received:
+        more = connection.recv(4096)
+        assert more, f"closed after {received}"
+        received += more
+    return received
+
+
+def is_invalidated_after(*commands):
+    plain.set(KEY, "Ada")
+    with socket.create_connection((leader.host, leader.port), PATIENCE_S) as connection:
+        connection.sendall("".join(f"{command}\r\n" for command in ("HELLO 3", *commands)).encode())
+        replies = read_until(connection, b"Ada\r\n")
+        assert b"\r\n-" not in replies, replies
+        plain.set(KEY, "Grace")
+        assert read_until(connection, KEY.encode()).startswith(b">2\r\n$10\r\ninvalidate\r\n")
+    return replies
+
+
+def jedis():
+    replies = is_invalidated_after("CLIENT TRACKING ON", f"GET {KEY}")
+    version = re.search(rb"server\r\n\$5\r\nredis\r\n\$7\r\nversion\r\n\$\d+\r\n(\d+)\.(\d+)", replies)
+    assert version and tuple(map(int, version.groups())) >= (7, 4), replies
+
+
+def rueidis():
+    is_invalidated_after("CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "MULTI", f"PTTL {KEY}", f"GET {KEY}", "EXEC")
+
+
+for name, test in [("Python's caches, and sees a change", python), ("the commands of Jedis", jedis), ("the commands of rueidis", rueidis)]:
+    test()
+    print(f"ok - {name}", flush=True)
