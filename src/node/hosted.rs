@@ -66,7 +66,7 @@ impl Hosted {
     /// A shard that runs without a group (single-node mode).
     pub fn open(&self, group: GroupId) {
         let shard = self.make(group);
-        let lineage = shard.stamp.seed() >> 1 | 1;
+        let lineage = shard.history.drawn();
         shard.follow_machine();
         shard.history.begin(lineage);
         shard.observer.replaced(lineage, 0);

@@ -61,9 +61,13 @@ pub fn follow_clocks(server: &Server) {
     }
 }
 
-/// Has a history begin in the shards that this node leads and nobody has written to, so that caches can follow them.
+/// Has a history begin in the shards that this node leads and that need one, so that caches can follow them though nobody writes.
 pub fn begin_histories(server: &Server) {
-    for shard in server.shards.load().values().filter(|shard| server.context.leads(shard.id)) {
+    let (shards, now) = (server.shards.load(), Instant::now());
+    // Under the lease a majority has answered, and told of its continuity.
+    for shard in shards.values().filter(|shard| shard.is_leased(now)) {
+        let others = shards.values().filter(|other| other.id != shard.id);
+        shard.history.distinguish_from(others.map(|other| other.history.lineage()));
         if let Some(proposer) =
             shard.proposer().filter(|_| shard.history.should_begin(server.context.clock.now()))
         {

@@ -50,6 +50,7 @@ use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::relay::Carrier;
 use crate::node::signals::Signals;
 use crate::node::threads::{ClusterThread, IoThreads};
+use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::admin::scraping;
 use crate::server::connection::handshakes::Handshakes;
@@ -314,6 +315,7 @@ impl Rooms {
     /// What the connections share, but for TLS and a cluster's part.
     pub fn server(self, context: Arc<Context>, hosted: &Hosted) -> Server {
         Server {
+            census: Census::begin(context.clone(), None),
             context,
             shards: hosted.shards.clone(),
             invalidation: self.invalidation,
@@ -363,6 +365,7 @@ fn server(
         routes: Some(changed.clone()),
         handshakes,
         examiner,
+        census: Census::begin(context.clone(), Some(bus.clone())),
         workers: script_workers(),
         ..rooms.server(context, hosted)
     }

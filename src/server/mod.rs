@@ -30,6 +30,7 @@ use slotcast_wire::args::Args;
 use tokio::sync::{Notify, watch};
 use tracing::info;
 
+use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::connection::handshakes::Handshakes;
 use crate::server::memory::budget::Budget;
@@ -57,6 +58,8 @@ pub struct Server {
     pub handshakes: Option<Handshakes>,
     /// Asks all nodes how they are; `None` in single-node mode.
     pub examiner: Option<Arc<Examiner>>,
+    /// Asks all nodes which near caches follow them.
+    pub census: Census,
     /// How writes stand to `maxmemory`.
     pub budget: Budget,
     /// The scripts that run on threads of their own.

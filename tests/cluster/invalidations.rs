@@ -1,8 +1,9 @@
 //! The stream of invalidations goes on where it stood: after a reconnect, at another node, through the death of a leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use slotcast_wire::frame::{Frame, FrameDecoder};
@@ -10,7 +11,9 @@ use slotcast_wire::invalidation::{Push, Reason, read_push, read_stamp};
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 
+use crate::migrations::{has_slots, migrate};
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
+use crate::writer::MOVED;
 
 /// A RESP3 connection.
 struct Stream {
@@ -34,7 +37,7 @@ impl Stream {
         let begun = Instant::now();
         loop {
             let (stream, shards) = Self::try_subscribe(port, rest);
-            if shards.values().all(|(status, _)| status != "notserved") {
+            if !shards.is_empty() && shards.values().all(|(status, _)| status != "notserved") {
                 return (stream, shards);
             }
             assert!(begun.elapsed() < LIMIT, "{shards:?}");
@@ -321,4 +324,128 @@ fn changes_that_are_gathered_come_in_fewer_pushes_and_none_is_left_out() {
     let elapsed = begun.elapsed();
     let most = 2 + elapsed.as_millis() / 300;
     assert!(pushes <= most && most < 100, "{pushes} pushes of 200 changes in {elapsed:?}");
+}
+
+/// The first position of each shard that a node confirms.
+fn confirmed(port: u16) -> BTreeMap<u32, Position> {
+    let ((mut stream, shards), begun) = (Stream::subscribe(port, ""), Instant::now());
+    let mut at = BTreeMap::new();
+    while at.len() < shards.len() {
+        assert!(begun.elapsed() < LIMIT, "only {at:?} are confirmed");
+        if let Push::Heartbeat(positions) = stream.push() {
+            positions.iter().for_each(|(position, _)| _ = at.entry(position.shard).or_insert(*position));
+        }
+    }
+    at
+}
+
+fn lineages(at: &BTreeMap<u32, Position>) -> Vec<u64> {
+    at.values().map(|position| position.lineage).collect()
+}
+
+#[test]
+fn a_lineage_outlasts_restarts_of_single_nodes_but_no_restore() {
+    let mut cluster = Cluster::start("restore", &["--cluster-shards", "6"]);
+    let first = lineages(&confirmed(cluster.ports[0]));
+    // Idle shards. A node that is killed may come back as the leader of its old term.
+    for (n, end) in [(0, Cluster::stop as fn(&mut Cluster, usize)), (1, Cluster::kill), (2, Cluster::stop)] {
+        end(&mut cluster, n);
+        cluster.run(n);
+        cluster.eventually("it listens", || ask(cluster.ports[n], &["PING"]).is_ok());
+        assert_eq!(lineages(&confirmed(cluster.ports[n])), first, "after node {n}");
+    }
+    let shell = |cluster: &Cluster, line: &str| {
+        assert!(Command::new("sh").args(["-c", line]).current_dir(&cluster.dir).status().unwrap().success());
+    };
+    (0..NODES).for_each(|n| cluster.kill(n));
+    shell(&cluster, "mkdir backup && cp -a 0 1 2 backup");
+    let mut all = first;
+    for _ in 0..2 {
+        shell(&cluster, "rm -r 0 1 2 && cp -a backup/* .");
+        (0..NODES).for_each(|n| cluster.run(n));
+        cluster.eventually("it listens", || ask(cluster.ports[0], &["PING"]).is_ok());
+        all.extend(lineages(&confirmed(cluster.ports[0])));
+        (0..NODES).for_each(|n| cluster.kill(n));
+    }
+    let as_doubles: BTreeSet<u64> = all.iter().map(|lineage| *lineage as f64 as u64).collect();
+    assert_eq!(
+        (as_doubles.len(), &as_doubles),
+        (3 * 6, &all.into_iter().collect()),
+        "all differ, and are exact"
+    );
+}
+
+#[test]
+fn a_flush_names_the_slots_that_have_left_meanwhile() {
+    let flags = ["--durability", "memory", "--invalidation-window-bytes", "100000"];
+    let cluster = Cluster::start("departed", &flags);
+    // Of the first shard, and not among the slots that move.
+    let (tag, log) = ("{b}", "__inval__:{b}");
+    assert!((MOVED..5000).contains(&slot_of(tag.as_bytes())));
+    let at = confirmed(cluster.ports[0]);
+    migrate(&cluster, 0, 1);
+    has_slots(&cluster, 1);
+    (0..80).for_each(|n| _ = cluster.ask(&["SET", &format!("{tag}:{n}:{}", "k".repeat(4000)), "1"]));
+    let (port, giver) = (cluster.ports[leader(&cluster, tag)], *at.values().next().unwrap());
+    let read = Stream::open(port).ask(&format!("XREAD COUNT 1 STREAMS {log} {}-{}", giver.index, u64::MAX));
+    assert!(read.to_string().contains("\"window\"") && read.to_string().contains("\"0-"), "{read}");
+    let (mut stream, shards) = Stream::subscribe(port, &format!("FROM {giver}"));
+    assert_eq!(shards[&giver.shard].0, "flush");
+    let Push::Slots { to, slots, reason, .. } = stream.push() else { panic!("the slots come first") };
+    assert_eq!((to.shard, slots, reason), (giver.shard, vec![(0, MOVED - 1)], Reason::TooMany));
+}
+
+fn field<'f>(map: &'f Frame, name: &str) -> &'f Frame {
+    let Frame::Map(fields) = map else { panic!("{map}") };
+    &fields.iter().find(|(field, _)| field.as_bytes() == Some(name.as_bytes())).expect(name).1
+}
+
+fn list<'f>(map: &'f Frame, name: &str) -> &'f [Frame] {
+    let Frame::Array(items) = field(map, name) else { panic!("{map}") };
+    items
+}
+
+#[test]
+fn any_node_lists_the_caches_of_all_nodes() {
+    let mut cluster = Cluster::start("caches", &["--durability", "memory"]);
+    let (ok, text) = (Frame::Simple("OK".into()), |text: &str| Frame::Bulk(text.into()));
+    let home = leader(&cluster, "{b}");
+    let [port, other, third] = [0, 1, 2].map(|n| cluster.ports[(home + n) % NODES]);
+    let at = *confirmed(port).values().next().unwrap();
+    let (mut subscriber, _) = Stream::subscribe(port, "");
+    assert_eq!(subscriber.ask("INVALIDATIONS IDENTIFY 0123456789abcdef shop rust"), ok);
+    assert_eq!(subscriber.ask(&format!("INVALIDATIONS ACK {at} 999:1:1")), ok);
+    let mut readers = [other, third].map(Stream::open);
+    for reader in &mut readers {
+        assert_eq!(reader.ask("INVALIDATIONS IDENTIFY fedcba9876543210 web node"), ok);
+    }
+    readers[0].ask("XREAD STREAMS __inval__:{b} 9999999-0");
+    for name in ["n".repeat(257), "\"a\\nb\"".into(), "\"\\xff\"".into(), "\"\"".into()] {
+        assert!(
+            subscriber.ask(&format!("INVALIDATIONS IDENTIFY 1 {name} rust")).as_error().is_some(),
+            "{name}"
+        );
+    }
+    (0..5).for_each(|_| _ = cluster.ask(&["INCR", "{b}"]));
+
+    let listing = Stream::open(other).ask("INVALIDATIONS CACHES");
+    let [shop, web] = list(&listing, "caches") else { panic!("{listing}") };
+    assert_eq!([field(shop, "name"), field(web, "language")], [&text("shop"), &text("node")]);
+    let [position] = list(shop, "positions") else { panic!("{shop}") };
+    assert_eq!(field(position, "position"), &text(&at.to_string()));
+    assert_eq!(field(position, "node"), &text(&format!("127.0.0.1:{port}")));
+    assert!(matches!(field(shop, "lag"), Frame::Integer(5..)), "{shop}");
+    let address = subscriber.socket.local_addr().unwrap().to_string();
+    assert_eq!(field(&list(shop, "connections")[0], "address"), &text(&address));
+    assert_eq!((list(web, "connections").len(), field(web, "lag")), (2, &Frame::Integer(0)));
+    assert_eq!(list(&listing, "unanswered"), []);
+
+    let mut asker = Stream::open(other);
+    assert_eq!(asker.ask("ACL SETUSER app on nopass ~* +@all -@dangerous"), ok);
+    cluster.kill(home);
+    let listing = asker.ask("INVALIDATIONS CACHES");
+    assert_eq!(list(&listing, "caches").len(), 1);
+    assert_eq!(list(&listing, "unanswered"), [text(&format!("127.0.0.1:{port}"))]);
+    assert_eq!([asker.ask("AUTH app x"), asker.ask("INVALIDATIONS IDENTIFY 1 app node")], [ok.clone(), ok]);
+    assert!(asker.ask("INVALIDATIONS CACHES").to_string().contains("NOPERM"));
 }

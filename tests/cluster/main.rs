@@ -35,4 +35,5 @@ mod tls;
 mod tracking;
 mod upgrade;
 mod users;
+mod write_behind;
 mod writer;

@@ -26,6 +26,7 @@ use slotcast_config::Config;
 use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::simulated::Network;
 use slotcast_raft::machine::{Cut, InstallError, Local, Machine, Staged, Stager, TooNew};
+use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_raft::state::Timing;
 use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_session::context::Context;
@@ -269,6 +270,10 @@ impl Machine for Witnessed {
 
     fn clock(&self) -> Option<Arc<LogClock>> {
         self.machine.clock()
+    }
+
+    fn continuity(&self) -> Continuity {
+        self.machine.continuity()
     }
 
     fn begin_era(&mut self, index: u64) {

@@ -99,14 +99,19 @@ impl Group {
     }
 
     /// The last moment as of which a quorum is known to have stood behind the state here: by this member's lease if it
-    /// leads, by what its leader says otherwise.
+    /// leads, by what its leader says otherwise. None without [continuity](Group::is_continuous).
     pub fn as_of(&self) -> Option<Instant> {
         #[cfg(feature = "broken")]
         if slotcast_base::broken::breaks(slotcast_base::broken::Rule::VouchedAlone) {
             return Some(Instant::now());
         }
         let now = Instant::now();
-        self.0.lease.since(now).max(self.0.inbox.freshness.as_of(now))
+        self.0.lease.since(now).filter(|_| self.is_continuous()).max(self.0.inbox.freshness.as_of(now))
+    }
+
+    /// Whether its log is [known](crate::recovery::continuity) to continue what clients have seen.
+    pub fn is_continuous(&self) -> bool {
+        self.0.outside.continuity.is_proven()
     }
 
     /// The clock of its machine's log, if that has one.

@@ -223,6 +223,7 @@ impl Groups {
             lease: progress.lease.clone(),
             promises: options.timing.election_max,
             clock: machine.clock(),
+            continuity: machine.continuity(),
             eligibility: Eligibility::default(),
             answered: Mutex::default(),
             progress,

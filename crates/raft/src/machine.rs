@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
 
+use crate::recovery::continuity::Continuity;
 use crate::workers::Workers;
 
 /// Bytes in one snapshot chunk, at most; a machine cuts its snapshot into pieces of this size or less.
@@ -45,6 +46,11 @@ pub trait Machine: Send + 'static {
     /// The clock that its entries are stamped by, if they have times: the group keeps it with a majority's clocks.
     fn clock(&self) -> Option<Arc<LogClock>> {
         None
+    }
+
+    /// Its proof that the log continues what clients have seen. Only a machine that shows them log indexes needs any.
+    fn continuity(&self) -> Continuity {
+        Continuity::proven()
     }
 
     /// The entry at `index` is the first of another era: entries that were acknowledged may be missing before it.

@@ -24,9 +24,12 @@ pub mod verdict;
 
 use std::sync::Arc;
 
+use slotcast_base::id::GroupId;
+use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_topology::PortKind;
 use slotcast_tracking::backlog::Form;
+use slotcast_wire::position::Position;
 use slotcast_wire::reply::Proto;
 
 use crate::pubsub::registry::Kind;
@@ -179,6 +182,13 @@ impl Session {
     pub fn follow(&mut self, following: Option<Box<Following>>) {
         self.client.profile.lock().following = following.is_some();
         self.following = following;
+    }
+
+    /// Shows the others how far the near cache has come, if one has identified itself on this connection.
+    pub fn show_positions(&self, positions: impl Iterator<Item = Position>, now: Millis) {
+        if let Some(cache) = &mut self.client.profile.lock().near_cache {
+            cache.positions.extend(positions.map(|position| (GroupId(position.shard), (position, now))));
+        }
     }
 
     /// Whether the request at hand goes unanswered.

@@ -45,6 +45,8 @@ pub enum Verdict {
     ChangeUsers(Box<Wish>),
     /// Ask all nodes how they are, and reply what is wrong with the cluster.
     Examine,
+    /// Ask all nodes which near caches follow them, and reply with the list.
+    ListCaches,
     /// Move keys to another server.
     Migrate(Box<Migration>),
     /// Nothing was done: execute it again when slots have moved, and answer CLUSTERDOWN if that takes too long.

@@ -92,7 +92,7 @@ impl Shard {
         Self {
             id,
             observer,
-            history: Arc::new(History::of(keyspace.lineage.clone())),
+            history: Arc::new(History::of(keyspace.lineage.clone(), seed)),
             keyspace,
             ownership: Ownership::default(),
             departure: Mutex::default(),

@@ -18,6 +18,8 @@ pub trait Observer: Audience + Send + Sync {
     /// Anything may have happened to keys of these slots: they have come from another shard with the entry at `index`, or
     /// are about to leave.
     fn moved(&self, _index: u64, _slots: &Slots) {}
+    /// A snapshot of the entry at `index` is about to replace the state, and says that these slots have left at some time.
+    fn departed(&self, _index: u64, _slots: &Slots) {}
     /// Whether anybody would hear of events now. If not, they are not even noted. `here`: as in [`Observer::announce`].
     fn wants_events(&self, _here: bool) -> bool {
         false

@@ -5,6 +5,7 @@ use slotcast_wire::invalidation::Reason;
 
 use crate::ring::{Cursor, Next, Ring};
 use crate::segment::Touched;
+use crate::slots::Slots;
 
 /// What changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +27,8 @@ pub struct Excerpt {
     pub changes: Vec<(StreamId, Change)>,
     /// The log index up to which the log was searched.
     pub searched: u64,
+    /// Slots that may have left the shard in the part that the log has forgotten.
+    pub moved: Option<Slots>,
 }
 
 impl Excerpt {
@@ -35,11 +38,12 @@ impl Excerpt {
         let extent = ring.extent();
         // Whoever has all of an entry needs only later ones; of another entry the rest must be there.
         let seen = if after.seq == u64::MAX { after.ms } else { after.ms.saturating_sub(1) };
-        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0 };
+        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0, moved: None };
         if seen >= extent.floor {
             excerpt.walk(ring, seen, (after, upto), count, prefixes);
         } else {
             let floor = StreamId { ms: extent.floor, seq: u64::MAX };
+            excerpt.moved = ring.moved_since(seen);
             excerpt.changes.push((floor, Change::All(Reason::Window)));
             excerpt.walk(ring, extent.floor, (floor, upto), count, prefixes);
         }
@@ -49,7 +53,7 @@ impl Excerpt {
     /// What the log holds, up to an id.
     pub fn from_floor(ring: &Ring, upto: StreamId, count: usize, prefixes: &[Box<[u8]>]) -> Self {
         let extent = ring.extent();
-        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0 };
+        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0, moved: None };
         let floor = StreamId { ms: extent.floor, seq: u64::MAX };
         excerpt.walk(ring, extent.floor, (floor, upto), count, prefixes);
         excerpt

@@ -73,6 +73,8 @@ struct Told {
     acknowledged: u64,
     /// The version of the shard's slots that the subscriber was told last.
     slots: u64,
+    /// It began with a flush, and is yet to be told of these slots, which may have left the shard meanwhile.
+    moved: Option<Slots>,
 }
 
 /// What is known of a shard's subscription.
@@ -114,7 +116,8 @@ impl Feed {
             }
             Some(_) => (Start::Flush, extent.lineage, extent.head),
         };
-        let told = Told { cursor: Cursor::at(lineage, index), told: index, acknowledged: index, slots: 0 };
+        let moved = from.filter(|_| start == Start::Flush).and_then(|from| moved_since(ring, from));
+        let told = Told { moved, ..Told::at(lineage, index) };
         #[cfg(feature = "broken")]
         let told = match slotcast_base::broken::breaks(slotcast_base::broken::Rule::ResumedFromNow) {
             true => Told { cursor: Cursor::at(lineage, index.max(extent.head)), ..told },
@@ -128,8 +131,7 @@ impl Feed {
     /// with a flush.
     pub fn expect(&mut self, shard: GroupId, from: Option<(u64, u64)>) {
         let (lineage, index) = from.unwrap_or_default();
-        let told = Told { cursor: Cursor::at(lineage, index), told: index, acknowledged: index, slots: 0 };
-        self.shards.entry(shard).or_insert(told);
+        self.shards.entry(shard).or_insert(Told::at(lineage, index));
     }
 
     /// What it wants to hear of.
@@ -164,6 +166,10 @@ impl Feed {
     ) {
         for (shard, told) in &mut self.shards {
             let Some(ring) = rings.get(shard).filter(|ring| ring.has_history()) else { continue };
+            if let Some(moved) = told.moved.take() {
+                let to = Position { shard: shard.0, lineage: told.cursor.lineage, index: told.told };
+                write_departed(out, to, moved.and(&self.wishes.slots), territory);
+            }
             let is_told = ring.is_all_seen(&told.cursor)
                 || self.is_for_all && told.go_along(ring, self.wishes.max_keys, out);
             if !is_told {
@@ -199,6 +205,24 @@ impl Feed {
             positions.push((to, *age));
         }
         write_heartbeat(out, &positions);
+    }
+}
+
+/// The slots that may have come or gone since a subscriber stood at a lineage and index.
+fn moved_since(ring: &Ring, (lineage, index): (u64, u64)) -> Option<Slots> {
+    match lineage {
+        0 => None,
+        _ if lineage == ring.lineage() => ring.moved_since(index),
+        _ => ring.moved_since(0),
+    }
+}
+
+/// Names those of the `moved` slots that the shard no longer has. A flush cannot: subscribers take its slots for the shard's own.
+fn write_departed(out: &mut Vec<u8>, to: Position, moved: Slots, territory: &dyn SlotOwners) {
+    let (present, epoch) = territory.slots(GroupId(to.shard));
+    let departed = moved.without(&present);
+    if !departed.is_empty() {
+        write_slots(out, to, epoch, &departed.ranges(), Reason::TooMany);
     }
 }
 
@@ -268,6 +292,10 @@ impl Gathered<'_> {
 }
 
 impl Told {
+    fn at(lineage: u64, index: u64) -> Self {
+        Told { cursor: Cursor::at(lineage, index), told: index, acknowledged: index, slots: 0, moved: None }
+    }
+
     fn pull(
         &mut self,
         (shard, ring): (GroupId, &Ring),
@@ -296,11 +324,8 @@ impl Told {
         }
         let to = Position { shard: shard.0, lineage: self.cursor.lineage, index: self.cursor.index };
         if gathered.flushed {
-            let (all, epoch) = territory.slots(shard);
             // Later changes are in it too: the slots are as of the end of the interval.
-            write_slots(out, to, epoch, &all.and(&wishes.slots).ranges(), Reason::Flushed);
-            self.told = to.index;
-            return;
+            return self.flush((to, ring), Reason::Flushed, wishes, territory, out);
         }
         if let Some(slots) = &gathered.slots {
             // The interval is closed last: if the connection breaks in between, all of it is told again.
@@ -357,11 +382,26 @@ impl Told {
         out: &mut Vec<u8>,
     ) {
         let extent = ring.extent();
-        self.cursor = Cursor::at(extent.lineage, extent.head);
-        self.told = extent.head;
         let to = Position { shard: shard.0, lineage: extent.lineage, index: extent.head };
-        let (all, epoch) = territory.slots(shard);
+        self.flush((to, ring), reason, wishes, territory, out);
+        self.cursor = Cursor::at(extent.lineage, extent.head);
+    }
+
+    /// Names all slots that the shard has had since the subscriber was told last. Its present ones come last and close the interval.
+    fn flush(
+        &mut self,
+        (to, ring): (Position, &Ring),
+        reason: Reason,
+        wishes: &Wishes,
+        territory: &dyn SlotOwners,
+        out: &mut Vec<u8>,
+    ) {
+        if let Some(moved) = moved_since(ring, (self.cursor.lineage, self.told)) {
+            write_departed(out, to, moved.and(&wishes.slots), territory);
+        }
+        let (all, epoch) = territory.slots(GroupId(to.shard));
         write_slots(out, to, epoch, &all.and(&wishes.slots).ranges(), reason);
+        self.told = to.index;
     }
 }
 
@@ -569,5 +609,35 @@ mod tests {
         assert_eq!(start((9, 103)), (Start::Behind, 103));
         assert_eq!(start((9, 101)), (Start::Resumed, 101));
         assert_eq!(scene.told(), [keys(101, 102, &[("b", 102)])]);
+    }
+
+    #[test]
+    fn slots_that_have_left_are_named_with_every_kind_of_flush() {
+        let slots =
+            |to, slots: &[(u16, u16)], reason| Push::Slots { to, epoch: 9, slots: slots.to_vec(), reason };
+        let told = |scene: &mut Scene| {
+            let mut out = Vec::new();
+            scene.feed.pull(&scene.rings, &Moved, &mut out);
+            let mut pushes = pushes(&out);
+            pushes.retain(|push| !matches!(push, Push::Slots { reason: Reason::Moved, .. }));
+            pushes
+        };
+        for (lineage, reason) in [(9, Reason::Window), (10, Reason::Lineage), (9, Reason::Flushed)] {
+            let (mut scene, to) = (Scene::new(&[], 100), Position { lineage, ..at(102) });
+            let ring = scene.rings[&SHARD].clone();
+            ring.note_moved(101, &[6, 7, 8].into_iter().collect());
+            ring.note(102, [Touched::All].into_iter());
+            ring.publish(102);
+            if reason != Reason::Flushed {
+                ring.restart(lineage, 102);
+            }
+            let departed = slots(to, &[(7, 8)], Reason::TooMany);
+            assert_eq!(told(&mut scene), [departed.clone(), slots(to, &[(5, 6)], reason)]);
+            ring.restart(lineage, 102);
+            assert_eq!(scene.feed.follow(SHARD, &ring, Some((9, 100))).0, Start::Flush);
+            assert_eq!(told(&mut scene), [departed]);
+            assert_eq!(scene.feed.follow(SHARD, &ring, Some((lineage, 101))).0, Start::Flush);
+            assert_eq!(told(&mut scene), [], "it has heard of the move");
+        }
     }
 }

@@ -15,6 +15,7 @@ use slotcast_base::time::Millis;
 
 use crate::frames::Frames;
 use crate::segment::{Mark, Segment, Touched};
+use crate::slots::Slots;
 
 /// A segment is closed at this size: what an idle reader holds on to, and the grain in which the past is forgotten.
 const SEGMENT_BYTES: usize = 64 << 10;
@@ -55,6 +56,9 @@ struct State {
     bytes: usize,
     /// The time, as told last.
     now: Millis,
+    /// All slots that have come or gone, and the last index at which any may have. Never forgotten: a reader that has missed a
+    /// slot's departure still holds its keys as this shard's.
+    moved: Option<(u64, Slots)>,
 }
 
 #[derive(Debug)]
@@ -148,6 +152,7 @@ impl Ring {
             opened: 0,
             bytes: 0,
             now: 0,
+            moved: None,
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         Self {
@@ -179,6 +184,19 @@ impl Ring {
         state.shrink(self.limit.load(Ordering::Relaxed));
     }
 
+    /// These slots have come or gone, at `index` or before.
+    pub fn note_moved(&self, index: u64, slots: &Slots) {
+        let mut state = self.state.lock();
+        let (last, all) = state.moved.get_or_insert_default();
+        *last = index;
+        all.add(slots);
+    }
+
+    /// The slots that may have come or gone after `index`: what a flush has to name besides the shard's present ones.
+    pub fn moved_since(&self, index: u64) -> Option<Slots> {
+        self.state.lock().moved.as_ref().filter(|(last, _)| *last > index).map(|(_, slots)| slots.clone())
+    }
+
     /// The entry at `index` is applied as a whole; whether there is news for readers.
     pub fn publish(&self, index: u64) -> bool {
         let mut state = self.state.lock();
@@ -200,9 +218,14 @@ impl Ring {
         self.head.store(index, Ordering::SeqCst);
     }
 
+    /// Its history; 0: none yet.
+    pub fn lineage(&self) -> u64 {
+        self.lineage.load(Ordering::SeqCst)
+    }
+
     /// Whether it is one of a history: a copy that was just made knows nothing yet.
     pub fn has_history(&self) -> bool {
-        self.lineage.load(Ordering::SeqCst) != 0
+        self.lineage() != 0
     }
 
     /// Whether a cursor stands at the newest entry, and not within it. Whoever is woken by what comes behind it is

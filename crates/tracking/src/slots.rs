@@ -55,6 +55,17 @@ impl Slots {
         both
     }
 
+    /// Puts all of another set in.
+    pub fn add(&mut self, other: &Self) {
+        self.0.iter_mut().zip(other.0.iter()).for_each(|(word, other)| *word |= other);
+    }
+
+    /// Those that are not in the other.
+    pub fn without(mut self, other: &Self) -> Self {
+        self.0.iter_mut().zip(other.0.iter()).for_each(|(word, other)| *word &= !other);
+        self
+    }
+
     /// As ranges, ascending: first and last, both included.
     pub fn ranges(&self) -> Vec<(u16, u16)> {
         let mut ranges: Vec<(u16, u16)> = Vec::new();

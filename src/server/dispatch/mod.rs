@@ -89,6 +89,8 @@ pub enum Step {
     ChangeUsers(Box<(Wish, OwnedArgs)>),
     /// CLUSTER HEALTH.
     Examine,
+    /// INVALIDATIONS CACHES.
+    ListCaches,
     /// CLUSTER MIGRATESLOTS and its kin.
     ChangeTopology(Box<Change>),
     /// CLUSTER PROMOTE … FORCE.
@@ -316,6 +318,7 @@ impl<'a> Dispatch<'a> {
             Ok(Verdict::Read(reading)) => Step::Read(reading),
             Ok(Verdict::ChangeUsers(wish)) => Step::ChangeUsers(Box::new((*wish, args.iter().collect()))),
             Ok(Verdict::Examine) => Step::Examine,
+            Ok(Verdict::ListCaches) => Step::ListCaches,
             Ok(Verdict::Migrate(migration)) => match self.target(entry.command, args, None) {
                 Ok(_) => Step::Migrate(migration),
                 Err(step) => step,
@@ -390,10 +393,13 @@ impl<'a> Dispatch<'a> {
         if let Some(Err(step)) = shard.map(|shard| self.wait_for_script(shard, &needs)) {
             return step;
         }
-        if command.runs_scripts()
-            && let Some(step) = self.script(shard, (command, args), &needs)
-        {
-            return step;
+        if command.runs_scripts() {
+            if let Some(Err(error)) = shard.map(|shard| self.keeps_queues_short(shard, command, args)) {
+                return self.error(&error);
+            }
+            if let Some(step) = self.script(shard, (command, args), &needs) {
+                return step;
+            }
         }
         let Some(shard) = shard else { return self.everywhere(command, args, &needs) };
         if command.flags.has(Flags::BLOCKING)

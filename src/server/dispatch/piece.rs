@@ -211,6 +211,7 @@ impl<'d> Gather<'_, 'd> {
         if shard.keyspace.reserved.has(slot) {
             return None;
         }
+        self.dispatch.keeps_queues_short(shard, entry.command, args).ok()?;
         if entry.command.runs_scripts() && self.dispatch.runs_scripts_once() {
             let scripted = Scripted { requests: &[(entry.command, args)], watched: None, slot: Some(slot) };
             let memory = self.dispatch.memory_for(shard, scripted).ok()?;

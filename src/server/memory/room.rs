@@ -15,9 +15,11 @@ use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::reclaim::eviction::{First, Policy};
 use slotcast_keyspace::reclaim::uses::Counting;
+use slotcast_keyspace::reclaim::write_behind::{QUEUES, is_queue, queue_number};
 use slotcast_keyspace::types::value::ValueRef;
 use slotcast_shard::Shard;
 use slotcast_wire::args::Args;
+use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
 use crate::server::dispatch::{Dispatch, Step};
@@ -28,6 +30,12 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
 /// write waits for another node's limit instead of being refused for it. Long enough for two reports in a row to be lost.
 const REPORTS_FOLLOW: Millis = 1500;
+/// A write-behind queue takes no more writes beyond this part of `maxmemory`: one name's queues leave half of it to the cache.
+const QUEUE_PART: u64 = 2 * QUEUES as u64;
+
+const QUEUE_FULL: CommandError = CommandError::text(
+    "OOM write-behind queue is full: it takes its share of 'maxmemory' until a worker has stored what waits.",
+);
 
 /// Why a write cannot go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +150,30 @@ impl Dispatch<'_> {
             Shortage::Passing => Step::AwaitRoom,
             Shortage::Lasting => self.error(&CommandError::OUT_OF_MEMORY),
         }
+    }
+
+    /// Whether the write-behind queues that a script names may grow. They cannot be evicted, and would push all other keys out.
+    /// Asked before the script runs, so that it is refused as a whole; the workers' scripts allow OOM, and go on.
+    pub(crate) fn keeps_queues_short(
+        &self,
+        shard: &Shard,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Result<(), CommandError> {
+        if !command.runs_scripts() || self.maxmemory == 0 || policy(self.maxmemory_policy).is_none() {
+            return Ok(());
+        }
+        let is_full = |key: &[u8]| {
+            let is_long =
+                |queue: &Record| queue.memory() as u64 > self.maxmemory / QUEUE_PART && is_queue(queue);
+            shard.lock(&Needs::Slot(slot_of(key)), 0).peek(key).is_some_and(is_long)
+        };
+        let positions = command.key_positions(args).unwrap_or_default();
+        let mut keys = positions.iter().map(|position| args.at(*position as usize));
+        let is_refused = keys.any(|key| queue_number(key).is_some() && is_full(key))
+            && Script::of(command, args, &mut shard.lock(&Needs::Nothing, 0))
+                .is_ok_and(|script| !script.allows_oom());
+        if is_refused { Err(QUEUE_FULL) } else { Ok(()) }
     }
 
     /// Whether a string that a request makes longer in place stays within `proto-max-bulk-len`. Asked here and not where the

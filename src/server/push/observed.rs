@@ -81,8 +81,13 @@ impl Observer for Observed {
     fn moved(&self, index: u64, slots: &Slots) {
         self.invalidation.note_moved(slots);
         if self.keeps_log() {
+            self.ring.note_moved(index, slots);
             self.ring.note(index, slots.iter().map(Touched::Slot));
         }
+    }
+
+    fn departed(&self, index: u64, slots: &Slots) {
+        self.ring.note_moved(index, slots);
     }
 
     fn wants_events(&self, here: bool) -> bool {

@@ -188,6 +188,7 @@ impl Connection {
                 Deferred::Answered { consumed: 0 }
             }
             Pending::Step(Step::Examine, _) => self.tell_health().await,
+            Pending::Step(Step::ListCaches, _) => self.list_caches().await,
             Pending::Step(Step::ChangeTopology(change), _) => self.change_topology(change).await,
             Pending::Step(Step::TakeOver(region), _) => self.take_over(region).await,
             Pending::Step(Step::Pause, _) => self.wait_out_pause().await,
@@ -221,6 +222,13 @@ impl Connection {
         reply.array(1 + health.sentences.len());
         reply.bulk(health.state.word().as_bytes());
         health.sentences.iter().for_each(|sentence| reply.bulk(sentence.as_bytes()));
+        Deferred::Answered { consumed: 0 }
+    }
+
+    /// INVALIDATIONS CACHES.
+    async fn list_caches(&mut self) -> Deferred {
+        let listing = self.server.census.take().await;
+        listing.write(&mut Reply::new(&mut self.output, self.session.proto));
         Deferred::Answered { consumed: 0 }
     }
 

@@ -15,6 +15,7 @@ use crate::reclaim::expiry::NAME_BYTES;
 use crate::reclaim::last_use::LONGEST_IDLE;
 use crate::reclaim::sample::{Place, Sampler};
 use crate::reclaim::uses::{Counting, mixed};
+use crate::reclaim::write_behind::is_protected;
 
 /// Under the adaptive policies a key may stay idle so many times longer for each use it has had.
 const WEIGHT_OF_A_USE: u64 = 3;
@@ -199,6 +200,7 @@ impl Choice<'_> {
         match deadline {
             Some(deadline) if deadline <= self.now => return Some(HIGHEST),
             None if self.policy.volatile => return None,
+            _ if is_protected(record) => return None,
             _ => {}
         }
         let idle = used.idle(self.now).unwrap_or(unknown);

@@ -9,3 +9,4 @@ pub mod sample;
 pub mod shared_uses;
 mod sweep;
 pub mod uses;
+pub mod write_behind;

@@ -5,7 +5,10 @@
 //! process runs a worker empties the queues, one worker a queue at a time, so that a key's values reach the source in order.
 //! What the source has taken leaves the queue only if it is still the last value. So each is stored at least once.
 //!
-//! A worker that stood still for long, or whose lease was evicted, may store an old value when another one has stored a new
+//! The server never evicts a queue or a lease, and refuses a write while the queue takes its share of the memory. It recognises
+//! them by their names and by which keys wait in which queue, so neither may change.
+//!
+//! A worker that stood still for long, or whose lease was lost, may store an old value when another one has stored a new
 //! one. It finds out when it reports: then the last values go back into the queue, and all leave it alone until nobody can be
 //! at it any more. The cluster still has them unless the worker was away for longer than they live, which is several leases.
 //!
@@ -130,7 +133,7 @@ impl WriteBehind {
     }
 
     /// Sets a key here and in the cluster, and later in the source. An error that is
-    /// [certain](Error::is_certain) means that nothing was done, also because too many keys wait.
+    /// [certain](Error::is_certain) means that nothing was done, also because too many keys or bytes wait.
     pub async fn put<V: Stored>(&self, key: impl AsRef<[u8]>, value: V) -> Result<(), Error> {
         let content = Content::of(value).map_err(|reason| Error::Malformed(reason.to_string()))?;
         self.write(key.as_ref(), content, self.cache.policy().ttl).await

@@ -116,6 +116,8 @@ pub struct Promise {
     pub length: Duration,
     /// Its machine's time.
     pub clock: u64,
+    /// Whether it has [proof](crate::recovery::continuity) that its log continues what clients have seen.
+    pub is_continuous: bool,
 }
 
 /// How one member, or a majority, stands behind a leader.

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use crate::format::wire::{self, Address, Answer, Message, RAFT_SERVICE};
 use crate::reads::freshness::{ClockEcho, FreshnessGrant};
 use crate::reads::lease::{Answered, Backing, Lease, Promise};
+use crate::recovery::continuity::Continuity;
 use crate::recovery::witness::Eligibility;
 use crate::runtime::types::TypeConfig;
 use crate::storage::applier::Progress;
@@ -41,6 +42,8 @@ pub struct Outside {
     pub promises: Duration,
     /// Its machine's, if that has one.
     pub clock: Option<Arc<LogClock>>,
+    /// Whether its log is known to continue what clients have seen.
+    pub continuity: Continuity,
     /// Whether it may take part in elections.
     pub eligibility: Eligibility,
     /// What of this member's appends the others have answered.
@@ -64,7 +67,8 @@ pub struct Outside {
 impl Outside {
     /// What this member says with an answer to an append.
     pub fn promise(&self) -> Promise {
-        Promise { length: self.promises, clock: self.clock.as_ref().map_or(0, |log| log.clock().machine()) }
+        let clock = self.clock.as_ref().map_or(0, |log| log.clock().machine());
+        Promise { length: self.promises, clock, is_continuous: self.continuity.is_proven() }
     }
 
     /// How a member stands behind this one that was asked at `sent`. One that promises nothing is this one, or of an earlier
@@ -112,6 +116,8 @@ impl Client {
     /// An append request, with what the leader knows of itself.
     pub fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Message {
         let echo = self.outside.echoes.lock().get(&self.target).copied();
+        // Before `reached`, which then includes the entry that has begun a new history.
+        let echo = echo.filter(|_| self.outside.continuity.is_proven());
         // In this order: what nobody else can have acknowledged while the lease lasts includes all up to the echo.
         let reached = self.outside.progress.reached();
         let leased = self.outside.lease.is_valid(Instant::now());
@@ -130,6 +136,10 @@ impl Client {
         let Answer::Append(response, echo, promise) = answer else { return Err(unexpected(answer)) };
         self.outside.echoes.lock().insert(self.target, echo);
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            // Before the lease that this answer may bring: the first write under it asks.
+            if promise.is_some_and(|promise| promise.is_continuous) {
+                self.outside.continuity.prove();
+            }
             let backing = self.outside.backing(sent, promise);
             self.outside.answered.lock().note(term, self.target, backing);
         }

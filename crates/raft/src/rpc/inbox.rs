@@ -136,6 +136,7 @@ impl Inbox {
                 return Err("the entries wait for the disk".into());
             }
             if let Some(word) = under_lease {
+                outside.continuity.prove();
                 self.freshness.told(word, outside.progress.applied());
             }
             outside.clock.iter().zip(time).for_each(|(clock, time)| clock.follow(time));

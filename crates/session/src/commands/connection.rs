@@ -229,6 +229,7 @@ fn reset(
     session.transaction = Transaction::default();
     session.track(Tracking::default());
     session.follow(None);
+    session.client.profile.lock().near_cache = None;
     session.stamped = false;
     session.monitors = false;
     pubsub::leave_all(session, context);

@@ -22,6 +22,7 @@ use slotcast_wire::slot::SLOTS;
 use crate::Session;
 use crate::context::Context;
 use crate::row::Row;
+use crate::shared::near_cache::NearCache;
 use crate::state::following::{Following, ShardSlots};
 use crate::users::selector::Selector;
 use crate::verdict::Verdict;
@@ -44,12 +45,17 @@ const SUBCOMMANDS: &[Row] = &[
     Row::new("unsubscribe", 2, unsubscribe).flags(OWN)
         .docs("connection", "8.0.0", "O(1)", "Ends the pushes."),
     Row::new("ack", -3, acknowledge).flags(OWN)
-        .docs("connection", "8.0.0", "O(1)", "Says how far the pushes have been taken in, for STATUS."),
+        .docs("connection", "8.0.0", "O(1)", "Says how far the pushes have been taken in, for STATUS and CACHES."),
     Row::new("prefixes", 2, prefixes).flags(OWN)
         .docs("connection", "8.0.0", "O(N) where N is the number of the user's key patterns.",
             "Returns how the keys begin whose changes this user may be told. An empty one stands for all."),
     Row::new("status", 2, status).flags(OWN)
         .docs("connection", "8.0.0", "O(1)", "Returns each shard's invalidation log and how far this connection has come in it."),
+    Row::new("identify", 5, identify).flags(OWN)
+        .docs("connection", "8.0.0", "O(1)", "Gives the id, name and language of the near cache that follows over this connection, for CACHES."),
+    Row::new("caches", 2, caches).flags(OWN.or(Flags::ADMIN)).tips(&["nondeterministic_output"])
+        .docs("connection", "8.0.0", "O(N) where N is the number of client connections in the cluster.",
+            "Lists the near caches that are connected to any node, with their positions and lag."),
 ];
 
 /// Prefixes of a subscription.
@@ -58,6 +64,8 @@ const MAX_PREFIXES: usize = 64;
 const MAX_PREFIX: usize = 1024;
 /// Keys a cache may say that it holds.
 const MAX_L1: i64 = 1_000_000;
+/// Bytes of a near cache's id, of its name and of its language.
+const MAX_LABEL: usize = 256;
 const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(250);
 
 const NEEDS_RESP3: CommandError = CommandError::text(
@@ -149,15 +157,48 @@ fn unsubscribe(
 
 fn acknowledge(
     session: &mut Session,
-    _: &Context,
+    context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let Some(following) = &mut session.following else { return Err(NOT_SUBSCRIBED) };
     let positions: Vec<Position> = args.from(2).iter().map(position).collect::<Result<_, _>>()?;
-    positions.into_iter().for_each(|position| following.feed.acknowledge(position));
+    positions.iter().for_each(|position| following.feed.acknowledge(*position));
+    let rings = context.rings.all();
+    let here = positions.into_iter().filter(|position| rings.contains_key(&GroupId(position.shard)));
+    session.show_positions(here, context.clock.now());
     reply.ok();
     Ok(Verdict::Replied)
+}
+
+/// `id name language`
+fn identify(
+    session: &mut Session,
+    _: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let (id, name, language) = (label(args.at(2))?, label(args.at(3))?, label(args.at(4))?);
+    let mut profile = session.client.profile.lock();
+    let known = profile.near_cache.take().filter(|known| known.id == id);
+    let positions = known.map(|known| known.positions).unwrap_or_default();
+    profile.near_cache = Some(Box::new(NearCache { id, name, language, positions }));
+    reply.ok();
+    Ok(Verdict::Replied)
+}
+
+fn label(word: &[u8]) -> Result<String, CommandError> {
+    let fits = |text: &&str| (1..=MAX_LABEL).contains(&text.len()) && !text.contains(char::is_control);
+    std::str::from_utf8(word).ok().filter(fits).map(str::to_owned).ok_or_else(|| {
+        let text = format!(
+            "ERR Id, name and language must be 1 to {MAX_LABEL} bytes of UTF-8 without control characters"
+        );
+        CommandError(text.into())
+    })
+}
+
+fn caches(_: &mut Session, _: &Context, _: Args<'_>, _: &mut Reply<'_>) -> Result<Verdict, CommandError> {
+    Ok(Verdict::ListCaches)
 }
 
 /// What a cache keeps that has been told no prefixes: of other keys it could not learn that they have changed.

@@ -13,10 +13,11 @@ use slotcast_base::id::{GroupId, StreamId};
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_command::stream::{UNBALANCED, id, interval, timeout};
+use slotcast_raft::group::Group;
 use slotcast_topology::view::View;
 use slotcast_tracking::excerpt::Excerpt;
 use slotcast_tracking::feed::SlotOwners;
-use slotcast_tracking::ring::Ring;
+use slotcast_tracking::ring::{Extent, Ring};
 use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::number::parse_i64;
@@ -55,6 +56,11 @@ fn read(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let mut reading = parse(args, session, context)?;
+    let rings = context.rings.all();
+    let positions = reading.streams.iter().filter_map(|(_, shard, after)| {
+        Some(Position { shard: shard.0, lineage: rings.get(shard)?.lineage(), index: after.ms })
+    });
+    session.show_positions(positions, context.clock.now());
     let mut frames = Vec::new();
     if reading.read(context, &mut frames) {
         reply.raw(&frames);
@@ -144,7 +150,11 @@ fn describe(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let (shard, ring) = log_of(args.at(2), session, context)?;
-    let extent = ring.extent();
+    // Readers take the lineage as proof that their ids still hold, and this replica's may be out of a backup. Asked first: the
+    // log is of a new lineage before that proves anything.
+    let is_continuous =
+        context.cluster.is_none() || context.groups.load().get(&shard).is_some_and(Group::is_continuous);
+    let extent = if is_continuous { ring.extent() } else { Extent { lineage: 0, ..ring.extent() } };
     let is_full = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"full"));
     reply.map(6 + usize::from(is_full));
     for (name, index) in [("last-generated-id", extent.head), ("max-deleted-entry-id", extent.floor)] {

@@ -14,6 +14,7 @@ use slotcast_base::time::Millis;
 use slotcast_tracking::rings::Wake;
 
 use crate::shared::holdings::{Holdings, Share};
+use crate::shared::near_cache::NearCache;
 use crate::shared::pause::Pause;
 use crate::state::tracking::Tracking;
 
@@ -70,6 +71,8 @@ pub struct Profile {
     pub subscriptions: [usize; 3],
     /// INVALIDATIONS SUBSCRIBE.
     pub following: bool,
+    /// INVALIDATIONS IDENTIFY.
+    pub near_cache: Option<Box<NearCache>>,
     /// CLIENT NO-EVICT.
     pub no_evict: bool,
     /// CLIENT NO-TOUCH.

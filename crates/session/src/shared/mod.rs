@@ -4,6 +4,7 @@ pub(crate) mod client_line;
 pub mod clients;
 pub(crate) mod copies;
 pub mod holdings;
+pub mod near_cache;
 mod pause;
 pub mod proposed;
 pub mod saves;

@@ -76,9 +76,10 @@ pub fn write(excerpt: &Excerpt, shard_slots: &ShardSlots, shard: GroupId, reply:
                 fields.extend([&b"flush"[..], b"toomany", b"slots", slots.as_bytes()]);
             }
             Change::All(reason) => {
-                let ranges = shard_slots.slots(shard).0.ranges();
+                let (mut all, _) = shard_slots.slots(shard);
+                excerpt.moved.iter().for_each(|moved| all.add(moved));
                 let ranges: Vec<String> =
-                    ranges.iter().map(|(first, last)| format!("{first}-{last}")).collect();
+                    all.ranges().iter().map(|(first, last)| format!("{first}-{last}")).collect();
                 slots = ranges.join(",");
                 fields.extend([&b"flush"[..], reason.name().as_bytes(), b"slots", slots.as_bytes()]);
             }

@@ -262,6 +262,7 @@ fn verdict_text(verdict: Verdict) -> String {
         Verdict::Backup => "~ send the keys as a file\n".into(),
         Verdict::Sleep(time) => format!("~ sleep {time:?}\n"),
         Verdict::ChangeUsers(_) => "~ change the users of the cluster\n".into(),
+        Verdict::ListCaches => "~ ask all nodes for their near caches\n".into(),
         Verdict::Examine => "~ ask all nodes how they are\n".into(),
         Verdict::AwaitMove => "~ wait for slots to move\n".to_owned(),
         Verdict::ChangeTopology(change) => format!("~ change the topology: {change:?}\n"),

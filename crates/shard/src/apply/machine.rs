@@ -19,6 +19,7 @@ use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_raft::machine::{Cut, Local, Machine, Stager, TooNew, apply_each};
+use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
@@ -175,6 +176,7 @@ impl ShardMachine {
                 if self.shard.history.lineage() == *after {
                     self.shard.history.begin(*lineage);
                     self.shard.observer.replaced(*lineage, entry.index);
+                    self.shard.history.note_begun();
                 }
             }
             Unit::Transfer(step) => self.transfer(entry, step),
@@ -413,6 +415,10 @@ impl Machine for ShardMachine {
 
     fn clock(&self) -> Option<Arc<LogClock>> {
         Some(self.shard.stamp.clock.clone())
+    }
+
+    fn continuity(&self) -> Continuity {
+        self.shard.history.continuity.clone()
     }
 
     fn begin_era(&mut self, index: u64) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
 use slotcast_raft::machine::{Cut, Local, Machine, Stager, TooNew};
+use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_raft::workers::Workers;
 
 use crate::Shard;
@@ -68,6 +69,10 @@ impl Machine for Replica {
 
     fn clock(&self) -> Option<Arc<LogClock>> {
         self.machine.clock()
+    }
+
+    fn continuity(&self) -> Continuity {
+        self.machine.continuity()
     }
 
     fn begin_era(&mut self, index: u64) {

@@ -149,8 +149,12 @@ impl Staged for StagedShard {
         self.shard.ownership.restore(&self.ownership);
         self.shard.history.begin(lineage);
         self.shard.history.advance(index);
+        if self.ownership.is_partial() {
+            self.shard.observer.departed(index, &self.ownership.refused());
+        }
         // Whoever remembers a key of the replaced state cannot know whether it changed.
         self.shard.observer.replaced(lineage, index);
+        self.shard.history.note_begun();
         Ok(())
     }
 }

@@ -234,15 +234,17 @@ impl Proposer {
         self.queue.lock().long.push_back(Long { piece, parts });
     }
 
-    /// Has a history begin, unless there is one when it comes to it.
+    /// Has a history begin, if the present one is outdated and still there when it comes to it.
     pub fn begin_history(self: &Arc<Self>) {
-        self.submit_upkeep(self.beginning());
+        if let Some(beginning) = self.beginning() {
+            self.submit_upkeep(beginning);
+        }
     }
 
-    fn beginning(&self) -> Vec<u8> {
+    fn beginning(&self) -> Option<Vec<u8>> {
         let mut units = Vec::new();
-        proposal::put_begin_history(0, self.stamp.seed() >> 1 | 1, &mut units);
-        units
+        proposal::put_begin_history(self.history.outdated()?, self.history.drawn(), &mut units);
+        Some(units)
     }
 
     /// `rehearsals`: so many may take this thread's time; further ones get another.
@@ -263,11 +265,12 @@ impl Proposer {
             let part_fits = queue.may_send_part();
             queue.for_parts += usize::from(part_fits);
             queue.pace.leaves(now);
-            let has_history = self.history.lineage() != 0;
-            if !has_history {
+            let beginning = self.beginning();
+            let has_history = beginning.is_none();
+            if let Some(beginning) = beginning {
                 // No write is without a place in a history; the first such entry begins it, in the others it does nothing. Long
                 // pieces wait for that.
-                queue.waiting.push_front((Piece::unasked(), self.beginning()));
+                queue.waiting.push_front((Piece::unasked(), beginning));
             }
             let time = self.stamp.departs();
             let part = if part_fits && has_history { queue.next_part() } else { None };
@@ -349,7 +352,7 @@ impl Proposer {
     }
 
     fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: LogTime, for_part: bool) {
-        let (more_follows, count) = (pieces.is_empty() || self.history.lineage() == 0, pieces.len());
+        let (more_follows, count) = (pieces.is_empty() || self.history.outdated().is_some(), pieces.len());
         let pieces: Arc<Pieces> = Arc::new(Mutex::new(pieces));
         let local: Local = pieces.clone();
         let this = self.clone();
@@ -375,7 +378,7 @@ impl Proposer {
     /// Scripts wait for the entry that begins a history. That would be proposed for them again and again.
     fn refuse_without_history(&self) {
         let mut queue = self.queue.lock();
-        if self.history.lineage() == 0 && std::mem::take(&mut queue.has_scripts) {
+        if self.history.outdated().is_some() && std::mem::take(&mut queue.has_scripts) {
             let waiting = std::mem::take(&mut queue.waiting);
             drop(queue);
             refuse(waiting.into_iter().map(|(piece, _)| piece));

@@ -99,6 +99,11 @@ impl Ownership {
         word.is_some_and(|word| word.load(Ordering::SeqCst) >> (slot % 64) & 1 == 1)
     }
 
+    /// The slots that have gone, are about to go, or are not wholly here yet.
+    pub fn refused(&self) -> Slots {
+        (0..SLOTS as u16).filter(|slot| self.is_refused(*slot)).collect()
+    }
+
     /// Of what a request needs, a slot that is refused.
     #[inline]
     pub fn missing(&self, needs: &Needs) -> Option<u16> {
@@ -285,7 +290,7 @@ impl Ownership {
     /// Appends what [`Ownership::restore`] reads.
     pub fn put(&self, out: &mut Vec<u8>) {
         let state = self.state.lock();
-        put_slots(out, &(0..SLOTS as u16).filter(|slot| self.is_refused(*slot)).collect());
+        put_slots(out, &self.refused());
         put_id(out, state.decided);
         let open = state.open.as_ref();
         let open = open.map(|open| (open.id, open.taken.map_or(0, |taken| taken + 1), &open.slots));
