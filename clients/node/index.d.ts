@@ -147,31 +147,34 @@ export interface Batch {
  * Brings values to the source, `null` for keys that were removed; all of them, or it fails and is given them again. It has 10 s; when
  * `signal` is aborted it must have no effect any more, or the source may end with an old value.
  */
-export type Store<T> = (portion: Map<string, T | null>, signal: AbortSignal) => Promise<unknown>;
+export type Store<T, K extends Key = string> = (portion: Map<K, T | null>, signal: AbortSignal) => Promise<unknown>;
 
-/** Keys whose values the cluster has at once, and the source later. What waits lies in the cluster: no process that dies loses it. */
-export interface WriteBehind<T> {
+/**
+ * Keys whose values the cluster has at once, and the source later. What waits lies in the cluster: no process that dies loses it, and
+ * it is never evicted. With `Key` for `K`, keys may be bytes; a store gets those that are valid UTF-8 as text.
+ */
+export interface WriteBehind<T, K extends Key = string> {
   /**
    * Fails if the cluster doesn't answer; then it may have the value. With the code `FULL` too much waits, and nothing was done.
    * The value lives in the cluster for five minutes at least.
    */
-  set(key: string, value: T | null, lifetime?: Lifetime): Promise<void>;
+  set(key: K, value: T | null, lifetime?: Lifetime): Promise<void>;
 
   /** The same, for a key that the source is to remove. */
-  delete(key: string): Promise<void>;
+  delete(key: K): Promise<void>;
 
   /** Like {@link NearCache.getOrLoad}; what still waits for the source isn't loaded from there. */
-  getOrLoad(key: string, load: Loader<T>, lifetime?: Lifetime): Promise<T | null | undefined>;
+  getOrLoad(key: K, load: Loader<T, K>, lifetime?: Lifetime): Promise<T | null | undefined>;
 
-  /** The key's name in the cluster. */
-  key(key: string): string;
+  /** The key's name in the cluster, without the client's `keyPrefix`. */
+  key(key: K): K extends string ? string : Key;
 
   /**
    * Has `store` bring what waits to the source, until the cache is closed. Run it in one process or in several. What fails is tried
    * again, in smaller portions, so that a value which the source doesn't want is in nobody's way. Fails if the client's user may
-   * not run scripts or read the queues.
+   * not run scripts or read the queues. Other failures, such as what `store` throws, are `error` events of the cache.
    */
-  run(store: Store<T>): Promise<void>;
+  run(store: Store<T, K>): Promise<void>;
 }
 
 /** Keys that can be dropped together, by one write. Ask for a key's name each time that it is used. */
@@ -234,7 +237,7 @@ export class NearCache extends EventEmitter<Events> {
   writeThrough(key: Key, value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
 
   /** Keys of their own that the source gets later. The name is part of theirs. */
-  writeBehind<T = any>(name: string): WriteBehind<T>;
+  writeBehind<T = any, K extends Key = string>(name: string): WriteBehind<T, K>;
 
   /** Keys that can be dropped together. The name is a key of its own, and holds a token. The names are those of the cache for Rust. */
   scope(name: Key): Scope;

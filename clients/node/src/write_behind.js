@@ -4,11 +4,12 @@
 // scripts and values are the same, so either finishes what the other has begun; tests hold that.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import calculateSlot from "cluster-key-slot";
+import { isForbidden, isRefused } from "./errors.js";
+import { idOf, join, nameOf, slotOf } from "./keys.js";
 import { transact } from "./position.js";
 import { within } from "./within.js";
 
-/** @import { Lifetime, Loader, NearCache, Options, Store, WriteBehind as Interface } from "../index.js" */
+/** @import { Key, Lifetime, Loader, NearCache, Options, Store, WriteBehind as Interface } from "../index.js" */
 
 /** Queues of a name. Part of the keys' names, so never another number. */
 const QUEUES = 16;
@@ -69,6 +70,10 @@ redis.call('set', KEYS[2], is_ours and ARGV[1] or 'nobody', 'px', ARGV[2])
 return is_ours and 1 or 0`,
 };
 
+/** KEYS: a queue's worker. ARGV: who that should be. A script, since ioredis puts no `keyPrefix` before the key of a DELEX. */
+const RELEASE = `#!lua flags=allow-oom
+return redis.call('delex', KEYS[1], 'IFEQ', ARGV[1])`;
+
 /**
  * What is left to be stored of a queue, and how much at once: less after each failure, so that what the source doesn't want
  * ends alone; then it waits for the next round.
@@ -107,7 +112,7 @@ export class Round {
  *   report: import("./errors.js").Report }} Lent
  */
 
-/** @implements {Interface<any>} */
+/** @implements {Interface<any, any>} */
 export class WriteBehind {
   #name;
   #cache;
@@ -120,58 +125,62 @@ export class WriteBehind {
     this.#lent = lent;
   }
 
-  /** @param {string} key @param {any} value @param {Lifetime} [lifetime] */
+  /** @param {Key} key @param {any} value @param {Lifetime} [lifetime] */
   async set(key, value, { ttlMs = this.#lent.options.ttlMs } = {}) {
     await this.#put(key, this.#lent.content.encode(value), ttlMs);
   }
 
-  /** @param {string} key */
+  /** @param {Key} key */
   async delete(key) {
     await this.#put(key, "", this.#lent.options.absentTtlMs);
   }
 
-  /** @param {string} key @param {Loader<any>} load @param {Lifetime} [lifetime] */
+  /** @param {Key} key @param {Loader<any, any>} load @param {Lifetime} [lifetime] */
   async getOrLoad(key, load, lifetime) {
     const { ask, client, content } = this.#lent;
     const loadNewest = async () => {
       // Not from a replica, which may still have what the source had long ago.
-      const [text] = await ask(transact(client, ["hget", this.#queueOf(key), key]));
-      return text === null ? load(key) : content.decode(key, text);
+      const [text] = await ask(transact(client, ["hget", this.#queueOf(key), nameOf(idOf(key))]));
+      return text === null ? load(key) : content.decode(idOf(key), text);
     };
     return this.#cache.getOrLoad(this.key(key), loadNewest, lifetime);
   }
 
-  /** @param {string} key */
+  /** @param {Key} key @returns {any} text for text, bytes for bytes */
   key(key) {
-    return `${this.#queueOf(key)}:${key}`;
+    return join(this.#queueOf(key), ":", key);
   }
 
-  /** @param {Store<any>} store */
+  /** @param {Store<any, any>} store */
   async run(store) {
-    const { closed } = this.#lent;
+    const { closed, report } = this.#lent;
     const own = randomUUID();
     while (!closed.aborted) {
       for (let number = 0; number < QUEUES && !closed.aborted; number++) {
         await this.#empty(this.#queue(number), own, store).catch((error) => {
-          if (error.message.startsWith("NOPERM")) throw error; // after others the next look may do better
+          if (isForbidden(error)) throw error; // after others the next look may do better
+          if (isRefused(error)) report(error, `the writes behind ${this.#name} cannot be fetched`);
         });
       }
       await sleep(LOOKS_MS, undefined, { signal: closed }).catch(() => {});
     }
   }
 
-  /** @param {string} key @param {string} text @param {number} ttlMs */
+  /** @param {Key} key @param {string} text @param {number} ttlMs */
   async #put(key, text, ttlMs) {
     const { client, write } = this.#lent;
     const [name, queue] = [this.key(key), this.#queueOf(key)];
     const lifetime = Math.ceil(Math.max(ttlMs, SHORTEST_LIFE_MS));
-    const isTaken = await write(name, () => client.eval(SCRIPTS.put, 2, name, queue, key, text, lifetime, MAX_WAITING));
-    if (!isTaken) throw Object.assign(new Error(`${MAX_WAITING} keys of ${queue} wait for the source`), { code: "FULL" });
+    const send = () => client.eval(SCRIPTS.put, 2, name, queue, nameOf(idOf(key)), text, lifetime, MAX_WAITING);
+    const answer = await write(name, send).catch((error) => {
+      throw error?.message?.startsWith("OOM write-behind") ? Object.assign(error, { code: "FULL" }) : error;
+    });
+    if (!isYes(answer)) throw Object.assign(new Error(`${MAX_WAITING} keys of ${queue} wait for the source`), { code: "FULL" });
   }
 
-  /** The queue that a key waits in. @param {string} key */
+  /** The queue that a key waits in. @param {Key} key */
   #queueOf(key) {
-    return this.#queue(calculateSlot(key) % QUEUES);
+    return this.#queue(slotOf(idOf(key)) % QUEUES);
   }
 
   /** @param {number} number */
@@ -179,38 +188,56 @@ export class WriteBehind {
     return `{${this.#name}:${number}}`;
   }
 
-  /** Stores what waits in a queue, unless another worker does. @param {string} queue @param {string} own @param {Store<any>} store */
+  /** Stores what waits in a queue, unless another worker does. @param {string} queue @param {string} own @param {Store<any, any>} store */
   async #empty(queue, own, store) {
-    const { ask, client, closed, content } = this.#lent;
+    const { ask, client, closed } = this.#lent;
     const worker = `${queue}worker`;
     // A report that is late must not arrive when the same value waits again, so until then this worker leaves the queue alone.
     const write = (/** @type {() => Promise<unknown>} */ send) => this.#lent.write(queue, send);
-    const round = new Round(await ask(client.hkeys(queue)), Math.random);
+    const round = new Round((await ask(client.hkeysBuffer(queue))).map(idOf), Math.random);
     let since = performance.now();
-    if (!round.left.length || !(await write(() => client.eval(SCRIPTS.take, 1, worker, own, LEASE_MS)))) return;
+    if (!round.left.length || !isYes(await write(() => client.eval(SCRIPTS.take, 1, worker, own, LEASE_MS)))) return;
     for (let names = round.next(); names.length && !closed.aborted; names = round.next()) {
-      const values = /** @type {(string | null)[]} */ (await ask(client.eval(SCRIPTS.values, 1, queue, MAX_BYTES, ...names)));
+      const values = /** @type {(string | null)[]} */ (await ask(client.eval(SCRIPTS.values, 1, queue, MAX_BYTES, ...names.map(nameOf))));
       round.left.push(...names.splice(Math.max(values.length, 1)));
       // What is gone, or what this version of the application can't read, is left to others.
-      const tried = names.flatMap((name, n) => {
-        const value = content.decodeKnown(name, values[n] ?? null);
-        return value === undefined ? [] : [{ name, text: values[n] ?? "", value }];
+      const tried = names.flatMap((id, n) => {
+        const value = this.#decode(id, values[n] ?? null);
+        return value === undefined ? [] : [{ name: nameOf(id), text: values[n] ?? "", value }];
       });
       // Nobody else may be at it before this is stored.
       if (performance.now() - since + LONGEST_STORE_MS >= LEASE_MS) return;
-      const isStored = !tried.length || (await hasTaken(store, new Map(tried.map(({ name, value }) => [name, value]))));
+      const isStored = !tried.length || (await this.#hasTaken(store, new Map(tried.map(({ name, value }) => [name, value]))));
       round.tried(names, isStored);
       since = performance.now();
       const report = [own, LEASE_MS, isStored ? 1 : 0, ...tried.flatMap(({ name, text }) => [name, text])];
-      if (!(await write(() => client.eval(SCRIPTS.stored, 2, queue, worker, ...report)))) return;
+      if (!isYes(await write(() => client.eval(SCRIPTS.stored, 2, queue, worker, ...report)))) return;
       if (!isStored) await sleep(PAUSE_MS, undefined, { signal: closed }).catch(() => {});
     }
-    await write(() => transact(client, ["exists", worker], ["call", "delex", worker, "IFEQ", own]));
+    await write(() => client.eval(RELEASE, 1, worker, own));
+  }
+
+  /** Undefined: it is gone, or cannot be read. @param {string} id @param {string | null} text */
+  #decode(id, text) {
+    try {
+      return this.#lent.content.decode(id, text);
+    } catch (error) {
+      this.#lent.report(error, `a write behind ${this.#name} is left to other workers`);
+    }
+  }
+
+  /** Whether the source has taken a portion in time. @param {Store<any, any>} store @param {Map<any, any>} portion */
+  async #hasTaken(store, portion) {
+    const storing = async () => store(portion, AbortSignal.timeout(LONGEST_STORE_MS));
+    try {
+      await within("the source", storing(), LONGEST_STORE_MS);
+      return true;
+    } catch (error) {
+      this.#lent.report(error, `the source has not stored writes behind ${this.#name}`);
+      return false;
+    }
   }
 }
 
-/** Whether the source has taken a portion in time. @param {Store<any>} store @param {Map<string, any>} portion */
-async function hasTaken(store, portion) {
-  const storing = async () => store(portion, AbortSignal.timeout(LONGEST_STORE_MS));
-  return within("the source", storing(), LONGEST_STORE_MS).then(() => true, () => false);
-}
+/** Whether a script has answered 1, which is text for a client with `stringNumbers`. @param {unknown} answer */
+const isYes = (answer) => Number(answer) === 1;
