@@ -16,7 +16,9 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::events::{Events, Listener};
+use crate::failure::{Failures, Reporter};
 use crate::follow::follower::{Follower, MAX_UNHEARD, Starts};
+use crate::identity::Identity;
 use crate::memory::coarse::CoarseClock;
 use crate::memory::content::{Content, Reason, Stored, is_readable};
 use crate::memory::l1::L1;
@@ -30,6 +32,10 @@ use crate::read::flights::Flights;
 use crate::read::lease::Awaited;
 use crate::read::loading::{From, Load, Loading};
 use crate::scope::Scope;
+use crate::start::builder::Builder;
+use crate::start::syncing::Syncing;
+use crate::write::batch::Batch;
+use crate::write::newest::Newest;
 use crate::write::recovering::{Recovering, Sent, Write};
 use crate::write::recovery::{Ends, Recovery};
 use crate::write::write_behind::WriteBehind;
@@ -123,26 +129,42 @@ pub struct NearCache {
     policy: Arc<Policy>,
 }
 
+/// What a cache is made with, beside its [`Options`].
+#[derive(Default)]
+pub(crate) struct Setup {
+    pub since: Vec<Position>,
+    pub events: Events,
+    pub name: Option<String>,
+    pub newest_wins: bool,
+    pub syncing: Option<Arc<Syncing>>,
+}
+
 #[derive(Debug)]
 struct Shared {
     fetching: Arc<Fetching>,
     loading: Arc<Loading>,
     starts: Arc<Starts>,
     events: Events,
-    /// What follows the streams, and what writes what is left.
-    tasks: [JoinHandle<()>; 2],
+    syncing: Option<Arc<Syncing>>,
+    /// What follows the streams, what writes what is left, and what serves the application's hooks.
+    tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
+        self.tasks.get_mut().iter().for_each(JoinHandle::abort);
     }
 }
 
 impl NearCache {
     /// Finds the cluster and begins to follow its streams. Must be called within a tokio runtime, on which it then lives.
     pub async fn connect(options: Options) -> Result<NearCache, Error> {
-        NearCache::build(options, &[], Events::default()).await
+        NearCache::build(options, Setup::default()).await
+    }
+
+    /// The same with a name, newest wins, start-up hooks or a store for positions.
+    pub fn builder(options: Options) -> Builder {
+        Builder::new(options)
     }
 
     /// The same for an application that keeps things elsewhere too, also over a restart, and has noted up to which positions
@@ -153,10 +175,13 @@ impl NearCache {
     ) -> Result<(NearCache, Listener), Error> {
         let (events, since) = (Events::default(), Vec::from_iter(since));
         let listener = events.listen();
-        Ok((NearCache::build(options, &since, events).await?, listener))
+        Ok((NearCache::build(options, Setup { since, events, ..Setup::default() }).await?, listener))
     }
 
-    async fn build(mut options: Options, since: &[Position], events: Events) -> Result<NearCache, Error> {
+    pub(crate) async fn build(mut options: Options, setup: Setup) -> Result<NearCache, Error> {
+        let Setup { since, events, name, newest_wins, syncing } = setup;
+        let identity = Identity::new(rand::random(), name);
+        let newest = newest_wins.then(|| Newest::new(identity.id.clone()));
         let cluster = Arc::new(Cluster::new(options.clone()));
         let starts = Arc::new(Starts::default());
         let (coarse, origin, timeout) = (CoarseClock::start(), Instant::now(), options.timeout);
@@ -165,7 +190,7 @@ impl NearCache {
             options.prefixes = permitted(&cluster, origin + timeout).await?;
         }
         let l1 = Arc::new(L1::new(options.limits()));
-        l1.resume(since);
+        l1.resume(&since);
         let (mut recovery, mut breaker) = (Recovery::new(options.recovery), Breaker::default());
         (recovery.events, breaker.events) = (events.clone(), events.clone());
         let recovery = Arc::new(Mutex::new(recovery));
@@ -193,15 +218,30 @@ impl NearCache {
             awaited,
             events: events.clone(),
             cluster,
+            identity,
             options,
             origin,
             starts: starts.clone(),
             unheard: told,
         };
-        let recovering = Arc::new(Recovering::new(fetching.clone()));
-        let tasks = [tokio::spawn(follower.run()), tokio::spawn(recovering.clone().run())];
+        let recovering = Arc::new(Recovering::with(fetching.clone(), newest));
+        let tasks = Mutex::new(vec![tokio::spawn(follower.run()), tokio::spawn(recovering.clone().run())]);
         let loading = Arc::new(Loading::new(recovering, events.clone()));
-        Ok(NearCache { shared: Arc::new(Shared { fetching, loading, starts, events, tasks }), policy })
+        Ok(NearCache {
+            shared: Arc::new(Shared { fetching, loading, starts, events, syncing, tasks }),
+            policy,
+        })
+    }
+
+    /// Runs a task for as long as the cache lives.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.shared.tasks.lock().push(tokio::spawn(task));
+    }
+
+    /// Gives this handle again while there is another, for a task that must not keep the cache alive.
+    pub(crate) fn downgrade(&self) -> impl Fn() -> Option<NearCache> + use<> {
+        let (shared, policy) = (Arc::downgrade(&self.shared), self.policy.clone());
+        move || Some(NearCache { shared: shared.upgrade()?, policy: policy.clone() })
     }
 
     /// The same cache, with other settings for what is loaded through this handle.
@@ -416,7 +456,12 @@ impl NearCache {
         WriteBehind::new(self, name.as_ref())
     }
 
-    async fn bring(&self, key: &[u8], content: Option<Content>) -> Result<Sent, Error> {
+    /// Collects writes and removals, to send them together.
+    pub fn batch(&self) -> Batch {
+        Batch::new(self)
+    }
+
+    pub(crate) async fn bring(&self, key: &[u8], content: Option<Content>) -> Result<Sent, Error> {
         let lifetime = self.policy.lifetime(self.policy.ttl, rand::rng().random());
         let write = Write { content, lifetime, begun: None };
         let Loading { recovering, flights, .. } = &*self.shared.loading;
@@ -510,6 +555,15 @@ impl NearCache {
         self.shared.events.listen()
     }
 
+    /// What fails in the background from now on.
+    pub fn failures(&self) -> Failures {
+        self.reporter().listen()
+    }
+
+    pub(crate) fn reporter(&self) -> &Reporter {
+        &self.shared.events.reporter
+    }
+
     /// What has happened so far, and what is here.
     ///
     /// ```no_run
@@ -564,9 +618,12 @@ impl NearCache {
         self.shared.fetching.l1.cursors()
     }
 
-    /// Ends the stream and the connections. Reads go to the cluster from then on, once `max_staleness` has passed.
+    /// Ends the stream and the connections, and saves the [positions](Builder::positions). Reads go to the cluster from then on, once `max_staleness` has passed.
     pub async fn close(self) {
-        self.shared.tasks.iter().for_each(JoinHandle::abort);
+        self.shared.tasks.lock().iter().for_each(JoinHandle::abort);
+        if let Some(syncing) = &self.shared.syncing {
+            syncing.save_or_report(self.reporter()).await;
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::error::Error;
+use crate::failure::Reporter;
 use crate::memory::l1::L1;
 use crate::memory::told::{Subscribed, ranges};
 
@@ -28,7 +29,7 @@ const MAX_NAMED: usize = 1_000;
 pub enum Event {
     /// A shard's changes are told from a position on. `Fresh`: for the first time, so whoever keeps something of its slots
     /// elsewhere builds that from the source. `Resumed`: nothing was missed. `Flush`: the log doesn't reach back to where the
-    /// cache stood. Slots may have gone to another shard since, so it is best to build everything anew.
+    /// cache stood. A `Dropped` before it names the slots that may have gone to another shard since.
     Subscribed(Subscribed),
     /// These keys have changed. All there was of the shard's changes up to `to` has been told.
     Changed {
@@ -85,31 +86,46 @@ pub enum End {
     Dropped,
 }
 
+/// Is shown each event as it happens, so it misses none. It must not wait.
+pub(crate) trait Observer: std::fmt::Debug + Send + Sync {
+    fn observe(&self, event: &Event);
+}
+
 /// Where events are told. Clones have the same listeners.
 #[derive(Clone, Debug)]
-pub struct Events(broadcast::Sender<Event>);
+pub struct Events {
+    sender: broadcast::Sender<Event>,
+    observer: Option<Arc<dyn Observer>>,
+    pub(crate) reporter: Reporter,
+}
 
 impl Default for Events {
     fn default() -> Self {
-        Events(broadcast::Sender::new(MAX_WAITING))
+        Events { sender: broadcast::Sender::new(MAX_WAITING), observer: None, reporter: Reporter::default() }
     }
 }
 
 impl Events {
+    pub(crate) fn observed_by(observer: Arc<dyn Observer>) -> Events {
+        Events { observer: Some(observer), ..Events::default() }
+    }
+
     /// Hears all that is told from now on.
     pub fn listen(&self) -> Listener {
-        Listener(self.0.subscribe())
+        Listener(self.sender.subscribe())
     }
 
     /// Whether anybody does.
     pub fn is_heard(&self) -> bool {
-        self.0.receiver_count() > 0
+        self.observer.is_some() || self.sender.receiver_count() > 0
     }
 
     /// Tells an event, if anybody listens.
     pub fn tell(&self, event: impl FnOnce() -> Event) {
         if self.is_heard() {
-            let _ = self.0.send(event()); // the last one has just gone
+            let event = event();
+            self.observer.iter().for_each(|observer| observer.observe(&event));
+            let _ = self.sender.send(event); // there may be no listener
         }
     }
 
@@ -132,7 +148,8 @@ impl Events {
                     Reason::TooMany => (slots.clone(), l1.cursor(to.shard)?),
                     // Of those that the shard has had before, all is known.
                     Reason::Moved => (l1.not_of(to.shard, slots), l1.cursor(to.shard)?),
-                    _ => (slots.clone(), *to),
+                    // A slot that has left meanwhile may have changed before it did.
+                    _ => (l1.with_those_of(to.shard, slots), *to),
                 };
                 (!slots.is_empty()).then_some(Event::Dropped { slots, reason: *reason, to })
             }

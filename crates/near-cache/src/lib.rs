@@ -31,7 +31,8 @@
 //! `cover` and `pause`); `socket`, `connection`, `cluster`, `stream` and `follower` are the network; `flights` lets those who want the
 //! same share a fetch, `fetching` reads what isn't here, [`loading`] has the application load what nobody has, as
 //! [`policy`] says, once (`lease`); [`recovery`] decides what is written later, and [`recovering`] does it; [`write_behind`]
-//! keeps in the cluster what the source gets later; [`events`] tells what happens; [`cache`] puts them together.
+//! keeps in the cluster what the source gets later; [`batch`] collects a request's writes; [`events`] tells what happens, and
+//! [`failure`] what goes wrong unseen; [`cache`] puts them together, and [`builder`] adds the application's hooks.
 //!
 //! [`Options::max_staleness`]: options::Options::max_staleness
 
@@ -40,7 +41,9 @@
 pub mod cache;
 pub mod error;
 pub mod events;
+pub mod failure;
 pub mod follow;
+mod identity;
 mod memory;
 #[cfg(test)]
 mod model;
@@ -49,12 +52,14 @@ pub mod options;
 pub mod policy;
 mod read;
 pub mod scope;
+mod start;
 mod write;
 
 // Released paths: they stay, whichever folder a module lies in.
 pub use memory::{content, l1, told};
 pub use read::loading;
-pub use write::{recovering, recovery, write_behind};
+pub use start::{builder, changes, positions};
+pub use write::{batch, recovering, recovery, write_behind};
 
 /// The guide's examples are compiled.
 #[cfg(doctest)]

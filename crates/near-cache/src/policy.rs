@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use crate::memory::l1::Found;
 
+/// No key lives longer: the cluster refuses a time to live that it can't add to its clock.
+const LONGEST_LIFE: Duration = Duration::from_secs(100 * 365 * 86_400);
+
 /// Settings for what a loader brings ([`NearCache::get_or_load`]).
 ///
 /// In the cluster a key lives for `ttl` and `stale_for` together. So every process sees by its remaining time when it is
@@ -76,9 +79,9 @@ impl Policy {
     pub fn age(&self, found: &Found, bound: Duration, now: Duration) -> Age {
         let Some(verified_at) = found.verified_at else { return Age::Gone };
         let (unheard, is_spared) = (now.saturating_sub(verified_at), now < found.spared_until);
-        let fresh_until = found.expires_at.map(|at| at.saturating_sub(self.stale_for));
+        let fresh_until = found.expires_at.map(|at| at.saturating_sub(self.stale_for.min(LONGEST_LIFE)));
         let is_past = |time: Option<Duration>| time.is_some_and(|at| now >= at);
-        if unheard > bound + self.stale_for || is_past(found.expires_at) {
+        if unheard > bound.saturating_add(self.stale_for) || is_past(found.expires_at) {
             Age::Gone
         } else if is_past(fresh_until) {
             if is_spared { Age::Tried } else { Age::Over }
@@ -101,7 +104,8 @@ impl Policy {
 
     /// How long a key that is fresh for `ttl` is to live in the cluster. `lot`: from 0 to 1.
     pub fn lifetime(&self, ttl: Duration, lot: f64) -> Duration {
-        ttl.mul_f64(1.0 - self.jitter.clamp(0.0, 1.0) * lot) + self.stale_for
+        let jitter = if self.jitter.is_nan() { 0.0 } else { self.jitter.clamp(0.0, 1.0) };
+        ttl.min(LONGEST_LIFE).mul_f64(1.0 - jitter * lot) + self.stale_for.min(LONGEST_LIFE)
     }
 }
 
@@ -141,6 +145,12 @@ mod tests {
         assert_eq!(ages, [Age::Fresh, Age::Tried], "nothing newer was to be had a moment ago");
         let strict = Policy { stale_for: Duration::ZERO, refresh_at: 1.0, ..policy.clone() };
         assert_eq!([109, 111].map(|at| age(&strict, at, Some(secs(108)))), [Age::Fresh, Age::Gone]);
+    }
+
+    #[test]
+    fn for_ever_is_a_time_that_the_cluster_takes() {
+        let policy = Policy { jitter: f64::NAN, stale_for: Duration::MAX, ..Policy::default() };
+        assert_eq!(policy.lifetime(Duration::MAX, 0.5), 2 * LONGEST_LIFE);
     }
 
     #[test]

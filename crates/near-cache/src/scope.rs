@@ -91,12 +91,18 @@ impl Scope {
     }
 
     /// Its name doesn't carry this scope's word: who is cut off may not know that, and would clear a tag that nobody uses.
-    fn tag(&self, tag: &[u8]) -> Scope {
+    pub(crate) fn tag(&self, tag: &[u8]) -> Scope {
         Scope { cache: self.cache.clone(), name: [&self.name[..], b":tag:", tag].concat().into() }
     }
 
     /// Drops all there is in it. Now or later, like [`NearCache::put`].
     pub async fn clear(&self) -> Result<Sent, Error> {
-        self.cache.put(&self.name, word()).await
+        let (cache, name, word) = self.clearing();
+        cache.put(name, word).await
+    }
+
+    /// The write that clears it: through which handle, the key, and a new word.
+    pub(crate) fn clearing(&self) -> (&NearCache, &Bytes, String) {
+        (&self.cache, &self.name, word())
     }
 }

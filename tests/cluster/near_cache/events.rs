@@ -45,6 +45,7 @@ impl Store {
                     self.changed.extend(keys.iter().map(|key| String::from_utf8(key.to_vec()).unwrap()));
                     to
                 }
+                Event::Dropped { to, .. } if !self.starts.contains_key(&to.shard) => continue,
                 other => panic!("{other:?}"),
             };
             self.positions.insert(to.shard, to);

@@ -2,11 +2,14 @@
 //!
 //! `NEAR_CACHE_FIGURES=1` plays them at full size (100,000 keys, cut for 10 s) and prints the figures.
 
+mod absences;
 mod events;
 mod faults;
 mod loading;
 mod many;
+mod newest;
 mod reads;
+mod starting;
 mod stores;
 
 use std::collections::HashMap;

@@ -1,20 +1,25 @@
 //! Does what [`Follow`] decides: the one task that listens to all streams and tells the cache.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use slotcast_wire::frame::Frame;
-use slotcast_wire::invalidation::{Push, read_ranges};
+use slotcast_wire::invalidation::{Push, Reason, read_ranges};
 use slotcast_wire::position::Position;
+use slotcast_wire::slot::SLOTS;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::error::Error;
 use crate::events::{Event, Events};
+use crate::failure::Doing;
+use crate::follow::rewind::has_gone_back;
 use crate::follow::{Act, Follow, Node, Offer};
+use crate::identity::Identity;
 use crate::memory::l1::L1;
 use crate::memory::told::{Start, Subscribed};
 use crate::net::cluster::Cluster;
@@ -38,6 +43,7 @@ const MOMENT: Duration = Duration::from_millis(250);
 const ASK: Duration = Duration::from_millis(1500);
 /// Changed keys that are worth naming after an absence; beyond it the server names slots. Its own limit is a million.
 const NAMED_KEYS: usize = 100_000;
+const ALL_SLOTS: (u16, u16) = (0, SLOTS as u16 - 1);
 
 /// What has happened to subscriptions since the cache was made.
 #[derive(Debug, Default)]
@@ -69,6 +75,8 @@ pub struct Follower {
     pub events: Events,
     /// Where nodes are.
     pub cluster: Arc<Cluster>,
+    /// What nodes are told of this cache.
+    pub identity: Identity,
     /// Prefixes, times.
     pub options: Options,
     /// What durations are counted from.
@@ -83,6 +91,8 @@ pub struct Follower {
 enum Found {
     Located(Vec<Node>),
     Offered(Node, Option<Vec<(u32, Offer)>>),
+    /// Whether the shard's log has gone back behind this position.
+    Probed(Position, bool),
 }
 
 struct State {
@@ -92,6 +102,10 @@ struct State {
     ids: u64,
     tell: mpsc::Sender<Told>,
     asking: JoinSet<Found>,
+    /// Shards with a position from an earlier run that have not caught up. Nobody knows which slots they had then.
+    inherited: BTreeSet<u32>,
+    /// Shards whose leader is being asked where it stands.
+    probed: BTreeSet<u32>,
 }
 
 impl Follower {
@@ -102,7 +116,8 @@ impl Follower {
         let patience = (self.options.max_staleness / 2).max(self.options.heartbeat * 2 + MOMENT);
         let follow = Follow::new(patience, rand::random());
         let (streams, asking) = (HashMap::new(), JoinSet::new());
-        let mut state = State { follower: self, follow, streams, ids: 0, tell, asking };
+        let (inherited, probed) = (self.l1.cursors().iter().map(|at| at.shard).collect(), BTreeSet::new());
+        let mut state = State { follower: self, follow, streams, ids: 0, tell, asking, inherited, probed };
         let mut next = Instant::now();
         loop {
             tokio::select! {
@@ -201,6 +216,40 @@ impl State {
         match found {
             Found::Located(nodes) => self.follow.located(nodes, now),
             Found::Offered(node, offers) => self.follow.offered(&node, offers, now),
+            Found::Probed(known, has_gone_back) => {
+                self.probed.remove(&known.shard);
+                if has_gone_back {
+                    self.rewind(known);
+                }
+            }
+        }
+    }
+
+    /// A replica has not reached the cache's position: asks whether the leader has.
+    fn probe(&mut self, Subscribed { position, slots, .. }: Subscribed) {
+        if !self.probed.insert(position.shard) {
+            return;
+        }
+        let cluster = self.follower.cluster.clone();
+        let prefix = self.follower.options.prefixes.first().cloned().unwrap_or_default();
+        self.asking.spawn(async move {
+            Found::Probed(position, has_gone_back(&cluster, &prefix, &slots, position).await)
+        });
+    }
+
+    /// Gives up a history that the shard no longer has, and has it followed anew.
+    fn rewind(&mut self, known: Position) {
+        let Follower { l1, recovery, .. } = &self.follower;
+        if l1.lineage(known.shard) != Some(known.lineage) {
+            return;
+        }
+        let mut recovery = recovery.lock();
+        l1.disown(known);
+        recovery.disown(known.shard);
+        drop(recovery);
+        let has_it = |node: &&Node| self.follow.followed_at(node).any(|shard| shard == known.shard);
+        if let Some(node) = self.streams.keys().find(has_it).cloned() {
+            self.lose(&node);
         }
     }
 
@@ -210,6 +259,7 @@ impl State {
         if !self.streams.contains_key(&node) {
             self.ids += 1;
             let (way, silence) = (self.follower.options.way(&node), self.follower.silence());
+            let way = (way, self.follower.identity.request());
             let opened = Stream::open((node.clone(), self.ids), way, silence, self.tell.clone(), now);
             self.streams.insert(node.clone(), opened);
         }
@@ -221,6 +271,7 @@ impl State {
     /// Whether there may be something to decide.
     fn take(&mut self, Told { node, stream, what }: Told) -> bool {
         let now = self.now();
+        let event = if let What::Push(push) = &what { self.event_of(push) } else { None };
         // Of one that was given up.
         let Some(known) = self.streams.get_mut(&node).filter(|known| known.id == stream) else {
             return false;
@@ -228,7 +279,6 @@ impl State {
         match what {
             What::Push(push) => {
                 let Follower { l1, events, .. } = &self.follower;
-                let event = events.of(l1, &push);
                 // Under one lock: where the stream stands and what it has told are one thing for who looks at both.
                 let mut recovery = self.follower.recovery.lock();
                 let has_changed = self.follow.take(l1, &node, &push, known.answered(), now);
@@ -239,6 +289,7 @@ impl State {
                     events.tell(|| event);
                 }
                 if matches!(push, Push::Heartbeat(_)) {
+                    self.inherited.retain(|shard| l1.verified_at(*shard).is_none());
                     self.acknowledge(&node, now);
                 }
                 return false;
@@ -248,30 +299,96 @@ impl State {
                 if let Frame::Map(shards) = &frame {
                     let begun: Option<Vec<_>> = shards.iter().map(read_begun).collect();
                     match begun {
-                        Some(begun) => self.begin(&node, &begun, now),
+                        Some(begun) => {
+                            self.begin(&node, &begun, now);
+                            let behind = shards.iter().zip(begun).filter(|((_, reply), _)| is_behind(reply));
+                            behind.filter_map(|(_, (_, begun))| begun).for_each(|begun| self.probe(begun));
+                        }
                         None => self.lose(&node),
                     }
-                } else if frame.as_error().is_some() {
+                } else if let Some(error) = frame.as_error() {
+                    self.refused(Doing::Subscribing, error.into_owned());
                     self.lose(&node);
                 }
             }
+            What::Unnamed(error) => self.refused(Doing::Identifying, error),
             What::Lost => self.lose(&node),
         }
         true
     }
 
+    fn refused(&self, doing: Doing, error: String) {
+        self.follower.events.reporter.report(doing, None, Error::Refused(error));
+    }
+
     fn begin(&mut self, node: &Node, begun: &[(u32, Option<Subscribed>)], now: Duration) {
+        self.end_inherited(begun);
         let Starts { fresh, resumed, flushed, connected, .. } = &*self.follower.starts;
         connected.fetch_add(1, Ordering::Relaxed);
-        for subscribed in self.follow.answered(&self.follower.l1, node, begun, now) {
+        let Follower { l1, events, awaited, .. } = &self.follower;
+        let subscribed = begun.iter().filter_map(|(shard, begun)| Some((*shard, begun.as_ref()?)));
+        let mut unnamed: HashMap<u32, Event> =
+            subscribed.filter_map(|(shard, begun)| Some((shard, self.unnamed(begun)?))).collect();
+        for subscribed in self.follow.answered(l1, node, begun, now) {
+            if let Some(event) = unnamed.remove(&subscribed.position.shard) {
+                events.tell(|| event);
+            }
+            if subscribed.start != Start::Resumed {
+                self.inherited.remove(&subscribed.position.shard);
+                awaited.missed();
+            }
             let count = match subscribed.start {
                 Start::Fresh => fresh,
                 Start::Resumed => resumed,
                 Start::Flush => flushed,
             };
             count.fetch_add(1, Ordering::Relaxed);
-            self.follower.events.tell(|| Event::Subscribed(subscribed));
+            events.tell(|| Event::Subscribed(subscribed));
         }
+    }
+
+    /// Of a shard that the cluster no longer has, the last changes are lost and the position is void.
+    fn end_inherited(&mut self, begun: &[(u32, Option<Subscribed>)]) {
+        let Follower { l1, events, .. } = &self.follower;
+        self.inherited.retain(|shard| {
+            // A node that has just started names no shards.
+            let has_ended = !begun.is_empty() && begun.iter().all(|(named, _)| named != shard);
+            if has_ended {
+                let to = Position { shard: *shard, ..Position::default() };
+                events.tell(|| Event::Dropped { slots: vec![ALL_SLOTS], reason: Reason::Window, to });
+                l1.resume(&[to]);
+            }
+            !has_ended
+        });
+    }
+
+    /// What listeners are to be told of a push. To be asked before the cache takes it in.
+    fn event_of(&self, push: &Push) -> Option<Event> {
+        let mut event = self.follower.events.of(&self.follower.l1, push)?;
+        if let Event::Dropped { slots, reason: Reason::Window | Reason::Flushed | Reason::Lineage, to } =
+            &mut event
+            && self.inherited.contains(&to.shard)
+        {
+            *slots = vec![ALL_SLOTS];
+        }
+        Some(event)
+    }
+
+    /// The slots that may have changed though neither this subscription nor its stream names them, because they have moved.
+    /// To be asked before the cache takes it in.
+    fn unnamed(&self, begun: &Subscribed) -> Option<Event> {
+        let Follower { l1, events, .. } = &self.follower;
+        let to = l1.cursor(begun.position.shard).filter(|_| events.is_heard())?;
+        let is_resumed = begun.start == Start::Resumed && to.lineage == begun.position.lineage;
+        let (slots, reason) = match (self.inherited.contains(&to.shard), is_resumed) {
+            (true, true) => return None,
+            (true, false) => (vec![ALL_SLOTS], Reason::Window),
+            // The shard that had them may be unable to tell, and from now on is not listened to about them.
+            (false, true) => (l1.not_of(to.shard, &begun.slots), Reason::Moved),
+            (false, false) => (l1.with_those_of(to.shard, &begun.slots), Reason::Window),
+        };
+        let says_more = !slots.is_empty() && (is_resumed || slots != begun.slots);
+        says_more.then_some(Event::Dropped { slots, reason, to })
     }
 
     /// Asks the next question.
@@ -307,6 +424,11 @@ fn read_begun((shard, begun): &(Frame, Frame)) -> Option<(u32, Option<Subscribed
     // A history that has not begun has no positions.
     let begun = (lineage != 0).then_some(Subscribed { start, position, epoch, slots });
     Some((shard, begun))
+}
+
+/// Of one shard's part of that reply.
+fn is_behind(begun: &Frame) -> bool {
+    matches!(begun, Frame::Array(parts) if parts.first().and_then(Frame::as_bytes) == Some(b"behind"))
 }
 
 /// The reply to STATUS: `shard => {lineage, floor, ...}`

@@ -18,6 +18,7 @@ mod cover;
 mod decide;
 pub(crate) mod follower;
 pub(crate) mod pause;
+mod rewind;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -249,6 +249,11 @@ impl L1 {
             || (micros(now) >= entry.expires_at && self.keeps(Rule::Expiry))
     }
 
+    /// Until when every change of this key is known; none: the stream says nothing of it.
+    pub(crate) fn heard_until(&self, key: &[u8]) -> Option<Duration> {
+        self.verified_at(self.position_of(key).filter(|_| self.covers(key))?.shard)
+    }
+
     /// When a quorum last vouched for a shard's stream; none: never.
     pub fn verified_at(&self, shard: u32) -> Option<Duration> {
         let at = self.shards.get(shard as usize)?.verified_at.load(Ordering::Acquire);

@@ -116,6 +116,12 @@ impl Stripe {
         self.entries.get_mut(at as usize)?.take()
     }
 
+    /// The keys of all entries of a shard.
+    pub fn keys_of(&self, shard: u32) -> Vec<Vec<u8>> {
+        let entries = self.entries.iter().flatten().filter(|entry| entry.position.shard == shard);
+        entries.map(|entry| entry.key.to_vec()).collect()
+    }
+
     /// Takes the entry out that is dead or was longest not used, as the hand finds them; none if there is none.
     pub fn evict(
         &mut self,

@@ -70,6 +70,30 @@ impl L1 {
         ranges(others)
     }
 
+    /// These slots, and those that are known to be the shard's.
+    pub(crate) fn with_those_of(&self, shard: u32, slots: &[(u16, u16)]) -> Vec<(u16, u16)> {
+        let mut listed = [false; SLOTS];
+        each_slot(slots, |slot| listed[slot as usize] = true);
+        let is_owned =
+            |slot: u16| self.stripe(slot).lock().slots[slot as usize / STRIPES].owner == Some(shard);
+        ranges((0..SLOTS as u16).filter(|slot| listed[*slot as usize] || is_owned(*slot)))
+    }
+
+    /// The shard's log has gone back, so its indexes no longer say which of two things is newer. The cache drops the shard's
+    /// entries and takes a lineage that no replica has: then the next subscription is a flush, as after any other loss of history.
+    pub(crate) fn disown(&self, at: Position) {
+        // Not the next number, which the server takes after a power loss.
+        let lineage = (i64::MAX as u64).saturating_sub(at.lineage).max(1);
+        self.restart(Position { lineage, ..at });
+        for stripe in self.stripes() {
+            let mut stripe = stripe.lock();
+            for key in stripe.keys_of(at.shard) {
+                let removed = stripe.remove(&key);
+                self.account(None, removed);
+            }
+        }
+    }
+
     /// Rules 3 and 4. `asked_at`: some time before the server wrote this push, by the cache's own clock; what the push
     /// says about the past is counted from it. Of a heartbeat, what comes behind a gap isn't looked at.
     pub fn take(&self, push: &Push, asked_at: Option<Duration>) -> Result<(), Gap> {
@@ -153,6 +177,8 @@ impl L1 {
         // What was said until now of slots that it has anew went unheard.
         let heard = known.map_or(to.index, |known| known.index.max(to.index));
         let anew = Slot { owner: Some(to.shard), epoch, floor: heard, changed: heard, contested: heard };
+        // After a restore the topology's version has gone back too.
+        let is_replaced = known.is_none() && self.lineage(to.shard).is_some();
         let mut listed = [false; SLOTS];
         each_slot(slots, |slot| listed[slot as usize] = true);
         for (number, stripe) in self.stripes().enumerate() {
@@ -164,13 +190,14 @@ impl L1 {
                     slot.contested = raised(slot.contested);
                     self.counters.slots.fetch_add(1, Ordering::Relaxed);
                 }
-                if epoch < slot.epoch {
+                if epoch < slot.epoch && !is_replaced {
                     continue;
                 }
                 match (listed[place * STRIPES + number], owned) {
                     (true, true) => slot.epoch = epoch,
                     (true, false) => *slot = anew,
                     (false, true) => *slot = Slot { epoch, ..Slot::default() },
+                    (false, false) if is_replaced => slot.epoch = slot.epoch.min(epoch),
                     (false, false) => {}
                 }
             }

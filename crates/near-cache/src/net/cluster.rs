@@ -213,7 +213,8 @@ impl Cluster {
 
     /// Where nodes may be: those that serve slots, and the seeds; in no order.
     pub fn addresses(&self) -> Vec<String> {
-        let mut addresses: Vec<String> = self.slots.lock().iter().map(|node| node.to_string()).collect();
+        let mut addresses: Vec<String> =
+            self.slots.lock().chunk_by(Arc::ptr_eq).map(|run| run[0].to_string()).collect();
         addresses.extend(self.options.seeds.iter().cloned());
         addresses.sort();
         addresses.dedup();

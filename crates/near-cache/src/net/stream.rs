@@ -43,6 +43,8 @@ pub enum What {
     Push(Push),
     /// The reply to a request.
     Reply(Frame),
+    /// The node has refused the cache's name, for this reason.
+    Unnamed(String),
     /// The connection has ended, or could not be made. Why doesn't matter: what was missed is told by the next node.
     Lost,
 }
@@ -67,10 +69,10 @@ impl Drop for Stream {
 }
 
 impl Stream {
-    /// Begins to connect to `node`. After `silence` it is taken for dead.
+    /// Begins to connect to `node`, where it first sends `identify`. After `silence` it is taken for dead.
     pub fn open(
         (node, id): (Node, u64),
-        way: Way,
+        (way, identify): (Way, Vec<u8>),
         silence: Duration,
         told: mpsc::Sender<Told>,
         now: Duration,
@@ -79,7 +81,7 @@ impl Stream {
         let task = tokio::spawn(async move {
             let link = Link { node, stream: id, told, requests };
             // What became of it is told; if nobody listens any more, all is over.
-            let _ = link.run(&way, silence).await;
+            let _ = link.run(&way, &identify, silence).await;
         });
         Stream { id, unsent, task, asked: VecDeque::new(), answered: now }
     }
@@ -120,13 +122,28 @@ struct Link {
 }
 
 impl Link {
-    async fn run(mut self, way: &Way, silence: Duration) -> Result<(), mpsc::error::SendError<Told>> {
-        if let Ok(mut socket) = Socket::open(way, &[]).await {
+    async fn run(
+        mut self,
+        way: &Way,
+        identify: &[u8],
+        silence: Duration,
+    ) -> Result<(), mpsc::error::SendError<Told>> {
+        if let Ok(mut socket) = Socket::open(way, &[]).await
+            && socket.write(identify).await.is_ok()
+        {
+            let mut is_identified = false;
             while let Ok(frame) = self.next(&mut socket, silence).await {
                 let what = match read_push(&frame) {
                     Some(push) => What::Push(push),
                     None if matches!(frame, Frame::Push(_)) => continue,
-                    None => What::Reply(frame),
+                    None if std::mem::replace(&mut is_identified, true) => What::Reply(frame),
+                    None => match frame.as_error() {
+                        // A node of an earlier release doesn't know the request, and streams all the same.
+                        Some(error) if !error.to_lowercase().contains("unknown subcommand") => {
+                            What::Unnamed(error.into_owned())
+                        }
+                        _ => continue,
+                    },
                 };
                 self.tell(what).await?;
             }

@@ -263,6 +263,11 @@ impl Fetching {
         (bytes(found), Some(Missed::Away))
     }
 
+    /// Whether a stream that was vouched for within the bound tells of this key's changes.
+    pub(crate) fn is_heard(&self, key: &[u8], now: Duration) -> bool {
+        self.l1.heard_until(key).is_some_and(|at| now.saturating_sub(at) <= self.max_staleness)
+    }
+
     /// The shard that has a key, as far as is known.
     pub fn shard_of(&self, key: &[u8]) -> u32 {
         self.l1.position_of(key).map_or(SOMEWHERE, |position| position.shard)

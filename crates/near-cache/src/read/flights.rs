@@ -78,11 +78,14 @@ impl<T: Clone> Flights<T> {
     /// Finds a place for somebody who wants a key at this time (since an origin of the caller's choice) and knows of this
     /// change of its slot.
     pub fn place(&self, key: &[u8], now: Duration, changed: u64) -> Place<T> {
+        self.place_since(key, now, changed, now.saturating_sub(self.joinable_for))
+    }
+
+    /// The same, for somebody who joins only what began at `earliest` or later.
+    pub fn place_since(&self, key: &[u8], now: Duration, changed: u64, earliest: Duration) -> Place<T> {
         let mut table = self.table.lock();
         let known = table.flights.get(key);
-        let is_recent = |known: &&Flight<T>| {
-            known.changed == changed && now.saturating_sub(known.begun) <= self.joinable_for
-        };
+        let is_recent = |known: &&Flight<T>| known.changed == changed && known.begun >= earliest;
         if let Some(flight) = known.filter(is_recent) {
             return Place::Join(Join(flight.outcome.clone()));
         }

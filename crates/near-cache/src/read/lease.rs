@@ -1,5 +1,5 @@
 //! One load in the whole cluster: who is to load a key takes a short *lease* on it; who comes second waits until the stream
-//! of changes says that the key, or the lease, has changed. Nobody polls.
+//! of changes says that the key, or the lease, has changed. Only who hears no stream of the key polls.
 //!
 //! The lease is an ordinary key beside the one it is for, with a time to live: should its holder die, the next one takes
 //! it. It only saves loads. What makes them right is the condition under which a value is written.
@@ -21,9 +21,12 @@ use crate::net::cluster::{Cluster, Kind};
 /// What a lease's name ends with; it begins with the key's, so that whoever may use that may use it too.
 const SUFFIX: &[u8] = b":lease";
 
-/// Keys whose changes somebody waits for.
+/// Who would not hear that the key has changed asks again so soon.
+const POLL: Duration = Duration::from_millis(50);
+
+/// Keys whose changes somebody waits for. One key may have several loads: a change of its slot begins another.
 #[derive(Debug, Default)]
-pub struct Awaited(Mutex<HashMap<Bytes, Arc<Notify>>>);
+pub struct Awaited(Mutex<HashMap<Bytes, Vec<Arc<Notify>>>>);
 
 impl Awaited {
     /// Wakes who waits for one of these.
@@ -34,11 +37,17 @@ impl Awaited {
         }
         match push {
             Push::Keys { keys, .. } => {
-                keys.iter().filter_map(|(key, _)| awaited.get(&key[..])).for_each(|one| one.notify_one());
+                let waiting = keys.iter().filter_map(|(key, _)| awaited.get(&key[..]));
+                waiting.flatten().for_each(|one| one.notify_one());
             }
-            Push::Slots { .. } => awaited.values().for_each(|one| one.notify_one()),
+            Push::Slots { .. } => awaited.values().flatten().for_each(|one| one.notify_one()),
             Push::Heartbeat(_) => {}
         }
+    }
+
+    /// Wakes all: a stream has begun without telling what came before.
+    pub fn missed(&self) {
+        self.0.lock().values().flatten().for_each(|one| one.notify_one());
     }
 }
 
@@ -67,7 +76,9 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let mut awaited = self.awaited.0.lock();
         for key in [&self.name, &self.key] {
-            if awaited.get(key).is_some_and(|changed| Arc::ptr_eq(changed, &self.changed)) {
+            let Some(waiting) = awaited.get_mut(key) else { continue };
+            waiting.retain(|changed| !Arc::ptr_eq(changed, &self.changed));
+            if waiting.is_empty() {
                 awaited.remove(key);
             }
         }
@@ -78,17 +89,20 @@ impl Lease {
     /// Begins to listen; nothing is asked yet.
     pub fn on(key: &Bytes, length: Duration, awaited: &Arc<Awaited>) -> Lease {
         let (name, changed) = (Bytes::from([key, SUFFIX].concat()), Arc::new(Notify::new()));
-        awaited.0.lock().extend([(name.clone(), changed.clone()), (key.clone(), changed.clone())]);
+        for key in [&name, key] {
+            awaited.0.lock().entry(key.clone()).or_default().push(changed.clone());
+        }
         Lease { name, key: key.clone(), length, awaited: awaited.clone(), changed }
     }
 
-    /// Takes the lease, or waits until there is something new.
-    pub async fn turn(&self, cluster: &Cluster) -> Turn {
+    /// Takes the lease, or waits until there is something new. `is_heard`: a stream tells of the key's changes.
+    pub async fn turn(&self, cluster: &Cluster, is_heard: bool) -> Turn {
         let length = self.length.as_millis().max(1).to_string();
         let words = [b"SET".as_slice(), &self.name, b"", b"NX", b"PX", length.as_bytes()];
         match cluster.request(slot_of(&self.name), Kind::Write, &words).await {
             Ok((answer, _)) if answer.frame == Frame::Null => {
-                let _ = timeout(self.length, self.changed.notified()).await; // or its holder is gone
+                let patience = if is_heard { self.length } else { self.length.min(POLL) };
+                let _ = timeout(patience, self.changed.notified()).await; // or its holder is gone
                 Turn::Theirs
             }
             Ok(_) => Turn::Ours,

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::events::{Event, Events};
+use crate::failure::Doing;
 use crate::memory::content::{Content, Stored};
 use crate::policy::{Age, Policy};
 use crate::read::fetching::{Fetching, count};
@@ -195,6 +196,17 @@ impl Loading {
         Here { content, age, vouched_for }
     }
 
+    /// A load is joined unless the key may have changed since it began, longer ago than the bound.
+    fn place(&self, key: &[u8], now: Duration) -> Place<Loaded> {
+        let Fetching { l1, max_staleness, .. } = &*self.fetching;
+        // With the lineage, so that a load from before the stream began is not taken for one of index 0.
+        let changed = l1.changed(key) ^ l1.position_of(key).map_or(0, |at| at.lineage);
+        match self.fetching.is_heard(key, now) {
+            true => self.flights.place(key, now, changed),
+            false => self.flights.place_since(key, now, changed, now.saturating_sub(*max_staleness)),
+        }
+    }
+
     /// A key's value: from here, the cluster or the loader. `work` is called only if this is who loads.
     pub async fn obtain(
         self: &Arc<Self>,
@@ -203,7 +215,7 @@ impl Loading {
         readable: Readable,
         work: impl FnOnce(Load) -> Work,
     ) -> Loaded {
-        let Fetching { l1, counts, breaker, .. } = &*self.fetching;
+        let Fetching { counts, breaker, .. } = &*self.fetching;
         let now = self.fetching.now();
         let here = self.look(key, policy, readable, now);
         if here.age == Age::Fresh {
@@ -216,7 +228,7 @@ impl Loading {
             count(&counts.stale);
             return here.loaded(From::Stale);
         }
-        let joined = match self.flights.place(key, now, l1.changed(key)) {
+        let joined = match self.place(key, now) {
             Place::Join(join) => {
                 count(&counts.coalesced);
                 join
@@ -304,7 +316,7 @@ impl Task {
         let lease = Lease::on(key, self.policy.lease, &fetching.awaited);
         self.here.vouched_for = false;
         while !fetching.breaker.is_open(self.shard) {
-            let turn = lease.turn(&fetching.cluster).await;
+            let turn = lease.turn(&fetching.cluster, fetching.is_heard(key, fetching.now())).await;
             // Whoever had it before may have brought the value.
             let found = self.without_source(key).await;
             match (turn, found) {
@@ -358,8 +370,15 @@ impl Task {
         let Loading { fetching, recovering, .. } = &*self.loading;
         let at = fetching.l1.position_of(key);
         let has_answered = self.here.vouched_for || !fetching.breaker.is_open(self.shard);
+        let asked = async {
+            let version = recovering.version(key).await;
+            if let Err(error @ Error::Refused(_)) = &version {
+                self.loading.events.reporter.report(Doing::Keeping, Some(key), error.clone());
+            }
+            version
+        };
         let version = match self.asks && has_answered {
-            true => self.in_time(recovering.version(key)).await,
+            true => self.in_time(asked).await,
             false => None,
         };
         Begun { version: version.map(|(version, _)| version), at }
@@ -378,7 +397,10 @@ impl Task {
         let lifetime = policy.lifetime(ttl, rand::rng().random());
         let begun = Begun { at: begun.at.filter(|_| !is_made_up), ..begun };
         // Who waits has the value; if it can't be kept, the next one loads it again.
-        let _ = loading.recovering.bring(key, Write { content, lifetime, begun: Some(begun) }).await;
+        let kept = loading.recovering.bring(key, Write { content, lifetime, begun: Some(begun) }).await;
+        if let Err(error @ Error::Refused(_)) = kept {
+            loading.events.reporter.report(Doing::Keeping, Some(key), error);
+        }
     }
 }
 

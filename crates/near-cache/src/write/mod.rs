@@ -1,5 +1,7 @@
-//! Writes that arrive later: at the cluster after an outage, at the application's source behind the cache.
+//! Writes that arrive later: at the cluster with their batch or after an outage, at the application's source behind the cache.
 
+pub mod batch;
+pub mod newest;
 pub mod recovering;
 pub mod recovery;
 pub mod write_behind;

@@ -9,15 +9,17 @@ use slotcast_wire::frame::Frame;
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::error::Error;
+use crate::failure::Doing;
 use crate::memory::content::Content;
 use crate::net::cluster::{Kind, jittered};
 use crate::net::connection::Answer;
 use crate::policy::Policy;
 use crate::read::fetching::Fetching;
-use crate::write::recovery::Attempt;
+use crate::write::newest::{Newest, Over, Timed, record_of};
+use crate::write::recovery::{Attempt, Intent};
 
 /// Intents written at once.
 const AT_ONCE: usize = 64;
@@ -30,7 +32,7 @@ pub enum Sent {
     /// It is.
     Now,
     /// The cluster doesn't answer. It will be written when it does; if others have changed the key by then it is removed, so
-    /// that it is loaded anew. Until then this process reads it, marked stale.
+    /// that it is loaded anew, unless the [newest wins](crate::builder::Builder::newest_wins). Until then this process reads it, marked stale.
     Later,
 }
 
@@ -63,9 +65,16 @@ struct Trying<'a> {
     attempt: Attempt,
 }
 
+impl Trying<'_> {
+    fn amend(&self, change: impl FnOnce(&mut Intent)) {
+        let mut recovery = self.recovering.fetching.recovery.lock();
+        self.number.and_then(|number| recovery.intent(self.key, number)).map(change);
+    }
+}
+
 impl Drop for Trying<'_> {
     fn drop(&mut self) {
-        let Recovering { fetching, left } = self.recovering;
+        let Recovering { fetching, left, .. } = self.recovering;
         if self.attempt == Attempt::Failed {
             fetching.doubt(self.key);
         }
@@ -85,38 +94,56 @@ pub struct Recovering {
     /// What is here, the cluster, and what is to be recovered.
     pub fetching: Arc<Fetching>,
     left: Notify,
+    /// None: writes that cross remove the key.
+    newest: Option<Newest>,
 }
 
 impl Recovering {
     /// Nothing is left.
     pub fn new(fetching: Arc<Fetching>) -> Self {
-        Self { fetching, left: Notify::new() }
+        Self::with(fetching, None)
+    }
+
+    pub(crate) fn with(fetching: Arc<Fetching>, newest: Option<Newest>) -> Self {
+        Self { fetching, left: Notify::new(), newest }
     }
 
     /// Writes, now or later.
     pub async fn bring(&self, key: &Bytes, write: Write) -> Result<Sent, Error> {
-        let Fetching { l1, breaker, .. } = &*self.fetching;
         let Write { content, lifetime, begun } = write;
-        let now = self.fetching.now();
+        // A loaded value is as old as the source's answer, whenever it is written.
+        let newest = self.newest.as_ref().filter(|_| begun.is_none() && record_of(key).is_some());
+        let now = newest.map_or_else(|| self.fetching.now(), |newest| newest.tick(self.fetching.now()));
         let Some(mut trying) = self.intend(key, &content, now + lifetime, begun.as_ref(), now) else {
             return Err(Error::Unserved("something newer is on its way".into()));
         };
+        if newest.is_some() {
+            trying.amend(|intent| intent.is_timed = true);
+        }
         let version = begun.as_ref().and_then(|begun| begun.version.as_ref());
         let is_later = begun.is_some() && version.is_none();
-        let waits = trying.number.is_some() && !breaker.admits(self.fetching.shard_of(key), now);
-        let outcome = match is_later || waits {
-            true => Err(Error::Unserved("the cluster doesn't answer".into())),
-            false => self.write(key, content.as_ref(), lifetime, version).await,
-        };
-        match outcome {
-            Ok((answer, _)) if answer.frame == Frame::Null => {
-                trying.attempt = Attempt::Overtaken;
-                l1.forget(key);
-                Ok(Sent::Now)
+        let waits =
+            trying.number.is_some() && !self.fetching.breaker.admits(self.fetching.shard_of(key), now);
+        let content = content.as_ref();
+        let outcome = match newest {
+            _ if is_later || waits => Err(Error::Unserved("the cluster doesn't answer".into())),
+            Some(newest) => {
+                newest
+                    .write(&self.fetching, Timed { key, content, lifetime, made: now, over: Over::Anything })
+                    .await
             }
-            Ok((answer, asked)) => {
-                trying.attempt = Attempt::Written;
-                self.fetching.wrote(key, content, (&answer, asked));
+            None => self.write(key, content, lifetime, version).await,
+        };
+        // A conditional write is repeated like a read, so that its error says nothing of whether it has arrived.
+        if version.is_none() && outcome.as_ref().is_err_and(Error::is_certain) {
+            trying.amend(|intent| intent.may_arrive = false);
+        }
+        match outcome {
+            Ok(attempt) => {
+                trying.attempt = attempt;
+                if attempt == Attempt::Overtaken {
+                    self.fetching.l1.forget(key);
+                }
                 Ok(Sent::Now)
             }
             Err(error @ (Error::Unserved(_) | Error::Uncertain(_))) => {
@@ -143,11 +170,9 @@ impl Recovering {
         let mut removal = self.intend(key, &None, now + lifetime, None, now);
         let stored = store.await;
         if let (Ok(()), Some(Ok((version, _)))) = (&stored, version)
-            && let Ok((answer, asked)) = self.write(key, Some(&content), lifetime, Some(&version)).await
-            && answer.frame != Frame::Null
+            && let Ok(Attempt::Written) = self.write(key, Some(&content), lifetime, Some(&version)).await
         {
             removal.iter_mut().for_each(|removal| removal.attempt = Attempt::Written);
-            self.fetching.wrote(key, Some(content), (&answer, asked));
             return Ok(Sent::Now);
         }
         let removed = self.bring(key, Write { content: None, lifetime, begun: None }).await;
@@ -183,13 +208,14 @@ impl Recovering {
         Some(Trying { recovering: self, key, number, attempt: Attempt::Failed })
     }
 
+    /// Writes, if the key has this version, and keeps what was written.
     async fn write(
         &self,
         key: &Bytes,
         content: Option<&Content>,
         lifetime: Duration,
         version: Option<&Bytes>,
-    ) -> Result<(Answer, Instant), Error> {
+    ) -> Result<Attempt, Error> {
         let lifetime = lifetime.as_millis().max(1).to_string();
         let mut words: Vec<&[u8]> = match content {
             Some(content) => vec![b"SET", key, content.bytes(), b"PX", lifetime.as_bytes()],
@@ -201,7 +227,12 @@ impl Recovering {
         // Done twice, it does nothing the second time.
         let kind = if version.is_some() { Kind::Read } else { Kind::Write };
         let outcome = self.fetching.cluster.request(slot_of(key), kind, &words).await;
-        self.fetching.noted(self.fetching.shard_of(key), outcome)
+        let (answer, asked) = self.fetching.noted(self.fetching.shard_of(key), outcome)?;
+        if answer.frame == Frame::Null {
+            return Ok(Attempt::Overtaken);
+        }
+        self.fetching.wrote(key, content.cloned(), (&answer, asked));
+        Ok(Attempt::Written)
     }
 
     /// A key's version, and as of when.
@@ -234,56 +265,85 @@ impl Recovering {
         let attempt = match self.settle(key, number).await {
             Ok(attempt) => attempt,
             Err(Error::Unserved(_) | Error::Uncertain(_)) => Attempt::Failed,
-            Err(_) => Attempt::Refused,
+            Err(error) => self.refused(key, error),
         };
         self.fetching.recovery.lock().tried(&self.fetching.l1, key, number, attempt, true);
         attempt != Attempt::Failed
     }
 
+    fn refused(&self, key: &Bytes, error: Error) -> Attempt {
+        let reporter = self.fetching.recovery.lock().events.reporter.clone();
+        reporter.report(Doing::Writing, Some(key), error);
+        Attempt::Refused
+    }
+
     async fn settle(&self, key: &Bytes, number: u64) -> Result<Attempt, Error> {
         let Fetching { l1, recovery, .. } = &*self.fetching;
-        // One that knows no versions will, when all its nodes are new.
-        let Ok((version, Some(at))) = self.version(key).await else { return Ok(Attempt::Failed) };
+        let (version, at) = match self.version(key).await {
+            Ok((version, Some(at))) => (version, at),
+            // One that knows no versions will, when all its nodes are new.
+            Err(error @ Error::Refused(_)) => {
+                self.refused(key, error);
+                return Ok(Attempt::Failed);
+            }
+            _ => return Ok(Attempt::Failed),
+        };
         let now = self.fetching.now();
         let Some(intent) = recovery.lock().judge(l1, key, number, at, now) else {
             return Ok(Attempt::Failed);
         };
-        let attempt = match intent.content {
-            None => Attempt::Written,
-            Some(content) if intent.changes == 1 && self.holds(key, &content, &version).await? => {
-                return Ok(Attempt::Overtaken);
-            }
-            Some(_) if intent.changes > 0 => Attempt::Overtaken,
-            Some(content) => {
-                let lifetime = intent.expires_at.saturating_sub(now);
-                match self.write(key, Some(&content), lifetime, Some(&version)).await {
-                    // Changed after all: the stream will say so, or it was another key of the slot.
-                    Ok((answer, _)) if answer.frame == Frame::Null => return Ok(Attempt::Failed),
-                    Ok((answer, asked)) => {
-                        self.fetching.wrote(key, Some(content), (&answer, asked));
-                        return Ok(Attempt::Written);
-                    }
-                    // What is there is older, and would stay.
-                    Err(Error::Refused(_)) => Attempt::Refused,
-                    Err(error) => return Err(error),
+        let lifetime = intent.expires_at.saturating_sub(now);
+        let outcome = match (self.newest.as_ref().filter(|_| intent.is_timed), &intent.content) {
+            (Some(newest), content) => {
+                let content = content.as_ref().filter(|_| !lifetime.is_zero());
+                let over = if intent.changes == 0 { Over::Version(&version) } else { Over::Nothing };
+                let write = Timed { key, content, lifetime, made: intent.since, over };
+                async {
+                    newest.listen(&self.fetching, key).await?;
+                    newest.write(&self.fetching, write).await
                 }
+                .await
+            }
+            (None, None) => return self.remove(key, &version, Attempt::Written).await,
+            (None, Some(content)) => {
+                match self.echo(key, &intent, &version).await? {
+                    Some(there) if there == *content.bytes() => return Ok(Attempt::Overtaken),
+                    Some(there) if intent.has_replaced(&there) => {}
+                    _ if intent.changes == 0 => {}
+                    _ => return self.remove(key, &version, Attempt::Overtaken).await,
+                }
+                if let Some(intent) = recovery.lock().intent(key, number) {
+                    intent.may_arrive = true;
+                }
+                let written = self.write(key, Some(content), lifetime, Some(&version)).await;
+                // Changed after all: the stream will say so, or it was another key of the slot.
+                written.map(|attempt| if attempt == Attempt::Written { attempt } else { Attempt::Failed })
             }
         };
-        Ok(if self.remove(key, &version).await? { attempt } else { Attempt::Failed })
+        match outcome {
+            // What is there is older, and would stay.
+            Err(error @ Error::Refused(_)) => self.remove(key, &version, self.refused(key, error)).await,
+            outcome => outcome,
+        }
     }
 
-    /// Whether a key has this value, and still this version.
-    async fn holds(&self, key: &Bytes, content: &Content, version: &Bytes) -> Result<bool, Error> {
-        let there = self.ask(key, &[b"GET", key]).await?.frame;
-        Ok(there.as_bytes() == Some(content.bytes()) && self.version(key).await?.0 == *version)
+    /// The key's value at this version, if it has changed and this process's own attempts may have done that.
+    async fn echo(&self, key: &Bytes, intent: &Intent, version: &Bytes) -> Result<Option<Vec<u8>>, Error> {
+        if intent.changes == 0 || !intent.may_be_echoes() {
+            return Ok(None);
+        }
+        let Frame::Bulk(there) = self.ask(key, &[b"GET", key]).await?.frame else { return Ok(None) };
+        Ok((self.version(key).await?.0 == *version).then_some(there))
     }
 
-    /// Removes a key that still has this version. False: somebody has written it since, perhaps this process.
-    async fn remove(&self, key: &Bytes, version: &Bytes) -> Result<bool, Error> {
+    /// Removes a key that still has this version, which settles an intent as `done`. It fails if somebody has written the key
+    /// since, perhaps this process.
+    async fn remove(&self, key: &Bytes, version: &Bytes, done: Attempt) -> Result<Attempt, Error> {
         let removed = self.ask(key, &[b"DELEX", key, b"IFVERSION", version]).await?;
         self.fetching.doubt(key);
-        let is_gone = removed.frame == Frame::Integer(1);
-        Ok(is_gone || self.ask(key, &[b"EXISTS", key]).await?.frame == Frame::Integer(0))
+        let is_gone = removed.frame == Frame::Integer(1)
+            || self.ask(key, &[b"EXISTS", key]).await?.frame == Frame::Integer(0);
+        Ok(if is_gone { done } else { Attempt::Failed })
     }
 
     /// A request that may be repeated.

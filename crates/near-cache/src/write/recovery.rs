@@ -8,8 +8,9 @@
 //! 2. A **value** is written if the key has not changed since, under the condition that this is still so when the write is
 //!    applied. For that its version is asked for first, and the stream must have come as far as that answer.
 //! 3. If the key has changed, or the log doesn't reach back so far, or the value's time is over, the key is removed: who
-//!    wants it next has it loaded anew. A single change that has made it that value is fine: most likely it is the first
-//!    attempt, which has arrived after all. (What the stream has put together counts as one.)
+//!    wants it next has it loaded anew. But this process's own unanswered attempts may have arrived after all. If there are
+//!    no more changes than those, and the key holds the value of one, they are taken for that. (What the stream has put
+//!    together counts as one.)
 //! 4. A value that was only **loaded** gives way to any change: who made that knows more.
 //! 5. If the cluster **refuses** a write that has taken the place of another, the key is removed: the other was promised,
 //!    and isn't the last value either.
@@ -17,6 +18,7 @@
 //! What is older than the longest age is given up. No I/O; times come from the caller.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +48,8 @@ impl Default for Bounds {
 
 /// Of changes that nobody can count.
 pub const UNKNOWN: u32 = u32::MAX;
+/// Unanswered values of a key that are remembered; if an older one arrives, it looks like another's write.
+const MAX_EARLIER: usize = 8;
 
 /// What somebody wants a key to be.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,8 +63,14 @@ pub struct Intent {
     is_loaded: bool,
     /// It has taken the place of another one: see the fifth rule.
     is_heir: bool,
+    /// It competes by its time, `since`, under newest wins.
+    pub(crate) is_timed: bool,
+    /// An attempt may have reached the cluster.
+    pub(crate) may_arrive: bool,
+    /// Digests of the values that it has taken the place of, and that may have reached the cluster.
+    earlier: Vec<u64>,
     known: Position,
-    since: Duration,
+    pub(crate) since: Duration,
     number: u64,
     stage: Stage,
 }
@@ -80,6 +90,27 @@ impl Intent {
     fn bytes(&self) -> usize {
         self.content.as_ref().map_or(0, |content| content.bytes().len())
     }
+
+    /// Whether all changes of the key may be this process's own attempts.
+    pub(crate) fn may_be_echoes(&self) -> bool {
+        self.changes as usize <= (self.earlier.len() + usize::from(self.may_arrive)).max(1)
+    }
+
+    /// Whether this is a value that it has taken the place of.
+    pub(crate) fn has_replaced(&self, value: &[u8]) -> bool {
+        self.earlier.contains(&digest(value))
+    }
+
+    /// What an intent that takes its place must reckon with. No removal: it can't be told from another's.
+    fn unanswered(mut self) -> Vec<u64> {
+        let own = self.content.filter(|_| self.may_arrive);
+        self.earlier.extend(own.map(|content| digest(content.bytes())));
+        self.earlier.split_off(self.earlier.len().saturating_sub(MAX_EARLIER))
+    }
+}
+
+fn digest(value: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
 /// What has become of an attempt to write an intent.
@@ -160,13 +191,16 @@ impl Recovery {
         }
         // A key whose value there is no room for is to be removed instead: what waited for it until now is older.
         let content = content.filter(|_| !is_too_large);
-        let is_heir = self.remove(key).is_some();
+        let replaced = self.remove(key);
         let intent = Intent {
             content,
             expires_at,
             changes: 0,
             is_loaded: loaded_at.is_some(),
-            is_heir,
+            is_heir: replaced.is_some(),
+            is_timed: false,
+            may_arrive: true,
+            earlier: replaced.map(Intent::unanswered).unwrap_or_default(),
             known,
             since: now,
             number: 0,
@@ -179,6 +213,17 @@ impl Recovery {
             self.give_up(l1, &oldest.clone());
         }
         Some(self.insert(key, intent))
+    }
+
+    /// An intent, unless another has taken its place.
+    pub(crate) fn intent(&mut self, key: &Bytes, number: u64) -> Option<&mut Intent> {
+        self.intents.get_mut(key).filter(|intent| intent.number == number)
+    }
+
+    /// The shard's log has gone back: nobody can tell what has changed since its intents were made.
+    pub(crate) fn disown(&mut self, shard: u32) {
+        let theirs = self.intents.values_mut().filter(|intent| intent.known.shard == shard);
+        theirs.for_each(|intent| intent.changes = UNKNOWN);
     }
 
     /// Behind the others: one that can't be written is in nobody's way.
@@ -261,7 +306,7 @@ impl Recovery {
     /// What to do, now that the key's version as of `at` is known; none: nothing, or not yet.
     pub fn judge(&self, l1: &L1, key: &Bytes, number: u64, at: Position, now: Duration) -> Option<Intent> {
         let mut intent = self.intents.get(key).filter(|intent| intent.number == number)?.clone();
-        if intent.content.is_none() || intent.changes > 1 {
+        if !intent.may_be_echoes() || (intent.content.is_none() && !intent.is_timed) {
             return Some(intent);
         }
         let here = l1.position_of(key)?;
