@@ -124,6 +124,13 @@ fn what_can_never_work_is_reported() {
         let mut reading = Options { login, ..options(&cluster) };
         reading.policy.soft_timeout = LIMIT;
         reports(&cache(reading).await, Doing::Keeping, "NOPERM").await;
+        let near = cache(options(&cluster)).await;
+        let views = near.write_behind("views");
+        views.put("42", "7".to_owned()).await.unwrap();
+        tokio::select! {
+            error = views.run(async |_: Vec<(_, Option<String>)>| Err(())) => panic!("{error}"),
+            () = reports(&near, Doing::Storing, "the store has failed") => {}
+        }
         let hasty = Options { heartbeat: Duration::from_millis(1), ..options(&cluster) };
         reports(&NearCache::connect(hasty).await.unwrap(), Doing::Subscribing, "refused").await;
     });

@@ -32,6 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cache::NearCache;
 use crate::error::Error;
+use crate::failure::Doing;
 use crate::memory::content::{Content, Reason, Stored};
 use crate::net::cluster::{Kind, jittered};
 use crate::read::loading::Load;
@@ -218,6 +219,9 @@ impl WriteBehind {
             for number in 0..QUEUES {
                 match self.empty((queue(&self.name, number), &own), &store).await {
                     Err(Error::Refused(why)) if why.starts_with("NOPERM") => return Error::Refused(why),
+                    Err(error @ Error::Refused(_)) => {
+                        self.cache.reporter().report(Doing::Storing, None, error)
+                    }
                     _ => {} // or at the next look
                 }
             }
@@ -246,8 +250,15 @@ impl WriteBehind {
             round.left.extend(names.split_off(values.len().clamp(1, names.len())));
             let (mut portion, mut waiting) = (Vec::new(), Vec::new());
             for (name, value) in names.iter().zip(values) {
+                let unreadable = |reason: &Reason| {
+                    self.cache.reporter().report(
+                        Doing::Storing,
+                        Some(name),
+                        Error::Malformed(reason.to_string()),
+                    );
+                };
                 if let Some(value) = value
-                    && let Ok(meaning) = meaning(&value)
+                    && let Ok(meaning) = meaning(&value).inspect_err(unreadable)
                 {
                     portion.push((name.clone(), meaning));
                     waiting.push((name.clone(), value));
@@ -258,6 +269,15 @@ impl WriteBehind {
             }
             let is_stored =
                 portion.is_empty() || matches!(timeout(LONGEST_STORE, store(portion)).await, Ok(Ok(())));
+            if !is_stored {
+                // The application's error may be of any type, so only the application can log it.
+                let error = Error::unloaded("the store has failed, or taken too long".into());
+                self.cache.reporter().report(
+                    Doing::Storing,
+                    names.first().filter(|_| names.len() == 1),
+                    error,
+                );
+            }
             round.tried(names, is_stored);
             if !held.stored(&waiting, is_stored).await? {
                 return Ok(());
