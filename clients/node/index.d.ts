@@ -250,6 +250,6 @@ export class NearCache extends EventEmitter<Events> {
   /** Ends the cache's own connections, and workers behind what they are storing. What waits to be written here is lost. */
   close(): void;
 
-  /** Saves the positions in their store now. `close` begins that too, but cannot wait for it. */
+  /** Saves the positions in their store now. `close` begins that too, but cannot wait for it. A failure is an `error` event. */
   savePositions(): Promise<void>;
 }

@@ -118,7 +118,9 @@ export class NearCache extends EventEmitter {
     this.#fetches = new Flights(maxStalenessMs);
     this.#loads = new Flights(maxStalenessMs);
     const remote = (this.#remote = new Remote(client, hardTimeoutMs, this.#tell, report));
-    const recovery = (this.#recovery = new Recovery(maxIntents, this.#tell, report));
+    /** @type {import("./recovery.js").Ended} */
+    const ended = (key, how) => this.#tell("ended", String(this.#keyOf(key)), how);
+    const recovery = (this.#recovery = new Recovery(maxIntents, ended, report));
     const audience = { change: this.#change.bind(this), changeSlots: this.#changeSlots.bind(this) };
     const follower = (this.#follower = new Follower(remote.client, new Link(client, { id, name }, report), audience, this.#tell, report));
     const newest = newestWins ? new Newest(remote.client, id) : undefined;
@@ -261,6 +263,13 @@ export class NearCache extends EventEmitter {
     return idOf(prefix === "" ? key : join(prefix, key));
   }
 
+  /** The application's name for an id; none if it lacks the prefix. @param {string} key */
+  #keyOf(key) {
+    if (!this.#remote.prefix) return nameOf(key);
+    const [bytes, prefix] = [bytesOf(nameOf(key)), bytesOf(this.#remote.prefix)];
+    return prefix.equals(bytes.subarray(0, prefix.length)) ? nameOf(idOf(bytes.subarray(prefix.length))) : undefined;
+  }
+
   /** @param {string} key */
   #contentOf(key) {
     return this.#scopes?.has(key) ? this.#words : this.#content;
@@ -291,14 +300,9 @@ export class NearCache extends EventEmitter {
     this.#fetches.outdate(key);
     this.#loads.outdate(key);
     if (!this.listenerCount("changed")) return;
-    let name = nameOf(key);
-    if (this.#remote.prefix) {
-      const [bytes, prefix] = [bytesOf(name), bytesOf(this.#remote.prefix)];
-      if (!prefix.equals(bytes.subarray(0, prefix.length))) return;
-      name = nameOf(idOf(bytes.subarray(prefix.length)));
-    }
+    const name = this.#keyOf(key);
     if (typeof name === "string") this.#tell("changed", name);
-    else this.#tell("changed", name.toString(), name);
+    else if (name) this.#tell("changed", name.toString(), name);
   }
 
   /** @param {Log} log @param {import("./keys.js").Ranges} ranges @param {number} index @param {boolean} isAll */
@@ -410,11 +414,11 @@ export class NearCache extends EventEmitter {
       const value = (await within("the loader", Promise.resolve(load(given)), longest)) ?? null;
       const lifetime = Math.ceil(value === null ? absentTtlMs : ttlMs);
       if (lease) await this.#finish(key, token, { text: content.encode(value), ttlMs: lifetime, version: lease.version });
-      this.#tell("loaded", given.toString(), undefined);
+      this.#tell("loaded", String(this.#keyOf(key)), undefined);
       return value;
     } catch (error) {
       if (lease) await this.#finish(key, token);
-      this.#tell("loaded", given.toString(), error);
+      this.#tell("loaded", String(this.#keyOf(key)), error);
       throw error;
     }
   }

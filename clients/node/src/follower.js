@@ -256,10 +256,13 @@ export class Follower {
     const begunAt = performance.now();
     const found = await readAt(connection, slot, ["exists", nameOf(probe)]);
     this.#shards.note(slot, found.history);
-    if (found.history !== history || prefixes !== this.#prefixes) return;
+    if (found.history !== history) return;
     const from = saved?.get(history) ?? -1;
-    saved?.delete(history);
     const isResumed = found.floor <= from && from <= found.index;
+    // Listeners must drop all slots that the shard has at this position, also those that nobody has read; the log tells of later ones.
+    if (saved && !isResumed) await this.#shards.survey();
+    if (prefixes !== this.#prefixes) return;
+    saved?.delete(history);
     const log = new Log(history, isResumed ? from : found.index, begunAt, new Breaker((isOpen) => this.#tell("breaker", slot, isOpen)));
     const state = { isResumed, isReading: false, hasNews: false, askedAt: -Infinity };
     const slots = new Set(this.#shards.all().get(history));

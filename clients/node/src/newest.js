@@ -89,7 +89,7 @@ export class Newest {
 
   /**
    * Writes `text` for `ttlMs`, or removes the key if it is null. `version`: what the key may be besides what the record says.
-   * @param {string} key @param {Stamp} stamp @param {{ text: string | null, ttlMs: number, version: string }} write
+   * @param {string} key @param {Stamp} stamp @param {{ text: string | null, ttlMs: number, version: string | Buffer }} write
    */
   async write(key, { at, number }, { text, ttlMs, version }) {
     for (let attempt = 1; ; attempt++) {
@@ -99,7 +99,7 @@ export class Newest {
     }
   }
 
-  /** @param {string} key @param {(string | number)[]} words */
+  /** @param {string} key @param {(string | number | Buffer)[]} words */
   async #run(key, ...words) {
     const sent = performance.now();
     const reply = await this.#client.eval(SCRIPT, 2, nameOf(key), nameOf(recordOf(key) ?? key), ...words);

@@ -18,8 +18,8 @@ const MAX_LENGTH = 64 << 20;
 /** Writes of a key with an unknown outcome that are recognized by their values. */
 const MAX_UNCERTAIN = 8;
 
-/** @param {string | null} text */
-const digest = (text) => (text === null ? "" : createHash("sha256").update(text).digest("base64"));
+/** @param {string} text */
+const digest = (text) => createHash("sha256").update(text).digest("base64");
 
 /**
  * This process's latest writes of a key, while a log was followed: so many were `acknowledged`, so many changes were `heard` of since the
@@ -39,6 +39,8 @@ const explained = ({ own, heardBefore }) => Math.max(own.acknowledged - heardBef
  *   stamp?: import("./newest.js").Stamp }} Intent
  */
 
+/** Is told what has become of an intent that had to wait. @typedef {(key: string, how: "recovered" | "overtaken" | "dropped") => void} Ended */
+
 export class Recovery {
   #maxIntents;
   /** The oldest first. @type {Map<string, Intent>} */
@@ -49,14 +51,14 @@ export class Recovery {
   /** What has become of intents that had to wait. */
   counts = { recovered: 0, overtaken: 0, dropped: 0 };
 
-  #tell;
+  #ended;
   #report;
 
-  /** @param {number} maxIntents 0: nothing is remembered. @param {import("./cache.js").Tell} tell @param {import("./errors.js").Report} report */
-  constructor(maxIntents, tell = () => {}, report = () => {}) {
+  /** @param {number} maxIntents 0: nothing is remembered. @param {Ended} ended @param {import("./errors.js").Report} report */
+  constructor(maxIntents, ended = () => {}, report = () => {}) {
     this.#report = report;
     this.#maxIntents = maxIntents;
-    this.#tell = tell;
+    this.#ended = ended;
   }
 
   get size() {
@@ -101,14 +103,14 @@ export class Recovery {
     intent.own.acknowledged++;
   }
 
-  /** Nobody will say whether it has. @param {Intent} intent */
+  /** Nobody will say whether it has. A removal is not noted: it can't be told from another's. @param {Intent} intent */
   uncertain({ own, text }) {
-    own.uncertain = [digest(text), ...own.uncertain].slice(0, MAX_UNCERTAIN);
+    if (text !== null) own.uncertain = [digest(text), ...own.uncertain].slice(0, MAX_UNCERTAIN);
   }
 
   /** Whether a key holds what one of those writes would have left. @param {Intent} intent @param {string | null} text */
   isOwn(intent, text) {
-    return intent.own.uncertain.includes(digest(text));
+    return text !== null && intent.own.uncertain.includes(digest(text));
   }
 
   /** @param {string} key @param {Intent} intent @param {string} why */
@@ -143,7 +145,7 @@ export class Recovery {
   end(key, intent, how = "recovered") {
     if (intent.isWaiting) {
       this.counts[how]++;
-      this.#tell("ended", key, how);
+      this.#ended(key, how);
     }
     if (this.holds(key, intent)) this.#remove(key);
     this.#tidy(key);

@@ -143,7 +143,8 @@ export class WriteBehind {
       const [text] = await ask(transact(client, ["hget", this.#queueOf(key), nameOf(idOf(key))]));
       return text === null ? load(key) : content.decode(idOf(key), text);
     };
-    return this.#cache.getOrLoad(this.key(key), loadNewest, lifetime);
+    // No early refresh: it would end the value before SHORTEST_LIFE_MS, with what a worker that stood still has put in the source.
+    return this.#cache.getOrLoad(this.key(key), loadNewest, { ...lifetime, refreshAt: 1 });
   }
 
   /** @param {Key} key @returns {any} text for text, bytes for bytes */

@@ -52,15 +52,17 @@ export class Writer {
   #writeNewest(key, later) {
     const { remote } = this.#parts;
     const newest = /** @type {Newest} */ (this.#parts.newest);
+    // A first attempt replaces what other clients have written, which is right only while its caller waits. ioredis sends a command again
+    // after a reconnect and cannot cancel it, but reads a Buffer anew each time. To the script, any other word means `none`.
+    const version = Buffer.from("any");
     const send = async (/** @type {Intent} */ intent) => {
-      // A first attempt replaces what other clients have written, so it must not wait in the client's queue for a connection.
       if (!newest.knowsClock || remote.client.status !== "ready") await newest.readClock(key);
       if (intent.isWaiting) return null;
-      const outcome = await newest.write(key, later.stamp, { ...later, version: "any" });
+      const outcome = await newest.write(key, later.stamp, { ...later, version });
       if (later.text === null) remote.client.del(nameOf(remote.leaseOf(key))).catch(() => {}); // or it expires
       return outcome === "older" ? null : outcome;
     };
-    return this.write(key, send, later);
+    return this.write(key, send, later).finally(() => version.fill("-"));
   }
 
   /**
@@ -78,11 +80,12 @@ export class Writer {
     const intent = Object.assign(recovery.intend(key, text, now + ttlMs, log, now), { stamp });
     try {
       if (intent.sent.isLate || (log && !log.breaker.admits(now))) throw new Error("the cluster doesn't answer");
+      const canLeave = remote.client.status === "ready" || remote.client.options.enableOfflineQueue;
       const writing = send(intent);
       // The client may still send what nobody waits for any more.
       intent.sent.count++;
       const answered = (/** @type {unknown} */ reply) => reply !== null && recovery.acknowledged(intent);
-      writing.then(answered, (error) => isRefused(error) || recovery.uncertain(intent)).then(() => intent.sent.count--);
+      writing.then(answered, (error) => canLeave && !isRefused(error) && recovery.uncertain(intent)).then(() => intent.sent.count--);
       await remote.ask(writing, log?.breaker);
       recovery.end(key, intent);
       return "now";

@@ -139,6 +139,26 @@ test("keyPrefix is before scopes and writes behind too", async (t) => {
   assert.deepEqual(stored, [["42", 7]]);
 });
 
+test("events name a key as the application does", async (t) => {
+  const cache = cacheOver(t, plain(t, { keyPrefix: "app:", enableOfflineQueue: false }));
+  const [ended, loaded] = [heard(cache, "ended"), heard(cache, "loaded")];
+  assert.equal(await cache.delete("early"), "later", "it is not connected yet");
+  await cache.getOrLoad(new TextEncoder().encode("bytes"), async () => 1);
+  await eventually(() => ended.length && loaded.length, "both are told");
+  assert.deepEqual([ended, loaded], [["early"], ["bytes"]]);
+});
+
+test("an early refresh does not replace a write behind by what the source has", async (t) => {
+  const [other, cache] = [plain(t), cacheOver(t, plain(t), { refreshAt: 0 })];
+  const likes = cache.writeBehind("likes");
+  await likes.set("42", "new");
+  await other.del(likes.key("42").slice(0, -":42".length)); // it is stored; then a worker that stood still stores "old"
+  await become(cache, likes.key("42"), "new");
+  await likes.getOrLoad("42", async () => "old");
+  for (const key of ["likes:a", "likes:b"]) await cache.getOrLoad(key, async () => 1); // loads that begin later have ended
+  assert.equal(await other.get(likes.key("42")), '"new"');
+});
+
 test("a cache says who it is on each connection over which it follows", async (t) => {
   const client = plain(t);
   const own = plain(t);

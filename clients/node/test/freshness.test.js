@@ -97,6 +97,32 @@ test("the only writer of a key keeps its last value, whatever became of those be
   assert.equal(await writer.get("alone"), "5");
 });
 
+test("another's removal is not taken for an own one that may have arrived", async (t) => {
+  const writer = plain(t);
+  const { cache, client, cut, mend } = await behindLine(t, node.port);
+  await become(cache, "removed", undefined);
+  await cut();
+  client.del = client.set = () => Promise.reject(new Error("lost"));
+  await cache.delete("removed");
+  await cache.set("removed", "old");
+  await writer.del("removed");
+  mend();
+  await eventually(() => cache.stats().waiting === 0, "nothing is left");
+  assert.equal(await writer.get("removed"), null);
+});
+
+test("nor another's value for an own one that has never left", async (t) => {
+  const writer = plain(t);
+  const { cache, cut, mend } = await behindLine(t, node.port, {}, { enableOfflineQueue: false });
+  await become(cache, "switch", undefined);
+  await cut();
+  for (const value of ["on", "off"]) await cache.set("switch", value);
+  await writer.set("switch", '"on"');
+  mend();
+  await eventually(() => cache.stats().waiting === 0, "nothing is left");
+  assert.equal(await writer.get("switch"), null);
+});
+
 test("a read doesn't join a load that a change has overtaken", async (t) => {
   const [cache, other] = [cacheOver(t, plain(t), { leaseMs: 60_000 }), cacheOver(t, plain(t))];
   await become(cache, "report", undefined);

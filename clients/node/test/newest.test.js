@@ -78,3 +78,18 @@ test("a deferred write loses to a later one, and leaves a plain client's to the 
   await comeBack([late]);
   assert.deepEqual(await plain.mget("lost", "crossed"), ["2", null]);
 });
+
+test("a first attempt that the client sends again after its call has ended is a deferred write", async (t) => {
+  const plain = clientAt(t, node.port);
+  const { cache, line, mend } = await behindLine(t, node.port, { newestWins: true, hardTimeoutMs: 300 }, { maxRetriesPerRequest: null });
+  await become(cache, "resent", undefined);
+  await cache.set("resent:clock", 0);
+  await eventually(() => cache.stats().waiting === 0, "the clock is known");
+  await plain.set("resent:alone", 0);
+  await become(cache, "resent:alone", 0);
+  line.hush();
+  assert.deepEqual(await Promise.all([cache.set("resent", 1), cache.set("resent:alone", 1)]), ["later", "later"]);
+  await plain.set("resent", 2);
+  await comeBack([{ cache, mend }]);
+  assert.deepEqual(await plain.mget("resent", "resent:alone"), [null, "1"]);
+});

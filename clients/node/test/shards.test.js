@@ -2,10 +2,13 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Cluster } from "ioredis";
+import { SLOTS, parseRanges, slotsIn, tagOf } from "../src/keys.js";
+import { describe, logName } from "../src/position.js";
 import { eventually, startCluster } from "./cluster.js";
 import { cacheOver, clientAt, during, heard } from "./setup.js";
 
-const KEYS = Array.from({ length: 60 }, (_, n) => `key:${n}`);
+/** One in each shard, whatever is put before it. */
+const KEYS = Array.from({ length: 12 }, (_, n) => `key:{${tagOf(Math.floor(((n + 0.5) * SLOTS) / 12))}}`);
 
 let cluster;
 before(async () => (cluster = await startCluster({ flags: "--cluster-shards 12" })));
@@ -25,7 +28,7 @@ async function follows(t, cache, keys, prefix = "") {
 
 test("each of 12 shards has a log of its own", async (t) => {
   const cache = cacheOver(t, connect(t));
-  await follows(t, cache, [...KEYS, Buffer.from([0xff, 0xfe]), "half \ud83d", ...KEYS.slice(0, 6).map((key) => `{}{${key}}`)]);
+  await follows(t, cache, [...KEYS, Buffer.from([0xff, 0xfe]), "half \ud83d", ...["a", "b", "c"].map((tag) => `{}{${tag}}`)]);
   assert.equal(new Set(cache.positions().map((position) => position.split(":")[0])).size, 12);
 });
 
@@ -39,11 +42,12 @@ test("a client for one node is told that this is a cluster", async (t) => {
 
 test("a user that may read only some prefixes has a near cache, with and without keyPrefix", async (t) => {
   await connect(t).acl("SETUSER", "shop", "on", ">secret", "~shop:*", "~{cart}*", "~single", "+@all");
-  for (const n of [0, 1, 2]) await eventually(() => clientAt(t, cluster.port + n).acl("GETUSER", "shop"), "the node knows the user");
+  const nodes = [0, 1, 2].map((n) => clientAt(t, cluster.port + n));
+  await Promise.all(nodes.map((node) => eventually(() => node.acl("GETUSER", "shop"), "the node knows the user")));
   const login = { username: "shop", password: "secret" };
   const [cache, prefixed] = [cacheOver(t, connect(t, login)), cacheOver(t, connect(t, { ...login, keyPrefix: "shop:" }))];
   const [errors, changed] = [[cache, prefixed].map((each) => heard(each, "error")), heard(prefixed, "changed")];
-  await Promise.all([follows(t, cache, [...KEYS.map((key) => `shop:a${key}`), "{cart}1"]), follows(t, prefixed, KEYS, "shop:")]);
+  await Promise.all([follows(t, cache, [...KEYS.map((key) => `shop:a${key}`), "shop:a", "{cart}1"]), follows(t, prefixed, [...KEYS, "b"], "shop:")]);
   assert.ok(changed.includes(KEYS[0]) && !changed.includes("{cart}1"));
   assert.equal(await cache.delete("shop:loaded"), "now");
   assert.equal(await prefixed.getOrLoad("loaded", async (key) => key), "loaded");
@@ -68,7 +72,7 @@ test("a cache goes on from its positions in all shards", async (t) => {
   assert.deepEqual(changed.filter((key) => key.startsWith("missed:")).sort(), KEYS.map((key) => `missed:${key}`).sort());
 });
 
-test("a cache that follows all shards finds a new one without reading there", async (t) => {
+test("a cache that follows all shards finds new ones, read or not, and drops all their slots", async (t) => {
   // All slots look like those of the first shard until they have "moved".
   const client = connect(t);
   const { xinfo } = client;
@@ -80,6 +84,10 @@ test("a cache that follows all shards finds a new one without reading there", as
   const cache = cacheOver(t, client, { positions: [] });
   await cache.ready();
   assert.equal(cache.positions().length, 1);
+  const dropped = heard(cache, "dropped");
   hasMoved = true;
+  await cache.get(KEYS[5]);
   await eventually(() => cache.positions().length === 12, "all are followed");
+  const stayed = parseRanges(describe(await client.xinfo("STREAM", logName(0), "FULL")).slots);
+  assert.equal(new Set(slotsIn([...stayed, ...dropped.flat()])).size, SLOTS);
 });
