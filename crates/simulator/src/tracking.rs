@@ -67,9 +67,10 @@ impl Cached for Tracking {
         if let Some(value) = self.plain.kept(key) {
             return Some(Read { version: value.version, from: From::Memory });
         }
-        let before = self.changes(key);
+        // A read that began without a connection may have been overtaken before tracking began.
+        let before = self.is_heard.get().then(|| self.changes(key));
         let (value, from) = self.plain.obtain(key).await?;
-        if self.is_heard.get() && self.changes(key) == before {
+        if before == Some(self.changes(key)) {
             self.plain.keep(key, value);
         }
         let from = if from == From::Cluster && !self.is_heard.get() { From::Bypass } else { from };
