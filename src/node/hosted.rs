@@ -73,6 +73,11 @@ impl Hosted {
         self.publish(BTreeMap::from([(group, shard)]));
     }
 
+    /// See [`Shard::stand_in`].
+    pub fn stand_in(&self, group: GroupId, empty: Arc<Keyspace>) -> Arc<Shard> {
+        Arc::new(Shard::stand_in(group, empty, self.clock, self.seed.fetch_add(1, Ordering::Relaxed)))
+    }
+
     /// Makes the machines the cluster asks for.
     pub fn factory(&self) -> Factory {
         let this = self.clone();

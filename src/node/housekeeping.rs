@@ -46,7 +46,10 @@ pub async fn keep(server: Arc<Server>) {
         if clients_seen.elapsed() >= CLIENT_INTERVAL {
             clients_seen = Instant::now();
             close_exhausted(&server);
-            server.shards.load().values().for_each(|shard| shard.forget_overlay());
+            for shard in server.shards.load().values() {
+                shard.databases().for_each(|database| database.forget_overlay());
+                shard.kept.lock().forget(shard.stamp.now());
+            }
         }
     }
 }

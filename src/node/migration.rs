@@ -24,7 +24,7 @@ use slotcast_config::setting::EvictionPolicy;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::workers::{Strand, Workers};
 use slotcast_shard::Shard;
-use slotcast_shard::asker::{Asker, PieceReply};
+use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::put_transfer;
@@ -36,7 +36,6 @@ use slotcast_topology::change::Change;
 use slotcast_topology::migrations::{Migration, Ranges, State, each};
 use slotcast_topology::view::View;
 use slotcast_tracking::slots::Slots;
-use slotcast_wire::reply::Proto;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::hosted::Hosted;
@@ -519,9 +518,7 @@ async fn submit(workers: &Workers, shard: &Shard, units: Vec<u8>, limit: Duratio
     let proposer = shard.proposer().ok_or("its group is not open")?;
     let (reply, answer) = ReturnAddress::here();
     let steps = vec![PieceStep::Logged];
-    workers.start(move || {
-        proposer.submit(Piece { asker: Asker::default(), proto: Proto::Resp2, steps, reply }, units)
-    });
+    workers.start(move || proposer.submit(Piece::of(reply, steps), units));
     match timeout(limit, answer).await {
         Ok(Ok(PieceReply::Applied { .. })) => Ok(()),
         Ok(Ok(_)) => Err(format!("{} has another leader", shard.id)),

@@ -7,6 +7,7 @@
 pub mod comparison;
 mod descriptors;
 mod dump;
+pub mod forwarding;
 pub mod hosted;
 pub mod housekeeping;
 pub mod memory;
@@ -114,6 +115,10 @@ impl Node {
         let server = Arc::new(server(users, rooms, &hosted, cluster.as_ref(), certificates));
         if let Some(cluster) = &cluster {
             server.context.users.replicate(cluster.changes.clone());
+            forwarding::serve(&server, &cluster.bus);
+            if config.startup.standalone_port != 0 || config.startup.tls_standalone_port != 0 {
+                cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
+            }
             tokio::spawn(follow_users(
                 server.context.clone(),
                 cluster.changed.clone(),
@@ -195,8 +200,11 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
 
 /// Binds all ports for clients.
 fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortKind)>> {
-    let Startup { port, tls_port, replica_port, tls_replica_port, .. } = config.startup;
-    let kind = |tls, replica| PortKind { tls, replica };
+    let Startup {
+        port, tls_port, replica_port, tls_replica_port, standalone_port, tls_standalone_port, ..
+    } = config.startup;
+    let kind = |tls, replica| PortKind { tls, replica, standalone: false };
+    let standalone = |tls| PortKind { standalone: config.startup.cluster_enabled, ..kind(tls, false) };
     let mut listeners = Vec::new();
     for (port, kind, is_open) in [
         // 0: one that the system picks, unless there is another.
@@ -204,6 +212,8 @@ fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortKind)
         (tls_port, kind(true, false), tls_port != 0),
         (replica_port, kind(false, true), replica_port != 0),
         (tls_replica_port, kind(true, true), tls_replica_port != 0),
+        (standalone_port, standalone(false), standalone_port != 0),
+        (tls_standalone_port, standalone(true), tls_standalone_port != 0),
     ] {
         if is_open {
             listeners.extend(listen(config, port)?.into_iter().map(|listener| (listener, kind)));
@@ -318,6 +328,8 @@ impl Rooms {
             census: Census::begin(context.clone(), None),
             context,
             shards: hosted.shards.clone(),
+            stand_ins: Default::default(),
+            forwarded_scripts: Default::default(),
             invalidation: self.invalidation,
             publisher: self.publisher,
             monitors: Default::default(),

@@ -115,6 +115,8 @@ pub struct ClusterThread {
     pub changes: mpsc::Sender<Proposed>,
     /// Takes a region that is to go on alone.
     pub takeovers: mpsc::Sender<Takeover>,
+    /// Runs further tasks there.
+    pub runtime: Handle,
     stop: mpsc::Sender<oneshot::Sender<()>>,
 }
 
@@ -136,7 +138,8 @@ impl ClusterThread {
             Builder::new_current_thread().thread_name("worker").thread_stack_size(STACK).enable_all().build();
         let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
         let (config, mut hosted) = (config.clone(), hosted.clone());
-        hosted.workers = workers(runtime.handle().clone());
+        let handle = runtime.handle().clone();
+        hosted.workers = workers(handle.clone());
         let wanted = Wanted { started, catching_up, wishes, proposals, partings, stopping };
         let transport = transport(&config, certificates);
         let body = move || runtime.block_on(live(config, hosted, carrier, transport, wanted));
@@ -156,6 +159,7 @@ impl ClusterThread {
             homes,
             changes,
             takeovers,
+            runtime: handle,
             stop,
         })
     }

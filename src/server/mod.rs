@@ -8,16 +8,18 @@
 pub(crate) mod admin;
 pub mod connection;
 pub mod dispatch;
+pub mod forwarded;
 pub(crate) mod memory;
 pub mod push;
 pub(crate) mod script;
 mod wait;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use slotcast_raft::workers::Workers;
 use slotcast_session::Session;
@@ -46,6 +48,10 @@ pub struct Server {
     pub context: Arc<Context>,
     /// The shards with a copy here; in single-node mode one.
     pub shards: Arc<ArcSwap<BTreeMap<GroupId, Arc<Shard>>>>,
+    /// With a standalone port: a [stand-in](Shard::stand_in) for each shard.
+    pub stand_ins: ArcSwap<BTreeMap<GroupId, Arc<Shard>>>,
+    /// The tags of the forwarded scripts that run aside, or wait to. A connection has one at most.
+    pub forwarded_scripts: Mutex<BTreeSet<(u64, u64)>>,
     /// Tracking.
     pub invalidation: Arc<Invalidation>,
     /// Pub/Sub.
@@ -77,6 +83,7 @@ pub fn asker(session: &Session) -> Asker {
         tracking: session.tracking.remembers(),
         stamped: session.stamped,
         no_touch: session.no_touch,
+        is_forwarded: session.port.standalone,
     }
 }
 

@@ -200,7 +200,7 @@ impl Door {
     /// A new connection.
     pub fn connect(&self) -> Stream {
         let (stream, end) = wire::pair(self.machine.clone(), self.lie);
-        self.handle.spawn(serve_wire(Box::new(end), self.server.clone()));
+        self.handle.spawn(serve_wire(Box::new(end), self.server.clone(), Default::default()));
         stream
     }
 }

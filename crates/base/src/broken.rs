@@ -25,10 +25,22 @@ pub enum Rule {
     VouchedAlone,
     /// A shard's history goes on although what was acknowledged in it may be lost.
     HistoryKept,
+    /// A forwarded write is executed as often as it comes.
+    RepeatExecuted,
+    /// All that a shard is forwarded counts as one sender's, so numbers of different nodes and of earlier processes collide.
+    LifeIgnored,
+    /// A forwarded write that a leader does not take is routed again as a new one.
+    RefusalBelieved,
+    /// A forwarded write that a snapshot has brought is routed again as a new one.
+    SnapshotRepeated,
+    /// A follower reads without waiting for its read index.
+    IndexIgnored,
+    /// Followers hear of commits that their leader has not applied.
+    FollowerAhead,
 }
 
 /// All of them, by the names to ask for them by.
-pub const ALL: [(&str, Rule); 7] = [
+pub const ALL: [(&str, Rule); 13] = [
     ("acknowledged-early", Rule::AcknowledgedEarly),
     ("read-without-lease", Rule::ReadWithoutLease),
     ("vote-forgotten", Rule::VoteForgotten),
@@ -36,6 +48,12 @@ pub const ALL: [(&str, Rule); 7] = [
     ("resumed-from-now", Rule::ResumedFromNow),
     ("vouched-alone", Rule::VouchedAlone),
     ("history-kept", Rule::HistoryKept),
+    ("repeat-executed", Rule::RepeatExecuted),
+    ("life-ignored", Rule::LifeIgnored),
+    ("refusal-believed", Rule::RefusalBelieved),
+    ("snapshot-repeated", Rule::SnapshotRepeated),
+    ("index-ignored", Rule::IndexIgnored),
+    ("follower-ahead", Rule::FollowerAhead),
 ];
 
 /// Whether a rule is to be broken.

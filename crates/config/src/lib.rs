@@ -387,6 +387,8 @@ fn check_ports(startup: &Startup) -> Result<(), String> {
         ("tls-port", tls_port),
         ("replica-port", replica_port),
         ("tls-replica-port", tls_replica_port),
+        ("standalone-port", startup.standalone_port),
+        ("tls-standalone-port", startup.tls_standalone_port),
         ("metrics-port", startup.metrics_port),
         ("cluster-port", if startup.cluster_enabled { startup.bus_port() } else { 0 }),
     ];

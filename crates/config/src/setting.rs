@@ -24,6 +24,10 @@ pub struct Startup {
     pub replica_port: u16,
     /// The same with TLS.
     pub tls_replica_port: u16,
+    /// Where the cluster looks like one standalone Redis; 0: nowhere.
+    pub standalone_port: u16,
+    /// The same with TLS.
+    pub tls_standalone_port: u16,
     /// Where /metrics is served; 0: nowhere.
     pub metrics_port: u16,
     /// Nodes speak TLS with each other.

@@ -66,6 +66,9 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("replica-port", "0", Field::Port(|s| &mut s.replica_port),
         "A further port of a cluster's node, where clients that read from replicas see it as one: it answers reads of all shards it \
          has copies of, and redirects everything else. 0: none, and CLUSTER SLOTS names masters only."),
+    startup("standalone-port", "0", Field::Port(|s| &mut s.standalone_port),
+        "A further port of a cluster's node, for clients that know no clusters: there every node looks like one standalone Redis, \
+         and never redirects. 0: none."),
     startup("metrics-port", "0", Field::Port(|s| &mut s.metrics_port),
         "The port where Prometheus finds this node's figures: http://HOST:PORT/metrics, at the addresses of bind. 0: none. It \
          logs in (HTTP's Basic) as a user that may use INFO, unless the default user may and has no password."),
@@ -103,6 +106,8 @@ pub static DIRECTIVES: &[Directive] = &[
         "The port clients connect to with TLS, beside port or, with port 0, instead of it. 0: none."),
     startup("tls-replica-port", "0", Field::Port(|s| &mut s.tls_replica_port),
         "The same as replica-port for clients with TLS. 0: none."),
+    startup("tls-standalone-port", "0", Field::Port(|s| &mut s.tls_standalone_port),
+        "The same as standalone-port for clients with TLS. 0: none."),
     live("tls-cert-file", "\"\"", Field::Text(|s| &mut s.tls.cert_file),
         "This node's certificate in PEM, with those between it and its CA behind it. A new file is noticed, and used by new \
          connections."),

@@ -1,7 +1,6 @@
-//! What there is of each of a single node's databases (SELECT) but the first: made when it is first used.
+//! What there is of each of a shard's databases (SELECT) but the first: made when it is first used.
 //!
-//! The first is what everything else knows, and it holds the others. So a cluster, which has none, and who never selects one
-//! pay nothing for them.
+//! The first is what everything else knows, and it holds the others. So whoever selects none pays nothing for them.
 
 use std::sync::{Arc, OnceLock};
 

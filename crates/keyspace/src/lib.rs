@@ -24,7 +24,7 @@ pub mod rdb;
 pub mod reclaim;
 pub mod reservation;
 pub mod reserved;
-mod scan;
+pub mod scan;
 pub mod scan_order;
 mod shift;
 pub mod snapshot;
@@ -93,7 +93,7 @@ pub struct Keyspace {
     pub libraries: Arc<Libraries>,
     /// Which history the versions of its keys are of: numbers of another say nothing.
     pub lineage: Arc<AtomicU64>,
-    /// Which database of a single node it is; 0 in a cluster.
+    /// Which database it is.
     pub number: u32,
     databases: Databases<Keyspace>,
 }
@@ -168,16 +168,20 @@ impl Keyspace {
         Self::with_hasher(self.hasher.clone())
     }
 
-    /// Takes over what a [`Keyspace::successor`] holds. Readers see slot after slot change; nobody else may write
+    /// Takes over what a [`Keyspace::successor`] holds, in all databases. Readers see slot after slot change; nobody else may write
     /// meanwhile. What was here before is freed elsewhere.
-    pub fn succeed_by(&self, successor: Keyspace) {
+    pub fn succeed_by(self: &Arc<Self>, successor: Arc<Keyspace>) {
         self.scripts.succeed_by(&successor.scripts);
         self.libraries.succeed_by(&successor.libraries);
-        self.exchange(&successor, |exchange| {
-            for (number, (here, there)) in (0..).zip(self.slots.iter().zip(&successor.slots)) {
-                exchange(number, &mut here.slot.lock(), &mut there.slot.lock());
-            }
-        });
+        let numbers = self.databases().chain(successor.databases()).map(|keyspace| keyspace.number);
+        for number in std::collections::BTreeSet::from_iter(numbers) {
+            let (ours, theirs) = (self.database(number), successor.database(number));
+            ours.exchange(theirs, |exchange| {
+                for (number, (here, there)) in (0..).zip(ours.slots.iter().zip(&theirs.slots)) {
+                    exchange(number, &mut here.slot.lock(), &mut there.slot.lock());
+                }
+            });
+        }
         discard(successor);
     }
 

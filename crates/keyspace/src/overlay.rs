@@ -69,7 +69,7 @@ impl Overlay {
     /// An empty one.
     pub fn over(beneath: &Keyspace) -> Self {
         let mut keyspace = beneath.successor();
-        keyspace.lineage = beneath.lineage.clone();
+        (keyspace.lineage, keyspace.number) = (beneath.lineage.clone(), beneath.number);
         Self { keyspace, state: RefCell::default() }
     }
 

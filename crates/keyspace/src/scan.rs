@@ -29,6 +29,16 @@ const PROBE_COST: usize = 16;
 /// Calls in which a large slot is walked in the fixed order. Each reads all of it, so each returns more than COUNT asks for.
 const MAX_CALLS: usize = 64;
 
+/// The slot in which a walk goes on.
+pub fn slot_of_cursor(cursor: u64) -> usize {
+    Cursor::decode(cursor).slot
+}
+
+/// The cursor at the beginning of a slot.
+pub fn cursor_of_slot(slot: u16) -> u64 {
+    Cursor { slot: slot.into(), ..Cursor::default() }.encode()
+}
+
 /// Where a walk stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cursor {

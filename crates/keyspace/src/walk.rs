@@ -193,10 +193,10 @@ mod tests {
 
     #[test]
     fn keys_that_came_with_a_successor_are_found() {
-        let keyspace = Keyspace::new();
+        let keyspace = std::sync::Arc::new(Keyspace::new());
         let successor = keyspace.successor();
         Locked::new(&successor, &Needs::Everything, 0, 0, &Nobody).put_bytes(b"new", b"", Deadline::Never);
-        keyspace.succeed_by(successor);
+        keyspace.succeed_by(successor.into());
         let locked = Locked::new(&keyspace, &Needs::Nothing, 0, 0, &Nobody);
         assert_eq!(locked.occupied_slots(0..SLOTS).collect::<Vec<_>>(), [slot_of(b"new")]);
     }

@@ -12,7 +12,7 @@ use openraft::errors::{
     RaftError,
 };
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
-use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::log_clock::LogClock;
 use slotcast_net::bus::call::{Lane, Peer};
 use tokio::sync::{MutexGuard, watch};
@@ -28,6 +28,8 @@ use crate::state::{GroupError, GroupState, Member};
 
 /// A member may become a voter once it lacks at most this many entries.
 const NEARLY_CAUGHT_UP: u64 = 4096;
+/// A node whose clients have just asked is taken to have more for so long.
+const HURRY: Duration = Duration::from_millis(100);
 /// Time for a disk to take a log.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a membership change to be committed.
@@ -90,6 +92,19 @@ impl Group {
     /// The last entry that is applied here, or is about to be.
     pub fn reached(&self) -> u64 {
         self.0.outside.progress.reached()
+    }
+
+    /// Waits until the entry with this index is applied here.
+    pub async fn until_applied(&self, index: u64) {
+        std::future::poll_fn(|context| self.0.outside.progress.poll_applied(index, context)).await;
+    }
+
+    /// Clients of a node wait for its replica: for a while that gets entries and commits at once.
+    pub fn hurry(&self, node: NodeId) {
+        let (mut hurried, now) = (self.0.outside.hurried.lock(), Instant::now());
+        if hurried.insert(node, now + HURRY).is_none() {
+            hurried.retain(|_, until| now < *until);
+        }
     }
 
     /// Whether the state here is at most so much older than the leader's.

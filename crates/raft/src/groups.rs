@@ -228,6 +228,7 @@ impl Groups {
             answered: Mutex::default(),
             progress,
             is_awaited: AtomicBool::new(false),
+            hurried: Default::default(),
             echoes: Mutex::default(),
         }
     }

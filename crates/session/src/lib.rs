@@ -137,7 +137,8 @@ impl Session {
         }
     }
 
-    fn logged_in(client: Arc<Client>, port: PortKind, login: Login) -> Self {
+    /// As a connection begins, but for its user.
+    pub fn logged_in(client: Arc<Client>, port: PortKind, login: Login) -> Self {
         Self {
             proto: Proto::Resp2,
             login,

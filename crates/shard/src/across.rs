@@ -1,15 +1,18 @@
-//! Executing requests on several databases of a single node as one: MOVE, SWAPDB, FLUSHALL, and transactions that select
+//! Executing requests on several databases as one: MOVE, SWAPDB, FLUSHALL, and transactions that select
 //! another database on their way.
 //!
-//! Each database is a shard of its own beside the first: the same time, history and observer, other keys, other waiters.
+//! Each database is a shard of its own beside the first: the same time, log, history and observer, other keys, other waiters.
 //! Their slots are locked in the order of the databases, so requests cannot deadlock here either.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use slotcast_command::execute::{execute_across, note_misses};
+use slotcast_command::keys::databases::named;
 use slotcast_command::needs::{needs, union_of};
+use slotcast_command::reply_limit::share_limit;
 use slotcast_command::script::run::Setting;
+use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::databases::Databases;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
@@ -20,7 +23,7 @@ use crate::Shard;
 use crate::asker::{Held, Occasion};
 use crate::blocking::waiters::Waiters;
 use crate::migration::ownership::Ownership;
-use crate::unit::Resolved;
+use crate::unit::{Resolved, seed_of};
 
 /// A request and the databases that it is about, the selected one first.
 pub struct Placed<'a> {
@@ -31,7 +34,7 @@ pub struct Placed<'a> {
 }
 
 impl Shard {
-    /// A database of a single node, of which this is the first.
+    /// A database of the shard, of which this is the first.
     #[inline]
     pub fn database(self: &Arc<Self>, number: u32) -> &Arc<Self> {
         if number == 0 { self } else { self.databases.open(number, || self.beside(number)) }
@@ -52,7 +55,10 @@ impl Shard {
             ownership: Ownership::default(),
             departure: Default::default(),
             stamp: self.stamp.clone(),
-            proposer: Default::default(),
+            proposer: self.proposer.clone(),
+            outbound: self.outbound.clone(),
+            marks: Default::default(),
+            kept: Default::default(),
             arrived: Default::default(),
             waiters: Waiters::default(),
             spare: Default::default(),
@@ -62,18 +68,67 @@ impl Shard {
         }
     }
 
+    /// Whether a request of the log comes to other databases than its own, where so many can be named.
+    #[inline]
+    pub(crate) fn reaches_others(self: &Arc<Self>, command: &Command, count: u32) -> bool {
+        matches!(command.run, Run::Across(..)) && (count > 1 || self.filled().any(|number| number > 0))
+    }
+
+    /// The databases that hold keys. Unlike those that were used, they are the same on every replica.
+    pub(crate) fn filled(&self) -> impl Iterator<Item = u32> {
+        self.keyspace.databases().filter(|keyspace| keyspace.usage().keys > 0).map(|keyspace| keyspace.number)
+    }
+
+    /// Requests, each in its selected database, with all that each is about where so many can be named.
+    pub fn place<'r>(
+        self: &Arc<Self>,
+        requests: impl IntoIterator<Item = (u32, Resolved<'r>)>,
+        count: u32,
+        is_logged: bool,
+    ) -> Vec<Placed<'r>> {
+        let others = |(command, args): Resolved<'_>| match command.run {
+            Run::Across(about, _) => named(about, args, count),
+            _ => Some(Vec::new()),
+        };
+        let requests = Vec::from_iter(
+            requests.into_iter().map(|(selected, request)| (selected, request, others(request))),
+        );
+        let mut all = BTreeSet::new();
+        if requests.iter().any(|(.., others)| others.is_none()) {
+            match is_logged {
+                true => all.extend(self.filled()),
+                // Others may be writing to one that is empty now.
+                false => all.extend(self.keyspace.databases().map(|keyspace| keyspace.number)),
+            }
+            all.extend(
+                requests.iter().flat_map(|(selected, _, others)| others.iter().flatten().chain([selected])),
+            );
+        }
+        let placed = |(selected, request, others): (u32, _, Option<Vec<u32>>)| {
+            let others = others.map_or_else(|| all.clone(), BTreeSet::from_iter);
+            Placed {
+                request,
+                databases: [selected]
+                    .into_iter()
+                    .chain(others.into_iter().filter(|other| *other != selected))
+                    .collect(),
+            }
+        };
+        requests.into_iter().map(placed).collect()
+    }
+
     /// Executes requests on this, the first database, and others as one, unless a watched key has changed. Answers as
-    /// [`Shard::transaction`] does.
+    /// [`Shard::transaction`] does. Those of the log have no scripts, and need no setting.
     pub fn across(
         self: &Arc<Self>,
         watched: &[(u32, &[u8], KeyVersion)],
         requests: &[Placed<'_>],
-        (setting, occasion): (Setting<'_>, Occasion),
+        (setting, occasion): (Option<Setting<'_>>, Occasion),
         reply: &mut Reply<'_>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let needed = needed(watched, requests);
         let held = self.lock_each(&needed, occasion);
-        if held.values().any(|locked| locked.keyspace().reserved.is_any()) {
+        if occasion.index.is_none() && held.values().any(|locked| locked.keyspace().reserved.is_any()) {
             return Err(Held);
         }
         let is_same = |(number, key, stamp): &(u32, &[u8], KeyVersion)| {
@@ -83,7 +138,7 @@ impl Shard {
             return Ok(None);
         }
         let ends = self.execute_held(held, requests, (setting, occasion), reply);
-        needed.keys().for_each(|number| self.database(*number).attend());
+        needed.keys().for_each(|number| self.database(*number).attend_unless_logged(occasion));
         Ok(Some(ends))
     }
 
@@ -95,7 +150,12 @@ impl Shard {
         reply: &mut Reply<'_>,
     ) {
         let calls = &[call];
-        self.execute_held(self.lock_each(&needed(&[], calls), occasion), calls, (setting, occasion), reply);
+        self.execute_held(
+            self.lock_each(&needed(&[], calls), occasion),
+            calls,
+            (Some(setting), occasion),
+            reply,
+        );
     }
 
     fn lock_each<'k>(
@@ -105,7 +165,8 @@ impl Shard {
     ) -> BTreeMap<u32, Locked<'k>> {
         let lock = |(number, needs): (&u32, &Needs)| {
             let mut locked = self.database(*number).lock_for(needs, occasion);
-            locked.execution = Execution::Alone;
+            locked.execution =
+                if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
             (*number, locked)
         };
         needed.iter().map(lock).collect()
@@ -116,21 +177,30 @@ impl Shard {
         self: &Arc<Self>,
         mut held: BTreeMap<u32, Locked<'_>>,
         requests: &[Placed<'_>],
-        (setting, occasion): (Setting<'_>, Occasion),
+        (setting, occasion): (Option<Setting<'_>>, Occasion),
         reply: &mut Reply<'_>,
     ) -> Vec<usize> {
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
-        for Placed { request: (command, args), databases } in requests {
+        let is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
+        for (nth, Placed { request: (command, args), databases }) in requests.iter().enumerate() {
+            if !is_answered && !command.may_change(*args) {
+                continue;
+            }
             if !command.is_write() {
                 self.remember((command, *args), occasion);
             }
             let mut about: Vec<Locked<'_>> =
                 databases.iter().filter_map(|number| held.remove(number)).collect();
-            match about.first_mut().filter(|_| command.runs_scripts()) {
-                Some(selected) => self.run_across(((command, *args), selected), (setting, occasion), reply),
+            about.iter_mut().for_each(|locked| locked.reseed(seed_of(occasion.seed, nth)));
+            let mark = reply.mark();
+            match about.first_mut().zip(setting).filter(|_| command.runs_scripts()) {
+                Some((selected, setting)) => {
+                    self.run_across(((command, *args), selected), (setting, occasion), reply)
+                }
                 None => execute_across(command, &mut about, *args, reply),
             }
+            share_limit(reply, (start, mark), command.is_write());
             about.first_mut().into_iter().for_each(|selected| note_misses(command, selected, *args));
             held.extend(databases.iter().copied().zip(about));
             ends.push(reply.mark() - start);

@@ -14,6 +14,8 @@ pub struct Asker {
     pub stamped: bool,
     /// Its reads don't count as uses of keys (CLIENT NO-TOUCH).
     pub no_touch: bool,
+    /// Its writes are [forwarded](crate::forwarding), whoever leads.
+    pub is_forwarded: bool,
 }
 
 /// When and for whom a unit executes.

@@ -14,6 +14,7 @@ pub mod across;
 pub mod apply;
 pub mod asker;
 pub mod blocking;
+pub mod forwarding;
 mod history;
 pub mod log;
 pub mod migration;
@@ -40,8 +41,12 @@ use tokio::time::Instant;
 
 use crate::apply::samples::Samples;
 use crate::blocking::waiters::Waiters;
+use crate::forwarding::kept::Kept;
+use crate::forwarding::outbound::Outbound;
+use crate::forwarding::tag::Marks;
 use crate::history::History;
 use crate::log::proposer::Proposer;
+use crate::log::selection::Selection;
 use crate::migration::departure::Departure;
 use crate::migration::ownership::Ownership;
 use crate::observer::Observer;
@@ -64,7 +69,13 @@ pub struct Shard {
     /// Its time and its seeds.
     pub stamp: Arc<Stamper>,
     /// How writes go through the group's log; none in single-node mode, and none yet while the group is starting.
-    proposer: ArcSwapOption<Proposer>,
+    proposer: Arc<ArcSwapOption<Proposer>>,
+    /// What this node has forwarded to the leader.
+    pub outbound: Arc<Outbound>,
+    /// The forwarded writes, of all nodes, that count no more.
+    pub marks: Mutex<Marks>,
+    /// The replies to those whose senders have no replica.
+    pub kept: Mutex<Kept>,
     /// The last transfer that has brought slots, and how many bytes.
     pub arrived: Mutex<(TransferId, i64)>,
     /// Who waits for elements of its keys.
@@ -75,7 +86,7 @@ pub struct Shard {
     last_fulfilled: AtomicU64,
     /// What it is compared with the other replicas by.
     pub samples: Samples,
-    /// A single node's further databases.
+    /// Its further databases.
     databases: Databases<Shard>,
 }
 
@@ -88,7 +99,21 @@ impl Audience for Shard {
 impl Shard {
     /// A shard with an empty keyspace. `seed` starts its random choices.
     pub fn new(id: GroupId, observer: Arc<dyn Observer>, clock: Clock, seed: u64) -> Self {
-        let keyspace = Arc::new(Keyspace::new());
+        Self::around(Arc::default(), Outbound::new(id, seed, false), (id, observer), (clock, seed))
+    }
+
+    /// What stands for a shard of which this node has no replica that could serve: all is relayed to the leader. Its keyspace stays
+    /// empty, so all of them can share one.
+    pub fn stand_in(id: GroupId, empty: Arc<Keyspace>, clock: Clock, seed: u64) -> Self {
+        Self::around(empty, Outbound::new(id, seed, true), (id, Arc::new(Nobody)), (clock, seed))
+    }
+
+    fn around(
+        keyspace: Arc<Keyspace>,
+        outbound: Outbound,
+        (id, observer): (GroupId, Arc<dyn Observer>),
+        (clock, seed): (Clock, u64),
+    ) -> Self {
         Self {
             id,
             observer,
@@ -97,7 +122,10 @@ impl Shard {
             ownership: Ownership::default(),
             departure: Mutex::default(),
             stamp: Arc::new(Stamper::new(clock, seed)),
-            proposer: ArcSwapOption::empty(),
+            proposer: Arc::default(),
+            outbound: Arc::new(outbound),
+            marks: Mutex::default(),
+            kept: Mutex::default(),
             arrived: Mutex::default(),
             waiters: Waiters::default(),
             spare: Mutex::default(),
@@ -125,6 +153,11 @@ impl Shard {
     /// The copy is given up. Its group knows the shard as the shard knows its group: neither would ever be freed.
     pub fn detach(&self) {
         self.proposer.store(None);
+    }
+
+    /// What stands in front of a unit for this database that names no other.
+    pub fn selection(&self) -> Selection {
+        Selection { database: self.keyspace.number, count: 1 }
     }
 
     /// Locks slots for a read at `now`.

@@ -13,7 +13,9 @@ use tokio::sync::oneshot;
 
 use crate::Shard;
 use crate::asker::{Asker, Occasion, PieceReply};
-use crate::log::proposal::{EVICT_UNCHANGED_SINCE, put_evict, put_evict_unchanged, put_expire};
+use crate::log::proposal::{
+    EVICT_UNCHANGED_SINCE, put_evict, put_evict_unchanged, put_expire, put_selection,
+};
 
 impl Shard {
     /// Removes keys, at once or through the log; then the answer says when that is over.
@@ -39,7 +41,11 @@ impl Shard {
         };
         let mut units = Vec::new();
         if !expired.is_empty() {
+            put_selection(self.selection(), &mut units);
             put_expire(&expired, &mut units);
+        }
+        if !victims.is_empty() {
+            put_selection(self.selection(), &mut units);
         }
         match victims.is_empty() {
             true => {}

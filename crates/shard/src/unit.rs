@@ -168,7 +168,7 @@ impl Shard {
 
     /// Asks those who have waited for what was brought just now. In a cluster that waits for the entry's end.
     #[inline]
-    fn attend_unless_logged(&self, occasion: Occasion) {
+    pub(crate) fn attend_unless_logged(&self, occasion: Occasion) {
         if occasion.index.is_none() {
             self.attend();
         }

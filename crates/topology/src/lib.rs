@@ -143,11 +143,20 @@ pub struct PortKind {
     pub tls: bool,
     /// The node is a replica there: it answers reads out of its copies, and redirects everything else.
     pub replica: bool,
+    /// The cluster looks like one standalone Redis there: nothing is redirected.
+    pub standalone: bool,
 }
 
 /// Nodes of versions without TLS leave it out, and read what they know.
 fn is_zero(port: &u16) -> bool {
     *port == 0
+}
+
+impl Topology {
+    /// The only shard, while there is no other: then any keys can be used together, and there are several databases.
+    pub fn undivided(&self) -> Option<GroupId> {
+        self.shards.keys().next().copied().filter(|_| self.shards.len() == 1)
+    }
 }
 
 impl Node {

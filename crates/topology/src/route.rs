@@ -78,7 +78,7 @@ mod tests {
         View { me: A, topology: Arc::new(topology), observed, unreachable: BTreeSet::new(), waits: None }
     }
 
-    const MAIN: PortKind = PortKind { tls: false, replica: false };
+    const MAIN: PortKind = PortKind { tls: false, replica: false, standalone: false };
 
     fn moved(slot: u16, port: u16) -> Route {
         Route::Redirect(Redirect::Moved { slot, host: "h".into(), port })

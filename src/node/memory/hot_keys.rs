@@ -36,7 +36,10 @@ const STEPS_A_SWEEP: u32 = 10;
 /// Messages that wait to be taken in; further ones are dropped.
 const MAX_WAITING: usize = 64;
 
-/// Of one replica.
+/// A message begins with its shard's number, and above so many bits of that with its database's.
+const SHARD_BITS: u32 = 22;
+
+/// Of one database of a replica.
 #[derive(Default)]
 struct Sweeps {
     /// The last that was seen.
@@ -72,11 +75,14 @@ pub async fn share(server: Arc<Server>, bus: Bus) {
 }
 
 fn receive(server: &Server, mut message: &[u8]) -> Result<(), Malformed> {
-    let shard = server.shards.load().get(&GroupId(read_u32(&mut message)?)).cloned();
-    shard.map_or(Ok(()), |shard| merge(&shard.keyspace, message, shard.stamp.now()))
+    let both = read_u32(&mut message)?;
+    let shard = server.shards.load().get(&GroupId(both % (1 << SHARD_BITS))).cloned();
+    shard.map_or(Ok(()), |shard| {
+        merge(shard.keyspace.database(both >> SHARD_BITS), message, shard.stamp.now())
+    })
 }
 
-fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<GroupId, Sweeps>) {
+fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<(GroupId, u32), Sweeps>) {
     let live = server.context.config.live();
     let goes_by_uses = policy(live.maxmemory_policy)
         .is_some_and(|policy| !matches!(policy.first, First::Random | First::Soonest));
@@ -84,9 +90,12 @@ fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<GroupId, Sweeps>) {
         return;
     };
     let shards = server.shards.load_full();
-    sweeps.retain(|id, _| shards.contains_key(id));
-    for (id, shard) in shards.iter() {
-        let (sweeps, leader) = (sweeps.entry(*id).or_default(), view.leader(*id));
+    let databases =
+        shards.values().flat_map(Shard::databases).map(|shard| ((shard.id, shard.keyspace.number), shard));
+    let databases = BTreeMap::from_iter(databases);
+    sweeps.retain(|database, _| databases.contains_key(database));
+    for (database, shard) in &databases {
+        let (sweeps, leader) = (sweeps.entry(*database).or_default(), view.leader(shard.id));
         if leader.is_some()
             && std::mem::replace(&mut sweeps.leader, leader).is_some_and(|last| Some(last) != leader)
         {
@@ -97,7 +106,7 @@ fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<GroupId, Sweeps>) {
         sweeps.rest = sweeps.rest.saturating_sub(1);
     }
     let budget = SWEPT_AT_ONCE / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
-    for ((id, shard), sweeps) in shards.iter().zip(sweeps.values_mut()) {
+    for (((id, _), shard), sweeps) in databases.iter().zip(sweeps.values_mut()) {
         let Some(message) = sweeps.step(shard, budget) else { continue };
         let replicas = view.topology.shards.get(id).into_iter().flat_map(|shard| shard.copies.keys());
         replicas.for_each(|node| tell(bus, &view, *node, (Lane::Messages, USES_SERVICE), message.clone()));
@@ -109,7 +118,7 @@ impl Sweeps {
     fn step(&mut self, shard: &Shard, mut budget: usize) -> Option<Bytes> {
         let (position, sends_all) = self.current.as_mut()?;
         let (mut message, now) = (Vec::new(), shard.stamp.now());
-        put_u32(&mut message, shard.id.0);
+        put_u32(&mut message, shard.id.0 | shard.keyspace.number << SHARD_BITS);
         let empty = message.len();
         let is_over = shard.keyspace.sweep(position, &mut budget, |slot, record| {
             if *sends_all || record.last_use().is_unshared() {

@@ -29,6 +29,8 @@ const MOVING: CommandError =
 pub struct Backup {
     /// The slots that are left, the next one last.
     slots: Vec<(u16, Arc<Shard>)>,
+    /// The database that the file has come to.
+    database: u32,
     sum: Sum,
     /// Stands before the file and behind it, as its length is not known.
     mark: String,
@@ -51,9 +53,12 @@ impl Backup {
         let mut backup = Backup { mark: format!("{:040x}", rand::random::<u128>()), ..Backup::default() };
         for slot in (0..SLOTS as u16).rev() {
             if let Some(id) = topology.slots.owner(slot).filter(|id| view.serves(*id)) {
-                backup.slots.push((slot, shards.get(&id).ok_or(MOVING)?.clone()));
+                backup.slots.extend(
+                    shards.get(&id).ok_or(MOVING)?.databases().map(|database| (slot, database.clone())),
+                );
             }
         }
+        backup.slots.sort_by_key(|(_, database)| std::cmp::Reverse(database.keyspace.number));
         out.extend_from_slice(format!("$EOF:{}\r\n", backup.mark).as_bytes());
         let start = out.len();
         put_head(out, server.context.clock.machine());
@@ -94,6 +99,11 @@ impl Backup {
             drop(locked);
             if !server.context.leads(shard.id) || !shard.ownership.serves(slot) {
                 return None;
+            }
+            if !copies.is_empty()
+                && std::mem::replace(&mut self.database, shard.keyspace.number) != self.database
+            {
+                put_database(&mut part, self.database.into(), 0, 0);
             }
             copies.iter().for_each(|record| put_record(record, &mut part));
         }

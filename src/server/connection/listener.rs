@@ -111,10 +111,10 @@ pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
 }
 
 /// Serves a simulated client until its connection closes.
-pub async fn serve_wire(wire: Box<dyn socket::Wire>, server: Arc<Server>) {
+pub async fn serve_wire(wire: Box<dyn socket::Wire>, server: Arc<Server>, port: PortKind) {
     let (context, nowhere) = (&server.context, SocketAddr::from(([127, 0, 0, 1], 0)));
     let client = context.clients.register(nowhere, nowhere, context.clock.now());
-    let session = Session::new(client, PortKind::default(), &context.users);
+    let session = Session::new(client, port, &context.users);
     Connection::new(server, socket::Socket::Simulated(wire), session).run().await;
 }
 

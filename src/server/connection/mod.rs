@@ -23,7 +23,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
-use slotcast_base::id::GroupId;
 use slotcast_base::time::Alarm;
 use slotcast_session::Session;
 use slotcast_session::shared::holdings::Holdings;
@@ -31,7 +30,6 @@ use slotcast_topology::view::View;
 use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
 use tokio::io::ReadBuf;
 use tokio::task::yield_now;
-use tokio::time::Instant;
 use tracing::debug;
 
 use crate::server::Server;
@@ -43,7 +41,8 @@ use crate::server::dispatch::piece::Gather;
 use crate::server::dispatch::{Dispatch, Step};
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
-use crate::server::wait::pending::Pending;
+use crate::server::wait::confirmed::Confirmed;
+use crate::server::wait::pending::{Deadlines, Pending};
 use crate::server::wait::written::Written;
 
 /// Bytes read at once.
@@ -95,10 +94,10 @@ pub(crate) struct Connection {
     pub(super) gathering: bool,
     /// A wait to be taken up again, when the pushes that have interrupted it are sent.
     pub(super) interrupted: Option<Pending>,
-    /// Reads of this shard were confirmed for the next turn.
-    pub(super) confirmed: Option<GroupId>,
+    /// The shards that the requests in `input` may read without a lease.
+    pub(super) confirmed: Confirmed,
     /// Until when the request at hand may wait.
-    pub(super) waits_until: Option<Instant>,
+    pub(super) deadlines: Deadlines,
     /// Ends the wait for the log.
     pub(super) alarm: Alarm,
     /// What the request that waits was routed by.
@@ -145,8 +144,8 @@ impl Connection {
             refused: false,
             gathering: false,
             interrupted: None,
-            confirmed: None,
-            waits_until: None,
+            confirmed: Confirmed::default(),
+            deadlines: Deadlines::default(),
             alarm: Alarm::default(),
             routed_by: None,
             written: Written::default(),
@@ -307,6 +306,7 @@ impl Connection {
         }
         let metrics = &self.server.context.metrics;
         metrics.input_bytes.add(count as u64);
+        self.confirmed.clear();
         if self.gathering {
             // What a change has queued that was acknowledged before this was sent goes before the answer.
             self.outbox.drain(self.session.push_form(), &mut scratch.output);
@@ -321,10 +321,21 @@ impl Connection {
         Poll::Ready(Ok(halt))
     }
 
+    /// Executes what is whole of the kept input, and keeps the replies; what has to be waited for then.
+    pub(super) fn serve_unsent(&mut self) -> Option<Pending> {
+        let halt = SCRATCH.with_borrow_mut(|scratch| {
+            let halt = self.serve_kept(scratch);
+            self.output.append(&mut scratch.output);
+            halt
+        });
+        self.closing |= matches!(halt, Halt::Close);
+        if let Halt::Wait(pending) = halt { Some(pending) } else { None }
+    }
+
     /// Executes what is whole of the kept input.
     fn serve_kept(&mut self, scratch: &mut Scratch) -> Halt {
         let mut input = std::mem::take(&mut self.input);
-        let (mut at, waits_until) = (0, self.waits_until);
+        let (mut at, leader) = (0, self.deadlines.leader);
         let halt = loop {
             let due = input.advance(at, &mut scratch.output);
             let (consumed, halt) = self.serve(&input[due.clone()], &mut scratch.output, &mut scratch.batch);
@@ -335,7 +346,7 @@ impl Connection {
         };
         input.consume(at);
         if input.has_replies() {
-            self.waits_until = waits_until;
+            self.deadlines.leader = leader;
         }
         self.input = input;
         if self.input.len() as u64 > self.server.context.config.live().client_query_buffer_limit {
@@ -348,10 +359,19 @@ impl Connection {
     /// Executes the whole requests of `buf`; returns how many bytes they took.
     fn serve(&mut self, buf: &[u8], out: &mut Vec<u8>, batch: &mut Batch) -> (usize, Halt) {
         let limits = self.limits();
-        let Self { server, session, outbox, parser, confirmed, waits_until, routed_by, refused, .. } = self;
+        let Self { server, session, outbox, parser, confirmed, deadlines, routed_by, refused, .. } = self;
         let server: &Arc<Server> = server;
-        let shards = server.shards.load();
-        let mut dispatch = Dispatch::new(server, session, outbox, out, &shards, confirmed.take());
+        let (shards, stand_ins) =
+            (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
+        let confirmed = if stand_ins.is_some() { confirmed.clone() } else { std::mem::take(confirmed) };
+        let mut dispatch = Dispatch::new(
+            server,
+            session,
+            outbox,
+            out,
+            (&shards, stand_ins.as_deref().map(Arc::as_ref)),
+            confirmed,
+        );
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         let (mut at, mut count) = (0, 0);
         let halt = 'turn: loop {
@@ -379,7 +399,7 @@ impl Connection {
                         // The parser has run ahead of what is executed: it begins anew behind it.
                         *parser = RequestParser::default();
                         if at > 0 {
-                            *waits_until = None;
+                            *deadlines = Deadlines::default();
                         }
                         let (taken, halt) = defer(&mut dispatch, step, rest, (batch, number), &limits);
                         at += taken;
@@ -389,7 +409,7 @@ impl Connection {
             }
             at += batch.blank();
             if count > 0 {
-                *waits_until = None;
+                *deadlines = Deadlines::default();
             }
             match error {
                 Some(error) => {
@@ -435,8 +455,10 @@ impl Connection {
     /// Runs `f` with a dispatcher that writes behind what is to be sent.
     pub(super) fn dispatching<R>(&mut self, f: impl FnOnce(&mut Dispatch<'_>) -> R) -> R {
         let Self { server, session, outbox, output, confirmed, routed_by, .. } = self;
-        let shards = server.shards.load();
-        let mut dispatch = Dispatch::new(server, session, outbox, output, &shards, confirmed.take());
+        let (shards, stand_ins) =
+            (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
+        let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
+        let mut dispatch = Dispatch::new(server, session, outbox, output, shards, std::mem::take(confirmed));
         *routed_by = dispatch.view.clone();
         f(&mut dispatch)
     }
@@ -462,6 +484,7 @@ fn defer(
         | Step::AwaitRoom
         | Step::AwaitScript
         | Step::Aside(_)
+        | Step::Afar(_)
         | Step::Confirm(_)
         | Step::ProposeAll
         | Step::Queue(_)

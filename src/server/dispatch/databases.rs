@@ -1,8 +1,7 @@
-//! A single node's databases: which one a connection has selected, and requests that are about several.
+//! The databases of a single node, or of an undivided cluster: which one a connection has selected, and requests that are about several.
 
 use std::sync::Arc;
 
-use slotcast_command::keys::databases::named;
 use slotcast_command::script::run::{Memory, Setting};
 use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::memory::slot::KeyVersion;
@@ -40,13 +39,17 @@ impl<'a> Dispatch<'a> {
     /// Executes a request that may be about several databases.
     pub(crate) fn on_databases(&mut self, command: &'static Command, args: Args<'_>) -> Step {
         let Some(first) = self.first() else { return Step::Done };
-        let request = self.located((command, args), self.session.database);
+        let requests = first.place(
+            [(self.session.database, (command, args))],
+            self.server.context.config.startup.databases,
+            false,
+        );
         let mark = self.out.len();
         let mut out = std::mem::take(self.out);
         if self.session.stamped {
             out.extend(first.stamp_of(first.history.applied(), -1));
         }
-        let executed = self.across(first, (&[], &[request]), Memory::default(), &mut out);
+        let executed = self.across(first, (&[], &requests), Memory::default(), &mut out);
         *self.out = out;
         executed.map_or_else(
             |Held| {
@@ -61,13 +64,15 @@ impl<'a> Dispatch<'a> {
     pub(crate) fn transaction_across(
         &mut self,
         queued: &Queued,
-        requests: &[Placed<'_>],
+        (databases, requests): (&[u32], &[Resolved<'_>]),
         memory: Memory,
         out: &mut Vec<u8>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let Some(first) = self.first() else { return Ok(None) };
         let watched = queued.watched.iter().map(|watched| (watched.database, &*watched.key, watched.stamp));
-        self.across(first, (&watched.collect::<Vec<_>>(), requests), memory, out)
+        let selected = databases.iter().copied().zip(requests.iter().copied());
+        let requests = first.place(selected, self.server.context.config.startup.databases, false);
+        self.across(first, (&watched.collect::<Vec<_>>(), &requests), memory, out)
     }
 
     #[allow(clippy::type_complexity)]
@@ -82,33 +87,17 @@ impl<'a> Dispatch<'a> {
         let caller = &Client { server: &**self.server, session: &*self.session };
         let setting =
             Setting { caller, patience, now: occasion.now, seed: occasion.seed, memory, database: None };
-        first.across(watched, requests, (setting, occasion), &mut Reply::new(out, self.session.proto))
+        first.across(watched, requests, (Some(setting), occasion), &mut Reply::new(out, self.session.proto))
     }
 
-    /// With the databases that it is about, when one is selected.
-    fn located<'r>(&self, request: Resolved<'r>, selected: u32) -> Placed<'r> {
-        let mut databases = vec![selected];
-        if let (Run::Across(about, _), Some(first)) = (request.0.run, self.first()) {
-            let count = self.server.context.config.startup.databases;
-            let others = named(about, request.1, count)
-                .unwrap_or_else(|| first.databases().map(|database| database.keyspace.number).collect());
-            for other in others {
-                if !databases.contains(&other) {
-                    databases.push(other);
-                }
-            }
-        }
-        Placed { request, databases }
-    }
-
-    /// The data requests of a transaction, where they may be about other databases than the selected one: SELECT counts
-    /// for those behind it.
-    pub(crate) fn placed<'r>(&self, queued: &'r Queued) -> Option<Vec<Placed<'r>>> {
+    /// The database of each data request of a transaction, where that may be about other databases than the selected one: SELECT
+    /// counts for those behind it.
+    pub(crate) fn selections(&self, queued: &Queued) -> Option<Vec<u32>> {
         let elsewhere = |database: u32| database != self.session.database;
         let reaches = |entry: &Entry| entry.name == "select" || matches!(entry.command.run, Run::Across(..));
         let is_needed =
             queued.watched.iter().any(|watched| elsewhere(watched.database)) || entries(queued).any(reaches);
-        if self.single.is_none() || !is_needed {
+        if self.single.is_none() && self.undivided().is_none() || !is_needed {
             return None;
         }
         let mut database = self.session.database;
@@ -117,9 +106,9 @@ impl<'a> Dispatch<'a> {
         for (_, (entry, args)) in requests.filter(|(at, _)| !queued.denied.contains_key(at)) {
             let args = args.as_args();
             if entry.session.is_none() {
-                placed.push(self.located((entry.command, args), database));
+                placed.push(database);
             } else if entry.name == "select" {
-                database = selected(&self.server.context, args).unwrap_or(database);
+                database = selected(self.session.port, &self.server.context, args).unwrap_or(database);
             }
         }
         Some(placed)

@@ -5,12 +5,13 @@
 //! be finished at once comes back as a [`Step`] for the connection to wait on. It doesn't know sockets.
 
 mod attending;
-pub(crate) mod counting;
+mod counting;
 mod databases;
 pub mod moving;
 pub(crate) mod piece;
 mod reads;
-mod scripts;
+pub(crate) mod scripts;
+pub(crate) mod standalone;
 mod subscribing;
 pub(crate) mod transaction;
 
@@ -56,7 +57,9 @@ use tokio::sync::oneshot;
 
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
+use crate::server::dispatch::standalone::Afar;
 use crate::server::push::outbox::Outbox;
+use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::place::Place;
 use crate::server::{SINGLE, Server, asker};
 
@@ -73,6 +76,8 @@ pub enum Step {
     Propose(Arc<Shard>),
     /// A write to every shard this node leads (FLUSHALL).
     ProposeAll,
+    /// At the standalone port: it takes more than one errand.
+    Afar(Afar),
     /// A transaction to execute.
     Execute(Queued),
     /// Nobody is known to lead its slot: try again when the routes change, for a while.
@@ -119,6 +124,8 @@ pub enum Step {
     Shutdown,
 }
 
+type Shards = BTreeMap<GroupId, Arc<Shard>>;
+
 /// A lease that a turn has relied on.
 pub(super) struct Leased {
     pub shard: GroupId,
@@ -140,15 +147,18 @@ pub struct Dispatch<'a> {
     /// The cluster as routed by; `None` in single-node mode.
     pub view: Option<Arc<View>>,
     /// The shards with a copy here.
-    pub shards: &'a BTreeMap<GroupId, Arc<Shard>>,
+    pub shards: &'a Shards,
     /// In single-node mode the database that is selected.
     pub single: Option<&'a Arc<Shard>>,
     /// The process's time at the turn.
     pub now: Millis,
     /// Where the turn's random sequence stands.
     pub seed: u64,
-    /// Leadership of this shard was confirmed for this turn.
-    pub confirmed: Option<GroupId>,
+    /// At a cluster's standalone port: the shards' stand-ins, and what has taken each shard's requests in this turn.
+    stand_ins: Option<&'a Shards>,
+    holders: SmallVec<[&'a Arc<Shard>; 2]>,
+    /// The shards that may be read in this turn without a lease.
+    pub confirmed: Confirmed,
     /// The leases that shards were served under in this turn.
     pub(super) leased: SmallVec<[Leased; 2]>,
     /// The keys that the turn's reads looked up.
@@ -180,8 +190,8 @@ impl<'a> Dispatch<'a> {
         session: &'a mut Session,
         outbox: &'a Arc<Outbox>,
         out: &'a mut Vec<u8>,
-        shards: &'a BTreeMap<GroupId, Arc<Shard>>,
-        confirmed: Option<GroupId>,
+        (shards, stand_ins): (&'a Shards, Option<&'a Shards>),
+        confirmed: Confirmed,
     ) -> Self {
         let view = server.context.view();
         let single = if view.is_none() { shards.get(&SINGLE) } else { None };
@@ -202,6 +212,8 @@ impl<'a> Dispatch<'a> {
             single,
             now,
             seed,
+            stand_ins,
+            holders: SmallVec::new(),
             confirmed,
             leased: SmallVec::new(),
             lookups: Lookups::default(),
@@ -281,7 +293,12 @@ impl<'a> Dispatch<'a> {
         };
         let is_over = !matches!(
             step,
-            Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::AwaitScript | Step::Confirm(_)
+            Step::Park(_)
+                | Step::AwaitMove
+                | Step::AwaitRoom
+                | Step::AwaitScript
+                | Step::Confirm(_)
+                | Step::Afar(_)
         );
         self.session.asking &= entry.name == "asking" || !is_over;
         // What CLIENT CACHING says holds for the request behind it and all CLIENT commands between them, as in Redis; or
@@ -383,6 +400,12 @@ impl<'a> Dispatch<'a> {
     /// A data command: to its shard.
     #[inline]
     fn on_keys(&mut self, command: &'static Command, args: Args<'_>, slot: Option<u16>) -> Step {
+        if slot.is_none()
+            && self.is_standalone()
+            && let Some(afar) = self.afar(command, args)
+        {
+            return Step::Afar(afar);
+        }
         if command.flags.has(Flags::ALLOW_BUSY) && self.server.scripts.are_any() {
             return self.about_scripts(command, args);
         }
@@ -408,6 +431,11 @@ impl<'a> Dispatch<'a> {
             return step;
         }
         if !command.may_change(args) {
+            if self.is_standalone()
+                && let Err(step) = self.read_anywhere(shard)
+            {
+                return step;
+            }
             return self.read(shard, command, args, &needs);
         }
         if self.may_grow(shard, command, args) {
@@ -462,6 +490,9 @@ impl<'a> Dispatch<'a> {
             return Ok((Some(single), needs));
         }
         let needs = needs.closed();
+        if self.is_standalone() {
+            return self.anywhere(command, args, needs);
+        }
         if command.alone {
             return Err(self.error(&CommandError::not_in_cluster(command.name)));
         }
@@ -493,6 +524,9 @@ impl<'a> Dispatch<'a> {
     /// The shard that serves a slot here, or what to answer.
     pub fn shard_of(&mut self, slot: u16, readonly: bool) -> Result<&'a Arc<Shard>, Step> {
         let Some(view) = &self.view else { return self.single.ok_or(Step::Park(slot)) };
+        if self.is_standalone() {
+            return self.holder_of(slot).and_then(|shard| self.current(shard).map(|()| shard));
+        }
         let shards = self.shards;
         match route(view, slot, readonly, self.session.port) {
             Route::Lead(group) => {
@@ -540,11 +574,14 @@ impl<'a> Dispatch<'a> {
     fn watch(&mut self, args: Args<'_>) -> Step {
         for key in args.from(1).iter() {
             let slot = slotcast_wire::slot::slot_of(key);
+            if self.is_standalone() && self.is_relayed(slot) {
+                return Step::Afar(Afar::Watch);
+            }
             let shard = match self.shard_of(slot, false) {
                 Ok(shard) => shard,
                 Err(step) => return step,
             };
-            let stamp = shard.lock(&Needs::Slot(slot), shard.stamp.now()).stamp(key);
+            let stamp = shard.lock(&Needs::Slot(slot), self.time_of(shard)).stamp(key);
             // Asked behind it, as for a read.
             if !shard.ownership.serves(slot) {
                 return Step::Park(slot);
@@ -565,7 +602,16 @@ impl<'a> Dispatch<'a> {
     #[inline]
     pub fn occasion(&mut self, shard: &Shard) -> Occasion<'static> {
         self.seed = self.seed.wrapping_add(1);
-        Occasion::local(shard.stamp.for_read(self.now), self.seed, asker(self.session))
+        Occasion::local(self.time_of(shard), self.seed, asker(self.session))
+    }
+
+    /// The moment of a read: on a follower its leader's, by which keys expire for everybody.
+    #[inline]
+    pub fn time_of(&self, shard: &Shard) -> Millis {
+        match self.confirmed.time(shard.id) {
+            Some(time) => time.max(shard.stamp.applied().millis()),
+            None => shard.stamp.for_read(self.now),
+        }
     }
 
     /// Whether some nodes of the cluster would not understand a request in their logs.

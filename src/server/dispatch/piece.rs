@@ -19,7 +19,7 @@ use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{Piece, PieceStep};
-use slotcast_shard::log::proposal::{UNIT_HEAD, put_permit, put_request};
+use slotcast_shard::log::proposal::{UNIT_HEAD, put_permit, put_request, put_selection};
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use smallvec::SmallVec;
@@ -123,10 +123,14 @@ impl<'d> Gather<'_, 'd> {
         prepared: &Prepared,
         buf: &[u8],
     ) -> u16 {
-        let Draft { steps, units, .. } = &mut drafts.pieces[piece];
+        let Draft { shard, steps, units, .. } = &mut drafts.pieces[piece];
         if matches!(step, PieceStep::Logged) {
             let (permit, before) =
                 (prepared.entry.and_then(|entry| self.dispatch.session.permit(entry.command)), units.len());
+            prepared
+                .entry
+                .iter()
+                .for_each(|entry| put_selection(self.dispatch.selection(shard, entry.command), units));
             put_permit(permit.as_deref().unwrap_or_default(), units);
             put_request(prepared.encoded(buf), units);
             drafts.bytes += units.len() - before;
@@ -145,6 +149,7 @@ impl<'d> Gather<'_, 'd> {
         self.dispatch.session.admits(entry, args).ok()?;
         let slot = prepared.slot.or_else(|| match needs(entry.command, args).map(Needs::closed) {
             Ok(Needs::Slot(slot)) => Some(slot),
+            Ok(Needs::Slots(slots)) => self.dispatch.undivided().and(slots.first().copied()),
             _ => None,
         })?;
         let owner = self.dispatch.view.as_ref()?.topology.slots.owner(slot)?;
@@ -166,7 +171,7 @@ impl<'d> Gather<'_, 'd> {
         }
         if known.is_none() {
             let shard = self.led(owner, slot)?;
-            if !entry.command.may_change(args) {
+            if !entry.command.may_change(args) && !shard.outbound.is_relayed {
                 // It is worth no entry.
                 drafts.put_off.insert(slot);
                 return (!self.dispatch.shows_each())
@@ -186,6 +191,15 @@ impl<'d> Gather<'_, 'd> {
 
     /// A shard that takes a slot's requests here and now.
     fn led(&mut self, shard: GroupId, slot: u16) -> Option<&'d Arc<Shard>> {
+        if self.dispatch.is_standalone() {
+            let is_tracked = self.dispatch.session.tracking.on;
+            // The first request has met any error that there is.
+            return self
+                .dispatch
+                .holder(shard)
+                .ok()
+                .filter(|shard| !(is_tracked && shard.outbound.is_relayed));
+        }
         let shards = self.dispatch.shards;
         let is_led = self.dispatch.view.as_ref()?.serves(shard) && !self.dispatch.session.port.replica;
         self.dispatch
@@ -198,7 +212,16 @@ impl<'d> Gather<'_, 'd> {
         let is_script = prepared.entry.is_some_and(|entry| entry.command.runs_scripts())
             && self.dispatch.runs_scripts_once();
         let job = is_script.then(|| self.dispatch.job_of(prepared.args(buf), shard.id)).flatten();
-        job.map_or(PieceStep::Logged, |job| PieceStep::Script(Box::new(job)))
+        let args = prepared.args(buf);
+        match job {
+            Some(job) => PieceStep::Script(Box::new(job)),
+            None if shard.outbound.is_relayed
+                && prepared.entry.is_some_and(|entry| !entry.command.may_change(args)) =>
+            {
+                PieceStep::Read(args.into())
+            }
+            None => PieceStep::Logged,
+        }
     }
 
     /// What a request is in its shard's piece; `None`: it ends the run. `has_room`: memory allows the run's writes with it.
@@ -243,7 +266,7 @@ pub fn first_request(input: &[u8]) -> (OwnedArgs, usize) {
     }
 }
 
-/// Hands steps and their units to the shard's proposer.
+/// Hands steps and their units to the shard's proposer, or has them forwarded.
 pub fn propose(
     session: &Session,
     shard: &Shard,
@@ -251,8 +274,10 @@ pub fn propose(
     units: Vec<u8>,
 ) -> oneshot::Receiver<PieceReply> {
     let (reply, receiver) = ReturnAddress::here();
-    let piece = Piece { asker: asker(session), proto: session.proto, steps, reply };
+    let piece =
+        Piece { asker: asker(session), proto: session.proto, database: shard.keyspace.number, steps, reply };
     match shard.proposer() {
+        _ if piece.asker.is_forwarded => shard.outbound.submit(piece, units),
         Some(proposer) => proposer.submit(piece, units),
         // Its group is not attached yet; the connection tries again, and is surely still there.
         None => piece.reply.send(PieceReply::NotLeader),

@@ -79,10 +79,10 @@ impl<'a> Dispatch<'a> {
 
     /// A shard that may be served now: under its lease, or after the leadership was confirmed.
     pub(crate) fn under_lease(&mut self, shard: &'a Arc<Shard>) -> Result<&'a Arc<Shard>, Step> {
-        if self.session.linearizable && self.confirmed != Some(shard.id) {
+        if self.session.linearizable && !self.confirmed.has(shard.id) {
             return Err(Step::Confirm(shard.clone()));
         }
-        if self.confirmed == Some(shard.id) || self.leased.iter().any(|leased| leased.shard == shard.id) {
+        if self.confirmed.has(shard.id) || self.leased.iter().any(|leased| leased.shard == shard.id) {
             return Ok(shard);
         }
         let proposer = shard.lend_proposer();

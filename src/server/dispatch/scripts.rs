@@ -20,7 +20,7 @@ use slotcast_shard::Shard;
 use slotcast_shard::asker::Occasion;
 use slotcast_shard::log::proposal::EFFECTS_SINCE;
 use slotcast_shard::script::in_place::Ran;
-use slotcast_shard::script::job::{Answer, Job};
+use slotcast_shard::script::job::{Answer, Databases, Job};
 use slotcast_shard::script::running::Running;
 use slotcast_shard::script::{ALLOWANCE, patience};
 use slotcast_shard::unit::Resolved;
@@ -45,7 +45,7 @@ const NOT_YET: CommandError = CommandError::text(
 
 /// What is executed as one, and has scripts in it.
 #[derive(Clone, Copy)]
-pub(super) struct Scripted<'r> {
+pub(crate) struct Scripted<'r> {
     pub requests: &'r [Resolved<'r>],
     /// Of a transaction: keys, and the state they must have.
     pub watched: Option<&'r [(&'r [u8], KeyVersion)]>,
@@ -69,6 +69,11 @@ impl<'a> Dispatch<'a> {
         let slot = if let Needs::Slot(slot) = needs { Some(*slot) } else { None };
         let scripted = Scripted { requests: &[request], watched: None, slot };
         let shard = shard.or_else(|| self.any_led())?;
+        if self.is_standalone() {
+            return Some(
+                self.memory_for(shard, scripted).err().unwrap_or_else(|| Step::Propose(shard.clone())),
+            );
+        }
         if self.view.is_some() && request.0.is_write() && (slot.is_some() || self.runs_scripts_once()) {
             return self.runs_scripts_once().then(|| match self.memory_for(shard, scripted) {
                 Err(step) => step,
@@ -183,12 +188,18 @@ impl<'a> Dispatch<'a> {
     }
 
     /// The same for later, or for another thread.
-    pub(super) fn job(&mut self, Scripted { requests, watched, slot }: Scripted<'_>, memory: Memory) -> Job {
+    pub(crate) fn job(&mut self, Scripted { requests, watched, slot }: Scripted<'_>, memory: Memory) -> Job {
+        let selected = |count| vec![self.session.database; count];
+        let databases = self.undivided().map(|_| Databases {
+            requests: selected(requests.len()),
+            watched: selected(watched.map_or(0, <[_]>::len)),
+        });
         Job {
             requests: requests.iter().map(|(command, args)| (*command, (*args).into())).collect(),
             watched: watched
                 .map(|watched| watched.iter().map(|(key, version)| ((*key).into(), *version)).collect()),
-            slot,
+            slot: slot.filter(|_| databases.is_none()),
+            databases,
             caller: self.caller.get_or_insert_with(|| Client::shared(self.server, self.session)).clone(),
             memory,
         }
@@ -197,15 +208,18 @@ impl<'a> Dispatch<'a> {
     /// Of a script that was routed to a shard, and let in there.
     pub fn job_of(&mut self, args: Args<'_>, shard: GroupId) -> Option<Job> {
         let command = entry_of(args).ok()?.command;
-        let Ok(Needs::Slot(slot)) = needs(command, args).map(Needs::closed) else { return None };
-        let scripted = Scripted { requests: &[(command, args)], watched: None, slot: Some(slot) };
+        let slot = match needs(command, args).map(Needs::closed) {
+            Ok(Needs::Slot(slot)) => Some(slot),
+            _ => self.is_standalone().then_some(None)?,
+        };
+        let scripted = Scripted { requests: &[(command, args)], watched: None, slot };
         // If it would have to wait by now, it is as if it had come a moment earlier.
         let memory = self.shards.get(&shard).and_then(|shard| self.memory_for(shard, scripted).ok());
         Some(self.job(scripted, memory.unwrap_or(Memory { is_full: false, most: Some(LEEWAY) })))
     }
 
     /// How much room they have. While keys are being evicted, those that may write wait like any write.
-    pub(super) fn memory_for(&self, shard: &Shard, scripted: Scripted<'_>) -> Result<Memory, Step> {
+    pub(crate) fn memory_for(&self, shard: &Shard, scripted: Scripted<'_>) -> Result<Memory, Step> {
         if !self.limits_memory || !scripted.requests.iter().any(|(command, _)| command.is_write()) {
             return Ok(Memory::default());
         }
@@ -231,9 +245,12 @@ impl<'a> Dispatch<'a> {
             Needs::Slot(slot) if reserved.has(*slot) => *slot,
             _ => return Ok(()),
         };
-        let busy =
-            self.server.scripts.busy(self.overdue_since(), |running| running.has(&shard.keyspace, slot));
-        Err(busy.map_or(Step::AwaitScript, |busy| self.error(&busy)))
+        Err(self.busy(shard, slot).map_or(Step::AwaitScript, |busy| self.error(&busy)))
+    }
+
+    /// What a request is told if the script that has its slot has run for too long to be waited for.
+    pub(crate) fn busy(&self, shard: &Shard, slot: u16) -> Option<CommandError> {
+        self.server.scripts.busy(self.overdue_since(), |running| running.has(&shard.keyspace, slot))
     }
 
     /// What a single node says to a command that is not about keys, while a script is overdue.

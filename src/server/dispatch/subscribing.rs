@@ -91,6 +91,9 @@ impl Dispatch<'_> {
     /// Shard channels are served by every node with a copy of the shard, as Redis has it with replicas: messages go to
     /// all of them. So subscribers stay where they are when the leadership moves.
     pub(crate) fn shard_channels(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Step> {
+        if self.is_standalone() {
+            return Ok(());
+        }
         if !command.flags.has(Flags::PUBSUB) || command.keys.is_empty() {
             return Ok(());
         }

@@ -15,8 +15,9 @@ use slotcast_session::table::entry_of;
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Held;
-use slotcast_shard::log::proposal::{put_permit, put_transaction};
-use slotcast_shard::script::job::Job;
+use slotcast_shard::log::proposal::{put_permit, put_selection, put_transaction};
+use slotcast_shard::log::selection::{Selection, watch_marker};
+use slotcast_shard::script::job::{Databases, Job};
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::redirect::Redirect;
@@ -73,20 +74,23 @@ impl<'a> Dispatch<'a> {
         let scripted =
             Scripted { requests: data, watched: Some(&watched), slot: slot.filter(|_| self.view.is_some()) };
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
-        if self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
-            if !has_scripts || !self.runs_scripts_once() {
-                return self.logged(shard, queued, scripted);
-            }
-            let memory = self.memory_for(shard, scripted)?;
-            return Ok(Plan::Perform(shard.clone(), Box::new(self.job(scripted, memory))));
+        let selections = self.selections(queued);
+        let is_forwarded =
+            self.is_standalone() && (has_scripts || selections.is_some() || shard.outbound.is_relayed);
+        if is_forwarded || self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
+            return match has_scripts && self.runs_scripts_once() {
+                true => self.performed(shard, queued, scripted, selections),
+                false => self.logged(shard, queued, scripted, selections),
+            };
         }
+        self.current(shard)?;
         let mut bytes = Vec::new();
         // Taken before: what is read may be newer, never older.
         let stamp = self.session.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));
-        let ends = match self.placed(queued) {
-            Some(placed) => {
+        let ends = match selections {
+            Some(databases) => {
                 let memory = if has_scripts { self.memory_for(shard, scripted)? } else { Memory::default() };
-                self.transaction_across(queued, &placed, memory, &mut bytes)
+                self.transaction_across(queued, (&databases, data), memory, &mut bytes)
                     .map_err(|Held| Step::AwaitScript)?
             }
             None if has_scripts => match self.in_place(shard, scripted, &mut bytes) {
@@ -113,12 +117,31 @@ impl<'a> Dispatch<'a> {
         Ok(Plan::Done)
     }
 
+    /// A transaction as a job for its shard's leader.
+    fn performed(
+        &mut self,
+        shard: &Arc<Shard>,
+        queued: &Queued,
+        scripted: Scripted<'_>,
+        selections: Option<Vec<u32>>,
+    ) -> Result<Plan, Step> {
+        let mut job = self.memory_for(shard, scripted).map(|memory| self.job(scripted, memory))?;
+        if let Some(requests) = selections {
+            job.databases = Some(Databases {
+                requests,
+                watched: queued.watched.iter().map(|watched| watched.database).collect(),
+            });
+        }
+        Ok(Plan::Perform(shard.clone(), Box::new(job)))
+    }
+
     /// A transaction as a unit of the log.
     fn logged(
         &mut self,
         shard: &Arc<Shard>,
         queued: &Queued,
         Scripted { requests, watched, .. }: Scripted<'_>,
+        selections: Option<Vec<u32>>,
     ) -> Result<Plan, Step> {
         requests.iter().for_each(|(command, args)| self.lend_script(shard, command, *args));
         let permit = requests.iter().find_map(|(command, _)| self.session.permit(command));
@@ -129,8 +152,23 @@ impl<'a> Dispatch<'a> {
         if requests.iter().copied().chain(keys).map(<[u8]>::len).sum::<usize>() > longest {
             return Err(self.error(&CommandError::TRANSACTION_TOO_LONG));
         }
-        put_permit(permit.as_deref().unwrap_or_default(), &mut units);
-        put_transaction(watched.iter().copied(), requests.into_iter(), &mut units);
+        let Some(selections) = selections else {
+            put_selection(shard.selection(), &mut units);
+            put_permit(permit.as_deref().unwrap_or_default(), &mut units);
+            put_transaction(watched.iter().copied(), requests.into_iter(), &mut units);
+            return Ok(Plan::Propose(shard.clone(), units));
+        };
+        let marker =
+            |database| Selection { database, count: self.server.context.config.startup.databases }.marker();
+        let watched = queued
+            .watched
+            .iter()
+            .flat_map(|watched| [marker(watched.database), watch_marker(&watched.key, watched.stamp)]);
+        let (watched, markers) =
+            (Vec::from_iter(watched), Vec::from_iter(selections.into_iter().map(marker)));
+        let marked = markers.iter().zip(requests).flat_map(|(marker, request)| [&marker[..], request]);
+        let all: Vec<&[u8]> = watched.iter().map(Vec::as_slice).chain(marked).collect();
+        put_transaction(std::iter::empty(), all.into_iter(), &mut units);
         Ok(Plan::Propose(shard.clone(), units))
     }
 
@@ -175,16 +213,21 @@ impl<'a> Dispatch<'a> {
         let mut slot = None;
         for watched in &queued.watched {
             let of_key = slot_of(&watched.key);
-            shard = Some(self.shard_of(of_key, false)?);
+            shard = Some(if self.is_standalone() {
+                self.holder_of(of_key)
+            } else {
+                self.shard_of(of_key, false)
+            }?);
             self.same(&mut slot, of_key)?;
         }
         for (command, args) in data {
             let (target, needs) = self.target(command, *args, None)?;
             if let (Some(_), Needs::Slot(of_key)) = (&target, needs) {
                 self.same(&mut slot, of_key)?;
+                shard = target;
             }
             // A command without keys walks the shard of the others, or any.
-            shard = target.or(shard).or_else(|| self.any_led());
+            shard = shard.or(target).or_else(|| self.any_led());
         }
         Ok((shard, slot))
     }
@@ -198,7 +241,10 @@ impl<'a> Dispatch<'a> {
 
     /// In a cluster all keys of a transaction share one slot.
     fn same(&mut self, slot: &mut Option<u16>, of_key: u16) -> Result<(), Step> {
-        if self.view.is_some() && slot.replace(of_key).is_some_and(|other| other != of_key) {
+        if self.view.is_some()
+            && self.undivided().is_none()
+            && slot.replace(of_key).is_some_and(|other| other != of_key)
+        {
             return Err(self.redirect(&Redirect::CrossSlot));
         }
         Ok(())

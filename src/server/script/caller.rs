@@ -54,7 +54,7 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
             return Ok(receivers);
         }
         match server.context.view().map(|view| route(&view, slot_of(channel), true, session.port)) {
-            Some(Route::Redirect(_)) => Err(FOREIGN_KEY),
+            Some(Route::Redirect(_)) if !session.port.standalone => Err(FOREIGN_KEY),
             _ => Ok(subscribers.each_subscriber(Kind::Shard, channel, |_| {})),
         }
     }
@@ -70,6 +70,10 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         session.admit_in_script(&server.context, entry, args).map_err(|denied| denied.script_error())?;
         server.show_call(database, &"lua", entry, args);
         Ok((entry.command, entry.number))
+    }
+
+    fn user(&self) -> &[u8] {
+        self.session.borrow().login.name()
     }
 
     fn databases(&self) -> u32 {

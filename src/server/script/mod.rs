@@ -1,4 +1,5 @@
 //! What the node does for scripts: it is asked for what they call besides keys, and knows those that run for long.
 
+pub(crate) mod attendant;
 pub(crate) mod caller;
 pub(crate) mod long;

@@ -7,7 +7,6 @@
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
-use slotcast_base::id::GroupId;
 use slotcast_command::blocking::awaited::{Awaited, longest_wait, undo, with_last_ids};
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::{Command, Flags, Run};
@@ -26,19 +25,32 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::server::asker;
 use crate::server::connection::Connection;
+use crate::server::dispatch::standalone::Afar;
 use crate::server::dispatch::{Dispatch, Step};
-use crate::server::wait::pending::{Deferred, OUTCOME_TIMEOUT, UNCERTAIN};
+use crate::server::wait::pending::{Deferred, UNCERTAIN};
 use crate::server::wait::place::{End, Place};
 
-impl Dispatch<'_> {
+impl<'a> Dispatch<'a> {
     /// Takes a place in the queues of a request's keys; none: it is one that doesn't wait.
     pub(crate) fn queue_up(
         &mut self,
-        shard: &Arc<Shard>,
+        shard: &'a Arc<Shard>,
         command: &'static Command,
         args: Args<'_>,
         needs: &Needs,
     ) -> Option<Step> {
+        if self.is_standalone() && matches!(Awaited::by(command, args), Ok(Some(_))) {
+            if shard.outbound.is_relayed {
+                let checked = check((command, args), needs).and_then(|()| longest_wait(args));
+                return Some(
+                    checked
+                        .map_or_else(|error| self.error(&error), |_| Step::Afar(Afar::Block(shard.clone()))),
+                );
+            }
+            if let Err(step) = self.current(shard) {
+                return Some(step);
+            }
+        }
         let fixed = with_last_ids(command, args, &shard.lock(needs, shard.stamp.now()));
         if self.is_revoked(shard.id) {
             return Some(Step::Confirm(shard.clone()));
@@ -72,8 +84,7 @@ impl Dispatch<'_> {
         let timeout = longest_wait(args)?;
         let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
         let shard = shard.clone();
-        let place =
-            Place { shard, waiter, asks, answer: None, timeout, has_begun: false, took: None, end: None };
+        let place = Place { shard, waiter, asks, answer: None, timeout, took: None, end: None };
         place.shard.join(&place.waiter)?;
         Ok(place)
     }
@@ -95,16 +106,13 @@ fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandErro
 impl Connection {
     /// Waits for an element, or for the end of the wait. May be dropped, and called again.
     pub(crate) async fn wait_in_queue(&mut self, place: &mut Place, consumed: usize) -> Deferred {
-        if !std::mem::replace(&mut place.has_begun, true) && place.timeout.is_zero() {
-            // What it has waited for a leader doesn't count.
-            self.waits_until = None;
-        }
+        // What it has waited for a leader doesn't count the next time.
+        self.deadlines.leader = None;
         let until = self.wait_until(place.timeout);
-        let reads = !place.waiter.request().0.is_write();
-        let slot = place.waiter.awaited.keys.first().map_or(0, |key| slot_of(key));
+        let (shard, waiter) = (place.shard.clone(), place.waiter.clone());
         loop {
             if let Some(answer) = &mut place.answer {
-                let answer = timeout(OUTCOME_TIMEOUT, answer).await;
+                let answer = timeout(self.outcome_limit(0), answer).await;
                 place.answer = None;
                 match answer {
                     // It can be asked again from here on, and may have been passed over.
@@ -127,11 +135,11 @@ impl Connection {
                         place.answer = answer;
                         continue;
                     }
-                    end = self.end_of_wait(until, (place.shard.id, slot), reads) => place.end = Some(end),
+                    end = self.end_of_wait(until, &shard, &waiter) => place.end = Some(end),
                 }
             }
             let stays = match place.end {
-                Some(End::Rerouted) => self.may_stay((place.shard.id, slot), reads),
+                Some(End::Rerouted) => self.may_stay(&shard, &waiter),
                 Some(End::UsersChanged) => self.is_admitted(place),
                 _ => false,
             };
@@ -163,13 +171,18 @@ impl Connection {
     }
 
     /// Whether this node still serves what is waited for.
-    fn may_stay(&self, (shard, slot): (GroupId, u16), reads: bool) -> bool {
+    fn may_stay(&self, shard: &Shard, waiter: &Waiter) -> bool {
         let Some(view) = self.server.context.view() else { return true };
-        view.topology.slots.owner(slot) == Some(shard)
-            && (reads && self.session.reads_replicas() || view.serves(shard))
+        let is_here = |here: &Arc<Shard>| Arc::ptr_eq(&here.outbound, &shard.outbound);
+        let is_served = match self.session.port.standalone {
+            true => self.server.shards.load().get(&shard.id).is_some_and(is_here),
+            false => !waiter.request().0.is_write() && self.session.reads_replicas() || view.serves(shard.id),
+        };
+        is_served
+            && waiter.awaited.keys.iter().all(|key| view.topology.slots.owner(slot_of(key)) == Some(shard.id))
     }
 
-    async fn end_of_wait(&self, until: Option<Instant>, at: (GroupId, u16), reads: bool) -> End {
+    async fn end_of_wait(&self, until: Option<Instant>, shard: &Shard, waiter: &Waiter) -> End {
         let time_over = async {
             match until {
                 Some(until) => sleep_until(until).await,
@@ -181,7 +194,7 @@ impl Connection {
                 Some(mut routes) => {
                     // Marked first, then looked at: whatever changes from here on is noticed by one of the two.
                     routes.mark_unchanged();
-                    if self.may_stay(at, reads) {
+                    if self.may_stay(shard, waiter) {
                         let _ = routes.changed().await;
                     }
                 }
@@ -208,13 +221,11 @@ impl Connection {
     fn take_element(&mut self, place: &Place, bytes: &[u8], index: u64, consumed: usize) -> Deferred {
         if !self.is_admitted(place) || self.session.client.is_killed() || self.socket.is_abandoned() {
             if let Some(request) = undo(place.waiter.request().1, bytes) {
-                place.shard.put_back(&request);
+                place.shard.put_back(&request, place.waiter.asker);
             }
             return Deferred::Close;
         }
-        if index > 0 {
-            self.written.note(place.shard.id, index);
-        }
+        self.note_write(place.shard.id, index);
         self.output.extend_from_slice(bytes);
         Deferred::Answered { consumed }
     }
@@ -228,10 +239,10 @@ impl Connection {
             place.answer = place.asks.recv().await;
         }
         if let Some(answer) = place.answer.take()
-            && let Ok(Ok(PieceReply::Applied { bytes, .. })) = timeout(OUTCOME_TIMEOUT, answer).await
+            && let Ok(Ok(PieceReply::Applied { bytes, .. })) = timeout(self.outcome_limit(0), answer).await
             && let Some(request) = undo(place.waiter.request().1, &bytes)
         {
-            place.shard.put_back(&request);
+            place.shard.put_back(&request, place.waiter.asker);
         }
     }
 }

@@ -10,6 +10,8 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use slotcast_raft::group::Group;
 use slotcast_session::verdict::Copies;
+use slotcast_shard::asker::PieceReply;
+use slotcast_shard::forwarding::errand::Errand;
 use slotcast_topology::copies::Led;
 use slotcast_wire::reply::Reply;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -21,7 +23,7 @@ use crate::server::connection::socket::ABANDONED_CHECK;
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// A write to one shard, and the disks that are known to have it.
-struct Tally {
+pub struct Tally {
     group: Group,
     index: u64,
     mine: bool,
@@ -29,8 +31,13 @@ struct Tally {
 }
 
 impl Tally {
+    /// Of an entry of a group that this node leads.
+    pub fn new(group: Group, index: u64) -> Self {
+        Tally { group, index, mine: false, theirs: 0 }
+    }
+
     /// Ends when it has enough copies.
-    async fn reach(&mut self, copies: Copies) {
+    pub async fn reach(&mut self, copies: Copies) {
         let Tally { group, index, mine, theirs } = self;
         let Some(local) = copies.on_disk else {
             group.until_held(*index, copies.replicas).await;
@@ -50,8 +57,9 @@ impl Tally {
         }
     }
 
-    fn replicas(&self, copies: Copies) -> usize {
-        if copies.on_disk.is_some() { self.theirs } else { self.group.holders(self.index) }
+    /// Whether this node's disk is known to have it, and how many replicas count.
+    pub fn count(&self, copies: Copies) -> (bool, usize) {
+        (self.mine, if copies.on_disk.is_some() { self.theirs } else { self.group.holders(self.index) })
     }
 }
 
@@ -59,30 +67,66 @@ impl Connection {
     /// Waits for copies, and replies how many there are: true at the time of the answer.
     pub(crate) async fn wait_for_copies(&mut self, copies: Copies) {
         let until = self.wait_until(copies.timeout);
-        let tally = |(shard, index)| {
-            let group = self.server.shards.load().get(&shard)?.proposer()?.group().clone();
-            Some(Tally { group, index, mine: false, theirs: 0 })
+        let counts = match self.session.port.standalone {
+            true => self.counted_afar(copies, until).await,
+            false => self.counted_here(copies, until).await,
         };
-        let writes = self.written.awaited(|shard| self.server.context.leads(shard));
-        let (mine, theirs) = match writes.into_iter().map(tally).collect::<Option<Vec<_>>>() {
-            // Its shard has left this node.
-            None => (false, 0),
-            Some(mut tallies) => {
-                tokio::select! {
-                    biased;
-                    _ = join_all(tallies.iter_mut().map(|tally| tally.reach(copies))) => {}
-                    () = self.until_given_up(until) => {}
-                }
-                let fewest = tallies.iter().map(|tally| tally.replicas(copies)).min();
-                (tallies.iter().all(|tally| tally.mine), fewest.unwrap_or_else(|| self.replicas()))
-            }
-        };
+        let theirs = counts.iter().map(|(_, theirs)| *theirs).min().unwrap_or_else(|| self.replicas());
+        let mine = counts.iter().all(|(mine, _)| *mine);
         let mut reply = Reply::new(&mut self.output, self.session.proto);
         if copies.on_disk.is_some() {
             reply.array(2);
             reply.integer(i64::from(mine));
         }
         reply.integer(theirs as i64);
+    }
+
+    /// [`Tally::count`] of each write that is awaited.
+    async fn counted_here(&mut self, copies: Copies, until: Option<Instant>) -> Vec<(bool, usize)> {
+        let tally = |(shard, index)| {
+            Some(Tally::new(self.server.shards.load().get(&shard)?.proposer()?.group().clone(), index))
+        };
+        let writes = self.written.awaited(|shard| self.server.context.leads(shard));
+        // Without one, its shard has left this node.
+        let Some(mut tallies) = writes.into_iter().map(tally).collect::<Option<Vec<_>>>() else {
+            return vec![(false, 0)];
+        };
+        tokio::select! {
+            biased;
+            _ = join_all(tallies.iter_mut().map(|tally| tally.reach(copies))) => {}
+            () = self.until_given_up(until) => {}
+        }
+        tallies.iter().map(|tally| tally.count(copies)).collect()
+    }
+
+    /// The same by the shards' leaders, wherever they are.
+    async fn counted_afar(&mut self, copies: Copies, until: Option<Instant>) -> Vec<(bool, usize)> {
+        loop {
+            let left = until.map_or(ABANDONED_CHECK, |until| until.saturating_duration_since(Instant::now()));
+            let (replicas, on_disk, millis) =
+                (copies.replicas as u64, copies.on_disk, left.as_millis() as u64);
+            let stand_ins = self.server.stand_ins.load_full();
+            let writes = self.written.awaited(|_| true).into_iter();
+            let ask = |(shard, index)| {
+                Some(stand_ins.get(&shard)?.outbound.ask(&Errand::Copies {
+                    index,
+                    replicas,
+                    on_disk,
+                    millis,
+                }))
+            };
+            let count = |answer| match answer {
+                Ok(PieceReply::Applied { index, bytes, .. }) => (bytes == [1], index as usize),
+                _ => (false, 0),
+            };
+            let counts = Vec::from_iter(join_all(writes.filter_map(ask)).await.into_iter().map(count));
+            let is_enough = counts
+                .iter()
+                .all(|(mine, theirs)| (*mine || on_disk != Some(true)) && *theirs >= copies.replicas);
+            if is_enough || until.is_some_and(|until| Instant::now() >= until) || self.socket.is_abandoned() {
+                return counts;
+            }
+        }
     }
 
     /// Ends at the deadline, or when the client has gone.
@@ -101,6 +145,12 @@ impl Connection {
     fn replicas(&self) -> usize {
         let context = &self.server.context;
         let Some(view) = context.view() else { return 0 };
+        if self.session.port.standalone {
+            let answering = |shard: &slotcast_topology::Shard| {
+                shard.copies.keys().filter(|node| !view.unreachable.contains(node)).count()
+            };
+            return view.topology.shards.values().map(answering).min().unwrap_or(0).saturating_sub(1);
+        }
         let answer =
             |led: Led| led.copies.iter().filter(|copy| !view.unreachable.contains(&copy.node)).count();
         context.led().into_values().map(answer).max().unwrap_or(0)

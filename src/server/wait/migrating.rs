@@ -41,7 +41,7 @@ impl Dispatch<'_> {
     fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, Step> {
         let slot = slot_of(key);
         let shard = self.shard_of(slot, false)?;
-        let now = shard.stamp.for_read(self.now);
+        let now = self.time_of(shard);
         let locked = shard.lock(&Needs::Slot(slot), now);
         self.wait_for_script(shard, &Needs::Slot(slot))?;
         Ok(locked.live(key).map(|record| Parcel {

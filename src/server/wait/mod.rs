@@ -1,11 +1,16 @@
 //! Requests that cannot be answered at once, and how their connections wait.
 
+mod afar;
 mod blocking;
-mod copies;
+pub(crate) mod confirmed;
+mod confirming;
+pub(crate) mod copies;
+pub(crate) mod frames;
 mod migrating;
 pub(crate) mod pending;
 pub(crate) mod place;
+mod relayed;
 mod run;
-mod script;
+mod splitting;
 mod waiting;
 pub(crate) mod written;

@@ -1,29 +1,18 @@
 //! What a request may have to wait for, and how its connection goes on. The waiting itself is in
 //! [`waiting`](crate::server::wait::waiting).
 
-use std::time::Duration;
-
 use slotcast_base::id::GroupId;
 use slotcast_shard::asker::PieceReply;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::server::dispatch::Step;
-
-/// How long a proposed write is waited for before it is answered with UNCERTAIN.
-pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A long write gets a second more for so many bytes.
-const BYTES_A_SECOND: usize = 8 << 20;
+use crate::server::dispatch::standalone::Afar;
 
 /// The answer to a write that was proposed and may or may not take effect.
 pub const UNCERTAIN: &str =
     "UNCERTAIN The write was proposed but not confirmed in time; it may or may not take effect";
-
-/// How long a write of so many bytes is waited for.
-pub fn outcome_timeout(length: usize) -> Duration {
-    OUTCOME_TIMEOUT + Duration::from_secs((length / BYTES_A_SECOND) as u64)
-}
 
 /// Replies as bytes; and of a transaction that was executed, where each ends, or `None` if a watched key had changed.
 pub type Replies = (Vec<u8>, Option<Option<Vec<usize>>>);
@@ -39,6 +28,15 @@ pub struct Run {
     pub consumed: usize,
 }
 
+/// Until when the request at hand waits.
+#[derive(Clone, Copy, Default)]
+pub struct Deadlines {
+    /// For a leader.
+    pub leader: Option<Instant>,
+    /// For what it asks for, by its own timeout.
+    pub own: Option<Instant>,
+}
+
 /// What a connection waits for.
 pub enum Pending {
     /// The logs' answers to the requests at the start of the input.
@@ -50,7 +48,10 @@ pub enum Pending {
 impl Pending {
     /// Whether CLIENT UNBLOCK ends it.
     pub fn is_blocking(&self) -> bool {
-        matches!(self, Pending::Step(Step::Queue(_) | Step::Wait(_) | Step::Read(_), _))
+        matches!(
+            self,
+            Pending::Step(Step::Queue(_) | Step::Afar(Afar::Block(_)) | Step::Wait(_) | Step::Read(_), _)
+        )
     }
 
     /// Whether something may have been read for it already: its replies go before any push. And a backup has written its beginning.

@@ -16,9 +16,8 @@ pub struct Place {
     pub(crate) asks: Asks,
     /// It was asked: the answer comes here.
     pub(crate) answer: Option<oneshot::Receiver<PieceReply>>,
-    /// How long it waits (zero: without limit), and since when that is known.
+    /// How long it waits (zero: without limit).
     pub(crate) timeout: Duration,
-    pub(crate) has_begun: bool,
     /// How long joining took, if it was timed: SLOWLOG is told when the wait is over.
     pub(crate) took: Option<Duration>,
     /// Why it is about to end.

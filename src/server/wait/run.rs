@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use crate::server::connection::Connection;
 use crate::server::connection::input::Early;
-use crate::server::dispatch::counting::reply_length;
 use crate::server::dispatch::piece::first_request;
-use crate::server::wait::pending::{Deferred, Run, UNCERTAIN, outcome_timeout};
+use crate::server::wait::frames::reply_length;
+use crate::server::wait::pending::{Deferred, Run, UNCERTAIN};
 
 /// What became of one piece, to be read request by request.
 #[derive(Default)]
@@ -84,7 +84,7 @@ fn in_order(run: &mut Run, outcomes: &mut [Outcome]) -> Vec<Early> {
 impl Connection {
     /// Waits for all answers, and sends the replies as far as there is no gap.
     pub(super) async fn take_run(&mut self, run: &mut Run) -> Deferred {
-        let (until, count) = (Instant::now() + outcome_timeout(run.consumed), run.requests.len());
+        let (until, count) = (Instant::now() + self.outcome_limit(run.consumed), run.requests.len());
         let (mut outcomes, mut aside) = (SmallVec::<[Outcome; 1]>::new(), None);
         for (shard, reply) in &mut run.pieces {
             let answer = self.alarm.before(until, reply).await.and_then(Result::ok);
@@ -93,7 +93,7 @@ impl Connection {
         }
         let last = run.requests.iter().rev().find_map(|(piece, _)| *piece).map(usize::from);
         for piece in (0..outcomes.len()).chain(last) {
-            outcomes[piece].index.into_iter().for_each(|index| self.written.note(run.pieces[piece].0, index));
+            outcomes[piece].index.into_iter().for_each(|index| self.note_write(run.pieces[piece].0, index));
         }
         let mut executed = match &mut outcomes[..] {
             [Outcome { replies, reached: usize::MAX, refused, repeats: false, .. }]

@@ -22,7 +22,7 @@ use slotcast_session::state::transaction::Queued;
 use slotcast_session::users::wish::Wish;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
-use slotcast_shard::log::piece::PieceStep;
+use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, PieceStep, outcome_timeout};
 use slotcast_shard::log::proposal::put_request;
 use slotcast_shard::script::job::{Answer, Job};
 use slotcast_shard::unit::parse_logged;
@@ -39,15 +39,20 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::server::admin::backup::Backup;
+use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
 use crate::server::dispatch::Step;
 use crate::server::dispatch::piece::propose;
 use crate::server::dispatch::transaction::{Plan, opts_in, sweeping};
-use crate::server::wait::pending::{Deferred, OUTCOME_TIMEOUT, Pending, Replies, UNCERTAIN, outcome_timeout};
+use crate::server::script::attendant::Attendant;
+use crate::server::wait::pending::{Deadlines, Deferred, Pending, Replies, UNCERTAIN};
 
 /// How long `redis-cli` is kept waiting for a slot that it moves; a large one takes its time.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What is forwarded is given up by its sender, which knows whether a script still runs.
+const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Pushes wait for so long when a request begins to wait, and again between two of them: what is waited for is asked for anew
 /// after each, and must have had time to be answered.
@@ -61,7 +66,7 @@ impl Connection {
         let client = self.session.client.clone();
         let pushes = self.pushes(pending.may_be_overtaken() && !self.holds_pushes());
         let (is_blocking, is_queued) =
-            (pending.is_blocking(), matches!(pending, Pending::Step(Step::Queue(_), _)));
+            (pending.is_blocking(), matches!(pending, Pending::Step(Step::Queue(_) | Step::Afar(_), _)));
         if is_blocking {
             self.session.client.block(true);
         }
@@ -78,12 +83,17 @@ impl Connection {
             self.session.client.block(false);
         }
         self.count_settled(&pending, &deferred, mark);
+        if !matches!(pending, Pending::Run(_) | Pending::Step(Step::Confirm(_), _)) {
+            // What comes next takes effect after this, which may have taken long.
+            self.confirmed.clear();
+        }
         match deferred {
             Deferred::Answered { consumed } => {
                 self.input.consume(consumed);
                 self.runnable = !(self.input.is_empty() && matches!(pending, Pending::Run(_)));
                 // The gaps of one run have one patience together.
-                self.waits_until = self.waits_until.filter(|_| self.input.has_replies());
+                let leader = self.deadlines.leader.filter(|_| self.input.has_replies());
+                self.deadlines = Deadlines { leader, own: None };
                 if self.session.is_muted() {
                     self.output.truncate(mark);
                 }
@@ -108,7 +118,7 @@ impl Connection {
     fn unblock(&mut self, how: Unblocked) -> Deferred {
         match how {
             Unblocked::AsTimeout => {
-                self.waits_until = Some(Instant::now());
+                self.deadlines.own = Some(Instant::now());
                 Deferred::Later
             }
             Unblocked::WithError => {
@@ -157,7 +167,7 @@ impl Connection {
             }
             Pending::Step(Step::Park(_), consumed) => self.again_or_down(*consumed, 1).await,
             Pending::Step(Step::AwaitMove, consumed) => {
-                self.wait_until(MOVE_TIMEOUT);
+                self.deadlines.leader.get_or_insert_with(|| Instant::now() + MOVE_TIMEOUT);
                 self.again_or_down(*consumed, 1).await
             }
             Pending::Step(Step::Confirm(shard), consumed) => match self.confirm(shard).await {
@@ -167,6 +177,8 @@ impl Connection {
                     Deferred::Later
                 }
             },
+            // Or every connection would have room for all that this holds.
+            Pending::Step(Step::Afar(afar), consumed) => Box::pin(self.afar(afar, *consumed)).await,
             Pending::Step(Step::ProposeAll, consumed) => self.propose_all(*consumed).await,
             Pending::Step(Step::Execute(queued), _) => {
                 self.session.tracking.caching |=
@@ -257,6 +269,43 @@ impl Connection {
         Deferred::Answered { consumed: 0 }
     }
 
+    /// Runs a job to its end; its replies. `None`: nothing was done, and it has to be routed again.
+    async fn run_aside(&mut self, job: Job) -> Option<Replies> {
+        let (server, leads) = (self.server.clone(), !self.session.port.replica);
+        let attendant = Attendant {
+            server,
+            asker: asker(&self.session),
+            proto: self.session.proto,
+            leads,
+            forwarded: None,
+        };
+        let (replies, written) = Box::pin(attendant.attend_to(job)).await?;
+        written.into_iter().for_each(|(shard, index)| self.note_write(shard, index));
+        Some(replies)
+    }
+
+    /// A request was answered by the entry with this index, if any. A replica that lacks it is not current any more.
+    pub(super) fn note_write(&mut self, shard: GroupId, index: u64) {
+        if index > 0 {
+            self.written.note(shard, index);
+        }
+        if self.confirmed.has(shard)
+            && self
+                .server
+                .shards
+                .load()
+                .get(&shard)
+                .is_none_or(|here| index == 0 || here.history.applied() < index)
+        {
+            self.confirmed.remove(shard);
+        }
+    }
+
+    /// How long a write of so many bytes is waited for.
+    pub(super) fn outcome_limit(&self, length: usize) -> Duration {
+        if self.session.port.standalone { NEVER } else { outcome_timeout(length) }
+    }
+
     /// Runs a script that takes so many bytes of the input.
     pub(super) async fn wait_aside(&mut self, job: &Job, consumed: usize) -> Deferred {
         let Some((bytes, _)) = self.run_aside(job.clone()).await else {
@@ -277,7 +326,7 @@ impl Connection {
     fn replies(&mut self, answer: Option<PieceReply>, shard: GroupId) -> Option<Replies> {
         match answer {
             Some(PieceReply::Applied { bytes, transaction, index, .. }) => {
-                self.written.note(shard, index);
+                self.note_write(shard, index);
                 Some((bytes, transaction))
             }
             Some(_) => None,
@@ -292,7 +341,7 @@ impl Connection {
 
     /// Waits for the routes to be other than what the request was routed by; false: it has waited long enough.
     pub(crate) async fn park(&mut self) -> bool {
-        let until = self.patience();
+        let until = self.patience(Instant::now());
         let Some(mut routes) = self.server.routes.clone() else { return false };
         // Marked first, then compared: whatever changes from here on is noticed by one of the two.
         routes.mark_unchanged();
@@ -307,30 +356,22 @@ impl Connection {
         now.as_ref().zip(self.routed_by.as_ref()).is_some_and(|(now, then)| Arc::ptr_eq(now, then))
     }
 
-    /// Confirms the leadership of a shard whose lease has run out; false: nobody does.
-    pub(crate) async fn confirm(&mut self, shard: &Arc<Shard>) -> bool {
-        let until = self.patience();
-        if let Some(proposer) = shard.proposer()
-            && let Ok(Ok(())) = timeout_at(until, proposer.group().read_barrier()).await
-        {
-            self.confirmed = Some(shard.id);
-            return true;
-        }
-        false
-    }
-
-    /// Until when the request at hand may wait for a leader.
-    fn patience(&mut self) -> Instant {
-        let timeout = self.server.context.config.live().cluster_park_timeout;
-        *self.waits_until.get_or_insert_with(|| Instant::now() + timeout)
+    /// Until when the request at hand may wait for a leader, which it does `since` then unless it has before. At the standalone port a
+    /// failover is a pause for every request, as it is for one that was under way.
+    pub(super) fn patience(&mut self, since: Instant) -> Instant {
+        let least = if self.session.port.standalone { OUTCOME_TIMEOUT } else { Duration::ZERO };
+        *self
+            .deadlines
+            .leader
+            .get_or_insert(since + self.server.context.config.live().cluster_park_timeout.max(least))
     }
 
     /// Until when the request at hand may wait, if it gives itself so long (zero: for ever).
     pub(crate) fn wait_until(&mut self, timeout: Duration) -> Option<Instant> {
         if !timeout.is_zero() {
-            self.waits_until.get_or_insert_with(|| Instant::now() + timeout);
+            self.deadlines.own.get_or_insert_with(|| Instant::now() + timeout);
         }
-        self.waits_until
+        self.deadlines.own
     }
 
     /// Answers that nobody leads.
@@ -399,7 +440,9 @@ impl Connection {
 
     /// After a transaction that has flushed its shard: flushes the others this node leads; false: it may not have.
     async fn sweep_others(&mut self, queued: &Queued, done: GroupId) -> bool {
-        for request in sweeping(queued) {
+        // Such a transaction is taken only where there is one shard.
+        let is_forwarded = self.session.port.standalone;
+        for request in sweeping(queued).filter(|_| !is_forwarded) {
             loop {
                 self.routed_by = self.server.context.view();
                 if self.routed_by.as_ref().is_some_and(|view| view.awaits_a_leader()) {
@@ -424,10 +467,10 @@ impl Connection {
 
     /// Has a leader's transaction with scripts performed; `None`: nothing was done.
     async fn perform(&mut self, shard: &Shard, job: Job) -> Option<Replies> {
-        if job.slot.is_some() {
+        if job.slot.is_some() || self.session.port.standalone {
             let mut reply =
                 propose(&self.session, shard, vec![PieceStep::Script(Box::new(job.clone()))], Vec::new());
-            let answer = self.alarm.within(OUTCOME_TIMEOUT, &mut reply).await.and_then(Result::ok);
+            let answer = self.alarm.within(self.outcome_limit(0), &mut reply).await.and_then(Result::ok);
             if answer != Some(PieceReply::Aside) {
                 return self.replies(answer, shard.id);
             }
@@ -462,7 +505,7 @@ impl Connection {
                     true
                 }
                 (Plan::Propose(shard, units), _) => {
-                    let limit = outcome_timeout(units.len());
+                    let limit = self.outcome_limit(units.len());
                     let mut reply = propose(&self.session, &shard, vec![PieceStep::Logged], units);
                     let answer = self.alarm.within(limit, &mut reply).await.and_then(Result::ok);
                     match self.replies(answer, shard.id) {

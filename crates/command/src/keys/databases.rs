@@ -1,4 +1,4 @@
-//! Commands that reach into other databases of a single node: MOVE, COPY, SWAPDB, FLUSHALL. In a cluster, which has one,
+//! Commands that reach into other databases: MOVE, COPY, SWAPDB, FLUSHALL. Where keys are divided into slots there is one, and
 //! they find only that.
 
 use slotcast_keyspace::locked::Locked;

@@ -78,7 +78,7 @@ pub trait Stage: Texts {
         needs: &Needs,
         reply: &mut Reply<'_>,
     ) -> Result<(), Halt>;
-    /// The same on a single node, in other databases than the request's own.
+    /// The same in other databases than the request's own; of a draft, in any.
     fn execute_among(
         &mut self,
         _: Among,
@@ -90,6 +90,10 @@ pub trait Stage: Texts {
     }
     /// A number that grows by the bytes that are written.
     fn bytes(&self) -> i64;
+    /// Whether its writes count only if all requests come to their end.
+    fn is_draft(&self) -> bool {
+        false
+    }
     /// Whether it holds locks between two calls, which a question about the node might want.
     fn holds_locks(&self) -> bool {
         false
@@ -108,6 +112,10 @@ pub trait Caller {
     fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome;
     /// A call is over.
     fn count(&self, number: u16, has_failed: bool);
+    /// The user's name.
+    fn user(&self) -> &[u8] {
+        b"default"
+    }
     /// Sends the message of a PUBLISH or SPUBLISH.
     fn publish(&self, args: Args<'_>);
     /// A text that another shard of this node knows.
@@ -136,7 +144,7 @@ pub struct Setting<'a> {
     pub seed: u64,
     /// See [`Memory`].
     pub memory: Memory,
-    /// The selected one; `None`: this is a cluster.
+    /// The selected one; `None`: keys are divided into slots.
     pub database: Option<u32>,
 }
 
@@ -213,7 +221,7 @@ pub fn perform(
         match ended {
             Ok(()) => {}
             // A single node has written in place: as in Redis, the transaction goes on.
-            Err(Halt::Failed(error)) if setting.database.is_some() => {
+            Err(Halt::Failed(error)) if setting.database.is_some() && !stage.is_draft() => {
                 reply.truncate(mark);
                 reply.error(&error.0);
                 setting.patience.is_killed.iter().for_each(|killed| killed.store(false, Ordering::Release));
@@ -264,7 +272,19 @@ impl Running<'_, '_> {
             reply.error(&refusal(command, args).0);
             return Ok(());
         };
-        self.stage.execute((command, args), &needs, reply)?;
+        self.execute((command, args), &needs, reply)
+    }
+
+    fn execute(
+        &mut self,
+        (command, args): (&'static Command, Args<'_>),
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Halt> {
+        match self.among(command, args) {
+            None => self.stage.execute((command, args), needs, reply)?,
+            Some(among) => self.stage.execute_among(among, (command, args), needs, reply)?,
+        }
         self.progress.note(command, args);
         Ok(())
     }
@@ -395,13 +415,7 @@ impl Running<'_, '_> {
                 return Err(Unanswered::Halted(Halt::Failed(TOO_MUCH)));
             }
         }
-        let executed = match self.among(command, args) {
-            None => self.stage.execute((command, args), &needs, reply),
-            Some(among) => self.stage.execute_among(among, (command, args), &needs, reply),
-        };
-        executed.map_err(Unanswered::Halted)?;
-        self.progress.note(command, args);
-        Ok(())
+        self.execute((command, args), &needs, reply).map_err(Unanswered::Halted)
     }
 
     fn selected(&self) -> u32 {
@@ -417,7 +431,7 @@ impl Running<'_, '_> {
         };
         let stays =
             selected == own && named.as_ref().is_some_and(|named| named.iter().all(|one| *one == own));
-        (!stays).then_some(Among { selected, named })
+        (!stays || self.stage.is_draft()).then_some(Among { selected, named })
     }
 
     /// What only a cluster refuses.

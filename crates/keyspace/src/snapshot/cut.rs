@@ -671,7 +671,7 @@ mod tests {
         let successor = bench.keyspace.successor();
         Locked::new(&successor, &Needs::Everything, 1, 0, &Nobody).put_bytes(&key(2), b"v", Deadline::At(9));
         let (expected, usage) = (state(&successor), successor.usage());
-        bench.keyspace.succeed_by(successor);
+        bench.keyspace.succeed_by(successor.into());
         assert!(running.next().unwrap().is_err());
         assert!(bench.state() == expected);
         assert_eq!(bench.keyspace.usage(), usage);

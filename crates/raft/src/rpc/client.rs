@@ -10,7 +10,7 @@ use openraft::AnyError;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
-use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::log_clock::{LogClock, LogTime, Offsets};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer, PendingAnswer};
@@ -21,7 +21,7 @@ use crate::reads::freshness::{ClockEcho, FreshnessGrant};
 use crate::reads::lease::{Answered, Backing, Lease, Promise};
 use crate::recovery::continuity::Continuity;
 use crate::recovery::witness::Eligibility;
-use crate::runtime::types::TypeConfig;
+use crate::runtime::types::{LogId, TypeConfig};
 use crate::storage::applier::Progress;
 use crate::storage::kept::Kept;
 
@@ -52,6 +52,8 @@ pub struct Outside {
     pub progress: Arc<Progress>,
     /// Whether somebody has waited for a follower since the driver looked last.
     pub is_awaited: AtomicBool,
+    /// Until when clients of other nodes are taken to wait for their replicas: from those nothing is held back.
+    pub hurried: Mutex<BTreeMap<NodeId, Instant>>,
     /// The last that each member has said of its clock; one a member, so there are few.
     pub echoes: Mutex<BTreeMap<MemberId, ClockEcho>>,
     /// Entries before this index are wanted away now: a follower that needs them gets a snapshot.
@@ -113,8 +115,30 @@ impl Client {
         (self.outside.bus.submit(self.peer, lane, RAFT_SERVICE, body), length)
     }
 
+    /// Whether clients wait for the other member.
+    pub fn is_hurried(&self) -> bool {
+        let until = self.peer.node.and_then(|node| self.outside.hurried.lock().get(&node).copied());
+        until.is_some_and(|until| Instant::now() < until)
+    }
+
+    /// The commit that a follower may hear of: no replica applies an entry before its leader has. Otherwise a client could see a write
+    /// at a follower, and then miss it in a read under the leader's lease.
+    pub fn capped(&self, commit: Option<LogId>) -> Option<LogId> {
+        #[cfg(feature = "broken")]
+        if slotcast_base::broken::breaks(slotcast_base::broken::Rule::FollowerAhead) {
+            return commit;
+        }
+        let progress = &self.outside.progress;
+        if commit.is_some_and(|id| id.index > progress.applied()) {
+            progress.last_applied().min(commit)
+        } else {
+            commit
+        }
+    }
+
     /// An append request, with what the leader knows of itself.
-    pub fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> Message {
+    pub fn append(&self, mut request: AppendEntriesRequest<TypeConfig>) -> Message {
+        request.leader_commit = self.capped(request.leader_commit);
         let echo = self.outside.echoes.lock().get(&self.target).copied();
         // Before `reached`, which then includes the entry that has begun a new history.
         let echo = echo.filter(|_| self.outside.continuity.is_proven());

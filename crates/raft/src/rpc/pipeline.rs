@@ -10,6 +10,8 @@
 //! A write waits for a quorum only. A follower whose last answer came when its entries were committed already is not part of
 //! that quorum, so it gets what has gathered in the same moment, in one request. As soon as an answer of its own comes in time,
 //! because another follower is slow or gone, it gets each entry at once again. So it does while clients wait for more than a quorum.
+//!
+//! Nothing is held back from a follower whose own clients wait for it, but a commit that the leader has not [applied](Client::capped).
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -49,6 +51,8 @@ pub struct Pipeline<'s, S> {
     last: Option<LogId>,
     /// A request that only tells of a commit, and when it must go.
     held: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+    /// The last commit that was sent.
+    told: u64,
     /// The group did not need the follower's last answer: nothing is sent before this.
     paused_until: Option<Instant>,
     hold: Alarm,
@@ -74,6 +78,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             bytes: 0,
             last: None,
             held: None,
+            told: 0,
             paused_until: None,
             hold: Alarm::default(),
             idle: Alarm::default(),
@@ -103,13 +108,23 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
                 }
             }
         }
-        if let Some((_, until)) = self.held
-            && (self.input.is_none() || self.hold.poll(until, context).is_ready())
+        while self.may_tell(context)
             && let Some((request, _)) = self.held.take()
         {
             self.send(request)?;
         }
         Ok(())
+    }
+
+    /// Whether the request that is held is to go now.
+    fn may_tell(&mut self, context: &mut Context<'_>) -> bool {
+        let Some((request, until)) = &self.held else { return false };
+        let news = index_of(request.leader_commit).min(self.told + 1);
+        let is_due = self.client.is_hurried() || self.hold.poll(*until, context).is_ready();
+        self.input.is_none()
+            || is_due
+                && (index_of(self.client.capped(request.leader_commit)) >= news
+                    || self.client.outside.progress.poll_applied(news, context).is_ready())
     }
 
     /// Until when something may be held back. A wait that has begun is not made longer.
@@ -122,7 +137,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         request.entries.is_empty() && self.last.is_some() && request.prev_log_id == self.last
     }
 
-    fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> RpcResult<()> {
+    fn send(&mut self, mut request: AppendEntriesRequest<TypeConfig>) -> RpcResult<()> {
         let prev = request.prev_log_id;
         let next_needed = prev.map_or(0, |id| id.index + 1);
         if next_needed < self.client.outside.floor.load(Ordering::Relaxed) {
@@ -131,6 +146,19 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             )));
         }
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let commit = request.leader_commit;
+        request.leader_commit = self.client.capped(commit);
+        self.told = index_of(request.leader_commit);
+        if request.leader_commit != commit && self.input.is_some() {
+            // openraft takes it for told.
+            let rest = AppendEntriesRequest {
+                vote: request.vote,
+                prev_log_id: last,
+                entries: Vec::new(),
+                leader_commit: commit,
+            };
+            self.held = Some((rest, self.end_of_wait()));
+        }
         let (term, at) = (request.vote.leader_id.term, Instant::now());
         let (answer, bytes) = self.client.submit(Lane::Bulk, &self.client.append(request));
         self.bytes += bytes;
@@ -161,7 +189,8 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         if last != prev {
             let outside = &self.client.outside;
             let is_spare = last.is_some_and(|last| last.index <= outside.progress.reached())
-                && !outside.is_awaited.load(Ordering::Relaxed);
+                && !outside.is_awaited.load(Ordering::Relaxed)
+                && !self.client.is_hurried();
             self.paused_until = is_spare.then(|| self.end_of_wait());
         }
         let answer = answered.map_err(|error| AnyError::new(&error)).and_then(understood);
@@ -171,6 +200,10 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             Err(error) => Err(unreachable(error)),
         }))
     }
+}
+
+fn index_of(id: Option<LogId>) -> u64 {
+    id.map_or(0, |id| id.index)
 }
 
 /// An answer as openraft wants it from a stream, to a request that went from behind `prev` up to `last`.

@@ -4,9 +4,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use openraft::EntryPayload;
+use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId};
 use tokio::sync::Notify;
 
@@ -22,11 +24,18 @@ use crate::storage::pulling::Pulling;
 use crate::storage::snapshot_file::SnapshotError;
 use crate::workers::Workers;
 
+/// Tasks that are noted as waiting for an entry; beyond it all are woken, and those that still wait say so again.
+const MAX_WAITING: usize = 1 << 20;
+/// Of them, so many are searched for the task that asks.
+const RECENT: usize = 8;
+
 /// How far a machine has come, for other threads.
 #[derive(Default)]
 pub struct Progress {
     reached: AtomicU64,
     applied: AtomicU64,
+    /// The same entry's id, and the tasks that wait for a later one: each once.
+    last: Mutex<(Option<LogId>, Vec<Waker>)>,
     halted: OnceLock<Halt>,
     /// Wakes the driver when the machine has stopped.
     pub stops: Notify,
@@ -48,6 +57,26 @@ impl Progress {
     /// The last entry that is applied. openraft's figure of that name is the last one that it has handed over.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
+    }
+
+    /// Its id.
+    pub fn last_applied(&self) -> Option<LogId> {
+        self.last.lock().0
+    }
+
+    /// Ready once the entry with this index is applied.
+    pub fn poll_applied(&self, index: u64, context: &mut Context<'_>) -> Poll<()> {
+        let waiting = &mut self.last.lock().1;
+        if self.applied() >= index {
+            return Poll::Ready(());
+        }
+        if !waiting.iter().rev().take(RECENT).any(|waker| waker.will_wake(context.waker())) {
+            waiting.push(context.waker().clone());
+        }
+        if waiting.len() > MAX_WAITING {
+            waiting.drain(..).for_each(Waker::wake);
+        }
+        Poll::Pending
     }
 
     /// Why the machine applies nothing more.
@@ -181,7 +210,11 @@ impl Applier {
         self.applied = id;
         let index = id.map_or(0, |id| id.index);
         self.progress.reach(index);
+        let mut last = self.progress.last.lock();
         self.progress.applied.store(index, Ordering::Release);
+        let (_, waiting) = std::mem::replace(&mut *last, (id, Vec::new()));
+        drop(last);
+        waiting.into_iter().for_each(Waker::wake);
     }
 
     fn skips(&self, index: u64, bytes: &[u8]) -> bool {

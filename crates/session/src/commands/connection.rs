@@ -198,15 +198,19 @@ fn select(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    session.select(selected(context, args)?);
+    session.select(selected(session.port, context, args)?);
     reply.ok();
     Ok(Verdict::Replied)
 }
 
 /// The database that a SELECT request names.
-pub fn selected(context: &Context, args: Args<'_>) -> Result<u32, CommandError> {
+pub fn selected(
+    port: slotcast_topology::PortKind,
+    context: &Context,
+    args: Args<'_>,
+) -> Result<u32, CommandError> {
     let is_other = parse_i64(args.at(1)).is_some_and(|number| number != 0);
-    match context.cluster {
+    match context.view().filter(|view| !port.standalone || view.topology.shards.len() > 1) {
         None => database(args.at(1), context.config.startup.databases),
         Some(_) if is_other => Err(CommandError::not_in_cluster("select")),
         Some(_) => database(args.at(1), 1),

@@ -234,7 +234,20 @@ impl Clients {
     /// Registers a connection.
     pub fn register(&self, addr: SocketAddr, local_addr: SocketAddr, now: Millis) -> Arc<Client> {
         let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
-        let client = Arc::new(Client {
+        let client = self.client(id, (addr, local_addr), now);
+        self.all.lock().insert(id, client.clone());
+        self.strangers.lock().insert(id, client.clone());
+        client
+    }
+
+    /// What stands for a connection to another node. It is in no list.
+    pub fn remote(&self, now: Millis) -> Arc<Client> {
+        let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+        self.client(0, (nowhere, nowhere), now)
+    }
+
+    fn client(&self, id: u64, (addr, local_addr): (SocketAddr, SocketAddr), now: Millis) -> Arc<Client> {
+        Arc::new(Client {
             id,
             addr,
             local_addr,
@@ -251,10 +264,7 @@ impl Clients {
             }),
             killed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
-        });
-        self.all.lock().insert(id, client.clone());
-        self.strangers.lock().insert(id, client.clone());
-        client
+        })
     }
 
     /// A connection has said who it is, or need not.

@@ -50,6 +50,12 @@ impl Login {
         Some(Self { early, ..Self::new(name, known.clone(), true, version) })
     }
 
+    /// A user who has logged in at another node.
+    pub fn vouched_for(users: &Users, name: &[u8]) -> Option<Self> {
+        let (version, table) = (users.version(), users.table());
+        Some(Self::new(name, table.users.get(name).filter(|_| !table.is_behind)?.clone(), true, version))
+    }
+
     fn new(name: &[u8], known: Known, authenticated: bool, version: u64) -> Self {
         let unlimited = authenticated && known.user.is_unlimited();
         Self {

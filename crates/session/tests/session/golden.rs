@@ -144,7 +144,11 @@ impl Runner {
         let addresses: [SocketAddr; 2] = [([127, 0, 0, 1], port).into(), ([127, 0, 0, 1], 7001).into()];
         let client = self.context.clients.register(addresses[0], addresses[1], START);
         self.asking = self.sessions.len();
-        self.sessions.push(Session::new(client, PortKind { tls: false, replica }, &self.context.users));
+        self.sessions.push(Session::new(
+            client,
+            PortKind { replica, ..PortKind::default() },
+            &self.context.users,
+        ));
     }
 
     fn change_view(&self, change: impl FnOnce(&mut View)) {

@@ -14,6 +14,7 @@ use slotcast_wire::request::Request;
 use smallvec::SmallVec;
 
 use crate::log::proposal::{Unit, Units};
+use crate::log::selection::Selection;
 use crate::unit::parse_logged;
 
 /// Units parsed ahead.
@@ -25,6 +26,8 @@ pub struct Parsed<'a> {
     pub unit: Result<Unit<'a>, Malformed>,
     /// What its scripts may call.
     pub permit: &'a [u8],
+    /// Its database.
+    pub selection: Selection,
     /// A request's row and the slots it needs; none: a newer version wrote it, or it is another kind of unit.
     pub resolved: Option<(&'static Command, Option<Needs>)>,
     /// How many entries come after its own.
@@ -90,14 +93,10 @@ impl<'a> Lookahead<'a> {
         self.taken = 0;
         self.parsed.reserve(AHEAD);
         while self.parsed.len() < AHEAD {
-            let Some(unit) = self.units.next() else {
+            let Some((_, (permit, selection), unit)) = self.units.next_whole() else {
                 let Some(units) = self.later.next() else { break };
                 self.units = units;
                 continue;
-            };
-            let (permit, unit) = match unit {
-                Ok(Unit::Permit(permit)) => (permit, self.units.next().unwrap_or(Err(Malformed))),
-                unit => (&[][..], unit),
             };
             let at = self.parsed.len();
             if self.requests.len() == at {
@@ -111,7 +110,7 @@ impl<'a> Lookahead<'a> {
             if let Some((_, Some(Needs::Slot(slot)))) = resolved {
                 keyspace.prefetch_slot(slot);
             }
-            self.parsed.push_back(Parsed { unit, permit, resolved, later: self.later.len() });
+            self.parsed.push_back(Parsed { unit, permit, selection, resolved, later: self.later.len() });
         }
         if self.parsed.len() > 1 {
             self.fetch(keyspace);

@@ -29,12 +29,14 @@ use crate::apply::lookahead::{Lookahead, Parsed};
 use crate::apply::snapshot;
 use crate::asker::{Asker, Occasion, PieceReply};
 use crate::blocking::waiters::Waiter;
+use crate::forwarding::outbound::publish;
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::parts::Unfinished;
 use crate::log::piece::{Piece, PieceStep, Pieces};
 use crate::log::proposal::{self, Unit};
 use crate::log::proposer::refuse;
-use crate::migration::departure::Departure;
+use crate::log::selection::{Selection, Sorted};
+use crate::migration::departure::{Departure, SPANNED};
 use crate::migration::spanning::note_by_slot;
 use crate::unit::{Resolved, parse_logged};
 
@@ -70,6 +72,14 @@ pub(crate) struct Entry<'a> {
     pub refused: Option<u16>,
     /// Its condition has failed: nothing behind that is executed.
     pub is_void: bool,
+    /// It has a condition.
+    pub is_conditional: bool,
+    /// Behind a tag: how many of its units are still to come.
+    pub left: Option<u32>,
+    /// What the forwarded script that was answered last publishes.
+    pub messages: Vec<&'a [u8]>,
+    /// Whom to answer when all of it is applied, and what.
+    pub answers: Vec<(ReturnAddress, PieceReply)>,
     /// What in it this version does not understand; nothing behind that is executed.
     pub unknown: Option<TooNew>,
 }
@@ -89,6 +99,10 @@ impl<'a> Entry<'a> {
             departure,
             refused,
             is_void: false,
+            is_conditional: false,
+            left: None,
+            messages: Vec::new(),
+            answers: Vec::new(),
             unknown,
         }
     }
@@ -102,6 +116,7 @@ impl<'a> Entry<'a> {
     /// Of its next unit.
     fn occasion(&mut self, asker: Asker) -> Occasion<'static> {
         self.seed = self.seed.wrapping_add(1);
+        self.left = self.left.map(|left| left.saturating_sub(1));
         let Entry { now, seed, rules, here, repeated, .. } = *self;
         Occasion { now, seed, asker, permit: &[], index: Some(self.index), rules, here, repeated }
     }
@@ -121,7 +136,8 @@ impl ShardMachine {
         reply: &mut Reply<'_>,
     ) -> Option<Option<Vec<usize>>> {
         let occasion = entry.occasion(asker);
-        let (Parsed { unit, permit, resolved, .. }, request) = entry.units.next(&self.shard.keyspace)?;
+        let (Parsed { unit, permit, selection, resolved, .. }, request) =
+            entry.units.next(&self.shard.keyspace)?;
         let occasion = Occasion { permit, ..occasion };
         match &unit {
             Ok(_) if entry.is_void => None,
@@ -133,19 +149,27 @@ impl ShardMachine {
                 let needs = needs?;
                 let request = (command, request.args(encoded));
                 entry.refused = self.shard.refused(&[request], occasion);
-                if entry.refused.is_none() {
-                    self.shard.write(request, &needs, occasion, reply);
-                    if let (Some(departure), Ok(unit)) = (&mut entry.departure, &unit) {
-                        departure.note(&self.shard.keyspace, unit, &[request], occasion);
-                    }
+                if entry.refused.is_some() {
+                    return None;
+                }
+                if self.shard.reaches_others(command, selection.count) {
+                    let placed = self.shard.place([(selection.database, request)], selection.count, true);
+                    entry.departure.iter_mut().for_each(|departure| departure.lose(SPANNED));
+                    _ = self.shard.across(&[], &placed, (None, occasion), reply);
+                    return None;
+                }
+                self.shard.database(selection.database).write(request, &needs, occasion, reply);
+                if let (Some(departure), Ok(unit), 0) = (&mut entry.departure, &unit, selection.database) {
+                    departure.note(&self.shard.keyspace, unit, &[request], occasion);
                 }
                 None
             }
             Ok(Unit::Transaction { watched, requests }) => {
-                self.transaction(entry, (watched, requests), occasion, reply)
+                self.transaction(entry, (watched, requests), (selection, occasion), reply)
             }
+            Ok(Unit::Answer(body)) => self.answer(entry, body, asker, reply),
             Ok(unit) => {
-                self.unanswered(entry, unit, occasion);
+                self.unanswered(entry, unit, (selection, occasion));
                 None
             }
             Err(Malformed) => {
@@ -156,21 +180,23 @@ impl ShardMachine {
     }
 
     /// Executes a unit that has no reply.
-    fn unanswered(&self, entry: &mut Entry<'_>, unit: &Unit<'_>, occasion: Occasion) {
+    fn unanswered(
+        &self,
+        entry: &mut Entry<'_>,
+        unit: &Unit<'_>,
+        (selection, occasion): (Selection, Occasion),
+    ) {
+        let at = (selection.database, occasion);
         match unit {
             Unit::Expire(keys) => {
-                self.remove(&mut entry.departure, keys.iter().map(|key| (*key, Cause::Expiry)), occasion);
+                self.remove(&mut entry.departure, keys.iter().map(|key| (*key, Cause::Expiry)), at);
             }
             Unit::Evict(keys) => {
-                self.remove(
-                    &mut entry.departure,
-                    keys.iter().map(|key| (*key, Cause::Eviction(None))),
-                    occasion,
-                );
+                self.remove(&mut entry.departure, keys.iter().map(|key| (*key, Cause::Eviction(None))), at);
             }
             Unit::EvictUnchanged(keys) => {
                 let keys = keys.iter().map(|(key, version)| (*key, Cause::Eviction(Some(*version))));
-                self.remove(&mut entry.departure, keys, occasion);
+                self.remove(&mut entry.departure, keys, at);
             }
             Unit::BeginHistory { after, lineage } => {
                 if self.shard.history.lineage() == *after {
@@ -182,7 +208,7 @@ impl ShardMachine {
             Unit::Transfer(step) => self.transfer(entry, step),
             Unit::Shift(shift) => self.shift(entry, *shift),
             Unit::Unchanged { shifts, slots } => {
-                entry.is_void = !self.shard.is_unchanged(*shifts, slots);
+                (entry.is_conditional, entry.is_void) = (true, !self.shard.is_unchanged(*shifts, slots));
                 if !entry.is_void {
                     // The entry's own, which its first unit has counted up.
                     self.shard.last_fulfilled.store(occasion.seed.wrapping_sub(1), Ordering::Release);
@@ -197,13 +223,17 @@ impl ShardMachine {
                 self.transaction(
                     entry,
                     (&[], &requests),
-                    occasion,
+                    (selection, occasion),
                     &mut Reply::new(&mut Vec::new(), Proto::Resp2),
                 );
             }
-            Unit::Request(_) | Unit::Transaction { .. } | Unit::Permit(_) => {
-                entry.stop_at("an unknown kind of entry".into())
-            }
+            Unit::Tag(tag) if entry.left.is_none() => self.tagged(entry, *tag),
+            Unit::Request(_)
+            | Unit::Transaction { .. }
+            | Unit::Permit(_)
+            | Unit::Selection(_)
+            | Unit::Tag(_)
+            | Unit::Answer(_) => entry.stop_at("an unknown kind of entry".into()),
         }
     }
 
@@ -212,30 +242,48 @@ impl ShardMachine {
         &self,
         entry: &mut Entry<'_>,
         (watched, requests): (&[(&[u8], KeyVersion)], &[&[u8]]),
-        occasion: Occasion,
+        (selection, occasion): (Selection, Occasion),
         reply: &mut Reply<'_>,
     ) -> Option<Option<Vec<usize>>> {
-        let parse = |encoded: &&[u8]| {
-            let mut request = Request::default();
-            parse_logged(encoded, &mut request).map(|command| (command, request))
-        };
-        let parsed: Vec<_> =
-            requests.iter().filter_map(|encoded| Some((parse(encoded)?, *encoded))).collect();
-        if parsed.len() < requests.len()
-            && let Some(unknown) = requests.iter().find(|encoded| parse(encoded).is_none())
-        {
-            entry.stop_at(named(unknown));
+        let Ok(sorted) = Sorted::of(selection, watched, requests) else {
+            entry.stop_at("an unknown form of a transaction".into());
             return None;
+        };
+        let mut parsed = Vec::with_capacity(requests.len());
+        for (_, encoded) in &sorted.requests {
+            let mut request = Request::default();
+            let Some(command) = parse_logged(encoded, &mut request) else {
+                entry.stop_at(named(encoded));
+                return None;
+            };
+            parsed.push((command, request, *encoded));
         }
         let resolved: Vec<Resolved<'_>> =
-            parsed.iter().map(|((command, request), encoded)| (*command, request.args(encoded))).collect();
+            parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))).collect();
         entry.refused = self.shard.refused(&resolved, occasion);
         if entry.refused.is_some() {
             return None;
         }
         // Only what is outside of the log is ever held.
-        let ends = self.shard.transaction(watched, &resolved, occasion, reply).unwrap_or_default();
-        if let Some(departure) = &mut entry.departure {
+        if Sorted::is_needed(requests)
+            || resolved.iter().any(|(command, _)| self.shard.reaches_others(command, sorted.count))
+        {
+            let placed = self.shard.place(
+                sorted.requests.iter().map(|(database, _)| *database).zip(resolved),
+                sorted.count,
+                true,
+            );
+            entry.departure.iter_mut().for_each(|departure| departure.lose(SPANNED));
+            return Some(
+                self.shard.across(&sorted.watched, &placed, (None, occasion), reply).unwrap_or_default(),
+            );
+        }
+        let ends = self
+            .shard
+            .database(selection.database)
+            .transaction(watched, &resolved, occasion, reply)
+            .unwrap_or_default();
+        if let (Some(departure), 0) = (&mut entry.departure, selection.database) {
             note_by_slot(departure, &self.shard.keyspace, (watched, requests, &resolved), occasion);
         }
         Some(ends)
@@ -252,17 +300,17 @@ impl ShardMachine {
         &self,
         departure: &mut Option<&mut Departure>,
         keys: impl Iterator<Item = (&'k [u8], Cause)>,
-        occasion: Occasion,
+        (database, occasion): (u32, Occasion),
     ) {
-        self.shard.remove(keys, occasion, |key, cause| {
-            if let Some(departure) = departure {
+        self.shard.database(database).remove(keys, occasion, |key, cause| {
+            if let (Some(departure), 0) = (&mut *departure, database) {
                 departure.note_removed(&self.shard.keyspace, key, cause, occasion);
             }
         });
     }
 
     /// Executes a piece; whom to answer, and what.
-    fn piece(&self, piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
+    pub(super) fn piece(&self, piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
         let mut bytes = Vec::with_capacity(SHORT_REPLY * piece.steps.len());
         let asker = piece.asker;
         let (mut transaction, mut refused, mut answered) = (None, Vec::new(), 0);
@@ -271,14 +319,21 @@ impl ShardMachine {
             let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
             let mut reply = Reply::new(&mut bytes, piece.proto);
             match step {
-                _ if entry.is_void => break,
+                _ if entry.is_void || is_write && entry.left == Some(0) => break,
+                PieceStep::Tagged(_) => {
+                    self.unit(entry, Asker::default(), &mut reply);
+                    answered = count;
+                    break;
+                }
                 PieceStep::Logged => transaction = self.unit(entry, asker, &mut reply).or(transaction),
                 PieceStep::Awaited(waiter) => {
                     if !self.awaited(&waiter, entry, asker, &mut reply) {
                         return (piece.reply, PieceReply::Nothing);
                     }
                 }
-                PieceStep::Read(args) => self.read(args.as_args(), entry, asker, &mut reply),
+                PieceStep::Read(args) => {
+                    self.read((args.as_args(), piece.database), entry, asker, &mut reply)
+                }
                 PieceStep::Rehearsed(performed) => {
                     if performed.has_unit {
                         self.unit(entry, asker, &mut reply);
@@ -288,6 +343,13 @@ impl ShardMachine {
                     transaction = performed.job.answer(performed.answer, &mut bytes);
                 }
                 PieceStep::Refused(slot) => entry.refused = Some(slot),
+                PieceStep::Script(job) if entry.left.is_some() => {
+                    transaction = self.unit(entry, asker, &mut reply);
+                    publish(&*job.caller, &std::mem::take(&mut entry.messages));
+                    let mut stamp = Vec::new();
+                    self.shard.database(piece.database).put_stamp(&job, (asker, entry.index), &mut stamp);
+                    bytes.splice(mark..mark, stamp.into_iter().filter(|_| entry.refused.is_none()));
+                }
                 PieceStep::Script(_) | PieceStep::Cut => break,
             }
             share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
@@ -295,7 +357,7 @@ impl ShardMachine {
             answered += 1;
         }
         // A condition stands at the beginning of a piece.
-        if entry.is_void || !refused.is_empty() && refused.len() == answered {
+        if entry.is_void || count > 0 && refused.len() == answered {
             return (piece.reply, PieceReply::NotLeader);
         }
         let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused };
@@ -312,28 +374,41 @@ impl ShardMachine {
     ) -> bool {
         let occasion = entry.occasion(asker);
         let (request, unit) = (waiter.request(), Unit::Request(waiter.encoded()));
-        entry.units.next(&self.shard.keyspace);
+        let database =
+            entry.units.next(&self.shard.keyspace).map_or(0, |(parsed, _)| parsed.selection.database);
+        let shard = self.shard.database(database);
         entry.refused = self.shard.refused(&[request], occasion);
         if entry.refused.is_some() {
-            self.shard.waiters.answered(waiter, false);
+            shard.waiters.answered(waiter, false);
             return true;
         }
-        let is_served = self.shard.serve(waiter, occasion, reply);
-        if let Some(departure) = &mut entry.departure {
+        let is_served = shard.serve(waiter, occasion, reply);
+        if let (Some(departure), 0) = (&mut entry.departure, database) {
             departure.note(&self.shard.keyspace, &unit, &[request], occasion);
         }
         is_served
     }
 
     /// Executes a read that stands between writes.
-    fn read(&self, args: Args<'_>, entry: &mut Entry<'_>, asker: Asker, reply: &mut Reply<'_>) {
+    fn read(
+        &self,
+        (args, database): (Args<'_>, u32),
+        entry: &mut Entry<'_>,
+        asker: Asker,
+        reply: &mut Reply<'_>,
+    ) {
         let Some(command) = table::row_of(args) else { return };
         let occasion =
             Occasion { rules: entry.rules, ..Occasion::local(entry.now, self.shard.stamp.seed(), asker) };
         if let Ok(needs) = needs(command, args).map(Needs::closed) {
             entry.refused = self.shard.ownership.missing(&needs);
             if entry.refused.is_none() {
-                self.shard.observer.looked_up(self.shard.read((command, args), &needs, occasion, reply));
+                self.shard.observer.looked_up(self.shard.database(database).read(
+                    (command, args),
+                    &needs,
+                    occasion,
+                    reply,
+                ));
             }
         }
     }
@@ -361,10 +436,13 @@ impl Machine for ShardMachine {
         let mut entry =
             Entry { index, rules, now, seed, here, departure: departure.as_mut(), ..Entry::new(units) };
         let mut scratch = std::mem::take(&mut self.scratch);
-        let mut answers = Vec::new();
         if let Some(pieces) = pieces {
             let pieces = std::mem::take(&mut *pieces.lock());
-            answers.extend(pieces.into_iter().map(|piece| self.piece(piece, &mut entry)));
+            entry.answers.reserve(pieces.len());
+            for piece in pieces {
+                let answer = self.piece(piece, &mut entry);
+                entry.answers.push(answer);
+            }
         }
         // What has no piece: on followers all of it.
         while !entry.units.is_done() {
@@ -377,12 +455,13 @@ impl Machine for ShardMachine {
         if let Some(unknown) = entry.unknown {
             return Err(unknown);
         }
+        let answers = entry.answers;
         drop(departure);
         self.shard.history.advance(index);
         self.shard.observer.applied(index);
         // What is acknowledged is in the invalidation log: whoever asks where it stands learns of it.
         send_all(answers);
-        self.shard.attend();
+        self.shard.databases().for_each(|database| database.attend());
         Ok(())
     }
 
@@ -398,7 +477,7 @@ impl Machine for ShardMachine {
         let (mut entry, mut replies) = (Entry::new(units), Vec::new());
         for (nth, (rules, time, seed)) in heads.into_iter().enumerate() {
             (entry.index, entry.rules, entry.seed, entry.is_void) = (first + nth as u64, rules, seed, false);
-            entry.now = self.shard.stamp.advance(time);
+            (entry.now, entry.is_conditional) = (self.shard.stamp.advance(time), false);
             while entry.units.later_entries(&self.shard.keyspace) == Some(entries.len() - 1 - nth) {
                 replies.clear();
                 self.unit(&mut entry, Asker::default(), &mut Reply::new(&mut replies, Proto::Resp2));
@@ -410,6 +489,7 @@ impl Machine for ShardMachine {
         }
         self.shard.observer.applied(entry.index);
         self.requests = entry.units.into_requests();
+        send_all(entry.answers);
         Ok(())
     }
 
@@ -622,7 +702,7 @@ mod tests {
         let steps =
             std::iter::once(PieceStep::Logged).chain(reads).chain([PieceStep::Logged, PieceStep::Logged]);
         let (reply, answer) = ReturnAddress::here();
-        let piece = Piece { asker: Asker::default(), proto: Proto::Resp2, steps: steps.collect(), reply };
+        let piece = Piece::of(reply, steps.collect());
         let pieces: Pieces = Mutex::new(vec![piece]);
         machine.apply(1, 1, &entry.into(), Some(Arc::new(pieces))).unwrap();
         let Ok(PieceReply::Applied { bytes, .. }) = answer.await else { panic!("an answer") };

@@ -5,6 +5,7 @@
 //! one that others lack, after a restart or a snapshot, is just not compared.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -38,7 +39,7 @@ impl Samples {
     }
 
     /// Takes the sample of a period. Only between two entries, by whoever applies them.
-    pub fn take(&self, keyspace: &Keyspace, history: &History, period: u64) {
+    pub fn take(&self, keyspace: &Arc<Keyspace>, history: &History, period: u64) {
         let Samples { are_wanted, taken } = self;
         let subject = (history.lineage(), history.applied(), period);
         if !are_wanted.load(Ordering::Relaxed)
@@ -47,7 +48,11 @@ impl Samples {
         {
             return;
         }
-        let Some(digest) = sample(keyspace, period) else { return };
+        // An empty database adds nothing, like one that was never used here.
+        let add = |sum: u64, keyspace: &Arc<Keyspace>| {
+            Some(sum.wrapping_add(sample(keyspace, period)?.rotate_left(keyspace.number)))
+        };
+        let Some(digest) = keyspace.databases().try_fold(0, add) else { return };
         let mut taken = taken.lock();
         if taken.len() == KEPT {
             taken.pop_front();

@@ -3,6 +3,7 @@
 //! A snapshot is the log's clock, the entry that is not whole yet, what the shard knows of its slots, and the keyspace: cut
 //! between two entries and written while later ones are applied. Which entries those are is the machine's affair.
 
+use std::collections::BTreeMap;
 use std::iter::once;
 use std::sync::Arc;
 
@@ -10,6 +11,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::codec::take;
 use slotcast_base::log_clock::{LogTime, Setback};
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::memory::discard::discard;
 use slotcast_keyspace::snapshot::Reader;
 use slotcast_keyspace::snapshot::ahead::Lost;
@@ -17,6 +20,7 @@ use slotcast_keyspace::snapshot::cut::{MAX_CHUNK, cut};
 use slotcast_raft::machine::{Cut, CutLost, InstallError, MAX_SNAPSHOT_CHUNK, Staged, Stager};
 
 use crate::Shard;
+use crate::forwarding::tag::Marks;
 use crate::log::parts::Unfinished;
 use crate::migration::ownership::Ownership;
 
@@ -28,12 +32,27 @@ const FORMAT_UNFINISHED: u8 = 3;
 const FORMAT_PARTIAL: u8 = 4;
 /// Added to any of them once the log's time has been shifted: the last setback follows the time, the lineage and the index.
 const SHIFTED: u8 = 0x80;
+/// Added if there are marks or further databases: each chunk behind the unfinished entry begins with a database's number, or [`MARKS`].
+const LABELLED: u8 = 0x40;
+const MARKS: u16 = u16::MAX;
 
-const _: () = assert!(MAX_CHUNK <= MAX_SNAPSHOT_CHUNK);
+const _: () = assert!(MAX_CHUNK + size_of::<u16>() <= MAX_SNAPSHOT_CHUNK);
 
 /// Begins one; none: another is being written.
 pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
-    let cut = cut(&shard.keyspace)?.map(|chunk| chunk.map_err(|Lost(why)| CutLost(why)));
+    let cuts = shard.keyspace.databases().map(|keyspace| Some((keyspace.number as u16, cut(keyspace)?)));
+    let (cuts, marks) = (cuts.collect::<Option<Vec<_>>>()?, shard.marks.lock().chunks());
+    let is_labelled = cuts.len() > 1 || !marks.is_empty();
+    let label = move |label: u16, chunk: Bytes| {
+        if is_labelled { [&label.to_le_bytes(), &*chunk].concat().into() } else { chunk }
+    };
+    let marks: Cut = Box::new(marks.into_iter().map(move |chunk| Ok(label(MARKS, chunk.into()))));
+    // Chained, not flattened: whoever pulls asks how much of all has been written ahead.
+    let cut = cuts.into_iter().fold(marks, |before, (number, cut)| {
+        Box::new(before.chain(
+            cut.map(move |chunk| chunk.map(|chunk| label(number, chunk)).map_err(|Lost(why)| CutLost(why))),
+        ))
+    });
     let Shard { stamp, history, ownership, .. } = shard;
     let format = match (ownership.is_whole(), unfinished.bytes().is_empty()) {
         (true, true) => FORMAT,
@@ -42,7 +61,7 @@ pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
     };
     let (time, Setback { by, to }) = (stamp.applied(), stamp.clock.setback());
     let setback = (time.shifts() > 0).then_some([by, to]);
-    let mut head = vec![format | setback.map_or(0, |_| SHIFTED)];
+    let mut head = vec![format | setback.map_or(0, |_| SHIFTED) | if is_labelled { LABELLED } else { 0 }];
     for part in
         [time.0, history.lineage(), history.applied()].into_iter().chain(setback.into_iter().flatten())
     {
@@ -64,10 +83,10 @@ pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
 /// Takes one in beside what the shard holds; `there`: where its machine has its unfinished entry.
 pub fn stager(shard: Arc<Shard>, there: Arc<Mutex<Unfinished>>) -> Stager {
     Arc::new(move || {
-        let reader = Some(Reader::new(shard.keyspace.successor()));
+        let keys = Some(Keys { first: Arc::new(shard.keyspace.successor()), readers: BTreeMap::new() });
         let (shard, there, unfinished) = (shard.clone(), there.clone(), Unfinished::default());
-        let ownership = Ownership::default();
-        Box::new(StagedShard { shard, head: None, there, unfinished, missing: 0, ownership, reader })
+        let (ownership, marks) = Default::default();
+        Box::new(StagedShard { shard, head: None, there, unfinished, missing: 0, ownership, marks, keys })
     })
 }
 
@@ -81,6 +100,26 @@ struct Head {
     lineage: u64,
     /// The last entry in it.
     index: u64,
+    /// See [`LABELLED`].
+    is_labelled: bool,
+}
+
+/// The keys of a snapshot on its way in.
+struct Keys {
+    first: Arc<Keyspace>,
+    readers: BTreeMap<u16, Reader<Arc<Keyspace>>>,
+}
+
+impl Keys {
+    fn take(&mut self, database: u16, chunk: &[u8]) -> Option<()> {
+        let keyspace =
+            (usize::from(database) < MAX_DATABASES).then(|| self.first.database(database.into()))?;
+        self.readers.entry(database).or_insert_with(|| Reader::new(keyspace.clone())).take(chunk).ok()
+    }
+
+    fn finish(self) -> Option<Arc<Keyspace>> {
+        self.readers.into_values().all(|reader| reader.finish().is_ok()).then_some(self.first)
+    }
 }
 
 /// A snapshot of the shard on its way in.
@@ -96,8 +135,9 @@ struct StagedShard {
     missing: usize,
     /// Which slots it serves.
     ownership: Ownership,
-    /// The keys: the other chunks. Gone when it is installed.
-    reader: Option<Reader>,
+    marks: Marks,
+    /// The other chunks. Gone when it is installed.
+    keys: Option<Keys>,
 }
 
 impl StagedShard {
@@ -107,19 +147,23 @@ impl StagedShard {
             self.unfinished.restore(chunk);
             return Some(());
         }
-        if self.head.is_some() {
-            return self.reader.as_mut()?.take(chunk).ok();
-        }
         let mut chunk = chunk;
+        if let Some(head) = self.head {
+            return match if head.is_labelled { u16::from_le_bytes(take(&mut chunk).ok()?) } else { 0 } {
+                MARKS => self.marks.restore(chunk).ok(),
+                database => self.keys.as_mut()?.take(database, chunk),
+            };
+        }
         let [first] = take(&mut chunk).ok()?;
-        let format = first & !SHIFTED;
+        let format = first & !(SHIFTED | LABELLED);
         if ![FORMAT, FORMAT_UNFINISHED, FORMAT_PARTIAL].contains(&format) {
             return None;
         }
         let mut next = || take(&mut chunk).map(u64::from_le_bytes).ok();
         let (time, lineage, index) = (LogTime(next()?), next()?, next()?);
-        let setback = if first == format { Setback::default() } else { Setback { by: next()?, to: next()? } };
-        self.head = Some(Head { time, setback, lineage, index });
+        let setback =
+            if first & SHIFTED == 0 { Setback::default() } else { Setback { by: next()?, to: next()? } };
+        self.head = Some(Head { time, setback, lineage, index, is_labelled: first & LABELLED != 0 });
         if format != FORMAT {
             (self.unfinished, self.missing) = Unfinished::read(&mut chunk).ok()?;
         }
@@ -136,8 +180,8 @@ impl Staged for StagedShard {
     }
 
     fn install(mut self: Box<Self>) -> Result<(), InstallError> {
-        let Head { time, setback, lineage, index } = self.head.ok_or_else(unfit)?;
-        let keyspace = self.reader.take().and_then(|reader| reader.finish().ok()).ok_or_else(unfit)?;
+        let Head { time, setback, lineage, index, .. } = self.head.ok_or_else(unfit)?;
+        let keyspace = self.keys.take().and_then(Keys::finish).ok_or_else(unfit)?;
         *self.there.lock() = std::mem::take(&mut self.unfinished);
         self.shard.stamp.restart(time, setback);
         // What was noted of slots that leave doesn't go on here, and none is copied before the keys are replaced.
@@ -154,6 +198,9 @@ impl Staged for StagedShard {
         }
         // Whoever remembers a key of the replaced state cannot know whether it changed.
         self.shard.observer.replaced(lineage, index);
+        self.shard.outbound.forget(&self.marks);
+        *self.shard.marks.lock() = std::mem::take(&mut self.marks);
+        self.shard.databases().for_each(|database| database.look_for_all());
         self.shard.history.note_begun();
         Ok(())
     }
@@ -161,8 +208,8 @@ impl Staged for StagedShard {
 
 impl Drop for StagedShard {
     fn drop(&mut self) {
-        if let Some(reader) = self.reader.take() {
-            discard(reader);
+        if let Some(keys) = self.keys.take() {
+            discard(keys);
         }
     }
 }

@@ -9,6 +9,8 @@ use slotcast_command::error::CommandError;
 use slotcast_command::execute::execute;
 use slotcast_command::needs::needs;
 use slotcast_command::table;
+use slotcast_keyspace::effect::Effect;
+use slotcast_keyspace::locked::Needs;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::{Proto, Reply};
 use tokio::sync::oneshot;
@@ -18,7 +20,7 @@ use crate::asker::{Asker, Occasion, PieceReply};
 use crate::blocking::waiters::Waiter;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
-use crate::log::proposal::put_request;
+use crate::log::proposal::{put_request, put_selection};
 
 impl Shard {
     /// Joins the queues of the keys that a request waits for, and is asked at once if it is the first and there is
@@ -71,12 +73,30 @@ impl Shard {
         let asked = writes.into_iter().map(|waiter| {
             let (reply, answer) = ReturnAddress::here();
             waiter.ask(answer);
-            let mut units = Vec::new();
-            put_request(waiter.encoded(), &mut units);
-            let (asker, proto) = (waiter.asker, waiter.proto);
-            (Piece { asker, proto, steps: vec![PieceStep::Awaited(waiter)], reply }, units)
+            let (units, asker, proto) = (self.unit_of(waiter.encoded()), waiter.asker, waiter.proto);
+            (Piece { asker, proto, ..Piece::of(reply, vec![PieceStep::Awaited(waiter)]) }, units)
         });
-        proposer.submit_first(asked.collect());
+        let (forwarded, own): (Vec<_>, Vec<_>) = asked.partition(|(piece, _)| piece.asker.is_forwarded);
+        forwarded.into_iter().for_each(|(piece, units)| self.outbound.submit(piece, units));
+        if !own.is_empty() {
+            proposer.submit_first(own);
+        }
+    }
+
+    /// A request for this database, as the log has it.
+    pub fn unit_of(&self, request: &[u8]) -> Vec<u8> {
+        let mut units = Vec::new();
+        put_selection(self.selection(), &mut units);
+        put_request(request, &mut units);
+        units
+    }
+
+    /// Looks at all keys that are waited for: a snapshot has replaced them.
+    pub(crate) fn look_for_all(&self) {
+        if !self.waiters.is_empty() {
+            self.waiters.observe(&self.lock(&Needs::Everything, self.stamp.now()), &[Effect::Flushed]);
+            self.attend();
+        }
     }
 
     /// Without a log, or for a read: on the thread that has brought the element.
@@ -97,11 +117,12 @@ impl Shard {
     }
 
     /// Puts back what was taken out for somebody who has gone, ahead of all writes that wait unless it is long.
-    pub fn put_back(&self, request: &OwnedArgs) {
+    pub fn put_back(&self, request: &OwnedArgs, asker: Asker) {
+        if asker.is_forwarded {
+            return self.outbound.submit(Piece::unasked(), self.unit_of(request.encoded()));
+        }
         if let Some(proposer) = self.proposer() {
-            let mut units = Vec::new();
-            put_request(request.encoded(), &mut units);
-            return proposer.submit_upkeep(units);
+            return proposer.submit_upkeep(self.unit_of(request.encoded()));
         }
         let args = request.as_args();
         if let Some(command) = table::row_of(args)

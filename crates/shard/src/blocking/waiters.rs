@@ -1,6 +1,6 @@
 //! Requests that wait for an element: BLPOP and its kin, first come, first served.
 //!
-//! A key that is waited for has a queue, kept by the copy that leads and not replicated. When it gets elements, as many
+//! A key that is waited for has a queue, kept by the replica on the waiter's node and not replicated. When it gets elements, as many
 //! of its first waiters are *asked*: their requests are executed like anybody's, which in a cluster means through the log,
 //! ahead of what else waits there. They find an element or nothing, and never wait themselves; who finds nothing, since
 //! somebody was faster, keeps its place. Keys are looked at when somebody joins, when somebody has been answered, and
@@ -123,6 +123,11 @@ impl Waiters {
     #[inline]
     pub fn may_want(&self, key: &[u8]) -> bool {
         self.count.load(Relaxed) > 0 && self.filter.may_hold(self.hasher.hash_one(key))
+    }
+
+    /// Whether nobody waits.
+    pub fn is_empty(&self) -> bool {
+        self.count.load(Relaxed) == 0
     }
 
     /// Somebody joins the queues of its keys.

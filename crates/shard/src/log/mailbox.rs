@@ -53,6 +53,11 @@ impl ReturnAddress {
         (ReturnAddress { connection, mailbox: HERE.with(|here| here.get().cloned()) }, answer)
     }
 
+    /// Whether nobody waits any more.
+    pub fn is_closed(&self) -> bool {
+        self.connection.is_closed()
+    }
+
     /// Answers at once.
     pub fn send(self, answer: PieceReply) {
         let _ = self.connection.send(answer);

@@ -6,3 +6,4 @@ pub mod parts;
 pub mod piece;
 pub mod proposal;
 pub mod proposer;
+pub mod selection;

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use slotcast_wire::args::OwnedArgs;
@@ -13,14 +14,28 @@ use slotcast_wire::reply::Proto;
 
 use crate::asker::Asker;
 use crate::blocking::waiters::Waiter;
+use crate::forwarding::tag::Tag;
 use crate::log::mailbox::ReturnAddress;
 use crate::script::job::{Job, Performed};
+
+/// How long a proposed write is waited for before it is answered with UNCERTAIN.
+pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A long write gets a second more for so many bytes.
+const BYTES_A_SECOND: usize = 8 << 20;
+
+/// How long a write of so many bytes is waited for.
+pub fn outcome_timeout(length: usize) -> Duration {
+    OUTCOME_TIMEOUT + Duration::from_secs((length / BYTES_A_SECOND) as u64)
+}
 
 /// What a piece executes, in order.
 #[derive(Debug)]
 pub enum PieceStep {
     /// The entry's next unit.
     Logged,
+    /// On a leader: this tag, behind which the other steps are their sender's to answer.
+    Tagged(Tag),
     /// A read between writes of the same connection: executed here where its turn comes, never logged.
     Read(OwnedArgs),
     /// The entry's next unit, which is the request of somebody who has waited for an element.
@@ -42,6 +57,8 @@ pub struct Piece {
     pub asker: Asker,
     /// How its replies are written.
     pub proto: Proto,
+    /// The database of its reads.
+    pub database: u32,
     /// What to execute.
     pub steps: Vec<PieceStep>,
     /// Where the replies go.
@@ -51,8 +68,12 @@ pub struct Piece {
 impl Piece {
     /// One of a single unit that nobody has asked for.
     pub fn unasked() -> Piece {
-        let (reply, _) = ReturnAddress::here();
-        Piece { asker: Asker::default(), proto: Proto::Resp2, steps: vec![PieceStep::Logged], reply }
+        Piece::of(ReturnAddress::here().0, vec![PieceStep::Logged])
+    }
+
+    /// One of no connection.
+    pub fn of(reply: ReturnAddress, steps: Vec<PieceStep>) -> Piece {
+        Piece { asker: Asker::default(), proto: Proto::Resp2, database: 0, steps, reply }
     }
 
     /// Its scripts that have yet to run.

@@ -15,9 +15,14 @@
 //!         | 9 | length u32 | after u64, by i64      the log's time and all deadlines move (see `shift`)
 //!         | 10 | length u32 | shifts u64 | (slot u16 | version u32 | removed u32 | keys u32)*   the rest of the entry is void unless all is so
 //!         | 11 | length u32 | time u64 | seed u64 | texts u32 | key* | key*   the texts that a script has used, and the writes that it has called
+//!         | 12 | length u32 | selection       the database of the next unit (see `selection`)
+//!         | 13 | length u32 | life u64 | number u64 | floor u64 | units u32 | kept u8   so many units count once (see `forwarding/tag`)
+//!         | 14 | length u32 | has effects u8 | told   among those: the replies of a script, before its writes (see `forwarding/outcome`)
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
+//! In a unit of kind 10, a slot with the highest bit set names the database of those behind it.
+//!
 //! One of more than a megabyte comes in [parts](crate::log::parts). An entry with a unit of kind 6 has a form of
 //! [`VITAL`] instead of 3, 5 or 8, which means the same otherwise.
 //!
@@ -34,6 +39,9 @@ use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::overlay::Fingerprint;
 use slotcast_raft::proposal::VITAL;
 
+use crate::forwarding::outcome::Told;
+use crate::forwarding::tag::Tag;
+use crate::log::selection::Selection;
 use crate::migration::transfer::TransferStep;
 
 /// Of entries that all nodes know; 2 and 7 are those of [parts](crate::log::parts).
@@ -62,6 +70,13 @@ const UNCHANGED: u8 = 10;
 const EFFECTS: u8 = 11;
 /// Nodes know [`Unit::Unchanged`] and [`Unit::Effects`] since this version: from then on scripts run once.
 pub const EFFECTS_SINCE: u16 = 5;
+const SELECTION: u8 = 12;
+const TAG: u8 = 13;
+const ANSWER: u8 = 14;
+/// Nodes know [`Unit::Selection`], [`Unit::Tag`] and [`Unit::Answer`] since this version.
+pub const FORWARDING_SINCE: u16 = 5;
+/// Among the slots of [`Unit::Unchanged`], this bit makes a number that of a database.
+pub const DATABASE_BIT: u16 = 1 << 15;
 const HEADER: usize = 1 + 8 + 8;
 /// Bytes in front of a unit: its kind and its length.
 pub const UNIT_HEAD: usize = 1 + 4;
@@ -106,6 +121,12 @@ pub enum Unit<'a> {
     },
     /// What a script has done.
     Effects(Effects<'a>),
+    /// The database of the next unit.
+    Selection(Selection),
+    /// The next units are a forwarded write batch.
+    Tag(Tag),
+    /// What its sender is to answer for one step: see [`read_answer`](crate::forwarding::outcome::read_answer).
+    Answer(&'a [u8]),
 }
 
 /// The writes that a script has called: a transaction that has its own time and seed.
@@ -153,6 +174,27 @@ pub fn put_permit(permit: &[u8], out: &mut Vec<u8>) {
         out.push(PERMIT);
         put_bytes(out, permit);
     }
+}
+
+/// Appends the database of the next unit, unless there is only one.
+#[inline]
+pub fn put_selection(selection: Selection, out: &mut Vec<u8>) {
+    if selection != Selection::default() {
+        put_unit(SELECTION, out, |out| out.extend(selection.bytes()));
+    }
+}
+
+/// Appends a tag.
+pub fn put_tag(tag: &Tag, out: &mut Vec<u8>) {
+    put_unit(TAG, out, |out| out.extend(tag.bytes()));
+}
+
+/// Appends what a sender is to answer, and whether the next unit has the effects that go with it.
+pub fn put_answer(has_effects: bool, told: &Told<'_>, out: &mut Vec<u8>) {
+    put_unit(ANSWER, out, |out| {
+        out.push(has_effects.into());
+        told.put(out);
+    });
 }
 
 /// Appends a transaction.
@@ -248,6 +290,9 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Shift(shift) => put_shift(*shift, out),
         Unit::Unchanged { shifts, slots } => put_unchanged(*shifts, slots, out),
         Unit::Effects(effects) => put_effects(effects, out),
+        Unit::Selection(selection) => put_unit(SELECTION, out, |out| out.extend(selection.bytes())),
+        Unit::Tag(tag) => put_tag(tag, out),
+        Unit::Answer(body) => put_unit(ANSWER, out, |out| out.extend_from_slice(body)),
         Unit::Transfer(step) => put_unit(VITAL_TRANSFER, out, |out| out.extend_from_slice(step)),
     }
 }
@@ -302,6 +347,21 @@ impl<'a> Units<'a> {
     /// The bytes of those that are left.
     pub fn rest(&self) -> &'a [u8] {
         self.0
+    }
+
+    /// The next unit that is executed, with what stands in front of it: the bytes of all that, its permit and database, and itself.
+    #[inline]
+    #[allow(clippy::type_complexity)]
+    pub fn next_whole(&mut self) -> Option<(&'a [u8], (&'a [u8], Selection), Result<Unit<'a>, Malformed>)> {
+        let (before, mut unit) = (self.0, self.next()?);
+        let (mut permit, mut selection) = (&[][..], Selection::default());
+        if let Ok(Unit::Selection(named)) = unit {
+            (selection, unit) = (named, self.next().unwrap_or(Err(Malformed)));
+        }
+        if let Ok(Unit::Permit(given)) = unit {
+            (permit, unit) = (given, self.next().unwrap_or(Err(Malformed)));
+        }
+        Some((&before[..before.len() - self.0.len()], (permit, selection), unit))
     }
 
     /// Whether no unit is left.
@@ -369,6 +429,9 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             let texts = (0..read_u32(&mut body)?).map(|_| read_bytes(&mut body)).collect::<Result<_, _>>()?;
             Ok(Unit::Effects(Effects { now, seed, texts, requests: body }))
         }
+        SELECTION if understood() >= FORWARDING_SINCE => Selection::read(body).map(Unit::Selection),
+        TAG if understood() >= FORWARDING_SINCE => Tag::read(&mut body).map(Unit::Tag),
+        ANSWER if understood() >= FORWARDING_SINCE => Ok(Unit::Answer(body)),
         TRANSFER | VITAL_TRANSFER => Ok(Unit::Transfer(body)),
         _ => Err(Malformed),
     }

@@ -178,6 +178,19 @@ impl Proposer {
     pub fn submit(self: &Arc<Self>, piece: Piece, units: Vec<u8>) {
         #[cfg(feature = "broken")]
         let piece = acknowledged_early(piece, &units);
+        let has_scripts = self.queue_up(piece, units);
+        // Who brings scripts has a thread that may run them.
+        self.propose_waiting(has_scripts.into());
+    }
+
+    /// The same for several, on a thread that must run no script.
+    pub fn submit_all(self: &Arc<Self>, pieces: Vec<(Piece, Vec<u8>)>) {
+        pieces.into_iter().for_each(|(piece, units)| _ = self.queue_up(piece, units));
+        self.propose_waiting(0);
+    }
+
+    /// Whether it has scripts.
+    fn queue_up(&self, piece: Piece, units: Vec<u8>) -> bool {
         let has_scripts = piece.scripts().next().is_some();
         match self.is_long(&units) && !has_scripts {
             true => self.queue_long(piece, units),
@@ -187,8 +200,7 @@ impl Proposer {
                 queue.has_scripts |= has_scripts;
             }
         }
-        // Who brings scripts has a thread that may run them.
-        self.propose_waiting(has_scripts.into());
+        has_scripts
     }
 
     /// Whether all that was submitted has been applied or refused.

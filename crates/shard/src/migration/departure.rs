@@ -166,6 +166,9 @@ impl Departure {
         if sweeps(requests) {
             return self.lose("all keys were removed meanwhile");
         }
+        if spans(requests) {
+            return self.lose(SPANNED);
+        }
         // All keys of a unit lie in one slot; some of its requests may have none.
         let slot = |(command, args): &Request<'_>| match needs(command, *args).map(Needs::closed) {
             Ok(Needs::Slot(slot)) => Some(slot),
@@ -258,4 +261,16 @@ pub fn sweeps(requests: &[Request<'_>]) -> bool {
     let sweeps =
         |command: &Command| command.is_write() && command.keys.is_empty() && command.group != "scripting";
     requests.iter().any(|(command, _)| sweeps(command))
+}
+
+/// Why a transfer begins anew after a request that was routed while the keys were undivided.
+pub(crate) const SPANNED: &str = "keys of several slots or databases were written at once";
+
+/// Whether one of the requests has keys of several slots.
+pub(crate) fn spans(requests: &[Request<'_>]) -> bool {
+    requests.iter().any(|(command, args)| match needs(command, *args).map(Needs::closed) {
+        Ok(Needs::Slots(_)) => true,
+        Ok(Needs::Everything) => !command.keys.is_empty(),
+        _ => false,
+    })
 }

@@ -10,7 +10,7 @@ use slotcast_wire::args::OwnedArgs;
 
 use crate::asker::Occasion;
 use crate::log::proposal::Unit;
-use crate::migration::departure::{Departure, sweeps};
+use crate::migration::departure::{Departure, SPANNED, spans, sweeps};
 use crate::unit::Resolved;
 
 /// Requests that are noted for one transaction, over all its slots; beyond it the transfer begins anew.
@@ -34,6 +34,10 @@ pub fn note_by_slot(
     let slots: Vec<Option<u16>> = requests.iter().map(slot_of).collect();
     let mut one_each: BTreeMap<u16, Resolved<'_>> =
         slots.iter().zip(requests).filter_map(|(slot, request)| Some(((*slot)?, *request))).collect();
+    let is_elsewhere = |key: &[u8]| one_each.keys().any(|slot| *slot != slotcast_wire::slot::slot_of(key));
+    if spans(requests) || watched.iter().any(|(key, _)| is_elsewhere(key)) {
+        return departure.lose(SPANNED);
+    }
     if one_each.len() <= 1 || sweeps(requests) {
         let unit = Unit::Transaction { watched: watched.to_vec(), requests: encoded.to_vec() };
         return departure.note(keyspace, &unit, requests, executed);

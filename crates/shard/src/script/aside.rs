@@ -12,7 +12,7 @@ use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::{answer_nowhere, execute};
-use slotcast_command::script::run::{FOREIGN_KEY, Halt, Progress, Setting, Stage, perform};
+use slotcast_command::script::run::{Among, FOREIGN_KEY, Halt, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::Needs;
@@ -26,9 +26,11 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::Shard;
 use crate::asker::Asker;
-use crate::log::proposal::{Unit, Units};
+use crate::forwarding::tag::Tag;
+use crate::log::proposal::{Unit, Units, put_tag};
 use crate::log::proposer::Head;
-use crate::script::draft::Draft;
+use crate::log::selection::Selection;
+use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job};
 use crate::script::running::Running;
 use crate::unit::Resolved;
@@ -87,6 +89,17 @@ impl Proposed {
 }
 
 impl Aside {
+    /// The units of a forwarded script, whose one shard has this entry or needs none. Its condition stands before the tag.
+    pub fn tagged(&self, tag: Tag, answer: &Answer, entry: Option<&Proposed>) -> Vec<u8> {
+        let mut drafted = Units::of(entry.map_or(&[], |entry| &entry.units));
+        let mut units = drafted.next_whole().map_or_else(Vec::new, |(condition, ..)| condition.to_vec());
+        let has_effects = !drafted.is_done();
+        put_tag(&tag, &mut units);
+        put_told(&self.job, answer, has_effects, &mut units);
+        units.extend_from_slice(drafted.rest());
+        units
+    }
+
     /// Appends its replies, which count as of these entries, and sends its messages; what a transaction says of them.
     pub fn answer(
         &self,
@@ -179,12 +192,13 @@ impl Everywhere<'_> {
     fn run(&mut self) -> Result<Answer, Halt> {
         let Aside { job, proto, running, shards, .. } = self.aside;
         let (mut answer, mut progress) = (Answer::default(), Progress::new(false, self.aside.asker.tracking));
-        if let Some(slot) = job.slot {
-            let watched = job.watched.iter().flatten().map(|(key, version)| (&**key, *version));
-            let Some(draft) = self.draft_of(slot)? else { return Err(self.unrouted()) };
-            if !draft.is_unchanged(slot, watched) {
-                return Ok(answer);
+        for slot in job.slot.into_iter().chain(job.watches().map(|(_, key, _)| slot_of(key))) {
+            if self.draft_of(slot)?.is_none() {
+                return Err(self.unrouted());
             }
+        }
+        if self.home().is_some_and(|home| !home.is_unchanged(job.watches())) {
+            return Ok(answer);
         }
         let home = self.home.and_then(|home| self.drafts.get(&home));
         let (now, seed) = match (home, shards.values().next()) {
@@ -195,7 +209,7 @@ impl Everywhere<'_> {
         let patience = &running.patience();
         let setting =
             Setting { caller: &*job.caller, patience, now, seed, memory: job.memory, database: None };
-        perform(&job.resolved(), self, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, *proto))?;
+        job.perform(self, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, *proto))?;
         Ok(Answer::of(progress, answer.bytes))
     }
 
@@ -207,17 +221,20 @@ impl Everywhere<'_> {
     /// Reserves a slot; `None`: it is another node's.
     fn draft_of(&mut self, slot: u16) -> Result<Option<&mut Draft>, Halt> {
         let Aside { view, running, leads, .. } = self.aside;
-        let Some(shard) =
-            view.topology.slots.owner(slot).and_then(|owner| Some(&self.drafts.get(&owner)?.shard))
-        else {
+        let Some(draft) = view.topology.slots.owner(slot).and_then(|owner| self.drafts.get(&owner)) else {
             return if *leads && view.awaits_a_leader() { Err(self.unrouted()) } else { Ok(None) };
         };
+        let shard = &draft.shard;
         if !shard.ownership.serves(slot) {
             return Err(self.unrouted());
         }
         let id = shard.id;
-        if !running.has(&shard.keyspace, slot) {
-            if !running.reserving(&shard.keyspace, |reservation| reservation.take(slot)) {
+        if !running.has(draft.beneath(), slot) {
+            // Others ask the first database; the selected one only spares its keys from expiry.
+            if ![&shard.keyspace, draft.beneath()]
+                .iter()
+                .all(|keyspace| running.reserving(keyspace, |own| own.take(slot)))
+            {
                 self.wants = Some((id, slot));
                 return Err(Halt::Elsewhere);
             }
@@ -231,10 +248,12 @@ impl Everywhere<'_> {
         if *leads && view.awaits_a_leader() {
             return Err(self.unrouted());
         }
-        for Draft { shard, .. } in self.drafts.values() {
-            if !running.reserving(&shard.keyspace, |reservation| reservation.has_all()) {
-                running
-                    .reserving(&shard.keyspace, Reservation::take_all)
+        for draft @ Draft { shard, .. } in self.drafts.values() {
+            if !running.reserving(draft.beneath(), |reservation| reservation.has_all()) {
+                let keyspaces = [&shard.keyspace, draft.beneath()];
+                keyspaces
+                    .iter()
+                    .all(|keyspace| running.reserving(keyspace, Reservation::take_all))
                     .then_some(())
                     .ok_or(Halt::Elsewhere)?;
                 self.reserved_at.insert(shard.id, shard.stamp.now());
@@ -250,17 +269,37 @@ impl Everywhere<'_> {
         else {
             return Ok(());
         };
-        let locked = draft.lock(&draft.shard.keyspace, &Needs::Slot(slot), 0);
+        let locked = draft.lock(draft.beneath(), &Needs::Slot(slot), 0);
         let ends = command
             .key_positions(args)
             .unwrap_or_default()
             .into_iter()
-            .filter_map(|at| locked.live(args.at(at as usize))?.lasts_until());
+            .map(|at| args.at(at as usize))
+            .filter_map(|key| locked.live(key).filter(|_| slot_of(key) == slot)?.lasts_until());
         if ends.into_iter().any(|end| (locked.now() + 1..=*then).contains(&end)) {
             self.wants = Some((draft.shard.id, slot));
             return Err(Halt::Elsewhere);
         }
         Ok(())
+    }
+
+    /// Reserves what a request needs in the selected database.
+    fn reserve(&mut self, request: Resolved<'_>, needs: &Needs) -> Result<(), Halt> {
+        if matches!(needs, Needs::Everything) {
+            return self.reserve_all();
+        }
+        slots_of(needs).try_for_each(|slot| {
+            self.draft_of(slot)?;
+            self.check_time(request, slot)
+        })
+    }
+
+    fn check_size(&self, (command, _): Resolved<'_>) -> Result<(), Halt> {
+        let written = |draft: &Draft| draft.bytes() + draft.growth().max(0) as usize;
+        match command.is_write() && self.drafts.values().map(written).sum::<usize>() > MAX_WRITTEN {
+            true => Err(Halt::Failed(TOO_MUCH)),
+            false => Ok(()),
+        }
     }
 
     fn home(&mut self) -> Option<&mut Draft> {
@@ -316,23 +355,46 @@ impl Texts for Everywhere<'_> {
 
 impl Stage for Everywhere<'_> {
     fn execute(&mut self, request: Resolved<'_>, needs: &Needs, reply: &mut Reply<'_>) -> Result<(), Halt> {
-        let asker = self.aside.asker;
-        match needs {
-            Needs::Slot(slot) => {
-                self.draft_of(*slot)?;
-                self.check_time(request, *slot)?;
-                match self.draft_of(*slot)? {
-                    Some(draft) => draft.execute(request, *slot, asker, reply),
-                    None => reply.error(&FOREIGN_KEY.0),
-                }
+        let is_keyed = matches!(needs, Needs::Slot(_) | Needs::Slots(_));
+        if is_keyed || matches!(needs, Needs::Everything) && !request.0.keys.is_empty() {
+            let (asker, slot) = (self.aside.asker, slots_of(needs).next().unwrap_or(0));
+            self.reserve(request, needs)?;
+            match self.draft_of(slot)? {
+                Some(draft) => draft.execute(request, needs, asker, reply),
+                None => reply.error(&FOREIGN_KEY.0),
             }
-            _ => self.execute_on_all(request, reply)?,
+        } else {
+            self.execute_on_all(request, reply)?;
         }
-        let written = |draft: &Draft| draft.bytes() + draft.growth().max(0) as usize;
-        match request.0.is_write() && self.drafts.values().map(written).sum::<usize>() > MAX_WRITTEN {
-            true => Err(Halt::Failed(TOO_MUCH)),
-            false => Ok(()),
+        self.check_size(request)
+    }
+
+    fn execute_among(
+        &mut self,
+        among: Among,
+        request: Resolved<'_>,
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Halt> {
+        let selection = Selection { database: among.selected, count: self.aside.job.caller.databases() };
+        let home = self.home().ok_or(Halt::Elsewhere)?;
+        home.select(selection);
+        let databases = home.among(among.named);
+        if databases.len() == 1 && !request.0.alone {
+            return self.execute(request, needs, reply);
         }
+        for database in databases.iter().rev() {
+            self.home()
+                .into_iter()
+                .for_each(|home| home.select(Selection { database: *database, ..selection }));
+            self.reserve(request, needs)?;
+        }
+        self.home().into_iter().for_each(|home| home.execute_among(request, needs, &databases, reply));
+        self.check_size(request)
+    }
+
+    fn is_draft(&self) -> bool {
+        true
     }
 
     fn bytes(&self) -> i64 {

@@ -1,36 +1,44 @@
 //! What a script does to one shard, on an overlay: the replies it would get, and the unit of the log that will do the same.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use slotcast_base::codec::put_bytes;
 use slotcast_command::argument::is_word;
-use slotcast_command::execute::execute;
+use slotcast_command::execute::{execute, execute_across};
 use slotcast_command::script::run::Caller;
-use slotcast_command::spec::Find;
+use slotcast_command::spec::{Find, Run};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
-use slotcast_keyspace::overlay::{Fingerprint, Overlay};
+use slotcast_keyspace::overlay::{Fingerprint, Overlay, Spare};
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::{Sha, sha_of};
 use slotcast_wire::reply::Reply;
-use slotcast_wire::slot::SLOTS;
+use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::Shard;
 use crate::asker::{Asker, Occasion};
-use crate::log::proposal::{Effects, put_effects, put_unchanged};
+use crate::forwarding::outcome::Told;
+use crate::log::proposal::{DATABASE_BIT, Effects, put_answer, put_effects, put_unchanged};
 use crate::log::proposer::Head;
-use crate::script::job::Job;
+use crate::log::selection::Selection;
+use crate::script::job::{Answer, Job};
 use crate::unit::{Resolved, seed_of};
 
 /// See the module's documentation.
 pub struct Draft {
     /// Whose.
     pub shard: Arc<Shard>,
-    /// Made when it is first needed: it takes a megabyte.
-    pub overlay: OnceCell<Box<Overlay>>,
+    /// One for each database that was selected, made when it is first needed: it takes a megabyte.
+    overlays: BTreeMap<u32, OnceCell<Box<Overlay>>>,
+    /// Where requests are executed, and where the writes since the last unit have come to.
+    selection: Selection,
+    logged: Selection,
+    /// The last entry whose condition was fulfilled, if overlays are taken from earlier drafts.
+    pub follows: Option<u64>,
     /// Its time, and the seed of the writes since the last unit.
     pub head: Head,
     /// Those writes, and how many they are.
@@ -45,12 +53,66 @@ pub struct Draft {
 
 impl Draft {
     pub fn new(shard: Arc<Shard>, head: Head) -> Self {
-        let (overlay, requests, texts) = Default::default();
-        Self { shard, overlay, head, requests, count: 0, texts, logged_texts: 0, has_own_texts: false }
+        let (selection, logged, follows, requests, texts) = Default::default();
+        let overlays = BTreeMap::from([(0, OnceCell::new())]);
+        Self {
+            shard,
+            overlays,
+            selection,
+            logged,
+            follows,
+            head,
+            requests,
+            count: 0,
+            texts,
+            logged_texts: 0,
+            has_own_texts: false,
+        }
     }
 
+    /// Where the next requests are executed.
+    pub fn select(&mut self, selection: Selection) {
+        self.selection = selection;
+        self.overlays.entry(selection.database).or_default();
+    }
+
+    /// The selected database as it is.
+    pub fn beneath(&self) -> &Arc<Keyspace> {
+        self.shard.keyspace.database(self.selection.database)
+    }
+
+    /// What lies over it.
     pub fn overlay(&self) -> &Overlay {
-        self.overlay.get_or_init(|| Box::new(Overlay::over(&self.shard.keyspace)))
+        self.overlay_of(self.selection.database)
+    }
+
+    /// Of a database that has been selected.
+    fn overlay_of(&self, database: u32) -> &Overlay {
+        self.overlays[&database].get_or_init(|| {
+            let shard = self.shard.database(database);
+            let spare = self.follows.and_then(|_| shard.spare.lock().take());
+            let Some(Spare { mut overlay, entry, time }) = spare else {
+                return Box::new(Overlay::over(&shard.keyspace));
+            };
+            overlay.begin_again(entry == self.follows && time.shifts() == self.head.time.shifts());
+            overlay
+        })
+    }
+
+    fn made(&self) -> impl Iterator<Item = (u32, &Overlay)> {
+        self.overlays.iter().filter_map(|(database, overlay)| Some((*database, &**overlay.get()?)))
+    }
+
+    /// Leaves its overlays for the next draft. `entry`: see [`Spare::entry`].
+    pub fn leave(self, entry: Option<u64>) {
+        for (database, overlay) in self
+            .overlays
+            .into_iter()
+            .filter_map(|(database, overlay)| Some((database, overlay.into_inner()?)))
+        {
+            *self.shard.database(database).spare.lock() =
+                Some(Spare { overlay, entry, time: self.head.time });
+        }
     }
 
     /// Bytes that its next unit takes, about.
@@ -61,7 +123,7 @@ impl Draft {
 
     /// Bytes by which the shard will grow.
     pub fn growth(&self) -> i64 {
-        self.overlay.get().map_or(0, |overlay| overlay.growth())
+        self.made().map(|(_, overlay)| overlay.growth()).sum()
     }
 
     /// Locks a part of the overlay or of the shard, at its time.
@@ -73,13 +135,13 @@ impl Draft {
 
     /// Where a key of a slot is as the script would see it.
     fn keyspace_of(&self, slot: u16, key: &[u8]) -> &Keyspace {
-        self.overlay().look(&self.shard.keyspace, slot);
-        if self.overlay().covers(slot, key) { self.overlay().keyspace() } else { &self.shard.keyspace }
+        self.overlay().look(self.beneath(), slot);
+        if self.overlay().covers(slot, key) { self.overlay().keyspace() } else { self.beneath() }
     }
 
     /// The same for all its keys.
     pub fn keyspace_of_all(&self, slot: u16) -> &Keyspace {
-        let (overlay, beneath) = (self.overlay(), &*self.shard.keyspace);
+        let (overlay, beneath) = (self.overlay(), &**self.beneath());
         overlay.look(beneath, slot);
         if !overlay.is_written(slot) {
             return beneath;
@@ -88,72 +150,131 @@ impl Draft {
         overlay.keyspace()
     }
 
-    /// Whether keys of a slot are as WATCH has seen them.
+    /// Whether keys of databases are as WATCH has seen them. Another one may be selected afterwards.
     pub fn is_unchanged<'a>(
-        &self,
-        slot: u16,
-        mut watched: impl Iterator<Item = (&'a [u8], KeyVersion)>,
+        &mut self,
+        mut watched: impl Iterator<Item = (u32, &'a [u8], KeyVersion)>,
     ) -> bool {
-        watched.all(|(key, version)| {
+        watched.all(|(database, key, version)| {
+            self.select(Selection { database, ..self.selection });
+            let slot = slot_of(key);
             // The version of an absent key is its slot's.
             if self.overlay().is_written(slot) {
-                self.overlay().take(&self.shard.keyspace, slot, key);
+                self.overlay().take(self.beneath(), slot, key);
             }
             self.lock(self.keyspace_of(slot, key), &Needs::Slot(slot), 0).stamp(key) == version
         })
     }
 
-    /// Executes a request of the script on keys of one slot.
-    pub fn execute(&mut self, (command, args): Resolved<'_>, slot: u16, asker: Asker, reply: &mut Reply<'_>) {
+    /// Executes a request of the script that has keys.
+    pub fn execute(
+        &mut self,
+        (command, args): Resolved<'_>,
+        needs: &Needs,
+        asker: Asker,
+        reply: &mut Reply<'_>,
+    ) {
         if command.may_change(args) {
-            self.repeat((command, args), slot, seed_of(self.head.seed, self.count), reply);
+            self.repeat((command, args), needs, seed_of(self.head.seed, self.count), reply);
             return self.log((command, args));
         }
         let occasion = Occasion::local(self.head.time.millis(), self.shard.stamp.seed(), asker);
         self.shard.remember((command, args), occasion);
-        let (overlay, beneath) = (self.overlay(), &*self.shard.keyspace);
-        overlay.look(beneath, slot);
-        let covers = |at: &u32| overlay.covers(slot, args.at(*at as usize));
+        let (overlay, beneath) = (self.overlay(), &**self.beneath());
+        slots_of(needs).for_each(|slot| overlay.look(beneath, slot));
+        let covers = |key: &[u8]| overlay.covers(slot_among(needs, key), key);
         let is_different = || {
             // An absent key has its slot's version.
             command.name == "version"
                 || names_others((command, args))
-                || command.key_positions(args).unwrap_or_default().iter().any(covers)
+                || command
+                    .key_positions(args)
+                    .unwrap_or_default()
+                    .iter()
+                    .any(|at| covers(args.at(*at as usize)))
         };
-        let keyspace = if overlay.is_written(slot) && is_different() {
-            self.take((command, args), slot)
-        } else {
-            beneath
+        let keyspace = match slots_of(needs).any(|slot| overlay.is_written(slot)) && is_different() {
+            true => self.take((command, args), needs),
+            false => beneath,
         };
-        let mut locked = self.lock(keyspace, &Needs::Slot(slot), occasion.seed);
+        let mut locked = self.lock(keyspace, needs, occasion.seed);
         locked.counts_uses = !asker.no_touch;
         execute(command, &mut locked, args, reply);
     }
 
     /// Executes a write as the log will.
-    pub fn repeat(&self, (command, args): Resolved<'_>, slot: u16, seed: u64, reply: &mut Reply<'_>) {
-        let mut locked = self.lock(self.take((command, args), slot), &Needs::Slot(slot), seed);
+    pub fn repeat(&self, (command, args): Resolved<'_>, needs: &Needs, seed: u64, reply: &mut Reply<'_>) {
+        let mut locked = self.lock(self.take((command, args), needs), needs, seed);
         locked.execution = Execution::Replicated;
         execute(command, &mut locked, args, reply);
     }
 
     /// Brings the keys of a request to the overlay.
-    fn take(&self, (command, args): Resolved<'_>, slot: u16) -> &Keyspace {
-        let (overlay, beneath) = (self.overlay(), &*self.shard.keyspace);
-        if names_others((command, args)) {
-            overlay.take_all(beneath, slot);
+    fn take(&self, (command, args): Resolved<'_>, needs: &Needs) -> &Keyspace {
+        let (overlay, beneath) = (self.overlay(), &**self.beneath());
+        if names_others((command, args)) || matches!(needs, Needs::Everything) {
+            slots_of(needs).for_each(|slot| overlay.take_all(beneath, slot));
         }
-        for at in command.key_positions(args).unwrap_or_default() {
-            overlay.take(beneath, slot, args.at(at as usize));
+        for key in command.key_positions(args).unwrap_or_default().iter().map(|at| args.at(*at as usize)) {
+            overlay.take(beneath, slot_among(needs, key), key);
         }
         overlay.keyspace()
     }
 
+    /// The databases that a request is about, the selected one first. `named`: the others; `None`: all.
+    pub fn among(&self, named: Option<Vec<u32>>) -> Vec<u32> {
+        let mut others =
+            named.unwrap_or_else(|| self.shard.filled().chain(self.overlays.keys().copied()).collect());
+        others.sort_unstable();
+        others.dedup();
+        let selected = self.selection.database;
+        [selected].into_iter().chain(others.into_iter().filter(|other| *other != selected)).collect()
+    }
+
+    /// Executes a write that is about several databases.
+    pub fn execute_among(
+        &mut self,
+        (command, args): Resolved<'_>,
+        needs: &Needs,
+        databases: &[u32],
+        reply: &mut Reply<'_>,
+    ) {
+        let (selection, flushes) = (self.selection, command.name == "flushall");
+        if flushes && self.is_refused((command, args), reply) {
+            return;
+        }
+        for database in databases {
+            self.select(Selection { database: *database, ..selection });
+            match flushes {
+                true => slots_of(needs).for_each(|slot| self.overlay().hide_all(self.beneath(), slot)),
+                false => _ = self.take((command, args), needs),
+            }
+        }
+        self.select(selection);
+        let mut held = Vec::from_iter(
+            databases.iter().map(|database| self.lock(self.overlay_of(*database).keyspace(), needs, 0)),
+        );
+        held.iter_mut().for_each(|locked| locked.execution = Execution::Replicated);
+        execute_across(command, &mut held, args, reply);
+        drop(held);
+        self.log((command, args));
+    }
+
+    /// Whether a flush is refused for its arguments, and so hides nothing.
+    fn is_refused(&self, (command, args): Resolved<'_>, reply: &mut Reply<'_>) -> bool {
+        let (mut trial, nothing) =
+            (Vec::new(), &mut self.lock(self.overlay().keyspace(), &Needs::Nothing, 0));
+        execute(command, nothing, args, &mut Reply::new(&mut trial, reply.proto()));
+        trial.starts_with(b"-").then(|| reply.raw(&trial)).is_some()
+    }
+
     /// Executes a write without keys: it removes them all, or is about scripts.
     pub fn execute_everywhere(&mut self, (command, args): Resolved<'_>, reply: &mut Reply<'_>) {
-        let (overlay, beneath) = (self.overlay(), &*self.shard.keyspace);
         let is_about_texts = command.group == "scripting";
-        let mut trial = Vec::new();
+        if is_about_texts {
+            self.select(Selection { database: 0, ..self.selection });
+        }
+        let (overlay, beneath) = (self.overlay(), &**self.beneath());
         if is_about_texts && !self.has_own_texts {
             beneath.scripts.all().iter().for_each(|text| _ = overlay.keyspace().scripts.add(text));
             // They were accepted together before.
@@ -163,11 +284,8 @@ impl Draft {
                 .iter()
                 .for_each(|library| _ = overlay.keyspace().libraries.load(&library.text, true));
         } else if !is_about_texts {
-            // One that is refused for its arguments hides nothing.
-            let nothing = &mut self.lock(overlay.keyspace(), &Needs::Nothing, 0);
-            execute(command, nothing, args, &mut Reply::new(&mut trial, reply.proto()));
-            if trial.starts_with(b"-") {
-                return reply.raw(&trial);
+            if self.is_refused((command, args), reply) {
+                return;
             }
             (0..SLOTS as u16)
                 .filter(|slot| self.shard.ownership.serves(*slot))
@@ -178,7 +296,13 @@ impl Draft {
         self.log((command, args));
     }
 
-    fn log(&mut self, (_, args): Resolved<'_>) {
+    fn log(&mut self, (command, args): Resolved<'_>) {
+        let names_databases = matches!(command.run, Run::Across(..));
+        if self.selection.database != self.logged.database || names_databases && self.selection != self.logged
+        {
+            self.logged = self.selection;
+            put_bytes(&mut self.requests, &self.selection.marker());
+        }
         let at = self.requests.len();
         put_bytes(&mut self.requests, &[]);
         let start = self.requests.len();
@@ -190,7 +314,7 @@ impl Draft {
 
     /// Where its scripts and functions are.
     pub fn texts(&self) -> &Keyspace {
-        if self.has_own_texts { self.overlay().keyspace() } else { &self.shard.keyspace }
+        if self.has_own_texts { self.overlay_of(0).keyspace() } else { &self.shard.keyspace }
     }
 
     /// What FCALL knows.
@@ -198,11 +322,15 @@ impl Draft {
         &self.texts().libraries
     }
 
+    /// Has [`Draft::remember`] look texts up, which pays where the overlay is used again.
+    pub fn cache_texts(&self) {
+        self.overlay_of(0);
+    }
+
     /// See [`Texts::remember`](slotcast_command::script::source::Texts::remember).
     pub fn remember(&mut self, text: &[u8]) -> Sha {
         // Looking a text up costs less than its SHA1.
-        let sha = self
-            .overlay
+        let sha = self.overlays[&0]
             .get()
             .map_or_else(|| sha_of(text).into(), |overlay| overlay.keyspace().scripts.add(text));
         let scripts = &self.shard.keyspace.scripts;
@@ -234,12 +362,19 @@ impl Draft {
 
     /// Whether it has looked at any key.
     pub fn has_looked(&self) -> bool {
-        self.overlay.get().is_some_and(|overlay| overlay.has_looked())
+        self.made().any(|(_, overlay)| overlay.has_looked())
     }
 
     /// Appends the condition under which its units are right.
     pub fn put_condition(&self, out: &mut Vec<u8>) {
-        let slots = self.overlay.get().map(|overlay| overlay.fingerprints()).unwrap_or_default();
+        let mut slots = Vec::new();
+        for (database, overlay) in self.made() {
+            slots.extend(
+                (database > 0)
+                    .then_some((DATABASE_BIT | database as u16, Fingerprint { versions: (0, 0), keys: 0 })),
+            );
+            slots.extend(overlay.fingerprints());
+        }
         put_unchanged(self.head.time.shifts(), &slots, out);
     }
 
@@ -252,16 +387,48 @@ impl Draft {
         let Head { time, seed, .. } = self.head;
         put_effects(&Effects { now: time.millis(), seed, texts, requests: &self.requests }, out);
         self.requests.clear();
+        self.logged = Selection::default();
         (self.count, self.logged_texts, self.head.seed) = (0, self.texts.len(), self.shard.stamp.seed());
         true
     }
 }
 
+/// Appends what the sender of a forwarded job is to answer.
+pub fn put_told(job: &Job, answer: &Answer, has_effects: bool, out: &mut Vec<u8>) {
+    let told = Told {
+        bytes: &answer.bytes,
+        transaction: job.watched.is_some().then(|| answer.ends.clone()),
+        messages: answer.messages.iter().map(|message| message.encoded()).collect(),
+        read: answer.read.iter().map(|key| &**key).collect(),
+    };
+    put_answer(has_effects, &told, out);
+}
+
+/// The slots that a request needs.
+pub fn slots_of(needs: &Needs) -> impl Iterator<Item = u16> {
+    let (named, all) = match needs {
+        Needs::Nothing => (&[][..], 0),
+        Needs::Slot(slot) => (std::slice::from_ref(slot), 0),
+        Needs::Slots(slots) | Needs::AtLeast(slots) => (&slots[..], 0),
+        Needs::Everything => (&[][..], SLOTS as u16),
+    };
+    named.iter().copied().chain(0..all)
+}
+
+fn slot_among(needs: &Needs, key: &[u8]) -> u16 {
+    if let Needs::Slot(slot) = needs { *slot } else { slot_of(key) }
+}
+
 impl Shard {
     /// Whether a draft's condition holds: these slots are served here, and are as it has seen them.
     pub(crate) fn is_unchanged(&self, shifts: u64, slots: &[(u16, Fingerprint)]) -> bool {
+        let mut keyspace = &self.keyspace;
         let is_same = |(slot, seen): &(u16, _)| {
-            self.ownership.serves(*slot) && Fingerprint::of(&self.keyspace.lock(*slot)) == *seen
+            if slot & DATABASE_BIT != 0 {
+                keyspace = self.keyspace.database((slot & !DATABASE_BIT).into());
+                return true;
+            }
+            self.ownership.serves(*slot) && Fingerprint::of(&keyspace.lock(*slot)) == *seen
         };
         shifts == self.stamp.applied().shifts() && slots.iter().all(is_same)
     }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use slotcast_command::script::run::{Caller, Memory, Progress};
+use slotcast_command::script::run::{Caller, Halt, Memory, Progress, Setting, Stage, perform};
 use slotcast_command::spec::Command;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
 
 /// See the module's documentation.
@@ -17,15 +18,58 @@ pub struct Job {
     pub requests: SmallVec<[(&'static Command, OwnedArgs); 1]>,
     /// Of a transaction: keys, and the state they must have.
     pub watched: Option<Vec<(Box<[u8]>, KeyVersion)>>,
-    /// In a cluster: that of the keys which it names.
+    /// Where keys are divided into slots: that of those which it names.
     pub slot: Option<u16>,
+    /// In a cluster whose keys are not: it may come to all.
+    pub databases: Option<Databases>,
     /// Who asks.
     pub caller: Arc<dyn Caller + Send + Sync>,
     /// How much room it has.
     pub memory: Memory,
 }
 
+/// The database of each part of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Databases {
+    /// Of its requests.
+    pub requests: Vec<u32>,
+    /// Of its watched keys.
+    pub watched: Vec<u32>,
+}
+
 impl Job {
+    /// Its watched keys with their databases.
+    pub fn watches(&self) -> impl Iterator<Item = (u32, &[u8], KeyVersion)> {
+        let database =
+            |nth: usize| self.databases.as_ref().and_then(|databases| databases.watched.get(nth).copied());
+        self.watched
+            .iter()
+            .flatten()
+            .enumerate()
+            .map(move |(nth, (key, version))| (database(nth).unwrap_or(0), &**key, *version))
+    }
+
+    /// Performs its requests on a draft, each in its database.
+    pub fn perform(
+        &self,
+        stage: &mut dyn Stage,
+        (setting, progress): (Setting<'_>, &mut Progress),
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Halt> {
+        let requests = self.resolved();
+        let Some(databases) = &self.databases else {
+            return perform(&requests, stage, (setting, progress), reply);
+        };
+        (1..=requests.len()).zip(&databases.requests).try_for_each(|(end, database)| {
+            perform(
+                &requests[..end],
+                stage,
+                (Setting { database: Some(*database), ..setting }, progress),
+                reply,
+            )
+        })
+    }
+
     /// Its requests.
     pub fn resolved(&self) -> SmallVec<[(&'static Command, Args<'_>); 1]> {
         self.requests.iter().map(|(command, args)| (*command, args.as_args())).collect()
@@ -59,6 +103,12 @@ pub struct Answer {
 }
 
 impl Answer {
+    /// Bytes that it holds, about.
+    pub fn memory(&self) -> usize {
+        let messages = self.messages.iter().map(OwnedArgs::heap_bytes);
+        self.bytes.len() + messages.chain(self.read.iter().map(|key| key.len())).sum::<usize>()
+    }
+
     /// Of requests that have come to their end, with these replies.
     pub fn of(Progress { ends, messages, read, .. }: Progress, bytes: Vec<u8>) -> Answer {
         Answer { bytes, ends: Some(ends), messages, read: read.unwrap_or_default() }

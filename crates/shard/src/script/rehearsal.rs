@@ -4,7 +4,7 @@
 //! and the other writes to their slots are executed there too. The entry begins with the condition that those slots are unchanged,
 //! which fails only if the leader has changed meanwhile.
 //!
-//! A script keeps to its slot here, and to a few milliseconds. One that does not ends the rehearsal, and runs
+//! A script keeps to its slot here (where keys are undivided, to commands with keys in one database at a time), and to a few milliseconds. One that does not ends the rehearsal, and runs
 //! [aside](crate::script::aside).
 
 use std::sync::Arc;
@@ -13,11 +13,10 @@ use std::sync::atomic::Ordering;
 use foldhash::HashSet;
 use slotcast_base::time::Millis;
 use slotcast_command::needs::needs;
-use slotcast_command::script::run::{Caller, Halt, Progress, Setting, Stage, perform};
+use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::locked::{Execution, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
-use slotcast_keyspace::overlay::Spare;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::script::Patience;
@@ -30,11 +29,13 @@ use tokio::time::Instant;
 
 use crate::Shard;
 use crate::asker::{Asker, PieceReply};
+use crate::forwarding::tag::Tag;
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, Waiting};
-use crate::log::proposal::{self, Unit, Units};
+use crate::log::proposal::{self, UNIT_HEAD, Unit, Units};
 use crate::log::proposer::{ENTRY_BYTES, Head, Proposer, Rehearse};
-use crate::script::draft::Draft;
+use crate::log::selection::{Selection, Sorted};
+use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job, Performed};
 use crate::script::{ALLOWANCE, patience};
 use crate::unit::{Resolved, parse_logged, seed_of};
@@ -106,8 +107,10 @@ impl Rehearse for Shard {
 struct Rehearsal {
     draft: Draft,
     head: Head,
-    /// Those of the scripts.
-    slots: HashSet<u16>,
+    /// Those of the scripts; `None`: they may come to any.
+    slots: Option<HashSet<u16>>,
+    /// The tags in the entry.
+    tags: HashSet<(u64, u64)>,
     /// The entry's, behind the condition; where those of the last piece begin; how many there are with the condition.
     units: Vec<u8>,
     last_piece: usize,
@@ -118,42 +121,37 @@ struct Rehearsal {
     is_open: bool,
     /// Whether the overlay has only writes that are in the entry, and all of them.
     is_true: bool,
-    /// The entry that the overlay was last used for.
-    last_entry: Option<u64>,
 }
 
 impl Rehearsal {
     fn begin(shard: &Arc<Shard>, waiting: &Waiting, head: Head) -> Self {
-        let draft = Draft::new(shard.clone(), Head { seed: shard.stamp.seed(), ..head });
-        let last_entry = shard.last_fulfilled.load(Ordering::Acquire);
-        let spare = shard.spare.lock().take();
-        if let Some(Spare { mut overlay, entry, time }) = spare {
-            overlay.begin_again(entry == Some(last_entry) && time.shifts() == head.time.shifts());
-            draft.overlay.get_or_init(|| overlay);
-        }
-        let slots =
-            waiting.iter().flat_map(|(piece, _)| piece.scripts()).filter_map(|job| job.slot).collect();
-        let patience = patience(shard.stamp.clock.clock(), ALLOWANCE / 2);
-        let (units, last_entry) = (Vec::new(), Some(last_entry));
+        let mut draft = Draft::new(shard.clone(), Head { seed: shard.stamp.seed(), ..head });
+        draft.follows = Some(shard.last_fulfilled.load(Ordering::Acquire));
+        let scripts = || waiting.iter().flat_map(|(piece, _)| piece.scripts());
+        let slots = scripts()
+            .all(|job| job.databases.is_none())
+            .then(|| scripts().filter_map(|job| job.slot).collect());
+        let (patience, (tags, units)) =
+            (patience(shard.stamp.clock.clock(), ALLOWANCE / 2), Default::default());
         Self {
             draft,
             head,
             slots,
+            tags,
             units,
             last_piece: 0,
             count: 1,
             patience,
             is_open: true,
             is_true: true,
-            last_entry,
         }
     }
 
     /// Leaves the overlay for the next one.
-    fn end(mut self, is_proposed: bool) {
-        let entry = if is_proposed { Some(self.head.seed) } else { self.last_entry }.filter(|_| self.is_true);
-        let spare = self.draft.overlay.take().map(|overlay| Spare { overlay, entry, time: self.head.time });
-        *self.draft.shard.spare.lock() = spare;
+    fn end(self, is_proposed: bool) {
+        let entry =
+            if is_proposed { Some(self.head.seed) } else { self.draft.follows }.filter(|_| self.is_true);
+        self.draft.leave(entry);
     }
 
     fn is_spent(&self) -> bool {
@@ -163,16 +161,23 @@ impl Rehearsal {
 
     /// Takes a piece into the entry, as far as its scripts can run; `None`: it is answered.
     fn piece(&mut self, mut piece: Piece, units: &[u8]) -> Option<Piece> {
+        let before = (self.last_piece, self.count);
         self.last_piece = self.units.len();
-        let mut logged = Units::of(units);
+        let (mut logged, mut tag) = (Units::of(units), None);
         let steps = std::mem::take(&mut piece.steps);
         piece.steps.reserve(steps.len());
         for step in steps {
-            let is_first = piece.steps.is_empty();
+            let is_first = piece.steps.len() == usize::from(tag.is_some());
             let step = match step {
                 PieceStep::Script(_) if !self.is_open || !is_first && self.is_spent() => PieceStep::Cut,
-                PieceStep::Script(job) => self.script(*job, (piece.asker, piece.proto)),
-                PieceStep::Logged | PieceStep::Awaited(_) => {
+                PieceStep::Script(job) => self.script(*job, (piece.asker, piece.proto), tag.is_some()),
+                PieceStep::Tagged(next) if !self.admits(&next) => {
+                    return self.leave_out(piece, before, PieceReply::Nothing);
+                }
+                PieceStep::Logged | PieceStep::Awaited(_) | PieceStep::Tagged(_) => {
+                    if let PieceStep::Tagged(next) = step {
+                        tag = Some((next, self.units.len() + UNIT_HEAD, self.count + 1));
+                    }
                     self.unit(&mut logged);
                     step
                 }
@@ -180,70 +185,97 @@ impl Rehearsal {
             };
             let is_cut = matches!(step, PieceStep::Cut);
             if is_cut && is_first {
-                piece.reply.send(PieceReply::Aside);
-                return None;
+                return self.leave_out(piece, before, PieceReply::Aside);
             }
             piece.steps.push(step);
             if is_cut {
                 break;
             }
         }
+        if let Some((tag, at, counted)) = tag {
+            let tag = Tag { units: (self.count - counted) as u32, ..tag };
+            self.units[at..at + Tag::LENGTH].copy_from_slice(&tag.bytes());
+        }
         Some(piece)
+    }
+
+    /// Takes back what the entry has of a piece, and answers that.
+    fn leave_out(&mut self, piece: Piece, before: (usize, u64), answer: PieceReply) -> Option<Piece> {
+        self.units.truncate(self.last_piece);
+        (self.last_piece, self.count) = before;
+        piece.reply.send(answer);
+        None
+    }
+
+    /// Whether a forwarded piece will count. A repeat must not be seen by the scripts behind it.
+    fn admits(&mut self, tag: &Tag) -> bool {
+        self.draft.shard.marks.lock().would_admit(tag) && self.tags.insert(tag.id())
     }
 
     /// Takes a piece's next unit.
     fn unit(&mut self, logged: &mut Units<'_>) {
-        let before = logged.rest();
-        let mut unit = logged.next();
-        let has_permit = matches!(unit, Some(Ok(Unit::Permit(_))));
-        if has_permit {
-            unit = logged.next();
-        }
-        self.units.extend_from_slice(&before[..before.len() - logged.rest().len()]);
+        let Some((bytes, (_, selection), unit)) = logged.next_whole() else { return };
+        self.units.extend_from_slice(bytes);
         self.count += 1;
         let seed = self.head.seed.wrapping_add(self.count);
-        if self.is_open && !unit.is_some_and(|unit| unit.is_ok_and(|unit| self.follow(&unit, seed).is_some()))
-        {
+        if self.is_open && !unit.is_ok_and(|unit| self.follow(&unit, selection, seed).is_some()) {
             (self.is_open, self.is_true) = (false, false);
         }
     }
 
     /// Does on the overlay what a unit will do to the scripts' slots; `None`: that cannot be foreseen.
-    fn follow(&self, unit: &Unit<'_>, seed: u64) -> Option<()> {
+    fn follow(&mut self, unit: &Unit<'_>, selection: Selection, seed: u64) -> Option<()> {
+        self.draft.select(selection);
         match unit {
-            Unit::Request(request) => self.follow_writes(&[], &[request], |_| seed),
-            Unit::Transaction { watched, requests } => {
-                self.follow_writes(watched, requests, |nth| seed_of(seed, nth))
+            Unit::Request(request) => self.follow_writes(selection, (&[], &[request]), |_| seed),
+            Unit::Transaction { watched, requests } if !Sorted::is_needed(requests) => {
+                self.follow_writes(selection, (watched, requests), |nth| seed_of(seed, nth))
             }
             Unit::Expire(keys) => self.follow_removals(keys.iter().map(|key| (*key, Cause::Expiry))),
             Unit::EvictUnchanged(keys) => self
                 .follow_removals(keys.iter().map(|(key, version)| (*key, Cause::Eviction(Some(*version))))),
+            // An answer among the units that were sent stands for a step that is not executed.
+            Unit::Tag(_) | Unit::Answer([0, ..]) => Some(()),
             _ => None,
         }
     }
 
+    #[allow(clippy::type_complexity)]
     fn follow_writes(
-        &self,
-        watched: &[(&[u8], KeyVersion)],
-        requests: &[&[u8]],
+        &mut self,
+        selection: Selection,
+        (watched, requests): (&[(&[u8], KeyVersion)], &[&[u8]]),
         seed: impl Fn(usize) -> u64,
     ) -> Option<()> {
         let (mut parsed, mut nowhere, mut is_unchanged) = (Request::default(), Vec::new(), None);
         for (nth, encoded) in requests.iter().enumerate() {
             let command = parse_logged(encoded, &mut parsed).filter(|command| !command.runs_scripts())?;
             let args = parsed.args(encoded);
-            let slot = match needs(command, args) {
-                Ok(Needs::Slot(slot)) => slot,
-                _ if command.is_write() => return None,
-                _ => continue,
+            if !command.is_write() {
+                continue;
+            }
+            let needs = needs(command, args)
+                .ok()
+                .filter(|needs| matches!(needs, Needs::Slot(_) | Needs::Slots(_)))?;
+            let shard = &self.draft.shard;
+            // What has come for several slots is refused whole if one has gone, and was not routed by them.
+            let is_foreseen = match self.slots {
+                None => {
+                    !shard.ownership.is_partial()
+                        || slots_of(&needs).all(|slot| shard.ownership.serves(slot)) && requests.len() == 1
+                }
+                Some(_) => matches!(needs, Needs::Slot(_)),
             };
-            if command.is_write()
-                && self.concerns(slot)
-                && *is_unchanged.get_or_insert_with(|| self.draft.is_unchanged(slot, watched.iter().copied()))
+            if !is_foreseen || shard.reaches_others(command, selection.count) {
+                return None;
+            }
+            let watched = watched.iter().map(|(key, version)| (selection.database, *key, *version));
+            if slots_of(&needs).all(|slot| self.concerns(slot))
+                && *is_unchanged.get_or_insert_with(|| self.draft.is_unchanged(watched))
             {
                 self.draft.repeat(
                     (command, args),
-                    slot,
+                    &needs,
                     seed(nth),
                     &mut Reply::new(&mut nowhere, Proto::Resp2),
                 );
@@ -257,7 +289,7 @@ impl Rehearsal {
             keys.map(|(key, cause)| (slot_of(key), key, cause)).filter(|(slot, ..)| self.concerns(*slot))
         {
             let overlay = self.draft.overlay();
-            overlay.take(&self.draft.shard.keyspace, slot, key);
+            overlay.take(self.draft.beneath(), slot, key);
             let mut locked = self.draft.lock(overlay.keyspace(), &Needs::Slot(slot), 0);
             locked.execution = Execution::Replicated;
             match cause {
@@ -269,20 +301,20 @@ impl Rehearsal {
     }
 
     fn concerns(&self, slot: u16) -> bool {
-        self.slots.contains(&slot) && self.draft.shard.ownership.serves(slot)
+        self.slots.as_ref().is_none_or(|slots| slots.contains(&slot))
+            && self.draft.shard.ownership.serves(slot)
     }
 
-    /// Runs a script; what it is in its piece then.
-    fn script(&mut self, job: Job, (asker, proto): (Asker, Proto)) -> PieceStep {
-        let Some(slot) = job.slot else { return PieceStep::Cut };
-        if !self.draft.shard.ownership.serves(slot) {
-            return PieceStep::Refused(slot);
+    /// Runs a script; what it is in its piece then. The replies of a forwarded one go into the entry.
+    fn script(&mut self, job: Job, (asker, proto): (Asker, Proto), is_forwarded: bool) -> PieceStep {
+        match job.slot.filter(|slot| !self.draft.shard.ownership.serves(*slot)) {
+            Some(slot) if !is_forwarded => return PieceStep::Refused(slot),
+            None if job.slot.is_some() || job.databases.is_some() => {}
+            _ => return PieceStep::Cut,
         }
         let mut answer = Answer::default();
-        if self
-            .draft
-            .is_unchanged(slot, job.watched.iter().flatten().map(|(key, version)| (&**key, *version)))
-        {
+        if self.draft.is_unchanged(job.watches()) {
+            self.draft.select(Selection::default());
             let (stamp, caller) = (&self.draft.shard.stamp, &*job.caller);
             let (patience, seed) = (&patience(stamp.clock.clock(), ALLOWANCE), stamp.seed());
             let setting = Setting {
@@ -293,36 +325,44 @@ impl Rehearsal {
                 memory: job.memory,
                 database: None,
             };
-            let (mut stage, mut progress) = (
-                InSlot { draft: &mut self.draft, slot, asker, caller },
-                Progress::new(false, asker.tracking),
-            );
-            let reply = &mut Reply::new(&mut answer.bytes, proto);
-            if perform(&job.resolved(), &mut stage, (setting, &mut progress), reply).is_err()
+            let mut stage = InSlot { draft: &mut self.draft, slot: job.slot, asker, caller };
+            let mut progress = Progress::new(false, asker.tracking);
+            let ended =
+                job.perform(&mut stage, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, proto));
+            answer = Answer::of(progress, answer.bytes);
+            if ended.is_err()
                 || self.draft.bytes() > ENTRY_BYTES
+                || is_forwarded && answer.memory() > ENTRY_BYTES
             {
                 (self.is_open, self.is_true) = (false, false);
                 return PieceStep::Cut;
             }
-            answer = Answer::of(progress, answer.bytes);
+        }
+        if is_forwarded {
+            put_told(&job, &answer, self.draft.bytes() > 0, &mut self.units);
         }
         let has_unit = self.draft.put_unit(&mut self.units);
-        self.count += u64::from(has_unit);
-        PieceStep::Rehearsed(Box::new(Performed { job, answer, has_unit }))
+        self.count += u64::from(is_forwarded) + u64::from(has_unit);
+        if is_forwarded {
+            PieceStep::Logged
+        } else {
+            PieceStep::Rehearsed(Box::new(Performed { job, answer, has_unit }))
+        }
     }
 }
 
 /// The stage of a script in a rehearsal.
 struct InSlot<'a> {
     draft: &'a mut Draft,
-    slot: u16,
+    /// `None`: any.
+    slot: Option<u16>,
     asker: Asker,
     caller: &'a dyn Caller,
 }
 
 impl Texts for InSlot<'_> {
     fn remember(&mut self, text: &[u8]) -> Sha {
-        self.draft.overlay();
+        self.draft.cache_texts();
         self.draft.remember(text)
     }
 
@@ -337,11 +377,36 @@ impl Texts for InSlot<'_> {
 
 impl Stage for InSlot<'_> {
     fn execute(&mut self, request: Resolved<'_>, needs: &Needs, reply: &mut Reply<'_>) -> Result<(), Halt> {
-        if !matches!(needs, Needs::Slot(slot) if *slot == self.slot) || self.draft.bytes() > ENTRY_BYTES {
+        let shard = &self.draft.shard;
+        let is_free = |slot| shard.ownership.serves(slot) && !shard.keyspace.reserved.has(slot);
+        let may_run = match (needs, self.slot) {
+            (Needs::Slot(slot), Some(own)) => *slot == own,
+            (Needs::Slot(_) | Needs::Slots(_), None) => slots_of(needs).all(is_free),
+            _ => false,
+        };
+        if !may_run || self.draft.bytes() > ENTRY_BYTES {
             return Err(Halt::Elsewhere);
         }
-        self.draft.execute(request, self.slot, self.asker, reply);
+        self.draft.execute(request, needs, self.asker, reply);
         Ok(())
+    }
+
+    fn execute_among(
+        &mut self,
+        among: Among,
+        request: Resolved<'_>,
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Halt> {
+        self.draft.select(Selection { database: among.selected, count: self.caller.databases() });
+        match among.named.is_some_and(|named| named.is_empty()) {
+            true => self.execute(request, needs, reply),
+            false => Err(Halt::Elsewhere),
+        }
+    }
+
+    fn is_draft(&self) -> bool {
+        true
     }
 
     fn bytes(&self) -> i64 {

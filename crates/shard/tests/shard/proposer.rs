@@ -29,8 +29,7 @@ async fn a_new_shard_that_does_not_lead_yet_refuses_a_piece_of_any_size() {
         Proposer::new(group, Arc::new(Stamper::new(Clock::System, 1)), Arc::default(), view.into());
     for bytes in [1, ENTRY_BYTES, 2 * PART_BYTES] {
         let (reply, answer) = ReturnAddress::here();
-        let piece =
-            Piece { asker: Asker::default(), proto: Proto::Resp2, steps: vec![PieceStep::Logged], reply };
+        let piece = Piece::of(reply, vec![PieceStep::Logged]);
         proposer.submit(piece, vec![0; bytes]);
         assert!(matches!(timeout(PATIENCE, answer).await, Ok(Ok(PieceReply::NotLeader))), "{bytes}");
     }

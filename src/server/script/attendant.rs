@@ -1,4 +1,4 @@
-//! Waiting for a leader's script that runs [aside](slotcast_shard::script::aside), and bringing its writes into the logs.
+//! Seeing a script through that runs [aside](slotcast_shard::script::aside): its turn, its slots, its attempts and its entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +18,17 @@ use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::server::asker;
-use crate::server::connection::Connection;
-use crate::server::dispatch::piece::propose;
-use crate::server::wait::pending::{Replies, UNCERTAIN, outcome_timeout};
+use slotcast_shard::asker::Asker;
+use slotcast_shard::forwarding::outcome::Told;
+use slotcast_shard::forwarding::tag::Tag;
+use slotcast_shard::log::mailbox::ReturnAddress;
+use slotcast_shard::log::piece::{Piece, outcome_timeout};
+use slotcast_shard::log::proposal::{put_answer, put_tag};
+use slotcast_shard::script::job::Answer;
+use slotcast_wire::reply::Proto;
+
+use crate::server::Server;
+use crate::server::wait::pending::{Replies, UNCERTAIN};
 
 /// Times that a script begins, because others have changed or reserved what it needs; then its client is told to try again.
 const MAX_ATTEMPTS: usize = 32;
@@ -41,21 +48,84 @@ enum Committed {
     Perhaps,
 }
 
-impl Connection {
+/// Who runs a script, and for whom.
+pub struct Attendant {
+    pub server: Arc<Server>,
+    pub asker: Asker,
+    pub proto: Proto,
+    /// See [`Aside::leads`].
+    pub leads: bool,
+    /// Its tag and the one shard that it may come to, if it was forwarded. Then its replies go into the log.
+    pub forwarded: Option<(Tag, Arc<Shard>)>,
+}
+
+/// A forwarded batch that is answered with an error in place of its first step; without one: that is to be routed again.
+pub fn failed(tag: Tag, error: Option<&CommandError>) -> (Vec<PieceStep>, Vec<u8>) {
+    let (tag, mut units) = (Tag { units: error.is_some().into(), ..tag }, Vec::new());
+    put_tag(&tag, &mut units);
+    error.iter().for_each(|error| put_answer(false, &Told::of(&bytes_of(error)), &mut units));
+    ([PieceStep::Tagged(tag)].into_iter().chain(error.map(|_| PieceStep::Logged)).collect(), units)
+}
+
+fn bytes_of(error: &CommandError) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    Reply::new(&mut bytes, Proto::Resp2).error(&error.0);
+    bytes
+}
+
+/// The indexes of a script's entries, that of its own shard last.
+type Written = Vec<(GroupId, u64)>;
+
+impl Attendant {
     /// Runs a job to its end; its replies. `None`: nothing was done, and it has to be routed again.
-    pub(crate) async fn run_aside(&mut self, job: Job) -> Option<Replies> {
-        // Or every connection would have room for all that this holds.
-        Box::pin(self.attend_to(job)).await
+    pub async fn attend_to(&self, job: Job) -> Option<(Replies, Written)> {
+        let slot = job.slot;
+        let ended = self.run(job).await;
+        let Some((tag, shard)) = &self.forwarded else {
+            return Some(ended?.unwrap_or_else(|error| ((bytes_of(&error), None), Vec::new())));
+        };
+        let has_gone = shard.ownership.is_partial() && slot.is_none_or(|slot| !shard.ownership.serves(slot));
+        let (steps, units) = match &ended {
+            Some(Err(error)) => failed(*tag, Some(error)),
+            None if has_gone => failed(*tag, None),
+            _ => return None,
+        };
+        self.submit(shard, steps, units).await;
+        None
     }
 
-    async fn attend_to(&mut self, job: Job) -> Option<Replies> {
+    /// The answer to a piece, if one comes in time.
+    async fn submit(&self, shard: &Shard, steps: Vec<PieceStep>, units: Vec<u8>) -> Option<PieceReply> {
+        let Some(proposer) = shard.proposer() else { return Some(PieceReply::NotLeader) };
+        let ((reply, answer), limit) = (ReturnAddress::here(), outcome_timeout(units.len()));
+        let pieces = vec![(Piece { asker: self.asker, proto: self.proto, ..Piece::of(reply, steps) }, units)];
+        // A long one is cut into parts, which is not for the thread with the heartbeats.
+        self.server.workers.call(move || proposer.submit_all(pieces)).await?;
+        timeout(limit, answer).await.ok()?.ok()
+    }
+
+    /// Puts a forwarded script's replies into the log, with its entry; whether that is settled, or left to its sender to find out.
+    async fn tell(&self, aside: &Aside, answer: &Answer, entry: Option<&Proposed>) -> bool {
+        let Some((tag, shard)) = &self.forwarded else { return false };
+        let tag = Tag { units: 1 + u32::from(entry.is_some_and(|entry| entry.has_effects)), ..*tag };
+        let steps = entry.map(|_| PieceStep::Logged).into_iter().chain([PieceStep::Tagged(tag)]);
+        let steps = steps.chain((0..tag.units).map(|_| PieceStep::Logged)).collect();
+        self.submit(shard, steps, aside.tagged(tag, answer, entry)).await != Some(PieceReply::NotLeader)
+    }
+
+    async fn run(&self, job: Job) -> Option<Result<(Replies, Written), CommandError>> {
         let server = self.server.clone();
         let _turn = server.scripts.turns.acquire().await.ok()?;
         let request = job.requests.iter().find(|(command, _)| command.runs_scripts())?.clone();
         let (kill, running) =
             (killed(request.0), server.scripts.enter(Running::new(server.context.clock.now(), request)));
-        let (asker, proto, leads) = (asker(&self.session), self.session.proto, !self.session.port.replica);
-        let (view, shards) = (server.context.view()?, server.shards.load_full());
+        let (&Attendant { asker, proto, leads, .. }, view) = (self, server.context.view()?);
+        let shards = match &self.forwarded {
+            Some((_, shard)) => {
+                Arc::new(BTreeMap::from([(shard.id, view.serves(shard.id).then(|| shard.clone())?)]))
+            }
+            None => server.shards.load_full(),
+        };
         let aside = Arc::new(Aside { job, asker, proto, view, shards, leads, running: running.clone() });
         let mut wanted: BTreeSet<_> =
             aside.home().map(|home| home.id).zip(aside.job.slot).into_iter().collect();
@@ -71,16 +141,21 @@ impl Connection {
                 Attempt::Unrouted => return None,
                 Attempt::Failed(error) => error,
                 Attempt::Done(..) if !running.commits(true) => kill.clone(),
+                Attempt::Done(answer, entries) if self.forwarded.is_some() => {
+                    if self.tell(&aside, &answer, entries.first()).await {
+                        return Some(Ok(Default::default()));
+                    }
+                    running.commits(false);
+                    continue;
+                }
                 Attempt::Done(answer, entries) => match self.commit(&aside, entries).await {
                     (Committed::All, indexes) => {
                         let mut bytes = Vec::new();
                         let home = aside.home().and_then(|home| indexes.get_key_value(&home.id));
-                        indexes
-                            .iter()
-                            .chain(home)
-                            .for_each(|(shard, index)| self.written.note(*shard, *index));
+                        let written =
+                            indexes.iter().chain(home).map(|(shard, index)| (*shard, *index)).collect();
                         let transaction = aside.answer(answer, &indexes, &mut bytes);
-                        return Some((bytes, transaction));
+                        return Some(Ok(((bytes, transaction), written)));
                     }
                     (Committed::None, _) => {
                         running.commits(false);
@@ -89,15 +164,9 @@ impl Connection {
                     (Committed::Perhaps, _) => CommandError::text(UNCERTAIN),
                 },
             };
-            return Some(self.failure(&error));
+            return Some(Err(error));
         }
-        Some(self.failure(&OVERTAKEN))
-    }
-
-    fn failure(&self, error: &CommandError) -> Replies {
-        let mut bytes = Vec::new();
-        Reply::new(&mut bytes, self.session.proto).error(&error.0);
-        (bytes, None)
+        Some(Err(OVERTAKEN))
     }
 
     /// Takes slots in their order, each when it is free.
@@ -120,14 +189,11 @@ impl Connection {
                 || shard.keyspace.reserved.is_any()
                     && shard.proposer().is_some_and(|proposer| !proposer.is_idle())
         };
-        let asked = aside
-            .led()
-            .filter(is_behind)
-            .map(|shard| timeout(outcome_timeout(0), propose(&self.session, shard, Vec::new(), Vec::new())));
+        let asked = aside.led().filter(is_behind).map(|shard| self.submit(shard, Vec::new(), Vec::new()));
         join_all(asked)
             .await
             .iter()
-            .all(|answer| matches!(answer, Ok(Ok(PieceReply::Applied { .. }))))
+            .all(|answer| matches!(answer, Some(PieceReply::Applied { .. })))
             .then_some(())
     }
 
@@ -162,18 +228,15 @@ impl Connection {
     async fn propose_each(&self, entries: Vec<Proposed>, indexes: &mut BTreeMap<GroupId, u64>) -> Committed {
         let one = async |Proposed { shard, units, has_effects }| {
             let steps = (0..=usize::from(has_effects)).map(|_| PieceStep::Logged).collect();
-            (
-                shard.id,
-                timeout(outcome_timeout(units.len()), propose(&self.session, &shard, steps, units)).await,
-            )
+            (shard.id, self.submit(&shard, steps, units).await)
         };
         let each =
             join_all(entries.into_iter().map(one)).await.into_iter().map(|(shard, answer)| match answer {
-                Ok(Ok(PieceReply::Applied { index, refused, .. })) if refused.is_empty() => {
+                Some(PieceReply::Applied { index, refused, .. }) if refused.is_empty() => {
                     indexes.insert(shard, index);
                     Committed::All
                 }
-                Ok(Ok(_)) => Committed::None,
+                Some(_) => Committed::None,
                 _ => Committed::Perhaps,
             });
         each.reduce(|one, other| if one == other { one } else { Committed::Perhaps })

@@ -1,0 +1,323 @@
+//! What a sender asks of a shard's leader, as bytes.
+//!
+//! ```text
+//! message = (length u32 | shard u32 | kind u8 | fields)*       all for one shard
+//! ```
+//! Numbers and lengths among the fields take as few bytes as they need.
+
+use slotcast_base::codec::{
+    Malformed, put_short, put_short_bytes, put_u32, read_bytes, read_short, read_short_bytes, read_u32, take,
+};
+use slotcast_base::id::GroupId;
+use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_wire::reply::Proto;
+
+use crate::forwarding::tag::Tag;
+use crate::script::job::{Databases, Job};
+
+/// Where a write's tag stands in its bytes. It gets its number last.
+pub const TAG: std::ops::Range<usize> = 9..9 + Tag::LENGTH;
+
+/// See the module's documentation. All but a write can be done any number of times.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Errand<'a> {
+    /// Bring a write batch into the log.
+    Write(Write<'a>),
+    /// Say the read index, and the time of a read.
+    Index,
+    /// Execute reads.
+    Read {
+        /// How the replies are written.
+        proto: Proto,
+        /// The selected one.
+        database: u32,
+        /// The first and last slots that a read without keys walks over; none: all.
+        slots: Vec<(u16, u16)>,
+        /// Their RESP bytes.
+        requests: Vec<&'a [u8]>,
+    },
+    /// Say the version of a key in a database.
+    Watch(u32, &'a [u8]),
+    /// Say whether there is something for a blocking request in a database, and the ids that its `$` stand for.
+    Wake {
+        /// The selected one.
+        database: u32,
+        /// Whether to wait a while for it.
+        waits: bool,
+        /// Its RESP bytes.
+        request: &'a [u8],
+    },
+    /// Say how many replicas have an entry.
+    Copies {
+        /// The entry.
+        index: u64,
+        /// So many are waited for ...
+        replicas: u64,
+        /// ... with it on their disks, and perhaps the leader's too, ...
+        on_disk: Option<bool>,
+        /// ... for so many milliseconds.
+        millis: u64,
+    },
+    /// End a script, or with true a function.
+    Kill(bool),
+}
+
+/// A write batch.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Write<'a> {
+    /// Its units count its scripts too.
+    pub tag: Tag,
+    /// How the replies of scripts are written.
+    pub proto: Proto,
+    /// Whether its client tracks what scripts read.
+    pub is_tracked: bool,
+    /// Whether it can be answered with an error in place of its first step: not for a waiter.
+    pub may_fail: bool,
+    /// Whose the scripts are.
+    pub user: &'a [u8],
+    /// Those of its steps that are no scripts.
+    pub units: &'a [u8],
+    /// The others, with their places among the steps.
+    pub scripts: Vec<(u32, Script<'a>)>,
+}
+
+/// A [`Job`] without what its node adds.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Script<'a> {
+    /// Their RESP bytes.
+    pub requests: Vec<&'a [u8]>,
+    /// See [`Job::watched`].
+    pub watched: Option<Vec<(&'a [u8], KeyVersion)>>,
+    /// See [`Job::slot`].
+    pub slot: Option<u16>,
+    /// See [`Job::databases`].
+    pub databases: Option<Databases>,
+}
+
+impl<'a> Script<'a> {
+    /// What of a job travels.
+    pub fn of(job: &'a Job) -> Self {
+        let watched = |watched: &'a Vec<(Box<[u8]>, _)>| {
+            watched.iter().map(|(key, version)| (&**key, *version)).collect()
+        };
+        Script {
+            requests: job.requests.iter().map(|(_, args)| args.encoded()).collect(),
+            watched: job.watched.as_ref().map(watched),
+            slot: job.slot,
+            databases: job.databases.clone(),
+        }
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        put_list(out, &self.requests, |out, request| put_short_bytes(out, request));
+        put_list(out, self.watched.as_slice(), |out, watched| {
+            put_list(out, watched, |out, (key, version)| {
+                put_short_bytes(out, key);
+                put_version(out, *version);
+            });
+        });
+        put_list(out, self.slot.as_slice(), |out, slot| put_short(out, (*slot).into()));
+        put_list(out, self.databases.as_slice(), |out, Databases { requests, watched }| {
+            for numbers in [requests, watched] {
+                put_list(out, numbers, |out, number| put_short(out, (*number).into()));
+            }
+        });
+    }
+
+    fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let watched =
+            |from: &mut &'a [u8]| read_list(from, |from| Ok((read_short_bytes(from)?, read_version(from)?)));
+        let databases = |from: &mut &'a [u8]| {
+            Ok(Databases { requests: read_list(from, read_number)?, watched: read_list(from, read_number)? })
+        };
+        Ok(Script {
+            requests: read_list(from, read_short_bytes)?,
+            watched: read_list(from, watched)?.pop(),
+            slot: read_list(from, read_number)?.pop(),
+            databases: read_list(from, databases)?.pop(),
+        })
+    }
+}
+
+impl<'a> Errand<'a> {
+    /// As a message of its own. Several of them, one after the other, are one too.
+    pub fn bytes(&self, shard: GroupId) -> Vec<u8> {
+        let mut out =
+            Vec::with_capacity(if let Errand::Write(write) = self { write.units.len() + 64 } else { 32 });
+        [0, shard.0].into_iter().for_each(|part| put_u32(&mut out, part));
+        self.put(&mut out);
+        let length = (out.len() - 4) as u32;
+        out[..4].copy_from_slice(&length.to_le_bytes());
+        out
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        let numbers =
+            |out: &mut Vec<u8>, numbers: &[u64]| numbers.iter().for_each(|number| put_short(out, *number));
+        match self {
+            Errand::Write(Write { tag, proto, is_tracked, may_fail, user, units, scripts }) => {
+                out.push(0);
+                out.extend(tag.bytes());
+                out.extend([*proto == Proto::Resp3, *is_tracked, *may_fail].map(u8::from));
+                [user, units].into_iter().for_each(|bytes| put_short_bytes(out, bytes));
+                put_list(out, scripts, |out, (place, script)| {
+                    put_short(out, (*place).into());
+                    script.put(out);
+                });
+            }
+            Errand::Index => out.push(1),
+            Errand::Read { proto, database, slots, requests } => {
+                numbers(out, &[2, (*proto == Proto::Resp3).into(), (*database).into()]);
+                put_list(out, slots, |out, (first, last)| numbers(out, &[(*first).into(), (*last).into()]));
+                put_list(out, requests, |out, request| put_short_bytes(out, request));
+            }
+            Errand::Watch(database, key) => {
+                numbers(out, &[3, (*database).into()]);
+                put_short_bytes(out, key);
+            }
+            Errand::Wake { database, waits, request } => {
+                numbers(out, &[4, (*database).into(), (*waits).into()]);
+                put_short_bytes(out, request);
+            }
+            Errand::Copies { index, replicas, on_disk, millis } => {
+                numbers(
+                    out,
+                    &[
+                        5,
+                        *index,
+                        *replicas,
+                        on_disk.is_some().into(),
+                        (*on_disk == Some(true)).into(),
+                        *millis,
+                    ],
+                );
+            }
+            Errand::Kill(of_functions) => numbers(out, &[6, (*of_functions).into()]),
+        }
+    }
+
+    /// A message's shard and errands.
+    pub fn all_of(mut message: &'a [u8]) -> Result<(GroupId, Vec<Errand<'a>>), Malformed> {
+        let (mut shard, mut errands) = (GroupId(0), Vec::new());
+        while !message.is_empty() {
+            let from = &mut read_bytes(&mut message)?;
+            shard = GroupId(read_u32(from)?);
+            errands.push(Errand::read(from)?);
+        }
+        Ok((shard, errands))
+    }
+
+    fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let proto = |from: &mut &[u8]| Ok(if read_flag(from)? { Proto::Resp3 } else { Proto::Resp2 });
+        Ok(match take(from)? {
+            [0] => Errand::Write(Write {
+                tag: Tag::read(from)?,
+                proto: proto(from)?,
+                is_tracked: read_flag(from)?,
+                may_fail: read_flag(from)?,
+                user: read_short_bytes(from)?,
+                units: read_short_bytes(from)?,
+                scripts: read_list(from, |from| Ok((read_number(from)?, Script::read(from)?)))?,
+            }),
+            [1] => Errand::Index,
+            [2] => Errand::Read {
+                proto: proto(from)?,
+                database: read_number(from)?,
+                slots: read_list(from, |from| Ok((read_number(from)?, read_number(from)?)))?,
+                requests: read_list(from, read_short_bytes)?,
+            },
+            [3] => Errand::Watch(read_number(from)?, read_short_bytes(from)?),
+            [4] => Errand::Wake {
+                database: read_number(from)?,
+                waits: read_flag(from)?,
+                request: read_short_bytes(from)?,
+            },
+            [5] => Errand::Copies {
+                index: read_short(from)?,
+                replicas: read_short(from)?,
+                on_disk: read_flag(from)?.then_some(read_flag(from)?),
+                millis: read_short(from)?,
+            },
+            [6] => Errand::Kill(read_flag(from)?),
+            _ => return Err(Malformed),
+        })
+    }
+}
+
+/// Appends how many things there are, and each.
+pub fn put_list<T>(out: &mut Vec<u8>, things: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+    put_short(out, things.len() as u64);
+    things.iter().for_each(|thing| put(out, thing));
+}
+
+/// Takes them. Each takes a byte at least, so a wrong count reserves nothing.
+pub fn read_list<'a, T>(
+    from: &mut &'a [u8],
+    read: impl Fn(&mut &'a [u8]) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
+    (0..read_short(from)?).map(|_| read(from)).collect()
+}
+
+/// Takes a number that has to fit.
+pub fn read_number<N: TryFrom<u64>>(from: &mut &[u8]) -> Result<N, Malformed> {
+    N::try_from(read_short(from)?).map_err(|_| Malformed)
+}
+
+/// Takes yes or no.
+pub fn read_flag(from: &mut &[u8]) -> Result<bool, Malformed> {
+    take(from).map(|[byte]| byte != 0)
+}
+
+/// Appends what WATCH has seen of a key.
+pub fn put_version(out: &mut Vec<u8>, version: KeyVersion) {
+    let (KeyVersion::Absent(number) | KeyVersion::Present(number)) = version;
+    out.push(matches!(version, KeyVersion::Present(_)).into());
+    put_u32(out, number);
+}
+
+/// Takes it.
+pub fn read_version(from: &mut &[u8]) -> Result<KeyVersion, Malformed> {
+    let kind = if read_flag(from)? { KeyVersion::Present } else { KeyVersion::Absent };
+    read_u32(from).map(kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errands_come_back_and_no_cut_of_them_is_one() {
+        let tag = Tag { life: 7, number: 8, floor: 2, units: 3, kept: Some(Proto::Resp3) };
+        let databases = Some(Databases { requests: vec![1, 300], watched: vec![0] });
+        let script = Script {
+            requests: vec![b"a", b""],
+            watched: Some(vec![(b"k", KeyVersion::Absent(9))]),
+            slot: Some(0),
+            databases,
+        };
+        let scripts = vec![(1, script)];
+        let errands = vec![
+            Errand::Write(Write {
+                tag,
+                proto: Proto::Resp3,
+                is_tracked: false,
+                may_fail: true,
+                user: b"u",
+                units: b"units",
+                scripts,
+            }),
+            Errand::Index,
+            Errand::Read { proto: Proto::Resp2, database: 3, slots: vec![(0, 16383)], requests: vec![b"r"] },
+            Errand::Watch(2, b"key"),
+            Errand::Wake { database: 1, waits: true, request: b"w" },
+            Errand::Copies { index: u64::MAX, replicas: 2, on_disk: Some(false), millis: 5 },
+            Errand::Kill(true),
+        ];
+        let message: Vec<u8> = errands.iter().flat_map(|errand| errand.bytes(GroupId(4))).collect();
+        assert_eq!(message[TAG], tag.bytes());
+        for bytes in errands.iter().map(|errand| errand.bytes(GroupId(4))) {
+            (8..bytes.len()).for_each(|end| assert_eq!(Errand::read(&mut &bytes[8..end]), Err(Malformed)));
+        }
+        assert_eq!(Errand::all_of(&message), Ok((GroupId(4), errands)));
+    }
+}

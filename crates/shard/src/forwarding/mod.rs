@@ -1,0 +1,10 @@
+//! Requests that come to any node, and are carried to their shard's leader (docs/internals/forwarding.md).
+//!
+//! The node with the connection is the *sender*. It keeps each write batch until its own replica has applied it, and sends it again
+//! whenever it is in doubt: a [`tag`] sees to it that only the first that reaches the log counts. Nothing here knows the bus.
+
+pub mod errand;
+pub mod kept;
+pub mod outbound;
+pub mod outcome;
+pub mod tag;

@@ -1,0 +1,361 @@
+//! A sender's open errands for one shard: when each is sent, sent again, answered and given up.
+//!
+//! It is told the time and what comes back. A connection has one errand open for each shard at most, which bounds them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use slotcast_base::id::GroupId;
+use slotcast_wire::request::Request;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use crate::asker::PieceReply;
+use crate::forwarding::errand::{Errand, Script, TAG, Write};
+use crate::forwarding::outcome::{Outcome, Told};
+use crate::forwarding::tag::{Marks, Tag};
+use crate::log::mailbox::{ReturnAddress, send_all};
+use crate::log::piece::{Piece, PieceStep, outcome_timeout};
+use crate::log::proposal::{Units, put_request, put_selection};
+use crate::log::selection::Selection;
+use crate::unit::parse_logged;
+
+/// After a refusal, or a call that has failed.
+const PAUSE: Duration = Duration::from_millis(20);
+/// A write that its leader has applied is sent again if it has not been applied here after so long: that history may be lost.
+const ARRIVAL: Duration = Duration::from_secs(1);
+/// Bytes of a message, unless one errand is longer.
+const MESSAGE_BYTES: usize = 256 << 10;
+/// The numbers of questions begin here, so that those of writes have no gaps.
+const QUESTIONS: u64 = 1 << 63;
+
+/// See the module's documentation.
+pub struct Outbound {
+    shard: GroupId,
+    life: u64,
+    /// This node has no replica to take replies from: the leader's answers bring them.
+    pub is_relayed: bool,
+    /// Tells whoever sends that errands are due.
+    pub news: Notify,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    writes: u64,
+    questions: u64,
+    open: BTreeMap<u64, Open>,
+    /// The numbers that are to be sent now.
+    due: Vec<u64>,
+    is_closed: bool,
+}
+
+struct Open {
+    piece: Piece,
+    bytes: Bytes,
+    /// When it is to be sent again; `None`: it is due, or on its way.
+    again: Option<Instant>,
+    /// When it is given up.
+    until: Instant,
+    /// It may be answered late, and travels alone: a message is answered when all its errands are.
+    is_slow: bool,
+    was_sent: bool,
+}
+
+/// Errands that travel together.
+pub struct Message {
+    /// For [`Outbound::hear`].
+    pub numbers: Vec<u64>,
+    /// For the leader.
+    pub bytes: Bytes,
+}
+
+impl Outbound {
+    /// With nothing open. `life`: random.
+    pub fn new(shard: GroupId, life: u64, is_relayed: bool) -> Self {
+        Self { shard, life, is_relayed, news: Notify::new(), state: Mutex::default() }
+    }
+
+    /// Takes a piece and the bytes of its logged units.
+    pub fn submit(&self, piece: Piece, mut units: Vec<u8>) {
+        let reads = piece
+            .steps
+            .iter()
+            .map_while(|step| if let PieceStep::Read(args) = step { Some(args.encoded()) } else { None });
+        if self.is_relayed && reads.clone().count() == piece.steps.len() {
+            let (proto, database) = (piece.proto, piece.database);
+            let bytes = Errand::Read { proto, database, slots: Vec::new(), requests: reads.collect() }
+                .bytes(self.shard);
+            return self.open(piece, bytes, None, false);
+        }
+        if self.is_relayed {
+            units = with_reads(&piece, &units);
+        }
+        let sent = piece.steps.iter().filter(|step| self.is_relayed || !matches!(step, PieceStep::Read(_)));
+        let script = |(place, step)| {
+            if let &PieceStep::Script(ref job) = step { Some((place, Script::of(job))) } else { None }
+        };
+        let kept = self.is_relayed.then_some(piece.proto);
+        let tag = Tag { life: self.life, number: 0, floor: 0, units: sent.clone().count() as u32, kept };
+        let write = Write {
+            tag,
+            proto: piece.proto,
+            is_tracked: piece.asker.tracking,
+            may_fail: piece.asker.author.is_some() && !matches!(piece.steps[..], [PieceStep::Awaited(_)]),
+            user: piece.scripts().next().map_or(&[], |job| job.caller.user()),
+            units: &units,
+            scripts: (0..).zip(sent).filter_map(script).collect(),
+        };
+        let bytes = Errand::Write(write).bytes(self.shard);
+        self.open(piece, bytes, Some(tag), false);
+    }
+
+    /// Takes a question. It is answered as if applied, or else with [`PieceReply::NotLeader`].
+    pub fn ask(&self, question: &Errand<'_>) -> oneshot::Receiver<PieceReply> {
+        let (reply, answer) = ReturnAddress::here();
+        let is_slow = matches!(question, Errand::Wake { .. } | Errand::Copies { .. } | Errand::Read { .. });
+        self.open(Piece::of(reply, Vec::new()), question.bytes(self.shard), None, is_slow);
+        answer
+    }
+
+    fn open(&self, piece: Piece, mut bytes: Vec<u8>, tag: Option<Tag>, is_slow: bool) {
+        let until = Instant::now() + outcome_timeout(bytes.len());
+        let mut state = self.state.lock();
+        if state.is_closed {
+            return piece.reply.send(PieceReply::NotLeader);
+        }
+        let counter = if tag.is_some() { &mut state.writes } else { &mut state.questions };
+        let number = std::mem::replace(counter, *counter + 1) | if tag.is_some() { 0 } else { QUESTIONS };
+        if let Some(tag) = tag {
+            let floor = state.open.keys().next().map_or(number, |first| number.min(*first));
+            bytes[TAG].copy_from_slice(&Tag { number, floor, ..tag }.bytes());
+        }
+        state.open.insert(
+            number,
+            Open { piece, bytes: bytes.into(), again: None, until, is_slow, was_sent: false },
+        );
+        state.due.push(number);
+        if state.due.len() == 1 {
+            drop(state);
+            self.news.notify_one();
+        }
+    }
+
+    /// Whether anything is open.
+    pub fn is_busy(&self) -> bool {
+        !self.state.lock().open.is_empty()
+    }
+
+    /// What is due, to be sent now. Questions do not travel with writes, whose answers wait for the log.
+    pub fn messages(&self) -> Vec<Message> {
+        let State { open, due, .. } = &mut *self.state.lock();
+        let (mut messages, mut gathered) = (Vec::new(), <[(Vec<u64>, Vec<u8>); 2]>::default());
+        let message = |(numbers, bytes): (Vec<u64>, Vec<u8>)| Message { numbers, bytes: bytes.into() };
+        for number in due.drain(..) {
+            let Some(errand) = open.get_mut(&number) else { continue };
+            errand.was_sent = true;
+            if errand.is_slow || errand.bytes.len() > MESSAGE_BYTES {
+                messages.push(Message { numbers: vec![number], bytes: errand.bytes.clone() });
+                continue;
+            }
+            let alike = &mut gathered[usize::from(number >= QUESTIONS)];
+            alike.0.push(number);
+            alike.1.extend_from_slice(&errand.bytes);
+            if alike.1.len() >= MESSAGE_BYTES {
+                messages.push(message(std::mem::take(alike)));
+            }
+        }
+        messages.extend(gathered.into_iter().filter(|(numbers, _)| !numbers.is_empty()).map(message));
+        messages
+    }
+
+    /// Another node leads, and no answer of the last one will be heard: all is due.
+    pub fn begin_again(&self) {
+        let State { open, due, .. } = &mut *self.state.lock();
+        open.values_mut().for_each(|errand| errand.again = None);
+        *due = open.keys().copied().collect();
+    }
+
+    /// Makes due what has paused, and gives up what has taken too long. A write that may have counted gets no answer at all.
+    pub fn look(&self, now: Instant) {
+        let State { open, due, .. } = &mut *self.state.lock();
+        let mut over = Vec::new();
+        for (number, errand) in open.iter_mut() {
+            if errand.until <= now || *number >= QUESTIONS && errand.piece.reply.is_closed() {
+                over.push(*number);
+            } else if errand.again.take_if(|again| *again <= now).is_some() {
+                due.push(*number);
+            }
+        }
+        let over = over.into_iter().filter_map(|number| open.remove_entry(&number));
+        let certain = over.filter(|(number, errand)| *number >= QUESTIONS || !errand.was_sent);
+        send_all(certain.map(|(_, errand)| (errand.piece.reply, PieceReply::NotLeader)));
+        due.retain(|number| open.contains_key(number));
+    }
+
+    /// Takes the answer to a message; none, if the call has failed.
+    pub fn hear(&self, numbers: &[u64], mut answer: &[u8], now: Instant) {
+        let (mut state, mut over) = (self.state.lock(), Vec::new());
+        for number in numbers {
+            let outcome = Outcome::read(&mut answer).unwrap_or(Outcome::Again);
+            #[cfg(feature = "broken")]
+            let outcome = believed(outcome);
+            let Some(errand) = state.open.get_mut(number) else { continue };
+            match outcome {
+                Outcome::Again => errand.again = Some(now + PAUSE),
+                Outcome::Logged => errand.again = Some(now + ARRIVAL),
+                Outcome::Running => {
+                    (errand.is_slow, errand.until) = (true, now + outcome_timeout(errand.bytes.len()));
+                    state.due.push(*number);
+                }
+                outcome => over.extend(state.open.remove(number).map(|errand| (errand.piece, outcome))),
+            }
+        }
+        drop(state);
+        send_all(over.into_iter().filter_map(|(piece, outcome)| answered(piece, outcome)));
+    }
+
+    /// The replica has come to a tag: its piece, if it is one of this sender that is still waited for.
+    pub(crate) fn take(&self, tag: &Tag) -> Option<Piece> {
+        (tag.life == self.life)
+            .then(|| self.state.lock().open.remove(&tag.number))?
+            .map(|errand| errand.piece)
+    }
+
+    /// A snapshot has replaced the replica's state. What it has executed of this sender's has left no replies.
+    pub(crate) fn forget(&self, marks: &Marks) {
+        let mut state = self.state.lock();
+        let executed = Vec::from_iter(
+            state
+                .open
+                .range(..QUESTIONS)
+                .map(|(number, _)| *number)
+                .filter(|number| marks.has((self.life, *number))),
+        );
+        for _errand in executed.into_iter().filter_map(|number| state.open.remove(&number)) {
+            #[cfg(feature = "broken")]
+            if slotcast_base::broken::breaks(slotcast_base::broken::Rule::SnapshotRepeated) {
+                _errand.piece.reply.send(PieceReply::NotLeader);
+            }
+        }
+    }
+
+    /// Nothing will be sent or applied any more.
+    pub fn close(&self) {
+        let State { open, is_closed, .. } = &mut *self.state.lock();
+        *is_closed = true;
+        let certain = std::mem::take(open)
+            .into_iter()
+            .filter(|(number, errand)| *number >= QUESTIONS || !errand.was_sent);
+        send_all(certain.map(|(_, errand)| (errand.piece.reply, PieceReply::NotLeader)));
+    }
+}
+
+/// A piece's units with its reads among them. Without a replica here, only the log can say what they have found between the writes.
+fn with_reads(piece: &Piece, units: &[u8]) -> Vec<u8> {
+    let (mut all, mut logged) = (Vec::with_capacity(units.len()), Units::of(units));
+    for step in &piece.steps {
+        match step {
+            PieceStep::Read(args) => {
+                put_selection(Selection { database: piece.database, count: 1 }, &mut all);
+                put_request(args.encoded(), &mut all);
+            }
+            PieceStep::Script(_) => {}
+            _ => all.extend_from_slice(logged.next_whole().map_or(&[], |(bytes, ..)| bytes)),
+        }
+    }
+    all
+}
+
+/// What a connection is told of an outcome; `None`: nobody knows.
+fn answered(piece: Piece, outcome: Outcome<'_>) -> Option<(ReturnAddress, PieceReply)> {
+    let reply = match outcome {
+        Outcome::Done { index, reached, refused, told: Told { bytes, transaction, messages, .. } } => {
+            piece.scripts().take(1).for_each(|job| publish(&*job.caller, &messages));
+            let applied = PieceReply::Applied { bytes: bytes.to_vec(), transaction, index, refused };
+            if reached < piece.steps.len() { PieceReply::Partly(reached, Box::new(applied)) } else { applied }
+        }
+        Outcome::Gone => PieceReply::NotLeader,
+        _ => return None,
+    };
+    Some((piece.reply, reply))
+}
+
+/// Carries out a forwarded script's PUBLISH requests.
+pub(crate) fn publish(caller: &dyn slotcast_command::script::run::Caller, messages: &[&[u8]]) {
+    let mut request = Request::default();
+    for message in messages {
+        // They are the session's commands, which have no row here.
+        parse_logged(message, &mut request);
+        caller.publish(request.args(message));
+    }
+}
+
+#[cfg(feature = "broken")]
+fn believed(outcome: Outcome<'_>) -> Outcome<'_> {
+    let believes = slotcast_base::broken::breaks(slotcast_base::broken::Rule::RefusalBelieved);
+    if believes && outcome == Outcome::Again { Outcome::Gone } else { outcome }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(outbound: &Outbound) -> oneshot::Receiver<PieceReply> {
+        let (reply, answer) = ReturnAddress::here();
+        outbound.submit(Piece::of(reply, vec![PieceStep::Logged]), b"units".to_vec());
+        answer
+    }
+
+    /// Number and floor of each write that is due.
+    fn sent(outbound: &Outbound) -> Vec<(u64, u64)> {
+        let of = |errand: Errand<'_>| {
+            if let Errand::Write(Write { tag, .. }) = errand { Some((tag.number, tag.floor)) } else { None }
+        };
+        let each = |message: Message| {
+            Vec::from_iter(Errand::all_of(&message.bytes).unwrap().1.into_iter().filter_map(of))
+        };
+        outbound.messages().into_iter().flat_map(each).collect()
+    }
+
+    #[test]
+    fn a_write_keeps_its_number_until_the_log_has_it_and_no_refusal_answers_it() {
+        let (outbound, now) = (Outbound::new(GroupId(1), 7, false), Instant::now());
+        let (mut first, mut second) = (write(&outbound), write(&outbound));
+        assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
+        outbound.hear(&[0, 1], &[Outcome::Again.bytes(), Outcome::Logged.bytes()].concat(), now);
+        outbound.look(now + PAUSE);
+        assert_eq!(sent(&outbound), [(0, 0)]);
+        outbound.begin_again();
+        assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
+        let tag = |life, number| Tag { life, number, floor: 0, units: 1, kept: None };
+        assert!(outbound.take(&tag(8, 0)).is_none(), "another process's");
+        assert_eq!(first.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        assert!(outbound.take(&tag(7, 0)).is_some());
+        let mut third = write(&outbound);
+        assert_eq!(sent(&outbound), [(2, 1)]);
+        let mut marks = Marks::default();
+        marks.admit(&tag(7, 1), 1);
+        outbound.forget(&marks);
+        assert_eq!(second.try_recv(), Err(oneshot::error::TryRecvError::Closed), "a snapshot has brought it");
+        assert_eq!(third.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    }
+
+    #[test]
+    fn only_what_was_never_sent_is_given_up_for_certain_and_a_script_may_take_its_time() {
+        let (outbound, limit) = (Outbound::new(GroupId(1), 7, false), outcome_timeout(0));
+        let (mut lost, mut running) = (write(&outbound), write(&outbound));
+        assert_eq!(sent(&outbound).len(), 2);
+        let (mut unsent, now) = (write(&outbound), Instant::now());
+        outbound.hear(&[1], &Outcome::Running.bytes(), now + limit / 2);
+        outbound.look(now + limit);
+        assert_eq!(lost.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert_eq!(unsent.try_recv(), Ok(PieceReply::NotLeader));
+        assert_eq!(
+            (running.try_recv(), sent(&outbound)),
+            (Err(oneshot::error::TryRecvError::Empty), vec![(1, 0)])
+        );
+    }
+}

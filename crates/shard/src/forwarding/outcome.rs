@@ -1,0 +1,148 @@
+//! What a leader says to an [errand](crate::forwarding::errand), and what it tells through the log.
+
+use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
+
+use crate::forwarding::errand::{put_list, read_flag, read_list, read_number};
+
+/// Replies, and what goes with them.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Told<'a> {
+    /// The replies.
+    pub bytes: &'a [u8],
+    /// As in [`PieceReply::Applied`](crate::asker::PieceReply::Applied).
+    pub transaction: Option<Option<Vec<usize>>>,
+    /// The PUBLISH requests of scripts, which the sender carries out: the leader may die before it applies them.
+    pub messages: Vec<&'a [u8]>,
+    /// The keys that scripts have read, if their client tracks them.
+    pub read: Vec<&'a [u8]>,
+}
+
+impl<'a> Told<'a> {
+    /// Only replies.
+    pub fn of(bytes: &'a [u8]) -> Self {
+        Told { bytes, ..Told::default() }
+    }
+
+    /// Appends it.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        put_short_bytes(out, self.bytes);
+        put_list(out, self.transaction.as_slice(), |out, ends| {
+            put_list(out, ends.as_slice(), |out, ends| {
+                put_list(out, ends, |out, end| put_short(out, *end as u64))
+            });
+        });
+        for list in [&self.messages, &self.read] {
+            put_list(out, list, |out, bytes| put_short_bytes(out, bytes));
+        }
+    }
+
+    /// Takes one.
+    pub fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let ends = |from: &mut &'a [u8]| Ok(read_list(from, |from| read_list(from, read_number))?.pop());
+        Ok(Told {
+            bytes: read_short_bytes(from)?,
+            transaction: read_list(from, ends)?.pop(),
+            messages: read_list(from, read_short_bytes)?,
+            read: read_list(from, read_short_bytes)?,
+        })
+    }
+}
+
+/// What has become of an errand. Of a write only the log can say that it will never count: an earlier sending may still commit.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome<'a> {
+    /// Nothing yet: it is to be sent again.
+    Again,
+    /// It waits for a script, or is one that runs for long: it is to be sent again, and not to be given up.
+    Running,
+    /// It is in the log, where the sender's replica will find it.
+    Logged,
+    /// It was executed, and its replies are gone.
+    Lost,
+    /// Its slots are not this shard's any more, and nothing was done.
+    Gone,
+    /// The answer.
+    Done {
+        /// The entry that has it, or the read index.
+        index: u64,
+        /// So many steps were come to, ...
+        reached: usize,
+        /// ... and these of them refused.
+        refused: Vec<usize>,
+        /// What the others have said.
+        told: Told<'a>,
+    },
+}
+
+impl<'a> Outcome<'a> {
+    /// The answer to a question.
+    pub fn of(index: u64, bytes: &'a [u8]) -> Self {
+        Outcome::Done { index, reached: usize::MAX, refused: Vec::new(), told: Told::of(bytes) }
+    }
+
+    /// Its bytes. Those of a message's outcomes follow each other.
+    pub fn bytes(&self) -> Vec<u8> {
+        match self {
+            Outcome::Again => vec![0],
+            Outcome::Running => vec![1],
+            Outcome::Logged => vec![2],
+            Outcome::Lost => vec![3],
+            Outcome::Gone => vec![4],
+            Outcome::Done { index, reached, refused, told } => {
+                let mut out = Vec::with_capacity(told.bytes.len() + 32);
+                [5, *index, *reached as u64].into_iter().for_each(|number| put_short(&mut out, number));
+                put_list(&mut out, refused, |out, step| put_short(out, *step as u64));
+                told.put(&mut out);
+                out
+            }
+        }
+    }
+
+    /// Takes one.
+    pub fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
+        Ok(match take(from)? {
+            [0] => Outcome::Again,
+            [1] => Outcome::Running,
+            [2] => Outcome::Logged,
+            [3] => Outcome::Lost,
+            [4] => Outcome::Gone,
+            [5] => Outcome::Done {
+                index: read_short(from)?,
+                reached: read_number(from)?,
+                refused: read_list(from, read_number)?,
+                told: Told::read(from)?,
+            },
+            _ => return Err(Malformed),
+        })
+    }
+}
+
+/// Takes the body of an answer in the log: whether effects follow, and what is told.
+pub fn read_answer(mut body: &[u8]) -> Result<(bool, Told<'_>), Malformed> {
+    Ok((read_flag(&mut body)?, Told::read(&mut body)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outcomes_come_back_one_after_the_other() {
+        let done = |transaction| {
+            let told = Told { bytes: b"+OK", transaction, messages: vec![b"m"], read: vec![b"a", b"b"] };
+            Outcome::Done { index: 9, reached: 2, refused: vec![1], told }
+        };
+        let all = [
+            done(None),
+            Outcome::Again,
+            done(Some(None)),
+            Outcome::Gone,
+            done(Some(Some(vec![]))),
+            Outcome::of(1, b""),
+        ];
+        let bytes: Vec<u8> = all.iter().flat_map(Outcome::bytes).collect();
+        let from = &mut &bytes[..];
+        all.into_iter().for_each(|outcome| assert_eq!(Outcome::read(from), Ok(outcome)));
+        assert!(from.is_empty());
+    }
+}

@@ -1,0 +1,180 @@
+//! Carries the [errands](slotcast_shard::forwarding) of the standalone port's clients to their shards' leaders, and takes those
+//! of other nodes in. It runs where the bus lives, and touches no key.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{AbortHandle, abortable};
+use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use slotcast_base::codec::{Malformed, put_short, read_short};
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::time::Alarm;
+use slotcast_keyspace::Keyspace;
+use slotcast_net::bus::Bus;
+use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_shard::forwarding::outbound::{Message, Outbound};
+use tokio::time::{Instant, sleep};
+
+use crate::node::hosted::Hosted;
+use crate::server::Server;
+use crate::server::forwarded::{self, patience};
+
+/// The bus's service numbers: for whole messages, and for the parts of long ones.
+const ERRAND_SERVICE: u8 = 12;
+const PART_SERVICE: u8 = 13;
+/// Bytes of a part. The log's entries travel between two.
+const PART_BYTES: usize = 1 << 20;
+/// Long messages that are put together at once; the parts of further ones are refused.
+const MAX_UNFINISHED: usize = 64;
+/// One whose parts stop coming for so long is forgotten.
+const STALE: Duration = Duration::from_secs(10);
+/// Between two looks at open errands.
+const LOOK: Duration = Duration::from_millis(10);
+/// Between two looks at which replicas run here, unless the routes change.
+const SURVEY: Duration = Duration::from_millis(200);
+/// For a message's way there and back.
+const TRAVEL: Duration = Duration::from_millis(500);
+
+/// Long messages by sender and number, with when their last part came.
+type Unfinished = Mutex<BTreeMap<(NodeId, u64), (Instant, Vec<u8>)>>;
+
+/// Does other nodes' errands from now on.
+pub fn serve(server: &Arc<Server>, bus: &Bus) {
+    let server = Arc::downgrade(server);
+    let whole = move |from: NodeId, message: Bytes| {
+        let is_member = |server: &Arc<Server>| {
+            server.context.view().is_some_and(|view| view.topology.nodes.contains_key(&from))
+        };
+        match server.upgrade().filter(is_member) {
+            Some(server) => forwarded::serve(server, from, message).boxed(),
+            None => std::future::ready(Bytes::new()).boxed(),
+        }
+    };
+    bus.serve(ERRAND_SERVICE, Arc::new(whole.clone()));
+    let unfinished = Unfinished::default();
+    let part = move |from, part: Bytes| match add_part(&unfinished, from, &part, Instant::now()) {
+        Ok(Some(message)) => whole(from, message.into()),
+        Ok(None) => std::future::ready(Bytes::from_static(b"+")).boxed(),
+        Err(Malformed) => std::future::ready(Bytes::new()).boxed(),
+    };
+    bus.serve(PART_SERVICE, Arc::new(part));
+}
+
+/// The message, if this was its last part.
+fn add_part(
+    unfinished: &Unfinished,
+    from: NodeId,
+    mut part: &[u8],
+    now: Instant,
+) -> Result<Option<Vec<u8>>, Malformed> {
+    let (number, offset, length) = (read_short(&mut part)?, read_short(&mut part)?, read_short(&mut part)?);
+    let mut unfinished = unfinished.lock();
+    unfinished.retain(|_, (last, _)| now < *last + STALE);
+    let mut message = unfinished.remove(&(from, number)).map(|(_, so_far)| so_far).unwrap_or_default();
+    if message.len() as u64 != offset || unfinished.len() >= MAX_UNFINISHED {
+        return Err(Malformed);
+    }
+    // At once, because growing would copy it on the thread with the heartbeats.
+    message.try_reserve_exact(length.saturating_sub(offset) as usize).map_err(|_| Malformed)?;
+    message.extend_from_slice(part);
+    if message.len() as u64 >= length {
+        return Ok(Some(message));
+    }
+    unfinished.insert((from, number), (now, message));
+    Ok(None)
+}
+
+/// Keeps a stand-in for each shard, and sends the errands of those and of the replicas, for ever.
+pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
+    let Some(mut routes) = server.routes.clone() else { return };
+    let (empty, mut carriers) = (Arc::new(Keyspace::new()), FuturesUnordered::new());
+    let mut carried = Vec::<(Arc<Outbound>, AbortHandle)>::new();
+    while let Some(view) = server.context.view() {
+        let before = server.stand_ins.load_full();
+        if !before.keys().eq(view.topology.shards.keys()) {
+            let stand_in = |id: &GroupId| {
+                (*id, before.get(id).cloned().unwrap_or_else(|| hosted.stand_in(*id, empty.clone())))
+            };
+            server.stand_ins.store(Arc::new(view.topology.shards.keys().map(stand_in).collect()));
+        }
+        let mut former =
+            BTreeMap::from_iter(carried.drain(..).map(|known| (Arc::as_ptr(&known.0).addr(), known)));
+        for shard in server.shards.load_full().values().chain(server.stand_ins.load_full().values()) {
+            carried.push(former.remove(&Arc::as_ptr(&shard.outbound).addr()).unwrap_or_else(|| {
+                let (carrier, stop) = abortable(carry(&server, &bus, shard.id, shard.outbound.clone()));
+                carriers.push(carrier);
+                (shard.outbound.clone(), stop)
+            }));
+        }
+        for (outbound, stop) in former.into_values() {
+            stop.abort();
+            outbound.close();
+        }
+        tokio::select! {
+            biased;
+            Some(_) = carriers.next() => {}
+            Ok(()) = routes.changed() => {}
+            () = sleep(SURVEY) => {}
+        }
+    }
+}
+
+/// Sends one shard's errands to whoever leads it, for ever.
+async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Outbound>) {
+    let Some(mut routes) = server.routes.clone() else { return };
+    let (mut calls, mut leader, mut alarm, mut look) =
+        (FuturesUnordered::new(), None, Alarm::default(), Instant::now());
+    while let Some(view) = server.context.view() {
+        let peer = |node| Some(Peer { node: Some(node), addr: view.topology.nodes.get(&node)?.bus });
+        if std::mem::replace(&mut leader, view.leader(shard).and_then(peer)) != leader {
+            calls.clear();
+            outbound.begin_again();
+        }
+        if let Some(leader) = leader {
+            let call =
+                |Message { numbers, bytes }| call(server, bus, leader, bytes).map(|answer| (numbers, answer));
+            calls.extend(outbound.messages().into_iter().map(call));
+        }
+        tokio::select! {
+            biased;
+            () = poll_fn(|task| alarm.poll(look, task)), if outbound.is_busy() => {
+                look = Instant::now() + LOOK;
+                outbound.look(Instant::now());
+            }
+            Some((numbers, answer)) = calls.next() => outbound.hear(&numbers, &answer.unwrap_or_default(), Instant::now()),
+            () = outbound.news.notified() => {}
+            Ok(()) = routes.changed() => {}
+        }
+    }
+}
+
+/// The leader's answer to a message, if one comes.
+async fn call(server: &Arc<Server>, bus: &Bus, leader: Peer, message: Bytes) -> Option<Bytes> {
+    static LONG_MESSAGES: AtomicU64 = AtomicU64::new(0);
+    if leader.node == Some(server.context.me) {
+        return Some(forwarded::serve(server.clone(), server.context.me, message).await);
+    }
+    let limit = 2 * patience(message.len()) + TRAVEL;
+    if message.len() <= PART_BYTES {
+        return bus.call(leader, Lane::Bulk, ERRAND_SERVICE, message, limit).await.ok();
+    }
+    let (number, mut answer) = (LONG_MESSAGES.fetch_add(1, Relaxed), None);
+    for (offset, bytes) in (0..).step_by(PART_BYTES).zip(message.chunks(PART_BYTES)) {
+        let mut part = Vec::new();
+        [number, offset, message.len() as u64].into_iter().for_each(|field| put_short(&mut part, field));
+        part.extend_from_slice(bytes);
+        answer = Some(
+            bus.call(leader, Lane::Bulk, PART_SERVICE, part.into(), limit)
+                .await
+                .ok()
+                .filter(|taken| !taken.is_empty())?,
+        );
+    }
+    answer
+}

@@ -1,0 +1,170 @@
+//! Where a request of the standalone port belongs. Nothing is redirected there: a write is [forwarded](slotcast_shard::forwarding), and a
+//! read waits until this node's replica is as new as its leader's. Without a replica that could serve, all is relayed to the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_command::error::CommandError;
+use slotcast_command::execute::refusal;
+use slotcast_command::needs::needs;
+use slotcast_command::spec::{Command, Run};
+use slotcast_keyspace::locked::Needs;
+use slotcast_shard::Shard;
+use slotcast_shard::log::proposal::FORWARDING_SINCE;
+use slotcast_shard::log::selection::Selection;
+use slotcast_wire::args::Args;
+use slotcast_wire::redirect::Redirect;
+use tokio::time::Instant;
+
+use crate::server::dispatch::moving::has_all;
+use crate::server::dispatch::{Dispatch, Step};
+
+/// A replica that is further behind than this is passed over: after a night away it would keep its node's clients waiting.
+pub const FRESH: Duration = Duration::from_secs(2);
+
+/// The commands with keys of several slots that are split by slot.
+const SPLIT: [&str; 6] = ["mget", "mset", "del", "unlink", "exists", "touch"];
+/// The reads without keys that are about all keys.
+const WALKS: [&str; 4] = ["scan", "keys", "dbsize", "randomkey"];
+
+const NOT_YET: CommandError =
+    CommandError::text("CLUSTERDOWN The standalone port serves once all nodes are upgraded");
+const NO_REPLICA: CommandError =
+    CommandError::text("ERR This takes a replica of the shard on this node, and there is none");
+const DIVIDED: CommandError =
+    CommandError::text("ERR The cluster has several shards now, and only database 0");
+
+/// A request that takes more than one errand. It stays in the input meanwhile.
+pub enum Afar {
+    /// Its keys are of several slots.
+    Split,
+    /// It reads the keys of all shards.
+    Walk,
+    /// It is a write to all shards.
+    Sweep,
+    /// SCRIPT KILL and FUNCTION KILL: the script may run on any leader.
+    Kill,
+    /// WATCH, where a shard is relayed.
+    Watch,
+    /// It waits for an element in a shard that is relayed.
+    Block(Arc<Shard>),
+}
+
+impl<'a> Dispatch<'a> {
+    /// Whether it is a cluster's standalone port.
+    #[inline]
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.stand_ins.is_some()
+    }
+
+    /// The one shard that has all keys, at that port.
+    pub(crate) fn undivided(&self) -> Option<GroupId> {
+        self.view.as_ref().filter(|_| self.is_standalone())?.topology.undivided()
+    }
+
+    /// What takes a shard's requests, in the selected database: its replica, or else its stand-in.
+    pub(crate) fn holder(&mut self, id: GroupId) -> Result<&'a Arc<Shard>, Step> {
+        if self.session.database > 0 && self.undivided().is_none() {
+            return Err(self.error(&DIVIDED));
+        }
+        if let Some(known) = self.holders.iter().find(|shard| shard.id == id) {
+            return Ok(known.database(self.session.database));
+        }
+        let (Some(view), Some(stand_ins), shards) = (&self.view, self.stand_ins, self.shards) else {
+            return Err(Step::Park(0));
+        };
+        if view.topology.version < FORWARDING_SINCE {
+            return Err(self.error(&NOT_YET));
+        }
+        // Only a replica can tell a client of changes, so one that tracks keys waits for it.
+        let can_serve = |shard: &&Arc<Shard>| {
+            shard.lend_proposer().as_ref().is_some_and(|proposer| {
+                view.serves(id)
+                    || self.session.tracking.on
+                    || proposer.group().is_within(FRESH, Instant::now())
+            })
+        };
+        let holder = shards.get(&id).filter(can_serve).or_else(|| stand_ins.get(&id));
+        let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Step::Park(0))?;
+        self.holders.push(holder);
+        Ok(holder.database(self.session.database))
+    }
+
+    /// The same for the shard that has a slot.
+    pub(crate) fn holder_of(&mut self, slot: u16) -> Result<&'a Arc<Shard>, Step> {
+        let owner = self.view.as_ref().and_then(|view| view.topology.slots.owner(slot));
+        self.holder(owner.ok_or(Step::Park(slot))?)
+    }
+
+    /// Whether a slot's requests are relayed. Writes no error.
+    pub(super) fn is_relayed(&mut self, slot: u16) -> bool {
+        let mark = self.out.len();
+        let is_relayed = self.holder_of(slot).is_ok_and(|shard| shard.outbound.is_relayed);
+        self.out.truncate(mark);
+        is_relayed
+    }
+
+    /// Whether a shard's keys may be read here: as of a moment since the request has come.
+    #[inline]
+    pub(crate) fn current(&mut self, shard: &'a Arc<Shard>) -> Result<(), Step> {
+        let Some(view) = self.view.as_ref().filter(|_| self.is_standalone()) else { return Ok(()) };
+        if shard.outbound.is_relayed {
+            return Err(self.error(&NO_REPLICA));
+        }
+        if view.serves(shard.id) {
+            return self.under_lease(shard).map(drop);
+        }
+        // Slots may have come since it was confirmed.
+        let is_whole = shard.keyspace.number > 0 || has_all(view, shard);
+        if self.confirmed.has(shard.id) && is_whole { Ok(()) } else { Err(Step::Confirm(shard.clone())) }
+    }
+
+    /// What becomes of a read.
+    pub(super) fn read_anywhere(&mut self, shard: &'a Arc<Shard>) -> Result<(), Step> {
+        match shard.outbound.is_relayed && !self.session.tracking.on {
+            true => Err(Step::Propose(shard.clone())),
+            false => self.current(shard),
+        }
+    }
+
+    /// Whether a data command is more than one shard's request.
+    pub(super) fn afar(&self, command: &Command, args: Args<'_>) -> Option<Afar> {
+        if command.name == "kill" {
+            return Some(Afar::Kill);
+        }
+        match needs(command, args).ok().filter(|_| self.undivided().is_none() && !command.alone)? {
+            Needs::Slots(_) if SPLIT.contains(&command.name) => Some(Afar::Split),
+            Needs::Nothing if WALKS.contains(&command.name) => Some(Afar::Walk),
+            Needs::Everything if command.keys.is_empty() => Some(Afar::Sweep),
+            _ => None,
+        }
+    }
+
+    /// Where a data command belongs, as [`Dispatch::target`] says it.
+    pub(super) fn anywhere(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        needs: Needs,
+    ) -> Result<(Option<&'a Arc<Shard>>, Needs), Step> {
+        let holder = match (&needs, self.undivided()) {
+            (_, Some(only)) => self.holder(only),
+            _ if command.alone => Err(self.error(&CommandError::not_in_cluster(command.name))),
+            (Needs::Slot(slot), _) => self.holder_of(*slot),
+            (Needs::Everything, _) if !command.keys.is_empty() => Err(self.error(&refusal(command, args))),
+            // Scripts and functions are the same in all shards.
+            (Needs::Nothing, _) if !WALKS.contains(&command.name) => self.holder_of(0),
+            _ => Err(self.redirect(&Redirect::CrossSlot)),
+        };
+        Ok((Some(holder?), needs))
+    }
+
+    /// What stands in front of a request's unit.
+    pub(super) fn selection(&self, shard: &Shard, command: &Command) -> Selection {
+        match matches!(command.run, Run::Across(..)) && self.undivided().is_some() {
+            true => Selection { count: self.server.context.config.startup.databases, ..shard.selection() },
+            false => shard.selection(),
+        }
+    }
+}

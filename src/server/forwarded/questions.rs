@@ -1,0 +1,174 @@
+//! Forwarded questions: the read index, and all that a node without a replica cannot find out itself.
+//!
+//! The answers count if the lease still holds behind them, or if a quorum has confirmed the leadership since they were asked.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use slotcast_command::blocking::awaited::{Awaited, with_last_ids};
+use slotcast_command::needs::needs;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::territory::Territory;
+use slotcast_raft::group::Group;
+use slotcast_session::verdict::Copies;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::{Asker, Occasion};
+use slotcast_shard::forwarding::errand::{Errand, put_version};
+use slotcast_shard::forwarding::outcome::{Outcome, Told};
+use slotcast_shard::unit::parse_logged;
+use slotcast_wire::reply::{Proto, Reply};
+use slotcast_wire::request::Request;
+use slotcast_wire::slot::slot_of;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::server::Server;
+use crate::server::forwarded::{MAX_ANSWER, patience};
+use crate::server::wait::copies::Tally;
+
+/// Between two looks whether there is something for a waiter, while entries come.
+const LOOK: Duration = Duration::from_millis(2);
+const TOO_LONG: &str = "ERR The reply is too long to be relayed: ask a node that has a replica of the shard";
+
+/// The outcome of each.
+pub async fn answer(
+    server: &Arc<Server>,
+    (shard, group): (&Arc<Shard>, &Group),
+    (message, errands): (&Bytes, &[Errand<'_>]),
+) -> Option<Vec<Bytes>> {
+    if let [Errand::Copies { index, replicas, on_disk, millis }] = *errands {
+        let copies = Copies { on_disk, replicas: replicas as usize, timeout: Duration::from_millis(millis) };
+        let mut tally = Tally::new(group.clone(), index);
+        let _ = timeout(copies.timeout.min(patience(0)), tally.reach(copies)).await;
+        let (mine, theirs) = tally.count(copies);
+        return Some(vec![Outcome::of(theirs as u64, &[mine.into()]).bytes().into()]);
+    }
+    let is_confirmed = !shard.is_leased(Instant::now()) && group.read_barrier().await.ok().map(|()| true)?;
+    let until = Instant::now() + patience(0);
+    let outcomes = match errands.iter().all(|errand| *errand == Errand::Index) {
+        true => vec![index(shard, group); errands.len()],
+        false => loop {
+            let (there, applied) =
+                ((server.clone(), shard.clone(), group.clone(), message.clone()), shard.history.applied());
+            let (outcomes, is_final) =
+                server.workers.call(move || look(&there.0, (&there.1, &there.2), &there.3)).await??;
+            if is_final
+                || timeout_at(until, group.until_applied(applied + 1)).await.is_err()
+                || Instant::now() >= until
+            {
+                break outcomes;
+            }
+            sleep(LOOK).await;
+        },
+    };
+    (is_confirmed || shard.is_leased(Instant::now())).then_some(outcomes)
+}
+
+/// The entry that is being applied counts: a read here may have seen a part of it.
+fn index(shard: &Shard, group: &Group) -> Bytes {
+    let time = shard.stamp.now();
+    Outcome::of(group.reached(), &time.to_le_bytes()).bytes().into()
+}
+
+/// The outcomes as of now, and whether nothing is to be waited for. Blocking.
+fn look(
+    server: &Server,
+    (first, group): (&Arc<Shard>, &Group),
+    message: &[u8],
+) -> Option<(Vec<Bytes>, bool)> {
+    let mut is_final = true;
+    let each = |errand| match errand {
+        Errand::Index => index(first, group),
+        Errand::Read { proto, database, slots, requests } => {
+            read(first.database(database), proto, &slots, &requests).into()
+        }
+        Errand::Watch(database, key) => {
+            let (shard, slot, mut version) = (first.database(database), slot_of(key), Vec::new());
+            put_version(&mut version, shard.lock(&Needs::Slot(slot), shard.stamp.now()).stamp(key));
+            if first.ownership.serves(slot) { Outcome::of(0, &version) } else { Outcome::Gone }.bytes().into()
+        }
+        Errand::Wake { database, waits, request } => {
+            let found = find(first.database(database), request);
+            is_final &= !waits || found.as_ref().is_none_or(|(finds, _)| *finds);
+            found
+                .as_ref()
+                .map_or(Outcome::Gone, |(finds, fixed)| Outcome::of((*finds).into(), fixed))
+                .bytes()
+                .into()
+        }
+        Errand::Kill(of_functions) => {
+            let reply = server
+                .scripts
+                .kill(of_functions)
+                .map_or_else(|error| format!("-{}\r\n", error.0), |()| "+OK\r\n".into());
+            Outcome::of(0, reply.as_bytes()).bytes().into()
+        }
+        Errand::Write(_) | Errand::Copies { .. } => Outcome::Again.bytes().into(),
+    };
+    let outcomes = Errand::all_of(message).ok()?.1.into_iter().map(each).collect();
+    Some((outcomes, is_final))
+}
+
+/// Some ranges of a keyspace's slots, ascending.
+struct Ranges<'a>(&'a Keyspace, &'a [(u16, u16)]);
+
+impl Territory for Ranges<'_> {
+    fn keyspace_of(&self, slot: u16) -> Option<&Keyspace> {
+        let range = self.1.get(self.1.partition_point(|(_, last)| *last < slot));
+        range.is_some_and(|(first, _)| *first <= slot).then_some(self.0)
+    }
+
+    fn occupied(&self, word: usize) -> u64 {
+        self.0.occupied(word)
+    }
+}
+
+fn read(shard: &Shard, proto: Proto, slots: &[(u16, u16)], requests: &[&[u8]]) -> Vec<u8> {
+    let (mut bytes, mut refused, mut request) = (Vec::new(), Vec::new(), Request::default());
+    for (nth, encoded) in requests.iter().enumerate() {
+        let Some(command) = parse_logged(encoded, &mut request) else { return Outcome::Gone.bytes() };
+        let (args, mark) = (request.args(encoded), bytes.len());
+        let needs = needs(command, args).map_or(Needs::Nothing, Needs::closed);
+        let occasion = Occasion::local(shard.stamp.now(), shard.stamp.seed(), Asker::default());
+        let reply = &mut Reply::new(&mut bytes, proto);
+        match slots {
+            [] => shard.observer.looked_up(shard.read((command, args), &needs, occasion, reply)),
+            _ => shard.read_over(&Ranges(&shard.keyspace, slots), (command, args), &needs, occasion, reply),
+        }
+        // Asked behind the read: if the slots are still here, they were so before.
+        let are_here =
+            slots.iter().flat_map(|(first, last)| *first..=*last).all(|slot| shard.ownership.serves(slot));
+        if !are_here || shard.ownership.missing(&needs).is_some() {
+            reply.truncate(mark);
+            refused.push(nth);
+        } else if reply.mark() - mark > MAX_ANSWER / 2 {
+            reply.truncate(mark);
+            reply.error(TOO_LONG);
+        }
+        if bytes.len() > MAX_ANSWER / 4 || nth + 1 == requests.len() {
+            let is_gone = refused.len() == nth + 1;
+            return if is_gone {
+                Outcome::Gone
+            } else {
+                Outcome::Done { index: 0, reached: nth + 1, refused, told: Told::of(&bytes) }
+            }
+            .bytes();
+        }
+    }
+    Outcome::Gone.bytes()
+}
+
+/// Whether a blocking request would be answered now, and that request with the ids that its `$` stand for; `None`: its slot has gone.
+fn find(shard: &Shard, encoded: &[u8]) -> Option<(bool, Vec<u8>)> {
+    let mut request = Request::default();
+    let command = parse_logged(encoded, &mut request)?;
+    let (args, needs) = (request.args(encoded), needs(command, request.args(encoded)).ok()?);
+    let locked = shard.lock(&needs, shard.stamp.now());
+    let fixed = with_last_ids(command, args, &locked).unwrap_or_else(|| args.into());
+    let waits = |awaited: Awaited| {
+        awaited.check(&locked).is_ok() && awaited.keys.iter().all(|key| awaited.served_by(&locked, key) == 0)
+    };
+    let finds = !Awaited::by(command, fixed.as_args()).ok().flatten().is_some_and(waits);
+    shard.ownership.missing(&needs).is_none().then(|| (finds, fixed.encoded().to_vec()))
+}

@@ -1,0 +1,225 @@
+//! Requests of the standalone port that are put together from the answers of several shards' leaders.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use slotcast_base::id::GroupId;
+use slotcast_keyspace::scan::{cursor_of_slot, slot_of_cursor};
+use slotcast_session::state::transaction::Watched;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::PieceReply;
+use slotcast_shard::forwarding::errand::{Errand, read_version};
+use slotcast_shard::log::piece::PieceStep;
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::{SLOTS, slot_of};
+use tokio::sync::oneshot;
+
+use crate::server::connection::Connection;
+use crate::server::dispatch::Step;
+use crate::server::dispatch::piece::{first_request, propose};
+use crate::server::dispatch::standalone::Afar;
+use crate::server::wait::frames::{elements, is_null, number};
+use crate::server::wait::pending::{Deferred, UNCERTAIN};
+
+/// Why a request has no answers to put together.
+pub(super) enum Unfinished {
+    /// Its error is written.
+    Answered,
+    /// Nothing was done, or nothing that would be harmed by a repeat.
+    Unrouted,
+    /// The connection is to close.
+    Closed,
+}
+
+impl Connection {
+    /// Sees the first request of the input through.
+    pub(super) async fn afar(&mut self, afar: &Afar, consumed: usize) -> Deferred {
+        let request = first_request(&self.input).0;
+        let ended = match afar {
+            Afar::Split => self.split(&request).await,
+            Afar::Walk => self.walk(&request).await,
+            Afar::Sweep => self.sweep(&request).await,
+            Afar::Kill => self.kill_anywhere(&request).await,
+            Afar::Watch => self.watch_afar(&request).await,
+            Afar::Block(shard) => self.block_afar(shard, request).await,
+        };
+        match ended {
+            Ok(reply) => self.send_later(reply),
+            Err(Unfinished::Answered) => {}
+            Err(Unfinished::Unrouted) => return self.again_or_down(consumed, 1).await,
+            Err(Unfinished::Closed) => return Deferred::Close,
+        }
+        self.session.tracking.caching = false;
+        Deferred::Answered { consumed }
+    }
+
+    /// What takes the requests of each shard that has slots, and the ranges of those.
+    #[allow(clippy::type_complexity)]
+    fn holders(
+        &mut self,
+        of_slots: impl Fn(u16, u16) -> bool,
+    ) -> Result<Vec<(Arc<Shard>, Vec<(u16, u16)>)>, Unfinished> {
+        let found = self.dispatching(|dispatch| {
+            let mut ranges = BTreeMap::<GroupId, Vec<_>>::new();
+            for range in dispatch.view.iter().flat_map(|view| view.topology.slots.ranges()) {
+                ranges
+                    .entry(range.shard)
+                    .or_default()
+                    .extend(Some((range.first, range.last)).filter(|(first, last)| of_slots(*first, *last)));
+            }
+            let wanted = ranges.into_iter().filter(|(_, ranges)| !ranges.is_empty());
+            wanted
+                .map(|(id, ranges)| Ok((dispatch.holder(id)?.clone(), ranges)))
+                .collect::<Result<Vec<_>, Step>>()
+        });
+        match found {
+            Ok(holders) if !holders.is_empty() => Ok(holders),
+            Err(Step::Done) => Err(Unfinished::Answered),
+            _ => Err(Unfinished::Unrouted),
+        }
+    }
+
+    /// KEYS, DBSIZE and RANDOMKEY over all shards; SCAN over the range of slots that its cursor is in.
+    async fn walk(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+        let (args, proto) = (request.as_args(), self.session.proto);
+        let name = args.name().to_ascii_lowercase();
+        let cursor = (name == b"scan")
+            .then(|| str::from_utf8(args.at(1)).ok().and_then(|text| text.parse().ok()).unwrap_or(0));
+        let slot = cursor.map(|cursor| slot_of_cursor(cursor).min(SLOTS - 1) as u16);
+        let holders = self.holders(|first, last| slot.is_none_or(|slot| (first..=last).contains(&slot)))?;
+        let ask = |(shard, slots): &(Arc<Shard>, Vec<_>)| {
+            shard.outbound.ask(&Errand::Read {
+                proto,
+                database: 0,
+                slots: slots.clone(),
+                requests: vec![request.encoded()],
+            })
+        };
+        let mut answers = all_answered(holders.iter().map(ask).collect()).await?;
+        if let Some(error) = answers.iter().position(|answer| answer.starts_with(b"-")) {
+            return Ok(answers.swap_remove(error));
+        }
+        let mut bytes = Vec::new();
+        let reply = &mut Reply::new(&mut bytes, proto);
+        match &name[..] {
+            b"dbsize" => reply.integer(answers.iter().filter_map(|answer| number(answer)).sum()),
+            b"keys" => {
+                reply.array(answers.iter().filter_map(|answer| number(answer)).sum::<i64>() as usize);
+                answers.iter().flat_map(|answer| elements(answer)).for_each(|key| reply.raw(key));
+            }
+            b"scan" => {
+                let next = holders
+                    .iter()
+                    .flat_map(|(_, ranges)| ranges)
+                    .map(|(_, last)| last + 1)
+                    .find(|next| usize::from(*next) < SLOTS);
+                reply.array(2);
+                for (nth, part) in answers.iter().flat_map(|answer| elements(answer)).enumerate() {
+                    match next.filter(|_| nth == 0 && part == b"$1\r\n0\r\n") {
+                        Some(next) => reply.bulk(cursor_of_slot(next).to_string().as_bytes()),
+                        None => reply.raw(part),
+                    }
+                }
+            }
+            _ => {
+                answers.retain(|answer| !is_null(answer));
+                let drawn = (holders[0].0.stamp.seed() >> 32) as usize;
+                match drawn.checked_rem(answers.len()) {
+                    Some(nth) => reply.raw(&answers[nth]),
+                    None => reply.null(),
+                }
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// FLUSHALL, SCRIPT LOAD and their kin.
+    async fn sweep(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+        let mut holders = self.holders(|_, _| true)?;
+        let (mut done, mut first) = (Vec::new(), None);
+        loop {
+            let ask = |(shard, _): &(Arc<Shard>, _)| {
+                propose(&self.session, shard, vec![PieceStep::Logged], shard.unit_of(request.encoded()))
+            };
+            for ((shard, _), answer) in holders.iter().zip(join_all(holders.iter().map(ask)).await) {
+                match answer {
+                    Ok(PieceReply::Applied { bytes, index, .. }) => {
+                        self.note_write(shard.id, index);
+                        done.push(shard.id);
+                        first = first.filter(|first: &Vec<u8>| first.starts_with(b"-")).or(Some(bytes));
+                    }
+                    Ok(_) => {}
+                    Err(_) => return Ok(uncertain()),
+                }
+            }
+            if holders.iter().all(|(shard, _)| done.contains(&shard.id)) {
+                return first.ok_or(Unfinished::Unrouted);
+            }
+            if first.is_none() {
+                return Err(Unfinished::Unrouted);
+            }
+            holders = loop {
+                if !self.park().await {
+                    return Ok(uncertain());
+                }
+                match self.holders(|_, _| true) {
+                    Err(Unfinished::Unrouted) => {}
+                    holders => break holders?,
+                }
+            };
+            match request.as_args().name().to_ascii_lowercase().starts_with(b"flush") {
+                // It is refused while slots move, so keys may have come to a shard that it has flushed.
+                true => done.clear(),
+                // A library cannot be loaded twice.
+                false => holders.retain(|(shard, _)| !done.contains(&shard.id)),
+            }
+        }
+    }
+
+    /// SCRIPT KILL and FUNCTION KILL, on one leader after the other until one has a script.
+    async fn kill_anywhere(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+        let (kill, mut answer) =
+            (Errand::Kill(request.as_args().name().eq_ignore_ascii_case(b"function")), Vec::new());
+        for (shard, _) in self.holders(|_, _| true)? {
+            answer = all_answered(vec![shard.outbound.ask(&kill)]).await?.concat();
+            if !answer.starts_with(b"-NOTBUSY") {
+                break;
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn watch_afar(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+        let (keys, database) = (request.as_args().from(1), self.session.database);
+        let asked: Result<Vec<_>, Step> = self.dispatching(|dispatch| {
+            keys.iter()
+                .map(|key| Ok(dispatch.holder_of(slot_of(key))?.outbound.ask(&Errand::Watch(database, key))))
+                .collect()
+        });
+        let asked = asked.map_err(|step: Step| {
+            if matches!(step, Step::Done) { Unfinished::Answered } else { Unfinished::Unrouted }
+        })?;
+        for (key, version) in keys.iter().zip(all_answered(asked).await?) {
+            let stamp = read_version(&mut &version[..]).map_err(|_| Unfinished::Unrouted)?;
+            if self.session.transaction.watch(Watched { database, key: key.into(), stamp }).is_err() {
+                return Ok(b"-ERR Too many watched keys\r\n".into());
+            }
+        }
+        Ok(b"+OK\r\n".into())
+    }
+}
+
+/// The reply of a write of which nobody knows whether it counts.
+pub(super) fn uncertain() -> Vec<u8> {
+    format!("-{UNCERTAIN}\r\n").into()
+}
+
+/// The bytes of the answers to questions.
+async fn all_answered(asked: Vec<oneshot::Receiver<PieceReply>>) -> Result<Vec<Vec<u8>>, Unfinished> {
+    let bytes = |answer| {
+        if let Ok(PieceReply::Applied { bytes, .. }) = answer { Ok(bytes) } else { Err(Unfinished::Unrouted) }
+    };
+    join_all(asked).await.into_iter().map(bytes).collect()
+}

@@ -1,0 +1,40 @@
+//! The shards that may be read without a lease, for the requests that a connection has received so far.
+
+use slotcast_base::id::GroupId;
+use slotcast_base::time::Millis;
+use smallvec::SmallVec;
+
+/// Each was current at a moment since those requests have come; with its leader's time then, if this node follows.
+#[derive(Clone, Default)]
+pub struct Confirmed(SmallVec<[(GroupId, Option<Millis>); 1]>);
+
+impl Confirmed {
+    /// One more.
+    pub fn add(&mut self, shard: GroupId, time: Option<Millis>) {
+        self.remove(shard);
+        self.0.push((shard, time));
+    }
+
+    /// One less.
+    pub fn remove(&mut self, shard: GroupId) {
+        self.0.retain(|(id, _)| *id != shard);
+    }
+
+    /// None any more.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Whether it is among them.
+    #[inline]
+    pub fn has(&self, shard: GroupId) -> bool {
+        self.0.iter().any(|(id, _)| *id == shard)
+    }
+
+    /// Its leader's time.
+    #[inline]
+    pub fn time(&self, shard: GroupId) -> Option<Millis> {
+        self.0.iter().find(|(id, _)| *id == shard)?.1
+    }
+}

@@ -1,0 +1,89 @@
+//! MGET, MSET, DEL and their kin over several slots, at the standalone port.
+//!
+//! Such a request becomes one for each slot. The connection executes those as it does a pipeline, so they go to all shards at once,
+//! and follow their slots if these move. Together they are not atomic.
+
+use std::collections::BTreeMap;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use slotcast_session::Replies;
+use slotcast_session::state::tracking::Scope;
+use slotcast_wire::args::{OwnedArgs, encode};
+use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::slot_of;
+
+use crate::server::connection::Connection;
+use crate::server::wait::afar::Unfinished;
+use crate::server::wait::frames::{elements, number, replies};
+
+const PARTLY: &str =
+    "UNCERTAIN The command was split by slot, and only some parts are known to have taken effect:";
+
+impl Connection {
+    /// The reply to a request, out of those to its parts.
+    pub(super) async fn split(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+        let (args, name) = (request.as_args(), request.as_args().name().to_ascii_lowercase());
+        let step = if name == b"mset" { 2 } else { 1 };
+        if (args.len() - 1) % step != 0 {
+            return Ok(b"-ERR wrong number of arguments for 'mset' command\r\n".into());
+        }
+        let mut places = BTreeMap::<u16, Vec<usize>>::new();
+        (1..args.len()).step_by(step).for_each(|at| places.entry(slot_of(args.at(at))).or_default().push(at));
+        // Slots in their order would ask one shard after the other.
+        let mut parts = Vec::from_iter(places.into_values());
+        parts.sort_unstable();
+        let mut requests = Vec::new();
+        for part in &parts {
+            let words =
+                [0].into_iter().chain(part.iter().flat_map(|at| *at..at + step)).map(|at| args.at(at));
+            encode(Vec::from_iter(words).into_iter(), &mut requests);
+        }
+        let written = self.execute_all(requests).await.ok_or(Unfinished::Closed)?;
+        let (answers, mut bytes) = (Vec::from_iter(replies(&written)), Vec::new());
+        let (reply, is_error) =
+            (&mut Reply::new(&mut bytes, self.session.proto), |answer: &&&[u8]| answer.starts_with(b"-"));
+        let writes = !matches!(&name[..], b"mget" | b"exists" | b"touch");
+        match (answers.iter().find(is_error), &name[..]) {
+            (Some(error), _) if writes && answers.iter().any(|answer| answer != error) => {
+                reply.error(&format!("{PARTLY} {}", String::from_utf8_lossy(&error[1..]).trim_end()));
+            }
+            (Some(error), _) => reply.raw(error),
+            (None, b"mset") => reply.ok(),
+            (None, b"mget") => {
+                let mut values = Vec::from_iter(
+                    parts.iter().flatten().zip(answers.iter().flat_map(|answer| elements(answer))),
+                );
+                values.sort_unstable_by_key(|(at, _)| **at);
+                reply.array(values.len());
+                values.into_iter().for_each(|(_, value)| reply.raw(value));
+            }
+            (None, _) => reply.integer(answers.iter().filter_map(|answer| number(answer)).sum()),
+        }
+        Ok(bytes)
+    }
+
+    /// Executes requests as if the client had sent them; their replies. `None`: the connection is to close.
+    fn execute_all(&mut self, requests: Vec<u8>) -> BoxFuture<'_, Option<Vec<u8>>> {
+        async move {
+            let (input, output) = (std::mem::take(&mut self.input), std::mem::take(&mut self.output));
+            let (replies, scope) =
+                (std::mem::replace(&mut self.session.replies, Replies::On), self.session.tracking.scope);
+            // CLIENT CACHING YES has meant all the parts.
+            if std::mem::take(&mut self.session.tracking.caching) && scope == Scope::OptIn {
+                self.session.tracking.scope = Scope::Reads;
+            }
+            self.input.append(&requests, 0);
+            while !self.input.is_empty() && !self.closing {
+                match self.interrupted.take().or_else(|| self.serve_unsent()) {
+                    Some(pending) => self.settle(pending).await,
+                    None => tokio::task::yield_now().await,
+                }
+            }
+            (self.input, self.session.replies, self.session.tracking.scope, self.runnable) =
+                (input, replies, scope, true);
+            Some(std::mem::replace(&mut self.output, output)).filter(|_| !self.closing)
+        }
+        .boxed()
+    }
+}
