@@ -51,6 +51,7 @@ use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::relay::Carrier;
 use crate::node::signals::Signals;
 use crate::node::threads::{ClusterThread, IoThreads};
+use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::admin::scraping;
@@ -116,7 +117,7 @@ impl Node {
         if let Some(cluster) = &cluster {
             server.context.users.replicate(cluster.changes.clone());
             forwarding::serve(&server, &cluster.bus);
-            if config.startup.standalone_port != 0 || config.startup.tls_standalone_port != 0 {
+            if config.startup.serves_standalone() {
                 cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
             }
             tokio::spawn(follow_users(
@@ -132,7 +133,7 @@ impl Node {
             tokio::spawn(listener::accept(listener, port, server.clone(), threads.senders()));
         }
         for listener in scraped {
-            tokio::spawn(scraping::answer(listener, server.context.clone()));
+            tokio::spawn(scraping::answer(listener, server.clone()));
         }
         info!(port = config.startup.port, tls_port = config.startup.tls_port, "ready to accept connections");
         tokio::spawn(housekeeping::keep(server.clone()));
@@ -153,6 +154,7 @@ impl Node {
                 () = signals.any() => {}
                 () = self.server.shutdown.notified() => info!("SHUTDOWN: stopping"),
             }
+            self.server.is_stopping.store(true, Relaxed);
             match &self.cluster {
                 Some(cluster) => return cluster.stop().await,
                 None => match single::end(&self.server).await {
@@ -160,6 +162,7 @@ impl Node {
                     Err(why) => error!("not stopped, since the keys cannot be saved: {why}"),
                 },
             }
+            self.server.is_stopping.store(false, Relaxed);
         }
     }
 }
@@ -203,7 +206,9 @@ fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortKind)
     let Startup {
         port, tls_port, replica_port, tls_replica_port, standalone_port, tls_standalone_port, ..
     } = config.startup;
-    let kind = |tls, replica| PortKind { tls, replica, standalone: false };
+    let kind = |tls, replica| PortKind { tls, replica, ..PortKind::default() };
+    let sentinel = |tls| PortKind { sentinel: true, ..kind(tls, false) };
+    let Startup { sentinel_port, tls_sentinel_port, .. } = config.startup;
     let standalone = |tls| PortKind { standalone: config.startup.cluster_enabled, ..kind(tls, false) };
     let mut listeners = Vec::new();
     for (port, kind, is_open) in [
@@ -214,6 +219,8 @@ fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortKind)
         (tls_replica_port, kind(true, true), tls_replica_port != 0),
         (standalone_port, standalone(false), standalone_port != 0),
         (tls_standalone_port, standalone(true), tls_standalone_port != 0),
+        (sentinel_port, sentinel(false), sentinel_port != 0),
+        (tls_sentinel_port, sentinel(true), tls_sentinel_port != 0),
     ] {
         if is_open {
             listeners.extend(listen(config, port)?.into_iter().map(|listener| (listener, kind)));
@@ -305,7 +312,11 @@ impl Rooms {
             run_id: NodeId::random(&mut rand::rng()),
             config: self.config.clone(),
             users,
-            clients: Clients::default(),
+            clients: if self.config.startup.serves_standalone() {
+                Clients::numbered_by(me)
+            } else {
+                Clients::default()
+            },
             metrics: self.metrics.clone(),
             subscribers: self.publisher.subscribers().clone(),
             tracked: self.invalidation.table().clone(),
@@ -336,6 +347,8 @@ impl Rooms {
             routes: None,
             handshakes: None,
             examiner: None,
+            all_nodes: None,
+            is_stopping: Default::default(),
             budget: Default::default(),
             scripts: Arc::default(),
             workers: Workers::default(),
@@ -377,6 +390,7 @@ fn server(
         routes: Some(changed.clone()),
         handshakes,
         examiner,
+        all_nodes: Some(AllNodes::begin(context.clone(), bus.clone())),
         census: Census::begin(context.clone(), Some(bus.clone())),
         workers: script_workers(),
         ..rooms.server(context, hosted)

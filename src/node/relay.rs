@@ -112,9 +112,11 @@ fn addressed(view: &View, batches: &[(To, Messages)]) -> Vec<(Peer, Bytes)> {
 fn is_for(view: &View, to: To, id: &NodeId) -> bool {
     let has_copy =
         |shard| view.topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(id));
+    let is_standalone = view.topology.nodes.get(id).is_some_and(|node| !node.standalone.are_none());
     match to {
         To::All => true,
-        To::CopiesOf(slot) => view.topology.slots.owner(slot).is_some_and(has_copy),
+        To::CopiesOf(slot) => is_standalone || view.topology.slots.owner(slot).is_some_and(has_copy),
+        To::StandaloneWithout(shard) => is_standalone && !has_copy(shard),
         To::Without(shard) => !has_copy(shard),
     }
 }

@@ -17,6 +17,7 @@ mod wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -32,6 +33,7 @@ use slotcast_wire::args::Args;
 use tokio::sync::{Notify, watch};
 use tracing::info;
 
+use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::connection::handshakes::Handshakes;
@@ -66,6 +68,10 @@ pub struct Server {
     pub examiner: Option<Arc<Examiner>>,
     /// Asks all nodes which near caches follow them.
     pub census: Census,
+    /// Takes requests of the standalone port to the other nodes; `None` in single-node mode.
+    pub all_nodes: Option<AllNodes>,
+    /// The node is shutting down: load balancers are to send it no more clients.
+    pub is_stopping: AtomicBool,
     /// How writes stand to `maxmemory`.
     pub budget: Budget,
     /// The scripts that run on threads of their own.

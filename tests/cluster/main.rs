@@ -22,6 +22,7 @@ mod notifications;
 mod operator_cases;
 mod operators;
 mod pipelines;
+mod ports;
 mod pubsub;
 mod reads;
 mod regions;

@@ -217,6 +217,7 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
         port: CLIENT_PORT + setup.node as u16,
         tls_port: 0,
         replica_ports: Default::default(),
+        standalone: Default::default(),
         region: String::new(),
         listen: address(setup.node),
         announce: None,

@@ -7,7 +7,7 @@ use slotcast_base::id::NodeId;
 use slotcast_base::time::Clock;
 use slotcast_topology::arrangement::{SINCE, Wish};
 use slotcast_topology::change::Change;
-use slotcast_topology::{Shape, Topology, planning};
+use slotcast_topology::{Node, Shape, StandalonePorts, Topology, planning};
 use tokio::time::sleep;
 
 use crate::Cluster;
@@ -50,6 +50,13 @@ fn next(identity: &NodeIdentity, topology: &Topology, clock: Clock, shape: Shape
     if topology.shape.is_none() && topology.version >= SINCE && !topology.shards.is_empty() {
         let Shape { shards, copies } = shape;
         return Some(Change::Reshape(Wish { shards: Some(shards), copies: Some(copies), ..Wish::default() }));
+    }
+    // A node names its standalone ports a moment after it has joined. Until then an undivided cluster would look free to be divided.
+    let is_unnamed = |node: &Node| node.standalone.are_none() && !identity.site.standalone.are_none();
+    if topology.version >= StandalonePorts::SINCE
+        && topology.nodes.get(&identity.site.me).is_some_and(is_unnamed)
+    {
+        return None;
     }
     let change = planning::next(topology, &identity.silent(topology), clock.machine())?;
     // Before it is gone for good the metadata group must not count on it any more.

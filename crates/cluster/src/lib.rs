@@ -93,6 +93,7 @@ impl Cluster {
             port: options.port,
             tls_port: options.tls_port,
             replica_ports: options.replica_ports,
+            standalone: options.standalone,
             region: options.region.clone(),
             bus: announced,
             timing: options.timing,

@@ -18,7 +18,7 @@ use slotcast_raft::wal::disk::{Directory, Disk};
 use slotcast_raft::wal::recovery::{WalOptions, set_aside};
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
-use slotcast_topology::Ports;
+use slotcast_topology::{Ports, StandalonePorts};
 
 /// Bytes of log before a snapshot is written, at least; and that one shard has in memory, whatever the node's budget leaves.
 const LOG_BYTES: usize = 64 << 20;
@@ -41,6 +41,8 @@ pub struct ClusterOptions {
     pub tls_port: u16,
     /// Ports where clients see it as a replica.
     pub replica_ports: Ports,
+    /// Ports for clients that know no clusters.
+    pub standalone: StandalonePorts,
     /// Where it stands; empty: at home.
     pub region: String,
     /// Where the bus listens.
@@ -168,6 +170,10 @@ impl ClusterOptions {
             port: startup.port,
             tls_port: startup.tls_port,
             replica_ports: Ports { plain: startup.replica_port, tls: startup.tls_replica_port },
+            standalone: StandalonePorts {
+                data: Ports { plain: startup.standalone_port, tls: startup.tls_standalone_port },
+                sentinel: Ports { plain: startup.sentinel_port, tls: startup.tls_sentinel_port },
+            },
             region: startup.cluster_region.clone(),
             listen: SocketAddr::new(listen, startup.bus_port()),
             announce: Some(announced.resolve(listen.is_ipv4()).await?.ip()),

@@ -235,6 +235,7 @@ mod tests {
             port,
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: String::new(),
             bus: ([127, 0, 0, 1], port).into(),
             incarnation: 1,

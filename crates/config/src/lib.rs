@@ -98,8 +98,9 @@ impl fmt::Display for SetError {
 }
 
 /// Directives whose values no message repeats.
-const SECRETS: [&str; 8] = [
+const SECRETS: [&str; 9] = [
     "requirepass",
+    "sentinel-password",
     "cluster-secret",
     "masterauth",
     "primaryauth",
@@ -350,6 +351,7 @@ fn check(startup: &Startup, live: &Live) -> Result<(), String> {
         ));
     }
     check_ports(startup)?;
+    check_sentinel(startup)?;
     if startup.dbfilename.is_empty() || startup.dbfilename.contains('/') {
         return Err("dbfilename can't be a path, just a filename".to_owned());
     }
@@ -389,6 +391,8 @@ fn check_ports(startup: &Startup) -> Result<(), String> {
         ("tls-replica-port", tls_replica_port),
         ("standalone-port", startup.standalone_port),
         ("tls-standalone-port", startup.tls_standalone_port),
+        ("sentinel-port", startup.sentinel_port),
+        ("tls-sentinel-port", startup.tls_sentinel_port),
         ("metrics-port", startup.metrics_port),
         ("cluster-port", if startup.cluster_enabled { startup.bus_port() } else { 0 }),
     ];
@@ -406,6 +410,17 @@ fn check_ports(startup: &Startup) -> Result<(), String> {
                 "{name} is for a cluster's node that has a {main} too, where its clients are sent to write"
             ));
         }
+    }
+    Ok(())
+}
+
+fn check_sentinel(startup: &Startup) -> Result<(), String> {
+    if (startup.sentinel_port != 0 || startup.tls_sentinel_port != 0) && !startup.serves_standalone() {
+        return Err("sentinel-port is for a cluster's node that has a standalone-port too, where its clients are sent".to_owned());
+    }
+    // Clients split the message of +switch-master at blanks.
+    if startup.sentinel_name.is_empty() || startup.sentinel_name.contains(char::is_whitespace) {
+        return Err("sentinel-name is one word".to_owned());
     }
     Ok(())
 }
@@ -589,6 +604,9 @@ mod tests {
         assert!(refused("port 7001\ntls-port 7001").contains("the same"));
         assert!(refused("port 7001\nmetrics-port 7001").contains("one of its own"));
         assert!(refused("replica-port 7101").contains("cluster"));
+        assert!(refused("standalone-port 7101\nsentinel-port 7201").contains("cluster"));
+        assert!(refused("cluster-enabled yes\nsentinel-port 7201").contains("standalone-port"));
+        assert!(refused("sentinel-name \"my master\"").contains("one word"));
         assert!(refused("cluster-enabled yes\ncluster-region \"eu west\"").contains("is a word of letters"));
         assert!(refused("cluster-enabled yes\ntls-replica-port 7101").contains("has a tls-port too"));
         assert!(refused("cluster-enabled yes\nport 7001\nreplica-port 7001").contains("the same"));

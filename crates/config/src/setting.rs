@@ -28,6 +28,14 @@ pub struct Startup {
     pub standalone_port: u16,
     /// The same with TLS.
     pub tls_standalone_port: u16,
+    /// Where the node answers as a Sentinel; 0: nowhere.
+    pub sentinel_port: u16,
+    /// The same with TLS.
+    pub tls_sentinel_port: u16,
+    /// The name of the master there.
+    pub sentinel_name: String,
+    /// The passwords of those ports; none: they are open.
+    pub sentinel_password: Vec<String>,
     /// Where /metrics is served; 0: nowhere.
     pub metrics_port: u16,
     /// Nodes speak TLS with each other.
@@ -157,7 +165,13 @@ impl Startup {
 
     /// Whether anybody speaks TLS with this node.
     pub fn uses_tls(&self) -> bool {
-        self.tls_port != 0 || (self.tls_cluster && self.cluster_enabled)
+        [self.tls_port, self.tls_standalone_port, self.tls_sentinel_port] != [0; 3]
+            || (self.tls_cluster && self.cluster_enabled)
+    }
+
+    /// Whether it is a cluster's node with a port where the cluster looks like one Redis.
+    pub fn serves_standalone(&self) -> bool {
+        self.cluster_enabled && (self.standalone_port != 0 || self.tls_standalone_port != 0)
     }
 
     /// The host clients and nodes are told to connect to.

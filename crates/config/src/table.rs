@@ -69,6 +69,12 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("standalone-port", "0", Field::Port(|s| &mut s.standalone_port),
         "A further port of a cluster's node, for clients that know no clusters: there every node looks like one standalone Redis, \
          and never redirects. 0: none."),
+    startup("sentinel-port", "0", Field::Port(|s| &mut s.sentinel_port),
+        "A further port of a cluster's node, where it answers as a Redis Sentinel and names a standalone-port as the master. 0: none."),
+    startup("sentinel-name", "mymaster", Field::Text(|s| &mut s.sentinel_name),
+        "The name under which Sentinel clients ask for the master. The same on all nodes."),
+    startup("sentinel-password", "\"\"", Field::Secrets(|s| &mut s.sentinel_password),
+        "The password of sentinel-port, and while it is being changed the one before. Empty: none, whatever requirepass says."),
     startup("metrics-port", "0", Field::Port(|s| &mut s.metrics_port),
         "The port where Prometheus finds this node's figures: http://HOST:PORT/metrics, at the addresses of bind. 0: none. It \
          logs in (HTTP's Basic) as a user that may use INFO, unless the default user may and has no password."),
@@ -108,6 +114,8 @@ pub static DIRECTIVES: &[Directive] = &[
         "The same as replica-port for clients with TLS. 0: none."),
     startup("tls-standalone-port", "0", Field::Port(|s| &mut s.tls_standalone_port),
         "The same as standalone-port for clients with TLS. 0: none."),
+    startup("tls-sentinel-port", "0", Field::Port(|s| &mut s.tls_sentinel_port),
+        "The same as sentinel-port for clients with TLS. 0: none."),
     live("tls-cert-file", "\"\"", Field::Text(|s| &mut s.tls.cert_file),
         "This node's certificate in PEM, with those between it and its CA behind it. A new file is noticed, and used by new \
          connections."),
@@ -142,7 +150,8 @@ pub static DIRECTIVES: &[Directive] = &[
         "The file in dir that a single node's keys are in, in Redis's format. It is read when the node starts."),
 
     startup("databases", "16", Field::Number(|s| &mut s.databases, 1, 1024),
-        "Databases that SELECT can choose from on a single node, numbered from 0. A cluster has number 0 only."),
+        "Databases that SELECT can choose from, numbered from 0. A cluster has number 0 only, except at the standalone-port of a \
+         cluster with one shard."),
 
     // Memory
     live("maxmemory", "0", Field::Memory(|s| &mut s.maxmemory),

@@ -83,9 +83,9 @@ impl Context {
         self.view().and_then(of_log).map_or_else(|| self.clock.machine(), |time| time.millis())
     }
 
-    /// `cluster` or `standalone`, as HELLO and INFO name it.
-    pub fn mode(&self) -> &'static str {
-        if self.cluster.is_some() { "cluster" } else { "standalone" }
+    /// Whether clients at this port are told that there is a cluster.
+    pub fn shows_cluster(&self, port: PortKind) -> bool {
+        self.cluster.is_some() && !port.standalone
     }
 
     /// Whether CLIENT PAUSE holds writes back.
@@ -102,7 +102,7 @@ impl Context {
             // A name that is no UTF-8 cannot be looked up by what is shown of it.
             let has_user = profile.user.contains(char::REPLACEMENT_CHARACTER)
                 || self.users.exists(profile.user.as_bytes());
-            has_user && !client.is_killed() && port.is_none_or(|port| port.replica == profile.at_replica_port)
+            has_user && !client.is_killed() && port.is_none_or(|port| port.replica == profile.port.replica)
         });
         clients
     }

@@ -2,7 +2,9 @@
 
 use parking_lot::Mutex;
 use slotcast_command::spec::{Command, Flags};
+use slotcast_topology::PortKind;
 
+use crate::CLUSTER_DISABLED;
 use crate::row::{Refused, Row, SessionFn};
 
 /// See the module.
@@ -44,6 +46,13 @@ pub fn names() -> Vec<&'static str> {
 }
 
 impl Entry {
+    /// Its function for a connection at this port.
+    pub fn session_at(&self, port: PortKind) -> Option<SessionFn> {
+        let refused: SessionFn = |_, _, _, _| Err(CLUSTER_DISABLED);
+        let is_hidden = port.standalone && self.name.starts_with("cluster|") && self.name != "cluster|help";
+        self.session.map(|run| if is_hidden { refused } else { run })
+    }
+
     /// Of a data command. Entries live as long as the process, so their parts are leaked, once each.
     pub fn of_command(command: &'static Command, help: &Row) -> Self {
         let subcommands =

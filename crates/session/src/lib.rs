@@ -16,6 +16,7 @@ pub mod pubsub;
 pub mod rights;
 mod row;
 pub mod secrets;
+pub mod sentinel;
 pub mod shared;
 pub mod state;
 pub mod table;
@@ -124,7 +125,7 @@ impl Replies {
 impl Session {
     /// The state a connection begins with.
     pub fn new(client: Arc<Client>, port: PortKind, users: &Users) -> Self {
-        client.profile.lock().at_replica_port = port.replica;
+        client.profile.lock().port = port;
         Self::logged_in(client, port, Login::begin(users))
     }
 

@@ -163,6 +163,7 @@ mod tests {
             port: u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: if n < 3 { "eu" } else { "us" }.into(),
             bus: ([127, 0, 0, 1], u16::from(n)).into(),
             incarnation: n.into(),

@@ -489,6 +489,7 @@ mod tests {
                     port,
                     tls_port: 0,
                     replica_ports: Default::default(),
+                    standalone: Default::default(),
                     region: String::new(),
                     bus,
                     incarnation: 1,

@@ -22,6 +22,7 @@ pub mod revival;
 pub mod route;
 pub mod skips;
 pub mod slot_map;
+pub mod standalone;
 pub mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,6 +100,9 @@ pub struct Node {
     /// Ports where clients read its copies, and see it as a replica (`replica-port`). Named only since [`Ports::SINCE`].
     #[serde(default, skip_serializing_if = "Ports::are_none")]
     pub replica_ports: Ports,
+    /// Ports for clients that know no clusters. Named only since [`StandalonePorts::SINCE`].
+    #[serde(default, skip_serializing_if = "StandalonePorts::are_none")]
+    pub standalone: StandalonePorts,
     /// Where it stands, as `cluster-region` says (see [`regions`]); empty: at home. Named only since [`regions::SINCE`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
@@ -136,6 +140,25 @@ impl Ports {
     }
 }
 
+/// Where a node serves clients that know no clusters.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandalonePorts {
+    /// `standalone-port`.
+    pub data: Ports,
+    /// `sentinel-port`.
+    pub sentinel: Ports,
+}
+
+impl StandalonePorts {
+    /// Earlier versions would lose them from their snapshots.
+    pub const SINCE: u16 = 5;
+
+    /// Whether there is no standalone port, and so no Sentinel port either.
+    pub fn are_none(&self) -> bool {
+        self.data.are_none()
+    }
+}
+
 /// Which of a node's ports a client has come to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PortKind {
@@ -145,6 +168,8 @@ pub struct PortKind {
     pub replica: bool,
     /// The cluster looks like one standalone Redis there: nothing is redirected.
     pub standalone: bool,
+    /// The node is a Sentinel there, and serves no keys.
+    pub sentinel: bool,
 }
 
 /// Nodes of versions without TLS leave it out, and read what they know.

@@ -8,6 +8,7 @@
 //!    its copies if there is no other.
 //! 2. No node has two copies more than another. What moves brings the leadership of some shards along.
 //! 3. There are as many shards as wanted. A new one takes slots from those that have most; one too many gives all it has.
+//!    "One per node" does not divide a cluster that plain clients use as [one Redis](Topology::is_one_redis).
 //! 4. A node that is to leave is forgotten when it has nothing any more.
 //!
 //! All of this is about the nodes at home, where there are [regions]: one that is elsewhere is to be
@@ -201,6 +202,7 @@ impl Case<'_> {
         }
         let shards = &self.topology.shards;
         let wanted = match self.shape.shards {
+            0 if self.topology.is_one_redis() => 1,
             0 => self.staying,
             shards => shards,
         };
@@ -424,6 +426,7 @@ mod tests {
             port,
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: String::new(),
             bus,
             incarnation: 1,

@@ -142,6 +142,7 @@ mod tests {
             port: u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: region.into(),
             bus: ([127, 0, 0, 1], u16::from(n)).into(),
             incarnation: 1,

@@ -64,6 +64,7 @@ mod tests {
             port,
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: String::new(),
             bus: ([127, 0, 0, 1], port).into(),
             incarnation: 0,
@@ -78,7 +79,7 @@ mod tests {
         View { me: A, topology: Arc::new(topology), observed, unreachable: BTreeSet::new(), waits: None }
     }
 
-    const MAIN: PortKind = PortKind { tls: false, replica: false, standalone: false };
+    const MAIN: PortKind = PortKind { tls: false, replica: false, standalone: false, sentinel: false };
 
     fn moved(slot: u16, port: u16) -> Route {
         Route::Redirect(Redirect::Moved { slot, host: "h".into(), port })

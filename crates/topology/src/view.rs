@@ -132,6 +132,7 @@ mod tests {
                     port: u16::from(n),
                     tls_port: 0,
                     replica_ports: Default::default(),
+                    standalone: Default::default(),
                     region: String::new(),
                     bus,
                     incarnation: 1,

@@ -1,7 +1,10 @@
-//! What operators ask of a node: metrics, health, backups, near caches.
+//! What operators ask of a node: metrics, health, backups, near caches; and the Sentinel port.
 
+pub mod all_nodes;
 pub(crate) mod backup;
 pub mod caches;
 pub(crate) mod examining;
+mod readiness;
 pub(crate) mod scraping;
+pub(crate) mod sentinel;
 pub(crate) mod skipping;

@@ -1,7 +1,7 @@
-//! The port of /metrics: HTTP, one answer a connection, in clear.
+//! The port of /metrics, /ready and /live: HTTP, one answer a connection, in clear.
 //!
-//! It tells what INFO tells, to those who may use INFO: a scrape says a user and a password (HTTP's Basic), or is the
-//! default user, as a new connection of a client is.
+//! /metrics tells what INFO tells, to those who may use INFO: a scrape says a user and a password (HTTP's Basic), or is the
+//! default user, as a new connection of a client is. The other two are for load balancers and probes, which have no password.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -26,6 +26,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use crate::server::Server;
+use crate::server::admin::readiness;
+
 /// Connections at once: Prometheus has one a scrape. Further ones wait to be accepted.
 const AT_ONCE: usize = 8;
 /// A connection's whole life. Who has not read the answer by then is closed.
@@ -40,7 +43,7 @@ const FORMAT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4;
 const CHALLENGE: HeaderValue = HeaderValue::from_static("Basic realm=\"slotcast\"");
 
 /// Answers on a listener, for ever.
-pub async fn answer(listener: TcpListener, context: Arc<Context>) {
+pub async fn answer(listener: TcpListener, server: Arc<Server>) {
     let free = Arc::new(Semaphore::new(AT_ONCE));
     while let Ok(turn) = free.clone().acquire_owned().await {
         let (stream, from) = match listener.accept().await {
@@ -51,11 +54,11 @@ pub async fn answer(listener: TcpListener, context: Arc<Context>) {
                 continue;
             }
         };
-        let context = context.clone();
+        let server = server.clone();
         tokio::spawn(async move {
             let _turn = turn;
             let service = service_fn(|request: Request<Incoming>| {
-                let response = respond(&context, from, &request);
+                let response = respond(&server, from, &request);
                 async { Ok::<_, Infallible>(response) }
             });
             let mut http = hyper::server::conn::http1::Builder::new();
@@ -66,13 +69,23 @@ pub async fn answer(listener: TcpListener, context: Arc<Context>) {
     }
 }
 
-fn respond(context: &Context, from: SocketAddr, request: &Request<Incoming>) -> Response<String> {
-    if request.uri().path() != "/metrics" {
-        return refusal(StatusCode::NOT_FOUND, "The figures are at /metrics.\n");
+fn respond(server: &Server, from: SocketAddr, request: &Request<Incoming>) -> Response<String> {
+    let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
+    match request.uri().path() {
+        "/metrics" | "/ready" | "/live" if !is_read => {
+            refusal(StatusCode::METHOD_NOT_ALLOWED, "GET reads the figures.\n")
+        }
+        "/metrics" => metrics(&server.context, from, request),
+        "/ready" => match readiness::obstacle(server) {
+            Some(why) => refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}\n")),
+            None => Response::new("ready\n".to_owned()),
+        },
+        "/live" => Response::new("live\n".to_owned()),
+        _ => refusal(StatusCode::NOT_FOUND, "The figures are at /metrics.\n"),
     }
-    if request.method() != Method::GET && request.method() != Method::HEAD {
-        return refusal(StatusCode::METHOD_NOT_ALLOWED, "GET reads the figures.\n");
-    }
+}
+
+fn metrics(context: &Context, from: SocketAddr, request: &Request<Incoming>) -> Response<String> {
     let Some(login) = login(context, from, request.headers()).filter(Login::is_authenticated) else {
         let mut response =
             refusal(StatusCode::UNAUTHORIZED, "A user and its password are needed (basic_auth).\n");

@@ -16,6 +16,7 @@ use tokio::sync::mpsc::Sender;
 use tracing::{debug, warn};
 
 use crate::server::Server;
+use crate::server::admin::sentinel;
 use crate::server::connection::Connection;
 use crate::server::connection::socket;
 
@@ -104,10 +105,18 @@ pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
     if accepted.port.tls {
         tokio::spawn(secure(server.clone(), stream, client, accepted.port));
     } else {
-        let session = Session::new(client, accepted.port, &server.context.users);
-        tokio::spawn(Connection::new(server.clone(), socket::Socket::Plain(stream), session).run());
+        begin(server, socket::Socket::Plain(stream), client, accepted.port);
     }
     Ok(())
+}
+
+fn begin(server: &Arc<Server>, socket: socket::Socket, client: Arc<Client>, port: PortKind) {
+    if port.sentinel {
+        tokio::spawn(sentinel::serve(server.clone(), socket, client, port));
+    } else {
+        let session = Session::new(client, port, &server.context.users);
+        tokio::spawn(Connection::new(server.clone(), socket, session).run());
+    }
 }
 
 /// Serves a simulated client until its connection closes.
@@ -122,10 +131,7 @@ pub async fn serve_wire(wire: Box<dyn socket::Wire>, server: Arc<Server>, port: 
 async fn secure(server: Arc<Server>, stream: TcpStream, client: Arc<Client>, port: PortKind) {
     let Some(handshakes) = &server.handshakes else { return server.context.clients.forget(client.id) };
     match handshakes.shake(stream, &client).await {
-        Ok(socket) => {
-            let session = Session::new(client, port, &server.context.users);
-            Connection::new(server.clone(), socket, session).run().await;
-        }
+        Ok(socket) => begin(&server, socket, client, port),
         Err(error) => {
             debug!(addr = %client.addr, %error, "no TLS with a client");
             server.context.clients.forget(client.id);

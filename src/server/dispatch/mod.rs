@@ -55,6 +55,7 @@ use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
+use crate::server::admin::all_nodes::is_for_all_nodes;
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
 use crate::server::dispatch::standalone::Afar;
@@ -96,6 +97,8 @@ pub enum Step {
     Examine,
     /// INVALIDATIONS CACHES.
     ListCaches,
+    /// At the standalone port: a request for all nodes, which this one has accepted.
+    AllNodes(Box<OwnedArgs>),
     /// CLUSTER MIGRATESLOTS and its kin.
     ChangeTopology(Box<Change>),
     /// CLUSTER PROMOTE … FORCE.
@@ -310,11 +313,11 @@ impl<'a> Dispatch<'a> {
     }
 
     fn session_command(&mut self, entry: &Entry, args: Args<'_>) -> Step {
-        let Some(run) = entry.session else { return Step::Done };
+        let Some(run) = entry.session_at(self.session.port) else { return Step::Done };
         if let Err(step) = self.shard_channels(entry.command, args) {
             return step;
         }
-        let before = self.listening();
+        let (before, mark) = (self.listening(), self.out.len());
         let mut reply = Reply::new(self.out, self.session.proto);
         let verdict = run(self.session, &self.server.context, args, &mut reply);
         self.follow(&before);
@@ -322,6 +325,10 @@ impl<'a> Dispatch<'a> {
         self.follow_selection();
         self.follow_memory_settings();
         match verdict {
+            Ok(Verdict::Replied) if self.session.port.standalone && is_for_all_nodes(entry) => {
+                self.out.truncate(mark);
+                Step::AllNodes(Box::new(args.iter().collect()))
+            }
             Ok(Verdict::Replied) | Ok(Verdict::Tracking) => Step::Done,
             Ok(Verdict::Close) => Step::Close,
             Ok(Verdict::Shutdown) => Step::Shutdown,

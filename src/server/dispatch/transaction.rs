@@ -259,13 +259,21 @@ impl<'a> Dispatch<'a> {
         let mut replies = ends.iter().scan(0, |start, end| bytes.get(std::mem::replace(start, *end)..*end));
         for (at, (entry, args)) in entries(queued).zip(&queued.requests).enumerate() {
             let mark = self.out.len();
-            match entry.session {
+            match entry.session_at(self.session.port) {
                 _ if queued.denied.contains_key(&at) => drop(self.error(&queued.denied[&at])),
                 None => self.out.extend_from_slice(replies.next().unwrap_or_default()),
                 Some(run) => {
                     let mut reply = Reply::new(self.out, self.session.proto);
                     match run(self.session, &self.server.context, args.as_args(), &mut reply) {
                         Ok(Verdict::Publish { sharded }) => self.publish(sharded, args.as_args()),
+                        Ok(Verdict::Replied)
+                            if self.session.port.standalone && entry.name == "config|set" =>
+                        {
+                            self.server
+                                .all_nodes
+                                .iter()
+                                .for_each(|nodes| nodes.configure_later(args.clone()));
+                        }
                         Ok(Verdict::Replied | Verdict::Tracking | Verdict::Close) => {}
                         Ok(_) => drop(self.error(&WAITS)),
                         Err(error) => drop(self.error(&error)),

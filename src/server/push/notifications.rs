@@ -6,6 +6,7 @@
 //! `cluster` every node with a copy announces what it applies to its own subscribers, and the proposer sends it to the
 //! nodes without one: who subscribes at any node gets it once. Lost are, as with any message, those of a node that dies
 //! before its subscribers have read them, and those a copy skipped because a snapshot brought it what they led to.
+//! Subscribers at the standalone port know of no other nodes, so for them the scope is always `cluster`.
 //!
 //! What scripts in entries of rules before 5 publish goes the same way.
 //!
@@ -25,7 +26,7 @@ use slotcast_keyspace::locked::Publication;
 use slotcast_session::pubsub::message::Message;
 use slotcast_topology::view::View;
 
-use crate::server::push::publisher::{Messages, Publisher, To};
+use crate::server::push::publisher::{Messages, Publisher, STANDALONE_ONLY, To};
 
 /// See the module's documentation.
 pub struct Notifications {
@@ -33,6 +34,8 @@ pub struct Notifications {
     /// The letters of `notify-keyspace-events` and, above them, [`EVERYWHERE`]; 0: nothing is announced.
     wanted: Arc<AtomicU32>,
     view: OnceLock<Arc<ArcSwap<View>>>,
+    /// This node has a standalone port.
+    is_standalone: bool,
 }
 
 /// The scope is `cluster`.
@@ -44,7 +47,7 @@ impl Notifications {
         let wanted = Arc::new(AtomicU32::new(bits(&config.live())));
         let followed = wanted.clone();
         config.on_change(move |live| followed.store(bits(live), Ordering::Relaxed));
-        Self { publisher, wanted, view: OnceLock::new() }
+        Self { publisher, wanted, view: OnceLock::new(), is_standalone: config.startup.serves_standalone() }
     }
 
     /// Where the cluster's view is found, once there is one.
@@ -62,21 +65,28 @@ impl Notifications {
 
     fn has_listeners(&self, wanted: u32, shard: GroupId, here: bool) -> bool {
         let everywhere = wanted & EVERYWHERE != 0;
-        (here || everywhere) && self.publisher.subscribers().listens()
-            || here && everywhere && self.some_lack(shard)
+        (here || everywhere || self.is_standalone) && self.publisher.subscribers().listens()
+            || here && self.some_lack(shard, everywhere)
     }
 
     /// Announces what happened to keys of a shard's database.
     pub fn announce(&self, shard: GroupId, database: u32, here: bool, events: &[Occurrence]) {
         let wanted = self.wanted.load(Ordering::Relaxed);
-        let batch = messages(NotifyEvents::from_bits(wanted & !EVERYWHERE), database, events);
-        if batch.is_empty() {
-            return;
+        let everywhere = wanted & EVERYWHERE != 0;
+        let batch = |is_for_all| {
+            let batch = messages(NotifyEvents::from_bits(wanted & !EVERYWHERE), database, events, is_for_all);
+            (!batch.is_empty()).then_some(batch)
+        };
+        if here
+            && self.some_lack(shard, everywhere)
+            && let Some(batch) = batch(everywhere)
+        {
+            self.publisher
+                .send(if everywhere { To::Without(shard) } else { To::StandaloneWithout(shard) }, batch);
         }
-        if here && wanted & EVERYWHERE != 0 && self.some_lack(shard) {
-            self.publisher.send(To::Without(shard), batch.clone());
-        }
-        if self.publisher.subscribers().listens() {
+        if self.publisher.subscribers().listens()
+            && let Some(batch) = batch(here || everywhere)
+        {
             self.publisher.hand_over(batch);
         }
     }
@@ -92,12 +102,12 @@ impl Notifications {
         self.publisher.hand_over(batch);
     }
 
-    /// Whether some node has no copy of a shard.
-    fn some_lack(&self, shard: GroupId) -> bool {
+    /// Whether some node that is to hear of a shard's events has no copy of it.
+    fn some_lack(&self, shard: GroupId, everywhere: bool) -> bool {
         let Some(view) = self.view.get() else { return false };
         let topology = &view.load().topology;
-        let copies = topology.shards.get(&shard).map_or(0, |shard| shard.copies.len());
-        copies < topology.nodes.len()
+        let has_copy = |id| topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(id));
+        topology.nodes.iter().any(|(id, node)| (everywhere || !node.standalone.are_none()) && !has_copy(id))
     }
 }
 
@@ -110,7 +120,7 @@ fn bits(live: &Live) -> u32 {
 }
 
 /// The messages of those events that are wanted, the key's before the event's.
-fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence]) -> Messages {
+fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence], is_for_all: bool) -> Messages {
     let mut batch = Vec::new();
     let [of_key, of_event] = ["keyspace", "keyevent"].map(|what| format!("__{what}@{database}__:"));
     for Occurrence { event, key } in events.iter().filter(|one| wanted.admits(one.event.class.letter())) {
@@ -120,6 +130,7 @@ fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence]) -> Messa
         {
             if wanted.admits(letter) {
                 let channel = &[prefix.as_bytes(), about].concat();
+                batch.extend((!is_for_all).then_some(STANDALONE_ONLY));
                 Message { sharded: false, channel, payload }.put(&mut batch);
             }
         }
@@ -139,7 +150,7 @@ mod tests {
         let events =
             [one(Class::String, "set", b"a"), one(Class::New, "new", b"b"), one(Class::Generic, "del", b"c")];
         let told = |letters| {
-            let batch = messages(NotifyEvents::parse(letters).unwrap(), 0, &events);
+            let batch = messages(NotifyEvents::parse(letters).unwrap(), 0, &events, true);
             let (mut from, mut told) = (&batch[..], Vec::new());
             while let Ok(message) = Message::read(&mut from) {
                 told.push(format!("{} {}", message.channel.escape_ascii(), message.payload.escape_ascii()));

@@ -23,6 +23,10 @@ use crate::server::push::outbox::Outbox;
 /// The longest message that nodes carry to each other; a longer one is refused.
 pub const MAX_MESSAGE: usize = 64 << 20;
 
+/// In a batch, stands in front of a message that is only for subscribers at the standalone port. No message begins with it, and
+/// nodes that don't know it have no such port.
+pub const STANDALONE_ONLY: u8 = 2;
+
 const TOO_LONG: CommandError = CommandError::text(
     "ERR The message is too long for a cluster: at most 64 MiB are carried to the other nodes",
 );
@@ -51,10 +55,12 @@ pub type Messages = bytes::Bytes;
 pub enum To {
     /// All.
     All,
-    /// Those with a copy of the shard that owns this slot.
+    /// Those with a copy of the shard that owns this slot, and those with a standalone port, where any shard channel is served.
     CopiesOf(u16),
     /// Those without a copy of this shard.
     Without(GroupId),
+    /// Those of them that have a standalone port.
+    StandaloneWithout(GroupId),
 }
 
 /// The other ends of a publisher's queues, and where other nodes' messages come in.
@@ -144,7 +150,11 @@ impl Publisher {
     /// Delivers a batch's messages.
     pub fn receive(&self, mut batch: &[u8]) -> Result<(), Malformed> {
         while !batch.is_empty() {
-            self.deliver(Message::read(&mut batch)?);
+            let marked = batch.strip_prefix(&[STANDALONE_ONLY]);
+            batch = marked.unwrap_or(batch);
+            let is_meant =
+                |outbox: &Outbox| marked.is_none() || outbox.client().profile.lock().port.standalone;
+            self.deliver_to(Message::read(&mut batch)?, is_meant);
         }
         Ok(())
     }
@@ -152,11 +162,18 @@ impl Publisher {
     /// Delivers a message to this node's subscribers; returns their number. One that subscribes to the channel and to
     /// a pattern that matches it gets it twice and counts twice, as in Redis.
     pub fn deliver(&self, message: Message<'_>) -> usize {
+        self.deliver_to(message, |_| true)
+    }
+
+    fn deliver_to(&self, message: Message<'_>, is_meant: impl Fn(&Outbox) -> bool) -> usize {
         let kind = if message.sharded { Kind::Shard } else { Kind::Channel };
         let limit = self.config.live().client_output_buffer_limit.pubsub.hard;
         let outboxes = self.outboxes.read();
         let give = |id: u64, push: &Push| {
-            if outboxes.get(&id).is_some_and(|outbox| outbox.deliver(push, limit).is_err()) {
+            if outboxes
+                .get(&id)
+                .is_some_and(|outbox| is_meant(outbox) && outbox.deliver(push, limit).is_err())
+            {
                 tracing::info!(client = id, "client closed: its messages exceed client-output-buffer-limit");
                 self.metrics.output_limit_disconnections.add(1);
             }

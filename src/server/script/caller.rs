@@ -86,7 +86,7 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
     }
 
     fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-        let run = entry(args, UNKNOWN)?.session.ok_or(NOT_ALLOWED)?;
+        let run = entry(args, UNKNOWN)?.session_at(self.session.borrow().port).ok_or(NOT_ALLOWED)?;
         let (mut session, mark) = (self.session.borrow().of_script(), reply.mark());
         session.proto = reply.proto();
         let answered =

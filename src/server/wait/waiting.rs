@@ -201,6 +201,9 @@ impl Connection {
             }
             Pending::Step(Step::Examine, _) => self.tell_health().await,
             Pending::Step(Step::ListCaches, _) => self.list_caches().await,
+            Pending::Step(Step::AllNodes(request), _) => {
+                Box::pin(self.ask_all_nodes(request.as_args())).await
+            }
             Pending::Step(Step::ChangeTopology(change), _) => self.change_topology(change).await,
             Pending::Step(Step::TakeOver(region), _) => self.take_over(region).await,
             Pending::Step(Step::Pause, _) => self.wait_out_pause().await,
@@ -241,6 +244,13 @@ impl Connection {
     async fn list_caches(&mut self) -> Deferred {
         let listing = self.server.census.take().await;
         listing.write(&mut Reply::new(&mut self.output, self.session.proto));
+        Deferred::Answered { consumed: 0 }
+    }
+
+    /// PUBSUB and CONFIG SET at the standalone port.
+    async fn ask_all_nodes(&mut self, request: Args<'_>) -> Deferred {
+        let Some(nodes) = &self.server.all_nodes else { return Deferred::Close };
+        nodes.answer(request, &mut Reply::new(&mut self.output, self.session.proto)).await;
         Deferred::Answered { consumed: 0 }
     }
 

@@ -242,6 +242,7 @@ mod tests {
             port: 7000 + u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: String::new(),
             bus,
             incarnation: u64::from(n),

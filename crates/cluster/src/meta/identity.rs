@@ -24,7 +24,7 @@ use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::health::{Difference, Position};
-use slotcast_topology::{Node, Ports, Topology, regions};
+use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -54,6 +54,8 @@ pub struct Site {
     pub tls_port: u16,
     /// Ports where clients see it as a replica.
     pub replica_ports: Ports,
+    /// Ports for clients that know no clusters.
+    pub standalone: StandalonePorts,
     /// Where it stands; empty: at home, like all that name no region.
     pub region: String,
     /// Where other nodes reach it.
@@ -84,6 +86,7 @@ impl Site {
             port: self.port,
             tls_port: self.tls_port,
             replica_ports: if known >= Ports::SINCE { self.replica_ports } else { Ports::default() },
+            standalone: if known >= StandalonePorts::SINCE { self.standalone } else { Default::default() },
             region: if is_told { self.region.clone() } else { String::new() },
             bus: self.bus,
             incarnation,

@@ -91,6 +91,7 @@ mod tests {
             port: 7001,
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: String::new(),
             bus,
             incarnation: u64::MAX,

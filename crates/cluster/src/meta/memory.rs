@@ -76,6 +76,7 @@ mod tests {
             port: 7001,
             tls_port: 0,
             replica_ports: Default::default(),
+            standalone: Default::default(),
             region: String::new(),
             bus: ([127, 0, 0, 1], 17001).into(),
             incarnation: 5,

@@ -20,7 +20,7 @@ use crate::cluster::lookup::{known_node, view};
 use crate::context::Context;
 use crate::verdict::Verdict;
 
-/// ARRANGE [SHARDS count] [COPIES count] [WITHOUT id ...] [WITH id ...] \[DRYRUN\]
+/// ARRANGE [SHARDS count] [COPIES count] [WITHOUT id ...] [WITH id ...] \[FORCE\] \[DRYRUN\]
 pub fn arrange(
     _: &mut Session,
     context: &Context,
@@ -28,12 +28,12 @@ pub fn arrange(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    let (mut wish, mut is_dry) = (Wish::default(), args.len() == 2);
+    let (mut wish, mut is_dry, mut is_forced) = (Wish::default(), args.len() == 2, false);
     let mut words = args.from(2).iter();
     while let Some(word) = words.next() {
         let word = word.to_ascii_lowercase();
-        if word == b"dryrun" {
-            is_dry = true;
+        if word == b"dryrun" || word == b"force" {
+            *(if word == b"force" { &mut is_forced } else { &mut is_dry }) = true;
             continue;
         }
         let value = words.next().ok_or(CommandError::SYNTAX)?;
@@ -46,6 +46,9 @@ pub fn arrange(
         }
     }
     if !is_dry {
+        if let Some(shards) = wish.shards.filter(|shards| *shards != 1) {
+            check_division(context, &view, shards, is_forced)?;
+        }
         return wanted(&view, wish, "cluster|arrange");
     }
     let mut topology = Topology::clone(&view.topology);
@@ -57,6 +60,40 @@ pub fn arrange(
     reply.array(steps.len());
     steps.iter().for_each(|step| reply.bulk(step.as_bytes()));
     Ok(Verdict::Replied)
+}
+
+/// Applications of an undivided cluster may rely on what a second shard takes away.
+fn check_division(
+    context: &Context,
+    view: &View,
+    shards: usize,
+    is_forced: bool,
+) -> Result<(), CommandError> {
+    let Some(only) = view.topology.undivided() else { return Ok(()) };
+    let refuse = |why: String| Err(CommandError(format!("ERR The cluster has one shard, and {why}").into()));
+    if view.topology.is_one_redis() || context.config.startup.serves_standalone() {
+        if !is_forced || shards == 0 {
+            return refuse("a standalone port. With more shards, commands over several slots get CROSSSLOT there and only \
+                database 0 is left. If no application needs those, name the number of shards and add FORCE".into());
+        }
+        // A follower may lack the last writes.
+        if !view.serves(only) {
+            let leader = view.master(only).and_then(|id| view.topology.nodes.get(&id));
+            let place =
+                leader.map(|node| format!(" ({}:{})", node.host, node.client_port())).unwrap_or_default();
+            return refuse(format!(
+                "only its leader knows which databases are empty: send this there{place}"
+            ));
+        }
+    }
+    let keyspaces = context.keyspaces.load();
+    let mut databases = keyspaces.get(&only).into_iter().flat_map(|keyspace| keyspace.databases());
+    match databases.find(|database| database.number > 0 && database.usage().keys > 0) {
+        Some(used) => {
+            refuse(format!("keys in database {}: with more shards only database 0 is left", used.number))
+        }
+        None => Ok(()),
+    }
 }
 
 fn count(word: &[u8], least: usize, most: usize, of: &str) -> Result<usize, CommandError> {

@@ -193,6 +193,7 @@ mod tests {
                 port: u16::from(n),
                 tls_port: 0,
                 replica_ports: Ports { plain: 100 + u16::from(n), tls: 0 },
+                standalone: Default::default(),
                 region: String::new(),
                 bus: ([127, 0, 0, 1], u16::from(n)).into(),
                 incarnation: 1,

@@ -60,12 +60,24 @@ pub fn tracking(
         true => session.tracking.enabled(&options)?,
         false => Tracking::default(),
     };
+    if tracking.on && session.port.standalone && lacks_a_replica(context) {
+        return Err(CommandError::text(
+            "ERR CLIENT TRACKING at the standalone port needs a replica of every shard on this node: raise the number of copies to that of the nodes",
+        ));
+    }
     if tracking.scope == Scope::Broadcast {
         session.check_hearing(context, &tracking.prefixes.iter().collect::<Vec<_>>())?;
     }
     session.track(tracking);
     reply.ok();
     Ok(Verdict::Tracking)
+}
+
+/// Only a shard's replicas learn of its changes.
+fn lacks_a_replica(context: &Context) -> bool {
+    context
+        .view()
+        .is_some_and(|view| view.topology.shards.values().any(|shard| !shard.copies.contains_key(&view.me)))
 }
 
 /// CLIENT TRACKINGINFO.

@@ -34,15 +34,22 @@ const SUBCOMMANDS: &[Row] = &[
 ];
 
 fn get(
-    _: &mut Session,
+    session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let patterns: Vec<&[u8]> = args.from(2).iter().collect();
     let found = context.config.matching(&patterns);
+    let is_divided = context.view().is_some_and(|view| view.topology.shards.len() > 1);
     reply.map(found.len());
     for (name, value) in found {
+        // Clients and tools choose their mode, and the databases that they offer, by these two.
+        let value = match name {
+            "cluster-enabled" if session.port.standalone => "no",
+            "databases" if session.port.standalone && is_divided => "1",
+            _ => &value,
+        };
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
     }
@@ -55,6 +62,13 @@ fn set(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
+    change(context, args)?;
+    reply.ok();
+    Ok(Verdict::Replied)
+}
+
+/// Executes a CONFIG SET request on this node.
+pub fn change(context: &Context, args: Args<'_>) -> Result<(), CommandError> {
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::SYNTAX);
     }
@@ -66,9 +80,7 @@ fn set(
             "ERR CONFIG SET failed (possibly related to argument 'requirepass') - the default user was changed for the whole cluster: use ACL SETUSER default resetpass >PASSWORD",
         ));
     }
-    context.config.set(&pairs).map_err(|error| CommandError(error.to_string().into()))?;
-    reply.ok();
-    Ok(Verdict::Replied)
+    context.config.set(&pairs).map_err(|error| CommandError(error.to_string().into()))
 }
 
 fn reset_statistics(

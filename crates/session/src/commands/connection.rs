@@ -52,19 +52,19 @@ pub const ROWS: &[Row] = &[
         .docs("cluster", "3.0.0", "O(1)", "Sent before a request that follows an -ASK redirect."),
 ];
 
-const NO_PASSWORD_SET: CommandError = CommandError::text(
+pub(crate) const NO_PASSWORD_SET: CommandError = CommandError::text(
     "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
 );
-const HELLO_NEEDS_AUTH: CommandError = CommandError::text(
+pub(crate) const HELLO_NEEDS_AUTH: CommandError = CommandError::text(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
 );
 
 /// What HELLO's options ask for.
 #[derive(Default)]
-struct Hello<'a> {
-    proto: Option<Proto>,
-    login: Option<(&'a [u8], &'a [u8])>,
-    name: Option<String>,
+pub(crate) struct Hello<'a> {
+    pub proto: Option<Proto>,
+    pub login: Option<(&'a [u8], &'a [u8])>,
+    pub name: Option<String>,
 }
 
 fn hello(
@@ -96,7 +96,7 @@ fn hello(
     Ok(Verdict::Replied)
 }
 
-fn parse_hello(args: Args<'_>) -> Result<Hello<'_>, CommandError> {
+pub(crate) fn parse_hello(args: Args<'_>) -> Result<Hello<'_>, CommandError> {
     let mut asked = Hello::default();
     if let Some(version) = args.get(1) {
         asked.proto = Some(match parse_i64(version) {
@@ -135,7 +135,8 @@ fn describe(session: &Session, context: &Context, reply: &mut Reply<'_>) {
     reply.bulk(b"id");
     reply.integer(session.client.id as i64);
     let role = if session.port.replica { "replica" } else { "master" };
-    for (field, text) in [("mode", context.mode()), ("role", role)] {
+    let mode = if context.shows_cluster(session.port) { "cluster" } else { "standalone" };
+    for (field, text) in [("mode", mode), ("role", role)] {
         reply.bulk(field.as_bytes());
         reply.bulk(text.as_bytes());
     }
@@ -256,7 +257,7 @@ fn readonly(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    in_cluster(context)?;
+    in_cluster(session, context)?;
     session.accept_replicas(true);
     reply.ok();
     Ok(Verdict::Replied)
@@ -268,7 +269,7 @@ fn readwrite(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    in_cluster(context)?;
+    in_cluster(session, context)?;
     session.accept_replicas(false);
     reply.ok();
     Ok(Verdict::Replied)
@@ -280,12 +281,12 @@ fn asking(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    in_cluster(context)?;
+    in_cluster(session, context)?;
     session.asking = true;
     reply.ok();
     Ok(Verdict::Replied)
 }
 
-fn in_cluster(context: &Context) -> Result<(), CommandError> {
-    if context.cluster.is_some() { Ok(()) } else { Err(CLUSTER_DISABLED) }
+fn in_cluster(session: &Session, context: &Context) -> Result<(), CommandError> {
+    if context.shows_cluster(session.port) { Ok(()) } else { Err(CLUSTER_DISABLED) }
 }

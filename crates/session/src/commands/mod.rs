@@ -3,7 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod client;
 mod client_tracking;
-pub(crate) mod config;
+pub mod config;
 pub mod connection;
 pub(crate) mod debug;
 pub(crate) mod invalidations;

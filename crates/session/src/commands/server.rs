@@ -150,7 +150,7 @@ fn role(
         reply.integer(offset as i64);
         return Ok(Verdict::Replied);
     }
-    let replicas = context.replicas();
+    let replicas = context.replicas_shown_at(session.port);
     reply.array(3);
     reply.bulk(b"master");
     reply.integer(replicas.written as i64);

@@ -88,7 +88,7 @@ impl Facts {
         let live = context.config.live();
         let now_micros = context.clock.machine_micros();
         Self {
-            clustered: context.cluster.is_some(),
+            clustered: context.shows_cluster(kind),
             region: context.config.startup.cluster_region.clone(),
             waits: context.view().and_then(|view| view.waits.clone()),
             vitals: Vitals::read(),
@@ -98,7 +98,7 @@ impl Facts {
             uptime_seconds: context.clock.now().saturating_sub(context.started) / 1000,
             scripts: Scripts::of(context),
             freed: discarded(),
-            replicas: context.replicas(),
+            replicas: context.replicas_shown_at(kind),
             followed: context.followed(kind),
             saves: context.saves.status().on_machine(&context.clock),
             errors: context.metrics.errors.counts(),
@@ -166,14 +166,15 @@ impl Facts {
     }
 
     /// Memory counts all copies, keys only those that this node leads: summed over the nodes, each is counted once. Where it is
-    /// a replica it shows the others.
+    /// a replica it shows the others, and at the standalone port all.
     fn with_keys(mut self, context: &Context, kind: PortKind) -> Self {
         self.memory = context.used_memory();
         self.allocator = Allocator::read();
         self.memory_parts = parts(context, &self.vitals, self.allocator);
         self.client_memory = context.clients.held();
         let keyspaces = context.keyspaces.load();
-        let shown = keyspaces.iter().filter(|(shard, _)| context.leads(**shard) != kind.replica);
+        let shown =
+            keyspaces.iter().filter(|(shard, _)| kind.standalone || context.leads(**shard) != kind.replica);
         for keyspace in shown.flat_map(|(_, keyspace)| keyspace.databases()) {
             let usage = keyspace.usage();
             if usage.keys > 0 {

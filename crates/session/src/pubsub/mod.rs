@@ -7,3 +7,4 @@
 pub mod message;
 pub mod registry;
 pub(crate) mod subscriptions;
+pub mod tally;

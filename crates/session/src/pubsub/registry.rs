@@ -187,7 +187,7 @@ impl Registry {
 mod tests {
     use super::*;
 
-    const OWN: PortKind = PortKind { tls: false, replica: false, standalone: false };
+    const OWN: PortKind = PortKind { tls: false, replica: false, standalone: false, sentinel: false };
 
     fn told(registry: &Registry, kind: Kind, name: &[u8]) -> Vec<u64> {
         let mut ids = Vec::new();

@@ -10,7 +10,9 @@ use std::task::Poll;
 
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
+use slotcast_base::id::NodeId;
 use slotcast_base::time::Millis;
+use slotcast_topology::PortKind;
 use slotcast_tracking::rings::Wake;
 
 use crate::shared::holdings::{Holdings, Share};
@@ -85,8 +87,8 @@ pub struct Profile {
     pub unblocked: Option<Unblocked>,
     /// Its request is held back by CLIENT PAUSE. It counts as blocked, but CLIENT UNBLOCK doesn't end that.
     pub paused: bool,
-    /// It has come to the `replica-port`.
-    pub at_replica_port: bool,
+    /// Which of the node's ports it has come to.
+    pub port: PortKind,
 }
 
 /// How CLIENT UNBLOCK ends a wait.
@@ -231,6 +233,18 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// With ids that no other node is likely ever to give: behind a load balancer, CLIENT KILL, UNBLOCK and REDIRECT may reach another
+    /// node than the connection that they mean. They begin below 2^52, so that JavaScript's numbers hold them.
+    pub fn numbered_by(node: NodeId) -> Self {
+        let digits = node.to_string();
+        let first = digits
+            .chars()
+            .filter_map(|digit| digit.to_digit(16))
+            .take(13)
+            .fold(0, |id, digit| id << 4 | u64::from(digit));
+        Self { next: AtomicU64::new(first), ..Self::default() }
+    }
+
     /// Registers a connection.
     pub fn register(&self, addr: SocketAddr, local_addr: SocketAddr, now: Millis) -> Arc<Client> {
         let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;

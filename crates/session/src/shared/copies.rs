@@ -74,7 +74,13 @@ impl Context {
         Some(Followed { host, port, answers: master.answers, offset })
     }
 
-    /// The nodes with copies of them.
+    /// What INFO and ROLE list. At the standalone port nobody: clients would follow the addresses to ports that redirect.
+    pub fn replicas_shown_at(&self, port: PortKind) -> Replicas {
+        let replicas = self.replicas();
+        if port.standalone { Replicas { nodes: Vec::new(), ..replicas } } else { replicas }
+    }
+
+    /// The nodes with copies of the shards that this node leads.
     pub fn replicas(&self) -> Replicas {
         let (Some(view), led) = (self.view(), self.led()) else { return Replicas::default() };
         let written = led.values().map(|led| led.last).sum();

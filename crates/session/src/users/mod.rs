@@ -17,7 +17,7 @@ pub mod file;
 pub mod login;
 mod rule;
 pub(crate) mod selector;
-mod user;
+pub(crate) mod user;
 pub(crate) mod vocabulary;
 pub mod wish;
 
