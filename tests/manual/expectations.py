@@ -147,7 +147,11 @@ CHECKS = {
         ),
         Check("config set", "the limit changes", printed(f"^{2 << 30}$")),
     ],
-    "docs/monitoring.md": [Check("/metrics", "the metrics show three nodes", printed("^slotcast_nodes 3"))],
+    "docs/monitoring.md": [
+        Check("/metrics", "the metrics show three nodes", printed("^slotcast_nodes 3")),
+        Check("/metrics", "the node is ready", printed("^ready$")),
+    ],
+    "docs/sentinel.md": [Check("get-master-addr-by-name", "the master takes the write", printed("^OK$"))],
     "docs/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],
     "docs/backup.md": BACKUP,
     "docs/regions.md": REGIONS,

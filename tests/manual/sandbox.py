@@ -42,6 +42,7 @@ def wrappers(folder: Path, binary: Path, ports: Ports) -> dict[str, str]:
         shlex.quote(str(path)) for path in (binary, redis_cli, ROOT / "scripts/cluster", folder / "data")
     )
     default_port, base_port = ports.rewrite("6379"), ports.rewrite("7001")
+    cluster += ports.rewrite(" --standalone-port 7101 --sentinel-port 7201")
     return {
         "bin/slotcast": f'case " $* " in *" --port "*) ;; *) set -- "$@" --port {default_port} ;; esac\n'
         f'exec {server} "$@" {PATIENCE}',
