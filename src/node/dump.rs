@@ -78,7 +78,7 @@ pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<
     Ok(())
 }
 
-/// Writes slots of keyspaces that nobody else uses as one database, with the functions of `all`; how many keys that is.
+/// Writes slots of keyspaces that nobody else uses, each in its database, with the functions of `all`; how many keys that is.
 pub fn save_slots(
     slots: &[(u16, Arc<Keyspace>)],
     all: &[Arc<Keyspace>],
@@ -91,7 +91,11 @@ pub fn save_slots(
         let mut out = Vec::new();
         libraries.values().for_each(|library| put_library(&library.text, &mut out));
         put_database(&mut out, 0, 0, 0);
+        let mut database = 0;
         for (slot, keyspace) in slots {
+            if std::mem::replace(&mut database, keyspace.number) != database {
+                put_database(&mut out, database.into(), 0, 0);
+            }
             keyspace.lock(*slot).iter().for_each(|record| put_record(record, &mut out));
             file.put(&out)?;
             out.clear();

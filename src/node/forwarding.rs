@@ -23,7 +23,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::node::hosted::Hosted;
 use crate::server::Server;
-use crate::server::forwarded::{self, patience};
+use crate::server::forwarded;
+use crate::server::forwarded::limits::patience;
 
 /// The bus's service numbers: for whole messages, and for the parts of long ones.
 const ERRAND_SERVICE: u8 = 12;
@@ -145,9 +146,15 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
             biased;
             () = poll_fn(|task| alarm.poll(look, task)), if outbound.is_busy() => {
                 look = Instant::now() + LOOK;
-                outbound.look(Instant::now());
+                outbound.look(Instant::now(), server.context.config.live().cluster_park_timeout);
             }
-            Some((numbers, answer)) = calls.next() => outbound.hear(&numbers, &answer.unwrap_or_default(), Instant::now()),
+            Some((numbers, answer)) = calls.next() => {
+                let (outbound, answer) = (outbound.clone(), answer.unwrap_or_default());
+                // Relayed replies are copied for their connections.
+                let is_long = answer.len() > PART_BYTES;
+                let hear = move || outbound.hear(&numbers, &answer, Instant::now());
+                if is_long { server.workers.start(hear) } else { hear() }
+            }
             () = outbound.news.notified() => {}
             Ok(()) = routes.changed() => {}
         }

@@ -44,6 +44,14 @@ pub fn run(folder: &Path) -> Result<String, String> {
             holders.max_by_key(|shard| (shard.ownership.serves(slot), shard.keyspace.slot_len(slot)));
         parts.extend(holder.map(|shard| (slot, shard.keyspace.clone())));
     }
+    // Further databases never move.
+    for database in shards.values().flat_map(|shard| shard.keyspace.databases().skip(1)) {
+        parts.extend(
+            (0..SLOTS as u16)
+                .filter(|slot| database.slot_len(*slot) > 0)
+                .map(|slot| (slot, database.clone())),
+        );
+    }
     let libraries: Vec<_> = shards.values().map(|shard| shard.keyspace.clone()).collect();
     let path = folder.join(FILE);
     let keys = save_slots(&parts, &libraries, &path, Clock::System.machine())?;

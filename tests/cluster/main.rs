@@ -31,6 +31,7 @@ mod restart;
 mod safety_nets;
 mod scripts;
 mod scripts_once;
+mod standalone;
 mod strangers;
 mod tls;
 mod tracking;

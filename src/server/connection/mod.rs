@@ -364,14 +364,8 @@ impl Connection {
         let (shards, stand_ins) =
             (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
         let confirmed = if stand_ins.is_some() { confirmed.clone() } else { std::mem::take(confirmed) };
-        let mut dispatch = Dispatch::new(
-            server,
-            session,
-            outbox,
-            out,
-            (&shards, stand_ins.as_deref().map(Arc::as_ref)),
-            confirmed,
-        );
+        let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
+        let mut dispatch = Dispatch::new(server, session, outbox, out, shards, confirmed);
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         let (mut at, mut count) = (0, 0);
         let halt = 'turn: loop {

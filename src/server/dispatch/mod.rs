@@ -4,6 +4,7 @@
 //! transaction, the session's own commands; then, for data, its slots, the route, and who executes it. What cannot
 //! be finished at once comes back as a [`Step`] for the connection to wait on. It doesn't know sockets.
 
+pub(crate) mod afar;
 mod attending;
 mod counting;
 mod databases;
@@ -58,7 +59,7 @@ use tokio::sync::oneshot;
 use crate::server::admin::all_nodes::is_for_all_nodes;
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
-use crate::server::dispatch::standalone::Afar;
+use crate::server::dispatch::afar::Afar;
 use crate::server::push::outbox::Outbox;
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::place::Place;
@@ -66,6 +67,11 @@ use crate::server::{SINGLE, Server, asker};
 
 /// What a replica answers to a write without keys (FLUSHALL), for which it could not name one master. Redis's words.
 const READ_ONLY: CommandError = CommandError::text("READONLY You can't write against a read only replica.");
+
+/// Its client would take what one node leads for all there is.
+const NO_BACKUP: CommandError = CommandError::text(
+    "ERR A cluster's backup is fetched from its nodes' own ports: use redis-cli --cluster backup",
+);
 
 /// What became of a request.
 pub enum Step {
@@ -357,6 +363,7 @@ impl<'a> Dispatch<'a> {
             }
             Ok(Verdict::Sleep(time)) => Step::Sleep(time),
             Ok(Verdict::Saved) => Step::Saved,
+            Ok(Verdict::Backup) if self.is_standalone() => self.error(&NO_BACKUP),
             Ok(Verdict::Backup) => match Backup::begin(self.server, self.out) {
                 Ok(backup) => Step::Backup(Box::new(backup)),
                 Err(error) => self.error(&error),

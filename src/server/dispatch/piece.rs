@@ -192,13 +192,7 @@ impl<'d> Gather<'_, 'd> {
     /// A shard that takes a slot's requests here and now.
     fn led(&mut self, shard: GroupId, slot: u16) -> Option<&'d Arc<Shard>> {
         if self.dispatch.is_standalone() {
-            let is_tracked = self.dispatch.session.tracking.on;
-            // The first request has met any error that there is.
-            return self
-                .dispatch
-                .holder(shard)
-                .ok()
-                .filter(|shard| !(is_tracked && shard.outbound.is_relayed));
+            return self.dispatch.find_holder(shard);
         }
         let shards = self.dispatch.shards;
         let is_led = self.dispatch.view.as_ref()?.serves(shard) && !self.dispatch.session.port.replica;

@@ -17,6 +17,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
 use tokio::time::Instant;
 
+use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::moving::has_all;
 use crate::server::dispatch::{Dispatch, Step};
 
@@ -35,22 +36,6 @@ const NO_REPLICA: CommandError =
 const DIVIDED: CommandError =
     CommandError::text("ERR The cluster has several shards now, and only database 0");
 
-/// A request that takes more than one errand. It stays in the input meanwhile.
-pub enum Afar {
-    /// Its keys are of several slots.
-    Split,
-    /// It reads the keys of all shards.
-    Walk,
-    /// It is a write to all shards.
-    Sweep,
-    /// SCRIPT KILL and FUNCTION KILL: the script may run on any leader.
-    Kill,
-    /// WATCH, where a shard is relayed.
-    Watch,
-    /// It waits for an element in a shard that is relayed.
-    Block(Arc<Shard>),
-}
-
 impl<'a> Dispatch<'a> {
     /// Whether it is a cluster's standalone port.
     #[inline]
@@ -68,7 +53,11 @@ impl<'a> Dispatch<'a> {
         if self.session.database > 0 && self.undivided().is_none() {
             return Err(self.error(&DIVIDED));
         }
-        if let Some(known) = self.holders.iter().find(|shard| shard.id == id) {
+        if let Some(known) = self
+            .holders
+            .iter()
+            .find(|shard| shard.id == id && !(self.session.tracking.on && shard.outbound.is_relayed))
+        {
             return Ok(known.database(self.session.database));
         }
         let (Some(view), Some(stand_ins), shards) = (&self.view, self.stand_ins, self.shards) else {
@@ -87,6 +76,9 @@ impl<'a> Dispatch<'a> {
         };
         let holder = shards.get(&id).filter(can_serve).or_else(|| stand_ins.get(&id));
         let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Step::Park(0))?;
+        if holder.outbound.is_relayed && self.session.tracking.on {
+            return Err(self.error(&NO_REPLICA));
+        }
         self.holders.push(holder);
         Ok(holder.database(self.session.database))
     }
@@ -97,12 +89,16 @@ impl<'a> Dispatch<'a> {
         self.holder(owner.ok_or(Step::Park(slot))?)
     }
 
-    /// Whether a slot's requests are relayed. Writes no error.
-    pub(super) fn is_relayed(&mut self, slot: u16) -> bool {
+    /// The same as [`Dispatch::holder`], but writes no error.
+    pub(super) fn find_holder(&mut self, id: GroupId) -> Option<&'a Arc<Shard>> {
         let mark = self.out.len();
-        let is_relayed = self.holder_of(slot).is_ok_and(|shard| shard.outbound.is_relayed);
-        self.out.truncate(mark);
-        is_relayed
+        self.holder(id).inspect_err(|_| self.out.truncate(mark)).ok()
+    }
+
+    /// Whether a slot's requests are relayed.
+    pub(super) fn is_relayed(&mut self, slot: u16) -> bool {
+        let owner = self.view.as_ref().and_then(|view| view.topology.slots.owner(slot));
+        owner.and_then(|id| self.find_holder(id)).is_some_and(|shard| shard.outbound.is_relayed)
     }
 
     /// Whether a shard's keys may be read here: as of a moment since the request has come.
@@ -122,7 +118,7 @@ impl<'a> Dispatch<'a> {
 
     /// What becomes of a read.
     pub(super) fn read_anywhere(&mut self, shard: &'a Arc<Shard>) -> Result<(), Step> {
-        match shard.outbound.is_relayed && !self.session.tracking.on {
+        match shard.outbound.is_relayed {
             true => Err(Step::Propose(shard.clone())),
             false => self.current(shard),
         }

@@ -2,27 +2,19 @@
 //!
 //! This runs on the Raft thread, so whatever touches keys or copies much goes to a worker. An empty answer means: send it all again.
 
+pub mod limits;
 mod questions;
 mod writes;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use slotcast_base::id::NodeId;
 use slotcast_shard::forwarding::errand::Errand;
 use slotcast_shard::forwarding::outcome::Outcome;
-use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, outcome_timeout};
 
 use crate::server::Server;
-
-/// Bytes of an answer; the bus carries little more.
-const MAX_ANSWER: usize = 64 << 20;
-
-/// How long a message of so many bytes waits for a script, and again for the log, before its sender is told how things stand.
-pub fn patience(length: usize) -> Duration {
-    Duration::from_secs(1) + outcome_timeout(length) - OUTCOME_TIMEOUT
-}
+use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED};
 
 /// The answer to a message.
 pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
@@ -49,7 +41,7 @@ fn joined(mut outcomes: Vec<Bytes>) -> Bytes {
     }
     let mut all = Vec::new();
     for outcome in outcomes {
-        match all.len() + outcome.len() > MAX_ANSWER {
+        match all.len() + outcome.len() > MAX_JOINED {
             true => all.extend(Outcome::Running.bytes()),
             false => all.extend_from_slice(&outcome),
         }

@@ -24,7 +24,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::Server;
-use crate::server::forwarded::{MAX_ANSWER, patience};
+use crate::server::forwarded::limits::{MAX_ANSWER, patience};
 use crate::server::wait::copies::Tally;
 
 /// Between two looks whether there is something for a waiter, while entries come.

@@ -31,7 +31,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::scripts::Scripted;
-use crate::server::forwarded::patience;
+use crate::server::forwarded::limits::patience;
 use crate::server::memory::room::Shortage;
 use crate::server::push::outbox::Outbox;
 use crate::server::script::attendant::{Attendant, failed};

@@ -105,12 +105,16 @@ impl Attendant {
     }
 
     /// Puts a forwarded script's replies into the log, with its entry; whether that is settled, or left to its sender to find out.
-    async fn tell(&self, aside: &Aside, answer: &Answer, entry: Option<&Proposed>) -> bool {
+    async fn tell(&self, aside: Arc<Aside>, answer: Answer, entry: Option<Proposed>) -> bool {
         let Some((tag, shard)) = &self.forwarded else { return false };
-        let tag = Tag { units: 1 + u32::from(entry.is_some_and(|entry| entry.has_effects)), ..*tag };
-        let steps = entry.map(|_| PieceStep::Logged).into_iter().chain([PieceStep::Tagged(tag)]);
+        let tag = Tag { units: 1 + u32::from(entry.as_ref().is_some_and(|entry| entry.has_effects)), ..*tag };
+        let steps = entry.as_ref().map(|_| PieceStep::Logged).into_iter().chain([PieceStep::Tagged(tag)]);
         let steps = steps.chain((0..tag.units).map(|_| PieceStep::Logged)).collect();
-        self.submit(shard, steps, aside.tagged(tag, answer, entry)).await != Some(PieceReply::NotLeader)
+        let Some(units) = self.server.workers.call(move || aside.tagged(tag, &answer, entry.as_ref())).await
+        else {
+            return true;
+        };
+        self.submit(shard, steps, units).await != Some(PieceReply::NotLeader)
     }
 
     async fn run(&self, job: Job) -> Option<Result<(Replies, Written), CommandError>> {
@@ -142,7 +146,7 @@ impl Attendant {
                 Attempt::Failed(error) => error,
                 Attempt::Done(..) if !running.commits(true) => kill.clone(),
                 Attempt::Done(answer, entries) if self.forwarded.is_some() => {
-                    if self.tell(&aside, &answer, entries.first()).await {
+                    if self.tell(aside.clone(), answer, entries.into_iter().next()).await {
                         return Some(Ok(Default::default()));
                     }
                     running.commits(false);

@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::Step;
+use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::{first_request, propose};
-use crate::server::dispatch::standalone::Afar;
 use crate::server::wait::frames::{elements, is_null, number};
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 
@@ -29,13 +29,15 @@ pub(super) enum Unfinished {
     Answered,
     /// Nothing was done, or nothing that would be harmed by a repeat.
     Unrouted,
+    /// Pushes have to go first.
+    Interrupted,
     /// The connection is to close.
     Closed,
 }
 
 impl Connection {
     /// Sees the first request of the input through.
-    pub(super) async fn afar(&mut self, afar: &Afar, consumed: usize) -> Deferred {
+    pub(super) async fn afar(&mut self, afar: &mut Afar, consumed: usize) -> Deferred {
         let request = first_request(&self.input).0;
         let ended = match afar {
             Afar::Split => self.split(&request).await,
@@ -43,12 +45,13 @@ impl Connection {
             Afar::Sweep => self.sweep(&request).await,
             Afar::Kill => self.kill_anywhere(&request).await,
             Afar::Watch => self.watch_afar(&request).await,
-            Afar::Block(shard) => self.block_afar(shard, request).await,
+            Afar::Block(shard, fixed) => self.block_afar(shard, (request, fixed)).await,
         };
         match ended {
             Ok(reply) => self.send_later(reply),
             Err(Unfinished::Answered) => {}
             Err(Unfinished::Unrouted) => return self.again_or_down(consumed, 1).await,
+            Err(Unfinished::Interrupted) => return Deferred::Later,
             Err(Unfinished::Closed) => return Deferred::Close,
         }
         self.session.tracking.caching = false;

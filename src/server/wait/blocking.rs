@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::server::asker;
 use crate::server::connection::Connection;
-use crate::server::dispatch::standalone::Afar;
+use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::{Dispatch, Step};
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 use crate::server::wait::place::{End, Place};
@@ -39,13 +39,18 @@ impl<'a> Dispatch<'a> {
         args: Args<'_>,
         needs: &Needs,
     ) -> Option<Step> {
-        if self.is_standalone() && matches!(Awaited::by(command, args), Ok(Some(_))) {
+        // With `$` among its ids it is not understood yet.
+        if self.is_standalone() && !matches!(Awaited::by(command, args), Ok(None)) {
             if shard.outbound.is_relayed {
-                let checked = check((command, args), needs).and_then(|()| longest_wait(args));
-                return Some(
-                    checked
-                        .map_or_else(|error| self.error(&error), |_| Step::Afar(Afar::Block(shard.clone()))),
-                );
+                let fixed = with_last_ids(command, args, &shard.lock(needs, 0));
+                let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
+                let checked = Awaited::by(command, args)
+                    .and_then(|_| check((command, args), needs))
+                    .and_then(|()| longest_wait(args));
+                return Some(checked.map_or_else(
+                    |error| self.error(&error),
+                    |_| Step::Afar(Afar::Block(shard.clone(), None)),
+                ));
             }
             if let Err(step) = self.current(shard) {
                 return Some(step);

@@ -14,13 +14,16 @@ use slotcast_shard::asker::PieceReply;
 use slotcast_shard::forwarding::errand::Errand;
 use slotcast_topology::copies::Led;
 use slotcast_wire::reply::Reply;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
 
 /// A node that could not say that its disk has the write is asked again after this.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
+
+/// A leader's answer may come so long after the time that it was given to wait.
+const ANSWER: Duration = Duration::from_millis(250);
 
 /// A write to one shard, and the disks that are known to have it.
 pub struct Tally {
@@ -116,10 +119,15 @@ impl Connection {
                 }))
             };
             let count = |answer| match answer {
-                Ok(PieceReply::Applied { index, bytes, .. }) => (bytes == [1], index as usize),
+                Ok(Ok(PieceReply::Applied { index, bytes, .. })) => (bytes == [1], index as usize),
                 _ => (false, 0),
             };
-            let counts = Vec::from_iter(join_all(writes.filter_map(ask)).await.into_iter().map(count));
+            let counts = Vec::from_iter(
+                join_all(writes.filter_map(ask).map(|answer| timeout(left.saturating_add(ANSWER), answer)))
+                    .await
+                    .into_iter()
+                    .map(count),
+            );
             let is_enough = counts
                 .iter()
                 .all(|(mine, theirs)| (*mine || on_disk != Some(true)) && *theirs >= copies.replicas);

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::server::dispatch::Step;
-use crate::server::dispatch::standalone::Afar;
+use crate::server::dispatch::afar::Afar;
 
 /// The answer to a write that was proposed and may or may not take effect.
 pub const UNCERTAIN: &str =
@@ -50,7 +50,7 @@ impl Pending {
     pub fn is_blocking(&self) -> bool {
         matches!(
             self,
-            Pending::Step(Step::Queue(_) | Step::Afar(Afar::Block(_)) | Step::Wait(_) | Step::Read(_), _)
+            Pending::Step(Step::Queue(_) | Step::Afar(Afar::Block(..)) | Step::Wait(_) | Step::Read(_), _)
         )
     }
 

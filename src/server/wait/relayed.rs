@@ -25,10 +25,10 @@ impl Connection {
     pub(super) async fn block_afar(
         &mut self,
         shard: &Arc<Shard>,
-        mut request: OwnedArgs,
+        (request, fixed): (OwnedArgs, &mut Option<Box<OwnedArgs>>),
     ) -> Result<Vec<u8>, Unfinished> {
-        let (until, mut waits) =
-            (self.wait_until(longest_wait(request.as_args()).unwrap_or_default()), false);
+        let until = self.wait_until(longest_wait(request.as_args()).unwrap_or_default());
+        let (mut waits, mut request) = (fixed.is_some(), fixed.as_deref().cloned().unwrap_or(request));
         loop {
             let wake = shard.outbound.ask(&Errand::Wake {
                 database: shard.keyspace.number,
@@ -40,6 +40,7 @@ impl Connection {
                 biased;
                 () = self.socket.gone() => return Err(Unfinished::Closed),
                 answer = wake => answer,
+                () = self.pushes(waits && !self.holds_pushes()) => return Err(Unfinished::Interrupted),
                 how = self.unblocked(), if waits => return Ok(self.without_element(how)),
                 () = sleep_until(until.unwrap_or_else(tokio::time::Instant::now)), if waits && until.is_some() => {
                     return Ok(self.without_element(Unblocked::AsTimeout));
@@ -49,6 +50,7 @@ impl Connection {
                 return Err(Unfinished::Unrouted);
             };
             (request, waits, self.deadlines.leader) = (first_request(&bytes).0, true, None);
+            *fixed = Some(Box::new(request.clone()));
             self.session
                 .admit_again(&self.server.context, request.as_args())
                 .map_err(|_| Unfinished::Closed)?;

@@ -79,6 +79,7 @@ impl Connection {
                     Some(pending) => self.settle(pending).await,
                     None => tokio::task::yield_now().await,
                 }
+                self.closing |= self.session.client.is_killed();
             }
             (self.input, self.session.replies, self.session.tracking.scope, self.runnable) =
                 (input, replies, scope, true);

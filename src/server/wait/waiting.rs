@@ -43,6 +43,7 @@ use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
 use crate::server::dispatch::Step;
+use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::propose;
 use crate::server::dispatch::transaction::{Plan, opts_in, sweeping};
 use crate::server::script::attendant::Attendant;
@@ -70,12 +71,14 @@ impl Connection {
         if is_blocking {
             self.session.client.block(true);
         }
+        // Its parts have the connection's buffers, and notice for themselves.
+        let is_split = matches!(pending, Pending::Step(Step::Afar(Afar::Split), _));
         // Whoever is in a queue asks for itself: an element may be on its way.
         let unblocked = self.unblocked();
         let deferred = tokio::select! {
             biased;
             deferred = self.wait_for(&mut pending) => deferred,
-            () = client.until_killed() => Deferred::Close,
+            () = client.until_killed(), if !is_split => Deferred::Close,
             how = unblocked, if is_blocking && !is_queued => self.unblock(how),
             () = pushes => Deferred::Later,
         };
@@ -134,7 +137,7 @@ impl Connection {
     }
 
     /// Ends when there is something to push, if anything `may_be` pushed.
-    fn pushes(&self, may_be: bool) -> impl Future<Output = ()> + use<> {
+    pub(super) fn pushes(&self, may_be: bool) -> impl Future<Output = ()> + use<> {
         let awaited = may_be.then(|| {
             let reader =
                 self.session.following.as_ref().map(|following| following.listening.reader().clone());

@@ -43,6 +43,8 @@ pub struct Ahead {
     form: Form,
     /// The one slot that is cut; none: all are.
     only: Option<u16>,
+    /// The versions with which a reader's slots of this database begin; SWAPDB may have brought another's.
+    untouched: Versions,
     /// The large slot that is being walked, and the version up to which its records are written.
     passed: Option<(u16, u32)>,
     /// The versions at the cut of slots that have changed since and are not written.
@@ -91,8 +93,8 @@ impl Large {
 
 impl Ahead {
     /// Nothing yet.
-    pub fn new(limits: Limits, form: Form, only: Option<u16>) -> Self {
-        Self { limits, form, only, ..Self::default() }
+    pub fn new(limits: Limits, form: Form, only: Option<u16>, untouched: Versions) -> Self {
+        Self { limits, form, only, untouched, ..Self::default() }
     }
 
     /// Whether it still has to hear of a slot's changes.
@@ -169,7 +171,7 @@ impl Ahead {
     /// Writes a slot as it was at the cut, without what has been written ahead.
     pub fn write_slot(&mut self, number: u16, slot: &Slot, out: &mut Vec<u8>) {
         let versions = self.changed.remove(&number).unwrap_or(slot.versions());
-        if versions == (0, 0) {
+        if versions == self.untouched {
             return; // Nothing had ever happened to it.
         }
         (self.form.slot)(number, versions, out);
@@ -238,7 +240,7 @@ impl Ahead {
     /// Keeps a table taken out of its slot, until it is written; `versions`: the slot's before.
     pub fn keep(&mut self, number: u16, versions: Versions, table: HashTable<Record>) {
         let versions = self.changed.remove(&number).unwrap_or(versions);
-        if versions != (0, 0) {
+        if versions != self.untouched {
             self.flushed.push(Flushed {
                 number,
                 versions,

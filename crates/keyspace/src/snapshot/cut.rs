@@ -26,12 +26,12 @@ use bytes::Bytes;
 use hashbrown::HashTable;
 use slotcast_wire::slot::SLOTS;
 
-use crate::Keyspace;
 use crate::memory::discard::discard;
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
 use crate::snapshot::ahead::{Ahead, Large, Limits, Lost};
 use crate::snapshot::item::{Form, ITEMS, RESUMABLE};
+use crate::{Keyspace, first_version};
 
 /// Bytes held back for a slow puller, at least; if a quarter of the keyspace is more, that.
 const MIN_HELD: usize = 64 << 20;
@@ -71,7 +71,8 @@ fn begin(keyspace: &Arc<Keyspace>, limits: Limits, form: Form, only: Option<u16>
     if running.is_some() {
         return None;
     }
-    *running = Some(Box::new(Ahead::new(limits, form, only)));
+    let first = first_version(keyspace.number);
+    *running = Some(Box::new(Ahead::new(limits, form, only, (first, first))));
     keyspace.cuts.fetch_add(1, Relaxed);
     let mut scripts = Vec::new();
     // All databases of a single node know the same.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
@@ -107,13 +107,16 @@ impl Batch {
     }
 }
 
+/// Writes of a batch that are under way at once. Each is remembered meanwhile, and more would push other deferred writes out.
+const AT_ONCE: usize = 512;
+
 impl Unsent {
     async fn send(self) -> Vec<(Bytes, Result<Sent, Error>)> {
         let writes = self.writes.into_iter().map(|(key, (cache, content))| async move {
             let sent = cache.bring(&key, content).await;
             (key, sent)
         });
-        join_all(writes).await
+        stream::iter(Vec::from_iter(writes)).buffer_unordered(AT_ONCE).collect().await
     }
 }
 

@@ -33,6 +33,7 @@ pub enum Sent {
     Now,
     /// The cluster doesn't answer. It will be written when it does; if others have changed the key by then it is removed, so
     /// that it is loaded anew, unless the [newest wins](crate::builder::Builder::newest_wins). Until then this process reads it, marked stale.
+    /// Another's write of the very value that this process had sent before, without an answer, is taken for its own.
     Later,
 }
 

@@ -150,10 +150,10 @@ fn describe(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let (shard, ring) = log_of(args.at(2), session, context)?;
-    // Readers take the lineage as proof that their ids still hold, and this replica's may be out of a backup. Asked first: the
-    // log is of a new lineage before that proves anything.
+    // Readers take the lineage as proof that their ids still hold, and this replica's may be out of a backup. A follower
+    // knows better only when it has applied what its leader had. Asked first: the log is of a new lineage before that.
     let is_continuous =
-        context.cluster.is_none() || context.groups.load().get(&shard).is_some_and(Group::is_continuous);
+        context.cluster.is_none() || context.groups.load().get(&shard).and_then(Group::as_of).is_some();
     let extent = if is_continuous { ring.extent() } else { Extent { lineage: 0, ..ring.extent() } };
     let is_full = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"full"));
     reply.map(6 + usize::from(is_full));
@@ -198,6 +198,11 @@ fn log_of(key: &[u8], session: &Session, context: &Context) -> Result<(GroupId, 
     let ring = shard.filter(|shard| here.contains_key(shard)).and_then(|shard| context.rings.ring(shard));
     if let (Some(shard), Some(ring)) = (shard, ring) {
         return Ok((shard, ring));
+    }
+    if session.port.standalone {
+        return Err(CommandError::text(
+            "ERR This takes a replica of the shard on this node, and there is none",
+        ));
     }
     let leader = |view: &View| {
         let node = view.topology.nodes.get(&view.master(shard?)?)?;

@@ -1,5 +1,7 @@
 //! Applying a [forwarded](crate::forwarding) write batch: once, and with replies on the node that has sent it.
 
+use std::sync::atomic::Ordering;
+
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::apply::machine::{Entry, ShardMachine};
@@ -14,7 +16,10 @@ impl ShardMachine {
     pub(super) fn tagged(&self, entry: &mut Entry<'_>, tag: Tag) {
         if !self.shard.marks.lock().admit(&tag, entry.index) {
             // The scripts behind it have run as if it counted.
-            entry.is_void |= entry.is_conditional;
+            if entry.is_conditional {
+                entry.is_void = true;
+                self.shard.last_fulfilled.store(0, Ordering::Release);
+            }
             for _ in (0..tag.units).take_while(|_| entry.units.next(&self.shard.keyspace).is_some()) {
                 entry.seed = entry.seed.wrapping_add(1);
             }

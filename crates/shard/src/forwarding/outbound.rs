@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
-use slotcast_wire::request::Request;
+use slotcast_command::script::run::Caller;
+use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -20,7 +21,6 @@ use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
 use crate::log::proposal::{Units, put_request, put_selection};
 use crate::log::selection::Selection;
-use crate::unit::parse_logged;
 
 /// After a refusal, or a call that has failed.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -57,8 +57,8 @@ struct Open {
     bytes: Bytes,
     /// When it is to be sent again; `None`: it is due, or on its way.
     again: Option<Instant>,
-    /// When it is given up.
-    until: Instant,
+    /// When it was opened, or last said to be running.
+    since: Instant,
     /// It may be answered late, and travels alone: a message is answered when all its errands are.
     is_slow: bool,
     was_sent: bool,
@@ -121,7 +121,7 @@ impl Outbound {
     }
 
     fn open(&self, piece: Piece, mut bytes: Vec<u8>, tag: Option<Tag>, is_slow: bool) {
-        let until = Instant::now() + outcome_timeout(bytes.len());
+        let since = Instant::now();
         let mut state = self.state.lock();
         if state.is_closed {
             return piece.reply.send(PieceReply::NotLeader);
@@ -134,7 +134,7 @@ impl Outbound {
         }
         state.open.insert(
             number,
-            Open { piece, bytes: bytes.into(), again: None, until, is_slow, was_sent: false },
+            Open { piece, bytes: bytes.into(), again: None, since, is_slow, was_sent: false },
         );
         state.due.push(number);
         if state.due.len() == 1 {
@@ -178,12 +178,14 @@ impl Outbound {
         *due = open.keys().copied().collect();
     }
 
-    /// Makes due what has paused, and gives up what has taken too long. A write that may have counted gets no answer at all.
-    pub fn look(&self, now: Instant) {
+    /// Makes due what has paused, and gives up what has taken too long, and at least `patience`. A write that may have counted gets no
+    /// answer at all.
+    pub fn look(&self, now: Instant, patience: Duration) {
         let State { open, due, .. } = &mut *self.state.lock();
         let mut over = Vec::new();
         for (number, errand) in open.iter_mut() {
-            if errand.until <= now || *number >= QUESTIONS && errand.piece.reply.is_closed() {
+            let until = errand.since + outcome_timeout(errand.bytes.len()).max(patience);
+            if until <= now || *number >= QUESTIONS && errand.piece.reply.is_closed() {
                 over.push(*number);
             } else if errand.again.take_if(|again| *again <= now).is_some() {
                 due.push(*number);
@@ -207,7 +209,7 @@ impl Outbound {
                 Outcome::Again => errand.again = Some(now + PAUSE),
                 Outcome::Logged => errand.again = Some(now + ARRIVAL),
                 Outcome::Running => {
-                    (errand.is_slow, errand.until) = (true, now + outcome_timeout(errand.bytes.len()));
+                    (errand.is_slow, errand.since) = (true, now);
                     state.due.push(*number);
                 }
                 outcome => over.extend(state.open.remove(number).map(|errand| (errand.piece, outcome))),
@@ -284,12 +286,14 @@ fn answered(piece: Piece, outcome: Outcome<'_>) -> Option<(ReturnAddress, PieceR
 }
 
 /// Carries out a forwarded script's PUBLISH requests.
-pub(crate) fn publish(caller: &dyn slotcast_command::script::run::Caller, messages: &[&[u8]]) {
+pub(crate) fn publish(caller: &dyn Caller, messages: &[&[u8]]) {
     let mut request = Request::default();
     for message in messages {
-        // They are the session's commands, which have no row here.
-        parse_logged(message, &mut request);
-        caller.publish(request.args(message));
+        if let Ok(Parsed::Request(_)) =
+            RequestParser::default().parse(message, &Limits::TRUSTED, &mut request)
+        {
+            caller.publish(request.args(message));
+        }
     }
 }
 
@@ -326,7 +330,7 @@ mod tests {
         let (mut first, mut second) = (write(&outbound), write(&outbound));
         assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
         outbound.hear(&[0, 1], &[Outcome::Again.bytes(), Outcome::Logged.bytes()].concat(), now);
-        outbound.look(now + PAUSE);
+        outbound.look(now + PAUSE, Duration::ZERO);
         assert_eq!(sent(&outbound), [(0, 0)]);
         outbound.begin_again();
         assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
@@ -350,7 +354,7 @@ mod tests {
         assert_eq!(sent(&outbound).len(), 2);
         let (mut unsent, now) = (write(&outbound), Instant::now());
         outbound.hear(&[1], &Outcome::Running.bytes(), now + limit / 2);
-        outbound.look(now + limit);
+        outbound.look(now + limit, Duration::ZERO);
         assert_eq!(lost.try_recv(), Err(oneshot::error::TryRecvError::Closed));
         assert_eq!(unsent.try_recv(), Ok(PieceReply::NotLeader));
         assert_eq!(

@@ -269,6 +269,12 @@ impl Rehearsal {
             if !is_foreseen || shard.reaches_others(command, selection.count) {
                 return None;
             }
+            // Other writes to such a key have not been followed.
+            if slots_of(&needs).any(|slot| self.concerns(slot))
+                && watched.iter().any(|(key, _)| !self.concerns(slot_of(key)))
+            {
+                return None;
+            }
             let watched = watched.iter().map(|(key, version)| (selection.database, *key, *version));
             if slots_of(&needs).all(|slot| self.concerns(slot))
                 && *is_unchanged.get_or_insert_with(|| self.draft.is_unchanged(watched))

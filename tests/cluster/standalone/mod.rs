@@ -1,0 +1,122 @@
+//! Clients that know no clusters, at any node's `standalone-port`.
+
+mod failovers;
+mod one_shard;
+mod shards;
+
+use slotcast_testkit::client::{Client, connect};
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::frame::Frame;
+
+use crate::nodes::{Cluster, ask};
+
+/// From a node's port to its standalone port.
+const OFFSET: u16 = 5_000;
+
+fn start(name: &str, flags: &[&str]) -> Cluster {
+    // Where the disk is slow, an election may take longer than requests usually wait.
+    Cluster::start_each(name, &[flags, &["--cluster-park-timeout", "20000"]].concat(), |port| {
+        vec!["--standalone-port".into(), (port + OFFSET).to_string()]
+    })
+}
+
+/// The node that leads a key's shard.
+fn leader(cluster: &Cluster, key: &str) -> usize {
+    let leads = |port: &u16| ask(*port, &["EXISTS", key]).is_ok_and(|reply| reply.starts_with(':'));
+    let found = std::cell::Cell::new(None);
+    cluster.eventually("a node leads", || {
+        found.set(cluster.ports.iter().position(leads));
+        found.get().is_some()
+    });
+    found.get().unwrap()
+}
+
+/// A connection whose replies are shown on one line.
+struct Plain(Client);
+
+impl Plain {
+    fn at(cluster: &Cluster, node: usize) -> Plain {
+        Plain(connect(cluster.ports[node % cluster.ports.len()] + OFFSET))
+    }
+
+    /// Sends requests together. They are separated by `;` and their words by blanks; within a word `~` is a blank.
+    fn send(&mut self, requests: &str) -> usize {
+        let each = |request: &str| {
+            OwnedArgs::from_iter(request.split_whitespace().map(|word| word.replace('~', " ")))
+        };
+        let requests = Vec::from_iter(requests.split(';').map(each));
+        self.0.send(&Vec::from_iter(requests.iter().map(OwnedArgs::encoded)).concat());
+        requests.len()
+    }
+
+    fn next(&mut self) -> String {
+        shown(&self.0.next().expect("a reply"))
+    }
+
+    fn ask(&mut self, requests: &str) -> String {
+        Vec::from_iter((0..self.send(requests)).map(|_| self.next())).join("; ")
+    }
+
+    #[track_caller]
+    fn says(&mut self, requests: &str, expected: &str) {
+        assert_eq!(self.ask(requests), expected, "{requests}");
+    }
+}
+
+fn shown(frame: &Frame) -> String {
+    match frame {
+        Frame::Integer(number) => number.to_string(),
+        Frame::Bulk(bytes) => String::from_utf8_lossy(bytes).into(),
+        Frame::Error(text) => format!("-{}", text.split(' ').next().unwrap()),
+        Frame::Array(all) | Frame::Push(all) => {
+            format!("[{}]", Vec::from_iter(all.iter().map(shown)).join(" "))
+        }
+        other => other.to_string(),
+    }
+}
+
+/// What works wherever one slot's requests come to. `one` and `other` are at different nodes.
+fn serves_one_slot(cluster: &Cluster, (one, other): (usize, usize), tag: &str) {
+    let (mut client, mut other) = (Plain::at(cluster, one), Plain::at(cluster, other));
+    let says = |client: &mut Plain, requests: &str, expected: &str| {
+        client.says(&requests.replace('@', tag), &expected.replace('@', tag))
+    };
+    says(&mut client, "INCR @n; GET @n; INCR @n; MGET @n @none", "1; 1; 2; [2 (nil)]");
+    assert!(client.ask("WAIT 1 0").parse::<u32>().unwrap() >= 1);
+    says(&mut other, "GET @n; WATCH @n; MULTI; INCR @n; GET @n", "2; OK; OK; QUEUED; QUEUED");
+    says(&mut client, "WATCH @n; MULTI; INCR @n; GET @n; EXEC", "OK; OK; QUEUED; QUEUED; [3 3]");
+    says(
+        &mut other,
+        "EXEC; MULTI; GET @n; EXEC; SUBSCRIBE news",
+        "(nil); OK; QUEUED; [3]; [subscribe news 1]",
+    );
+    let script = "redis.call('publish','news',ARGV[1])~return~redis.call('incr',KEYS[1])";
+    says(
+        &mut client,
+        &format!("EVAL {script} 1 @n hello; GET @n; MULTI; INCR @n; EVAL {script} 1 @n again; EXEC"),
+        "4; 4; OK; QUEUED; QUEUED; [5 6]",
+    );
+    assert_eq!([other.next(), other.next()], ["[message news hello]", "[message news again]"]);
+    says(&mut other, "UNSUBSCRIBE; BLPOP @list 0.01", "[unsubscribe news 0]; (nil)");
+    // This one takes its time, so it runs on a thread of its own.
+    says(
+        &mut client,
+        "EVAL for~i=1,2e6~do~end~return~redis.call('incr',KEYS[1]) 1 @n; EVAL_RO return~redis.call('get',KEYS[1]) 1 @n",
+        "7; 7",
+    );
+    for (waits, brings, (brought, gets)) in [
+        ("BLPOP @list 0", "RPUSH @list x", ("1", "[@list x]")),
+        ("XREAD BLOCK 0 STREAMS @stream 0", "XADD @stream 1-1 f v", ("1-1", "[[@stream [[1-1 [f v]]]]]")),
+    ] {
+        other.send(&waits.replace('@', tag));
+        says(&mut client, brings, brought);
+        assert_eq!(other.next(), gets.replace('@', tag));
+    }
+    says(&mut other, "XREAD BLOCK 1 STREAMS @stream $", "(nil)");
+    let long = "x".repeat(3 << 20);
+    says(
+        &mut client,
+        &format!("SET @long {long}; STRLEN @long; DEL @long @n @stream"),
+        &format!("OK; {}; 3", long.len()),
+    );
+}
