@@ -1,6 +1,7 @@
 //! With one shard, a follower's port is all of Redis.
 
 use super::{Plain, leader, serves_one_slot, start};
+use crate::nodes::ask;
 
 const ONE: [&str; 2] = ["--cluster-shards", "1"];
 
@@ -72,7 +73,7 @@ fn databases_are_replicated_expire_and_come_back_from_snapshots() {
     let each = |database| client.ask(&format!("SELECT {database}; MGET k m n")).replace("(nil)", "-");
     let expected = ["zero - -", "- - -", "- - -", "one - -", "four - -", "- v! -", "one - 1", "seven - -"];
     assert_eq!(Vec::from_iter((0..8).map(each)), expected.map(|values| format!("OK; [{values}]")));
-    assert_eq!(cluster.ask(&["FLUSHALL"]), "+OK");
+    assert_eq!(ask(cluster.ports[leader(&cluster, "a")], &["FLUSHALL"]).unwrap(), "+OK");
     client.says("DBSIZE; SELECT 3; DBSIZE", "0; OK; 0");
     cluster.has_equal_copies();
 }
