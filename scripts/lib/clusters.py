@@ -28,8 +28,8 @@ def free_base_port(count):
     """A port such that `count` ports from it are free, and what nodes there may take besides. Below the ephemeral range."""
     for _ in range(200):
         base = random.randrange(11000, 20000, 10)
-        # Clients, TLS, replicas (numbered from 1), the bus.
-        ports = [base + beside + i for beside in (0, 1000, 2000, 10000) for i in range(count + 1)]
+        # Clients, TLS, replicas (numbered from 1), standalone, Sentinel, the bus.
+        ports = [base + beside + i for beside in (0, 1000, 2000, 3000, 4000, 10000) for i in range(count + 1)]
         if all(claim(port) for port in ports if port % 10 == 0) and all(map(is_free, ports)):
             return base
     raise RuntimeError("no free range of ports between 11000 and 20000")
@@ -144,10 +144,12 @@ class Cluster:
 
 class SlotcastCluster(Cluster):
     """Three nodes started by scripts/cluster in a folder and on ports of their own. With `tls` they have certificates, and
-speak TLS on further ports; with `replicas` clients find them as replicas on further ones."""
+speak TLS on further ports; with `replicas` clients find them as replicas on further ones; with `plain` they have standalone and
+Sentinel ports."""
 
-    def __init__(self, flags="", tls=False, replicas=False, binary=None):
+    def __init__(self, flags="", tls=False, replicas=False, binary=None, plain=False):
         super().__init__(MASTERS)
+        self.plain = [f"--standalone-port={self.standalone_port(1)}", f"--sentinel-port={self.sentinel_port(1)}"] if plain else []
         # Nodes that start from now on run this one; None: the current build.
         self.binary = binary
         # scripts/cluster puts the node's number in place of {node}; the first port is a multiple of ten.
@@ -158,10 +160,20 @@ speak TLS on further ports; with `replicas` clients find them as replicas on fur
         """As scripts/cluster has it."""
         return self.port(node) + 1000
 
+    def standalone_port(self, node):
+        return self.port(node) + 3000
+
+    def sentinel_port(self, node):
+        return self.port(node) + 4000
+
+    def only_leader(self, view=1):
+        """With one shard: the node that leads it in the eyes of node `view`, or None."""
+        return next((node for node in range(1, self.nodes + 1) if self.owned_slots(view, self.port(node)) == SLOTS), None)
+
     def script(self, *words):
         tls = ["--tls", self.certificates] if self.certificates else []
         binary = ["--binary", self.binary] if self.binary else []
-        command = [ROOT / "scripts/cluster", *binary, "--data", self.data, "--base-port", str(self.base), f"--flags={self.flags}", *tls, *map(str, words)]
+        command = [ROOT / "scripts/cluster", *binary, "--data", self.data, "--base-port", str(self.base), f"--flags={self.flags}", *tls, *self.plain, *map(str, words)]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=900)
         if done.returncode != 0:
             raise RuntimeError(f"scripts/cluster {' '.join(map(str, words))} failed:\n{done.stdout}")

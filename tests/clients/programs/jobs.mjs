@@ -5,7 +5,7 @@ import { FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
 import { connect, eventually, loop, run, test } from "./tests.mjs";
 
 // The braces keep all keys of BullMQ in one slot.
-const common = { connection: connect(), prefix: "{bull}" };
+const common = { connection: connect(), ...(process.env.NODE ? {} : { prefix: "{bull}" }) };
 
 /** A queue of that name with a worker, closed when `body` is over. */
 async function working(name, process, options, body) {
@@ -103,6 +103,8 @@ const FINISHED_MS = 20_000;
 /** Has jobs done through all faults. Each one that the queue has acknowledged must be completed in the end. */
 async function keepWorking(queue, events, worker) {
   const added = new Map();
+  const runs = new Map();
+  worker.on("active", (job) => runs.set(job.id, (runs.get(job.id) ?? 0) + 1));
   let trouble = "none";
   worker.on("error", (error) => (trouble = error.message));
   const double = async (n) => {
@@ -120,13 +122,17 @@ async function keepWorking(queue, events, worker) {
   const lost = async () => {
     await eventually(async () => (await queue.getJobCountByTypes("wait", "active")) === 0, "no job is left", FINISHED_MS);
     const results = new Map((await queue.getCompleted()).map((job) => [job.id, job.returnvalue]));
-    return [...added].filter(([id, n]) => results.get(id) !== n * 2).map(([id]) => `${id} is not completed`);
+    const missing = [...added].filter(([id, n]) => results.get(id) !== n * 2).map(([id]) => `${id} is not completed`);
+    if (!process.env.NODE) return missing;
+    // A node that lives loses no reply.
+    const again = [...runs].filter(([, times]) => times > 1).map(([id, times]) => `${id} ran ${times} times`);
+    return [...missing, ...again, ...(trouble === "none" ? [] : [`the worker's error: ${trouble}`])];
   };
   await loop(step, lost);
 }
 
 if (process.argv[2] === "loop") {
-  await working("loop", async (job) => job.data.n * 2, { ...RECOVERING, concurrency: AT_ONCE }, keepWorking);
+  await working("loop", async (job) => job.data.n * 2, { ...(process.env.NODE ? {} : RECOVERING), concurrency: AT_ONCE }, keepWorking);
 } else {
   await run();
 }

@@ -1,4 +1,5 @@
-"""usage: NODE=host:port rq_jobs.py    RQ: functions that other processes call, from queues in lists and sorted sets."""
+"""usage: NODE=host:port rq_jobs.py    RQ: functions that other processes call, from queues in lists and sorted sets.
+With `loop`, as ../failover.py wants it; the worker is then at OTHER_NODE=host:port."""
 
 import os
 import subprocess
@@ -11,6 +12,7 @@ from rq import Queue, Retry
 from rq.job import JobStatus
 from rq.registry import FailedJobRegistry, FinishedJobRegistry
 
+from looping import loop
 from rq_functions import double, fail_until
 from tap import equal, eventually, run, test
 
@@ -52,11 +54,25 @@ def jobs_wait_for_others_and_for_their_time():
     equal((second.return_value(), later.return_value()), (4, 6))
 
 
+def keep_working():
+    """Has jobs done, each of which counts its runs."""
+    queue, counters = Queue("low", connection=REDIS), []
+
+    def step(turn):
+        counters.append(f"rq-runs:{turn}")
+        job = queue.enqueue(fail_until, counters[-1], 1)
+        wait_for(job)
+        return None if job.return_value() == "done" else f"job {turn} is {job.get_status()}"
+
+    return loop(step, lambda: [f"{key} is {runs}" for key, runs in zip(counters, REDIS.mget(counters)) if runs != b"1"])
+
+
 def main():
-    words = ["worker", "--with-scheduler", "--quiet", "--url", f"redis://{HOST}:{PORT}", "high", "low"]
-    worker = subprocess.Popen([Path(sys.executable).with_name("rq"), *words], start_new_session=True)
+    node = os.environ.get("OTHER_NODE", os.environ["NODE"])
+    words = ["worker", "--with-scheduler", "--quiet", "--url", f"redis://{node}", "high", "low"]
+    worker = subprocess.Popen([Path(sys.executable).with_name("rq"), *words], stdout=sys.stderr, start_new_session=True)
     try:
-        return run()
+        return keep_working() if sys.argv[1:] == ["loop"] else run()
     finally:
         os.killpg(worker.pid, 9)
         worker.wait()
