@@ -61,12 +61,13 @@ class Sample:
 class Load:
     """The load generator, pinned to cores."""
 
-    def __init__(self, binary, cores, flags=()):
+    def __init__(self, binary, cores, flags=(), connections=CONNECTIONS):
+        self.connections = connections
         self.command = ["taskset", "-c", ",".join(map(str, cores)), str(binary), *map(str, flags)]
 
     def run(self, port, case, keys, seconds, cluster=False):
         """Gives the generator's report; raises when the server answered anything but success."""
-        words = ["--server", f"127.0.0.1:{port}", "--connections", CONNECTIONS, *(["--cluster"] if cluster else []),
+        words = ["--server", f"127.0.0.1:{port}", "--connections", self.connections, *(["--cluster"] if cluster else []),
                  *case.words(keys, seconds)]
         limit = FILL_S if case.op == "fill" else seconds + GRACE_S
         done = subprocess.run([*self.command, *map(str, words)], capture_output=True, text=True, timeout=limit)

@@ -195,8 +195,8 @@ class ThreeNodes:
 
     name = "slotcast x 3"
 
-    def __init__(self, stack, flags="", binary=None):
-        self.cluster = cluster = stack.enter_context(SlotcastCluster(flags, binary=binary))
+    def __init__(self, stack, flags="", binary=None, plain=False):
+        self.cluster = cluster = stack.enter_context(SlotcastCluster(flags, binary=binary, plain=plain))
         self.port = cluster.port(1)
         self.pids = [int(fields(cluster.ask(node, "INFO", "server"))["process_id"]) for node in (1, 2, 3)]
 
