@@ -94,9 +94,6 @@ impl Outbound {
             units = with_reads(&piece, &units);
         }
         let sent = piece.steps.iter().filter(|step| self.is_relayed || !matches!(step, PieceStep::Read(_)));
-        let script = |(place, step)| {
-            if let &PieceStep::Script(ref job) = step { Some((place, Script::of(job))) } else { None }
-        };
         let kept = self.is_relayed.then_some(piece.proto);
         let tag = Tag { life: self.life, number: 0, floor: 0, units: sent.clone().count() as u32, kept };
         let write = Write {
@@ -106,7 +103,12 @@ impl Outbound {
             may_fail: piece.asker.author.is_some() && !matches!(piece.steps[..], [PieceStep::Awaited(_)]),
             user: piece.scripts().next().map_or(&[], |job| job.caller.user()),
             units: &units,
-            scripts: (0..).zip(sent).filter_map(script).collect(),
+            scripts: (0..)
+                .zip(sent)
+                .filter_map(|(place, step)| {
+                    if let PieceStep::Script(job) = step { Some((place, Script::of(job))) } else { None }
+                })
+                .collect(),
         };
         let bytes = Errand::Write(write).bytes(self.shard);
         self.open(piece, bytes, Some(tag), false);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use slotcast_base::time::Clock;
 use slotcast_base::version::NEWEST;
-use slotcast_shard::asker::{Asker, PieceReply};
+use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{Piece, PieceStep};
@@ -13,7 +13,6 @@ use slotcast_shard::log::proposer::{ENTRY_BYTES, Proposer};
 use slotcast_shard::stamp::Stamper;
 use slotcast_topology::Topology;
 use slotcast_topology::view::View;
-use slotcast_wire::reply::Proto;
 use tokio::time::timeout;
 
 use crate::cluster::{Node, PATIENCE};
