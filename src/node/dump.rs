@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufWriter, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use slotcast_base::time::Millis;
+use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
@@ -22,11 +24,21 @@ use slotcast_keyspace::snapshot::cut::cut_as;
 use slotcast_wire::slot::{SLOTS, slot_of};
 use tracing::{info, warn};
 
+use crate::node::journal::folder::Folder;
+
 /// Between two lines of the log about a file that is being read.
 const PROGRESS: Duration = Duration::from_secs(2);
 
+/// Held by a save and by a rewrite of the journal: a keyspace has one cut at a time.
+pub static CUTTING: Mutex<()> = Mutex::new(());
+
+/// Where a single node keeps it.
+pub fn path(config: &Config) -> PathBuf {
+    Path::new(&config.startup.dir).join(&config.startup.dbfilename)
+}
+
 /// All slots of all databases, so that nothing changes. In the order of the databases, as whoever locks several does.
-fn hold(databases: &[Arc<Keyspace>], now: Millis) -> Result<Vec<Locked<'_>>, String> {
+pub fn hold(databases: &[Arc<Keyspace>], now: Millis) -> Result<Vec<Locked<'_>>, String> {
     let held =
         databases.iter().map(|keyspace| Locked::new(keyspace, &Needs::Everything, now, 0, &Nobody)).collect();
     match databases.iter().any(|keyspace| keyspace.reserved.is_any()) {
@@ -37,6 +49,7 @@ fn hold(databases: &[Arc<Keyspace>], now: Millis) -> Result<Vec<Locked<'_>>, Str
 
 /// Writes what all databases hold at this moment, while they go on changing.
 pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
+    let _turn = CUTTING.lock();
     let databases: Vec<_> = first.databases().cloned().collect();
     let held = hold(&databases, now)?;
     let cuts: Option<Vec<_>> = databases.iter().map(|keyspace| cut_as(keyspace, RECORDS)).collect();
@@ -153,8 +166,11 @@ fn write(
         output.put(&head)?;
         fill(&mut output)?;
         output.finish()?;
-        let renamed = fs::rename(&aside, path).and_then(|()| File::open(dir)?.sync_all());
-        renamed.map_err(|error| error.to_string())
+        // A crash may leave either file, and a journal beside them must take neither for somebody else's.
+        let journal = Folder::of(dir);
+        let renamed = journal.note_dumps(&[path, &aside]).and_then(|()| fs::rename(&aside, path));
+        let synced = renamed.and_then(|()| File::open(dir)?.sync_all());
+        synced.and_then(|()| journal.note_dumps(&[path])).map_err(|error| error.to_string())
     })();
     if written.is_err() {
         let _ = fs::remove_file(&aside); // it may not even be there

@@ -10,6 +10,7 @@ mod dump;
 pub mod forwarding;
 pub mod hosted;
 pub mod housekeeping;
+mod journal;
 pub mod memory;
 pub mod migration;
 mod relay;
@@ -141,6 +142,7 @@ impl Node {
         if cluster.is_none() {
             server.context.saves.cover(saved);
             tokio::spawn(single::save_when_due(server.clone()));
+            tokio::spawn(journal::upkeep::keep(server.clone()));
         }
         Node { server, cluster }.until_stopped(signals).await;
         info!("bye");
@@ -321,6 +323,7 @@ impl Rooms {
             subscribers: self.publisher.subscribers().clone(),
             tracked: self.invalidation.table().clone(),
             saves: Saves::new(clock.now()),
+            rewrites: Saves::new(clock.now()),
             keyspaces: hosted.keyspaces.clone(),
             groups: hosted.groups.clone(),
             rings: self.rings.clone(),
@@ -335,10 +338,12 @@ impl Rooms {
 
     /// What the connections share, but for TLS and a cluster's part.
     pub fn server(self, context: Arc<Context>, hosted: &Hosted) -> Server {
+        let journal = single::first(&hosted.keyspaces).ok().map(|first| first.journal.clone());
         Server {
             census: Census::begin(context.clone(), None),
             context,
             shards: hosted.shards.clone(),
+            journal: journal.unwrap_or_default(),
             stand_ins: Default::default(),
             forwarded_scripts: Default::default(),
             invalidation: self.invalidation,

@@ -1,10 +1,11 @@
 //! What a single node does with its disk: it reads `dump.rdb` when it starts, and writes it as `save` says, when it is asked to,
-//! and when it stops in order. In between its keys are in memory only.
+//! and when it stops in order. In between its keys are in memory only, unless `appendonly` asks for a journal.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,12 +13,17 @@ use slotcast_base::time::Clock;
 use slotcast_cluster::directory::lock;
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::journal::queue::Stage;
 use slotcast_session::shared::saves::Saves;
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
-use crate::node::dump::{load, save, save_for_good};
+use crate::node::dump::{load, path, save, save_for_good};
 use crate::node::hosted::Keyspaces;
+use crate::node::journal::folder::{Folder, Standing};
+use crate::node::journal::replay::replay;
+use crate::node::journal::rewrite::rewrite;
+use crate::node::journal::writer;
 use crate::node::signals::Signals;
 use crate::server::{SINGLE, Server};
 
@@ -25,16 +31,12 @@ use crate::server::{SINGLE, Server};
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The first database, which knows the others.
-fn first(keyspaces: &Keyspaces) -> Result<Arc<Keyspace>, String> {
+pub fn first(keyspaces: &Keyspaces) -> Result<Arc<Keyspace>, String> {
     keyspaces.load().get(&SINGLE).cloned().ok_or_else(|| "there is no database yet".to_owned())
 }
 
-fn path(config: &Config) -> PathBuf {
-    Path::new(&config.startup.dir).join(&config.startup.dbfilename)
-}
-
 /// Does what may take long on a thread of its own; the process doesn't wait for it when it ends.
-async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+pub async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     let (done, ended) = oneshot::channel();
     let thread = std::thread::Builder::new().name("dump".into()).spawn(move || {
         let _ = done.send(work());
@@ -44,7 +46,7 @@ async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
 }
 
 /// Makes `dir` this process's for as long as it lives: two nodes would write over each other's file.
-fn own_directory(config: &Config) -> io::Result<()> {
+pub fn own_directory(config: &Config) -> io::Result<()> {
     static OWNED: Mutex<Option<File>> = Mutex::new(None);
     let mut owned = OWNED.lock();
     if owned.is_none() {
@@ -71,9 +73,84 @@ pub fn prepare(config: &Config) -> Result<(), String> {
     }
 }
 
-/// Fills the databases with what they held at the last save or, the first time, with the file of `--load`. Returns how many
-/// changes are saved already.
-pub async fn begin(config: &Config, keyspaces: &Keyspaces, signals: &mut Signals) -> Result<u64, String> {
+/// Fills the databases with what they held at the end. Returns how many changes are in `dump.rdb` already.
+pub async fn begin(
+    config: &Arc<Config>,
+    keyspaces: &Keyspaces,
+    signals: &mut Signals,
+) -> Result<u64, String> {
+    let (config, first) = (config.clone(), first(keyspaces)?);
+    tokio::select! {
+        restored = apart(move || restore(&config, &first)) => restored?,
+        () = signals.any() => Err("stopped before all keys were loaded".into()),
+    }
+}
+
+/// From the journal if that counts, whatever `appendonly` says now; otherwise from `dump.rdb`.
+fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<u64, String> {
+    let (folder, dump, is_wanted) = (Folder::of(&config.startup.dir), path(config), config.live().appendonly);
+    if !is_wanted && !folder.path().is_dir() {
+        return load_dump(config, first);
+    }
+    match own_directory(config) {
+        // The journal is a running node's, and this one may never write.
+        Err(error) if !is_wanted && error.kind() == ErrorKind::ResourceBusy => {
+            return load_dump(config, first);
+        }
+        owned => owned.map_err(|error| error.to_string())?,
+    }
+    let (name, file) = (folder.path().display(), dump.display());
+    let failed = |error| format!("{name}: {error}");
+    match (folder.chain().map_err(failed)?, folder.standing(&dump).map_err(failed)?) {
+        (Some(_), Standing::Diverged) => Err(format!(
+            "{file} was replaced, but {name} has writes that were never saved to it. Each may hold what the other \
+             lacks: move away the one that you do not want"
+        )),
+        (Some(chain), standing) if standing == Standing::Ahead || standing == Standing::Same && is_wanted => {
+            config
+                .load
+                .iter()
+                .for_each(|wanted| warn!("{} is not loaded, as {name} is there", wanted.display()));
+            let (base, log) = replay((first, config.startup.databases), &folder, chain.clone())?;
+            if is_wanted {
+                folder.note_saved(false).and_then(|()| folder.prune(base.generation)).map_err(failed)?;
+                writer::start(config, &first.journal).map_err(failed)?;
+                first.journal.recovered(base, log);
+                first.journal.begin(*chain.end(), first.lineage.load(Ordering::Acquire));
+            } else {
+                save(first, &dump, Clock::System.machine())?;
+                folder.remove().map_err(failed)?;
+                info!("appendonly is no: {file} has all writes of {name}, which is removed");
+            }
+            Ok(if standing == Standing::Same || !is_wanted { first.changes() } else { 0 })
+        }
+        (chain, standing) => {
+            if chain.is_some() && standing == Standing::Replaced {
+                warn!("{file} was replaced since the last shutdown, and counts instead of {name}");
+            }
+            let saved = load_dump(config, first)?;
+            folder.remove().map_err(failed)?;
+            if is_wanted {
+                warn_of_redis_files(config);
+                rewrite(config, first)?;
+            }
+            Ok(saved)
+        }
+    }
+}
+
+/// A directory that Redis has used may hold later writes than its `dump.rdb`.
+fn warn_of_redis_files(config: &Config) {
+    for (_, name) in config.matching(&["appenddirname", "appendfilename"]) {
+        let path = Path::new(&config.startup.dir).join(&name);
+        if !name.is_empty() && path.exists() {
+            warn!("{} is not read: only what Redis has saved to its RDB file is taken over", path.display());
+        }
+    }
+}
+
+/// Loads `dump.rdb` or, the first time, the file of `--load`. Returns how many changes are saved already.
+fn load_dump(config: &Config, first: &Arc<Keyspace>) -> Result<u64, String> {
     let kept = path(config);
     let is_there = kept.try_exists().map_err(|error| format!("{}: {error}", kept.display()))?;
     let file = match &config.load {
@@ -82,20 +159,13 @@ pub async fn begin(config: &Config, keyspaces: &Keyspaces, signals: &mut Signals
             warn!("{wanted} is not loaded, as {kept} is there already: remove that to begin with the other");
             None
         }
-        wanted => wanted.clone(),
+        wanted => wanted.as_ref(),
     };
     if file.is_none() && !is_there {
         return Ok(0);
     }
-    let (is_kept, file) = (file.is_none(), file.unwrap_or(kept));
-    let (first, count) = (first(keyspaces)?, config.startup.databases);
-    let filled = first.clone();
-    let loading = apart(move || load(&filled, count, &file, Clock::System.machine()));
-    tokio::select! {
-        loaded = loading => loaded??,
-        () = signals.any() => return Err("stopped before all keys were loaded".into()),
-    }
-    Ok(if is_kept { first.changes() } else { 0 })
+    load(first, config.startup.databases, file.unwrap_or(&kept), Clock::System.machine())?;
+    Ok(if file.is_none() { first.changes() } else { 0 })
 }
 
 /// Saves once, as SAVE and BGSAVE ask for it.
@@ -125,23 +195,34 @@ pub async fn save_when_due(server: Arc<Server>) {
 }
 
 /// Saves a last time, if there is reason to; from then on nothing is answered. An error: the node had better go on.
+///
+/// A journal is such a reason: a release that knows none, or a backup of `dump.rdb`, is to find all writes.
 pub async fn end(server: &Server) -> Result<(), String> {
-    let context = &server.context;
+    let (context, journal) = (&server.context, &server.journal);
     let wish = context.saves.status().at_end;
-    if !wish.save.unwrap_or(!context.config.live().save.is_empty()) {
-        return Ok(());
-    }
-    wait_for_older(&context.saves).await;
-    info!("saving all keys before the end");
-    let (first, path) = (first(&context.keyspaces)?, path(&context.config));
-    let owned = own_directory(&context.config).map_err(|error| error.to_string());
-    match owned.and_then(|()| save_for_good(&first, &path, context.clock.machine())) {
-        Err(why) if wish.force => {
-            error!("the keys are not saved: {why}");
-            Ok(())
+    let is_due = wish.save.unwrap_or(!context.config.live().save.is_empty());
+    let mut is_saved = false;
+    if wish.save.unwrap_or(is_due || journal.is_on() || context.config.live().appendonly) {
+        wait_for_older(&context.saves).await;
+        info!("saving all keys before the end");
+        let (first, path) = (first(&context.keyspaces)?, path(&context.config));
+        let owned = own_directory(&context.config).map_err(|error| error.to_string());
+        match owned.and_then(|()| save_for_good(&first, &path, context.clock.machine())) {
+            Ok(()) => is_saved = true,
+            Err(why) if wish.force => error!("the keys are not saved: {why}"),
+            Err(why) if !is_due && journal.has_base() && !journal.is_spoiled() => {
+                warn!("only the append-only log has the last writes: {why}");
+            }
+            Err(why) => return Err(why),
         }
-        result => result,
     }
+    // Without yielding: this thread's other tasks would wait for the slots, which stay locked.
+    journal.block_until(Stage::Synced, false);
+    if is_saved && journal.is_on_disk(journal.appended()) {
+        // Without the note the next start only takes more care.
+        let _ = Folder::of(&context.config.startup.dir).note_saved(true);
+    }
+    Ok(())
 }
 
 /// A save under way would put an older state in the place of the last one. None begins before this thread lets others run.

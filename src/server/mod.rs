@@ -22,6 +22,7 @@ use std::sync::atomic::AtomicBool;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
+use slotcast_keyspace::journal::queue::Journal;
 use slotcast_raft::workers::Workers;
 use slotcast_session::Session;
 use slotcast_session::commands::pubsub::leave_all;
@@ -54,6 +55,8 @@ pub struct Server {
     pub stand_ins: ArcSwap<BTreeMap<GroupId, Arc<Shard>>>,
     /// The tags of the forwarded scripts that run aside, or wait to. A connection has one at most.
     pub forwarded_scripts: Mutex<BTreeSet<(u64, u64)>>,
+    /// A single node's append-only log; never on in a cluster.
+    pub journal: Arc<Journal>,
     /// Tracking.
     pub invalidation: Arc<Invalidation>,
     /// Pub/Sub.

@@ -3,6 +3,7 @@
 //! What a client can do wrong (and must not break), what it may rely on, and that a tracking client is never left
 //! with a stale value. The commands themselves are in the golden scripts.
 
+mod appendonly;
 mod blocking;
 mod databases;
 mod figures;

@@ -38,11 +38,16 @@ pub struct Node {
 impl Node {
     /// Starts a node with further flags, and waits until it answers.
     pub fn start(flags: &[&str]) -> Node {
+        Node::start_by(|| Command::new(binary()), flags)
+    }
+
+    /// The same with a command that ends by executing the server with its further arguments.
+    pub fn start_by(command: impl Fn() -> Command, flags: &[&str]) -> Node {
         let since = Instant::now();
         loop {
             assert!(since.elapsed() < LIMIT, "the node does not start with {flags:?}");
             let port = next_port();
-            let child = Command::new(binary())
+            let child = command()
                 .args(["--port", &port.to_string(), "--dir", env!("CARGO_TARGET_TMPDIR"), "--save", ""])
                 .args(flags)
                 .stdout(Stdio::null())

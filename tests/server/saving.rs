@@ -11,7 +11,7 @@ use slotcast_wire::args::OwnedArgs;
 use crate::node::Node;
 
 /// An empty directory of a test's own.
-fn folder(name: &str) -> String {
+pub fn folder(name: &str) -> String {
     let path =
         PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("saving-{name}-{}", std::process::id()));
     let _ = fs::remove_dir_all(&path);
@@ -19,7 +19,7 @@ fn folder(name: &str) -> String {
     path.display().to_string()
 }
 
-fn stop(mut node: Node) {
+pub fn stop(mut node: Node) {
     let pid = node.child.id().to_string();
     assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
     assert_eq!(node.child.wait().expect("it ends").code(), Some(0));

@@ -10,6 +10,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::error::CommandError;
+use crate::journaling::note_write;
 use crate::spec::{Command, Run};
 
 /// Executes a data command ([`Run::Read`], [`Run::Write`]) whose arity fits ([`Command::for_args`]) on the slots it needs
@@ -28,6 +29,8 @@ pub fn execute_across(
     reply: &mut Reply<'_>,
 ) {
     let mark = reply.mark();
+    let is_journaled = |keys: &&Locked<'_>| command.is_write() && keys.keyspace().journal.is_on();
+    let seed = databases.first().filter(is_journaled).map(Locked::seed);
     let outcome = match (command.run, &mut *databases) {
         (Run::Read(run), [keys, ..]) => run(keys, args, reply),
         (Run::Write(run) | Run::Script(run), [keys, ..]) => {
@@ -37,6 +40,9 @@ pub fn execute_across(
         (Run::Across(_, run), [_, ..]) => run(databases, args, reply),
         _ => Err(CommandError::text("ERR this command runs on a connection only")),
     };
+    if let Some(seed) = seed {
+        note_write((command, args), databases, seed, outcome.is_ok());
+    }
     if let Err(CommandError(text)) = outcome {
         reply.truncate(mark);
         reply.error(&text);

@@ -17,6 +17,7 @@ pub mod error;
 pub mod execute;
 mod hash;
 mod iteration;
+mod journaling;
 pub mod keys;
 mod known;
 mod list;

@@ -12,8 +12,8 @@ use slotcast_net::tls::ClientAuth;
 use crate::machine;
 use crate::notify::NotifyEvents;
 use crate::setting::{
-    Address, Bind, Choice, DebugAccess, Durability, EvictionPolicy, LogLevel, NotifyScope, OutputLimit,
-    OutputLimits, Portion, PubsubDefault, SavePoint,
+    Address, Bind, Choice, DebugAccess, Durability, EvictionPolicy, Fsync, LogLevel, NotifyScope,
+    OutputLimit, OutputLimits, Portion, PubsubDefault, SavePoint,
 };
 
 /// The way to a field of type `T` in the settings `S`.
@@ -42,6 +42,7 @@ pub enum Field<S> {
     LogLevel(Lens<S, LogLevel>),
     Policy(Lens<S, EvictionPolicy>),
     Durability(Lens<S, Durability>),
+    Fsync(Lens<S, Fsync>),
     Events(Lens<S, NotifyEvents>),
     Scope(Lens<S, NotifyScope>),
     DebugAccess(Lens<S, DebugAccess>),
@@ -111,6 +112,7 @@ impl<S> Field<S> {
             Field::LogLevel(lens) => *lens(settings) = choice(word)?,
             Field::Policy(lens) => *lens(settings) = choice(word)?,
             Field::Durability(lens) => *lens(settings) = choice(word)?,
+            Field::Fsync(lens) => *lens(settings) = choice(word)?,
             Field::Scope(lens) => *lens(settings) = choice(word)?,
             Field::DebugAccess(lens) => *lens(settings) = choice(word)?,
             Field::PubsubDefault(lens) => *lens(settings) = choice(word)?,
@@ -153,6 +155,7 @@ impl<S> Field<S> {
             Field::LogLevel(lens) => lens(settings).word().to_owned(),
             Field::Policy(lens) => lens(settings).word().to_owned(),
             Field::Durability(lens) => lens(settings).word().to_owned(),
+            Field::Fsync(lens) => lens(settings).word().to_owned(),
             Field::Scope(lens) => lens(settings).word().to_owned(),
             Field::DebugAccess(lens) => lens(settings).word().to_owned(),
             Field::PubsubDefault(lens) => lens(settings).word().to_owned(),
@@ -191,6 +194,7 @@ impl<S> Field<S> {
             Field::LogLevel(_) => words_of::<LogLevel>(),
             Field::Policy(_) => words_of::<EvictionPolicy>(),
             Field::Durability(_) => words_of::<Durability>(),
+            Field::Fsync(_) => words_of::<Fsync>(),
             Field::Scope(_) => words_of::<NotifyScope>(),
             Field::DebugAccess(_) => words_of::<DebugAccess>(),
             Field::PubsubDefault(_) => words_of::<PubsubDefault>(),

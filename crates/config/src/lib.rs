@@ -141,6 +141,11 @@ impl Config {
         startup.tls_cluster |= startup.tls_replication;
         startup.tls_replication = startup.tls_cluster;
         check(&startup, &live).map_err(|message| ConfigError { origin: None, message })?;
+        if startup.cluster_enabled && std::mem::take(&mut live.appendonly) {
+            remarks.push(
+                "appendonly yes is not followed: in a cluster, durability says what is kept".to_owned(),
+            );
+        }
         if !live.unused.is_empty() {
             let names: Vec<&str> = live.unused.keys().copied().collect();
             remarks.push(format!("these directives mean nothing here: {}", names.join(", ")));
@@ -230,6 +235,9 @@ impl Config {
             }
             seen.push(row.name);
             self.set_one(row, value.as_ref(), &mut live).map_err(refused)?;
+        }
+        if live.appendonly && self.startup.cluster_enabled {
+            return Err(SetError::Refused("appendonly".to_owned(), "can't set immutable config".to_owned()));
         }
         for (prefix, guard) in self.guards.lock().iter() {
             if let Some(name) = seen.iter().find(|name| name.starts_with(prefix)) {
@@ -557,17 +565,20 @@ mod tests {
         let text = stock
             + "daemonize yes\nsave 3600 1\nsave 300 100\nappendonly yes\ndatabases 1\nclient-output-buffer-limit replica 256mb 64mb 60\n";
         let config = Config::from_text("redis.conf", &text).expect("good");
-        let [appends, unused] = &config.remarks[..] else { panic!("{:?}", config.remarks) };
-        assert!(appends.starts_with("appendonly yes is not followed: slotcast writes no"), "{appends}");
+        let [unused] = &config.remarks[..] else { panic!("{:?}", config.remarks) };
+        let clustered = Config::from_text("x", "cluster-enabled yes\nappendonly yes").expect("good");
+        assert!(clustered.remarks[0].starts_with("appendonly yes is not followed"));
+        assert!(config.live().appendonly && !clustered.live().appendonly);
+        assert!(clustered.set(&[("appendonly", "yes")]).is_err());
         assert_eq!(config.matching(&["save"]), [("save", "3600 1 300 100".into())]);
         assert!(Config::from_text("x", "save 1 1\nsave \"\"").expect("good").live().save.is_empty());
         assert!(unused.contains("daemonize") && unused.contains("hash-max-listpack-entries"), "{unused}");
         assert_eq!(
-            config.matching(&["daemonize", "appendfsync"]),
-            [("daemonize", "yes".into()), ("appendfsync", "everysec".into())]
+            config.matching(&["daemonize", "rdbcompression"]),
+            [("daemonize", "yes".into()), ("rdbcompression", "yes".into())]
         );
-        assert_eq!(config.set(&[("appendfsync", "always"), ("hz", "20")]), Ok(()));
-        assert_eq!(config.matching(&["appendfsync"]), [("appendfsync", "always".into())]);
+        assert_eq!(config.set(&[("rdbcompression", "no"), ("hz", "20")]), Ok(()));
+        assert_eq!(config.matching(&["rdbcompression"]), [("rdbcompression", "no".into())]);
         assert!(Config::default().remarks.is_empty());
     }
 
@@ -667,7 +678,6 @@ mod tests {
         );
         assert!(refusal(&[("port", "1")]).ends_with("'port') - can't set immutable config"));
         assert!(refusal(&[("hz", "1"), ("hz", "2")]).ends_with("'hz') - duplicate parameter"));
-        assert!(refusal(&[("appendonly", "yes")]).ends_with("can't set immutable config"));
         assert_eq!(config.set(&[("save", "900 1"), ("appendonly", "no")]), Ok(()));
         assert_eq!(config.matching(&["save"]), [("save", "900 1".to_owned())]);
         assert!(config.set(&[(&b"requirepass"[..], &b"\xff"[..])]).is_err());

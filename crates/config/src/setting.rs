@@ -128,6 +128,12 @@ pub struct Live {
     pub slowlog_max_len: usize,
     /// A single node saves when any of them is reached.
     pub save: Vec<SavePoint>,
+    /// Never set in a cluster.
+    pub appendonly: bool,
+    pub appendfsync: Fsync,
+    /// 0: the log is rewritten only on request.
+    pub auto_aof_rewrite_percentage: u32,
+    pub auto_aof_rewrite_min_size: u64,
     /// Zero: nothing is noted.
     pub latency_monitor_threshold: Duration,
     /// How long a script runs before others are answered with BUSY. Zero: they never are.
@@ -391,6 +397,23 @@ impl Choice for EvictionPolicy {
 impl Choice for ClientAuth {
     const ALL: &'static [(&'static str, Self)] =
         &[("yes", Self::Yes), ("no", Self::No), ("optional", Self::Optional)];
+}
+
+/// When a single node's append-only log is brought to the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fsync {
+    /// Before a write is acknowledged.
+    Always,
+    /// Once a second.
+    #[default]
+    EverySecond,
+    /// When the kernel sees fit.
+    Never,
+}
+
+impl Choice for Fsync {
+    const ALL: &'static [(&'static str, Self)] =
+        &[("everysec", Self::EverySecond), ("always", Self::Always), ("no", Self::Never)];
 }
 
 /// What an acknowledged write has outlasted by the time it is acknowledged (docs/durability.md).

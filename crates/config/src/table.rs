@@ -148,6 +148,16 @@ pub static DIRECTIVES: &[Directive] = &[
          changes; then also when it is stopped in order. Empty: never. A cluster's nodes have their logs."),
     startup("dbfilename", "dump.rdb", Field::Text(|s| &mut s.dbfilename),
         "The file in dir that a single node's keys are in, in Redis's format. It is read when the node starts."),
+    live("appendonly", "no", Field::YesNo(|s| &mut s.appendonly),
+        "yes: a single node writes each change to a log in dir before it answers, and replays that when it starts. A cluster's \
+         nodes have their Raft logs: see durability."),
+    live("appendfsync", "everysec", Field::Fsync(|s| &mut s.appendfsync),
+        "When that log is synced to the disk, so that it outlasts a power loss: always (before the answer), everysec, or no (when \
+         the kernel does it)."),
+    live("auto-aof-rewrite-percentage", "100", Field::Number(|s| &mut s.auto_aof_rewrite_percentage, 0, i32::MAX as u32),
+        "That log is compacted when it has grown by so many percent since the last time. 0: only by BGREWRITEAOF."),
+    live("auto-aof-rewrite-min-size", "64mb", Field::Bytes(|s| &mut s.auto_aof_rewrite_min_size, 0, i64::MAX as u64),
+        "Bytes up to which that log is not compacted by itself."),
 
     startup("databases", "16", Field::Number(|s| &mut s.databases, 1, 1024),
         "Databases that SELECT can choose from, numbered from 0. A cluster has number 0 only, except at the standalone-port of a \
@@ -250,7 +260,7 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("durability", "quorum", Field::Durability(|s| &mut s.durability),
         "When a write is acknowledged. quorum: when it is written to the logs of most copies, which are on disk a second \
          later at most. quorum-fsync: when it is on the disks of most copies. memory: when it is in the memory of most \
-         copies; nothing is kept on disk. In a cluster only; for a single node see save."),
+         copies; nothing is kept on disk. In a cluster only; for a single node see save and appendonly."),
     startup("cluster-heartbeat-interval", "50", Field::Millis(|s| &mut s.cluster_heartbeat_interval, 5, MINUTE_MS),
         "Milliseconds between the heartbeats of a shard's leader."),
     startup("cluster-election-timeout", "200", Field::Millis(|s| &mut s.cluster_election_timeout, 10, MINUTE_MS),
@@ -274,11 +284,6 @@ pub static DIRECTIVES: &[Directive] = &[
     live("shutdown-timeout", "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
         "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other copies lack some of the \
          log, so that nobody notices its end. Nodes that don't answer are not waited for."),
-
-    // What clients ask a Redis for
-    fixed("appendonly", "no",
-        "slotcast writes no append-only file: a single node that dies keeps what it has last saved (see save). In a cluster, \
-         also in one of a single node (cluster-enabled yes), every acknowledged write is in a log."),
 ];
 
 /// The row of a name, in either case.

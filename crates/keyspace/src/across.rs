@@ -16,7 +16,7 @@ impl Keyspace {
             let mut keyspace = self.successor();
             keyspace.number = number;
             (keyspace.scripts, keyspace.libraries) = (self.scripts.clone(), self.libraries.clone());
-            keyspace.lineage = self.lineage.clone();
+            (keyspace.lineage, keyspace.journal) = (self.lineage.clone(), self.journal.clone());
             let first = first_version(number);
             keyspace.slots.iter().for_each(|slot| slot.slot.lock().set_versions((first, first)));
             keyspace

@@ -17,6 +17,7 @@ pub mod databases;
 mod edit;
 pub mod effect;
 pub mod event;
+pub mod journal;
 pub mod locked;
 pub mod memory;
 pub mod overlay;
@@ -44,6 +45,7 @@ use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
 use crate::databases::Databases;
+use crate::journal::queue::Journal;
 use crate::memory::discard::discard;
 use crate::memory::hint::{Hint, runs};
 use crate::memory::occupancy::Occupancy;
@@ -93,6 +95,8 @@ pub struct Keyspace {
     pub libraries: Arc<Libraries>,
     /// Which history the versions of its keys are of: numbers of another say nothing.
     pub lineage: Arc<AtomicU64>,
+    /// Where a single node's writes go under `appendonly yes`.
+    pub journal: Arc<Journal>,
     /// Which database it is.
     pub number: u32,
     databases: Databases<Keyspace>,
@@ -158,6 +162,7 @@ impl Keyspace {
             scripts: Arc::default(),
             libraries: Arc::default(),
             lineage: Arc::default(),
+            journal: Arc::default(),
             number: 0,
             databases: Databases::default(),
         }

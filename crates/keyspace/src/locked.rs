@@ -134,6 +134,10 @@ pub struct Locked<'k> {
     pub messages: Vec<Publication>,
     /// The lineage that it was executed with before, in another keyspace.
     pub lineage: Option<u64>,
+    /// Whether a key may have changed, since the journal last asked.
+    pub is_touched: bool,
+    /// Whether its [unit](crate::journal::unit) has entries for the journal.
+    pub has_noted: bool,
 }
 
 /// A script that comes to more slots locks all: each further one would move more of them than the last.
@@ -186,6 +190,8 @@ impl<'k> Locked<'k> {
             permit: &[],
             messages: Vec::new(),
             lineage: None,
+            is_touched: false,
+            has_noted: false,
         }
     }
 
@@ -251,6 +257,11 @@ impl<'k> Locked<'k> {
     /// Begins another random sequence, for the next request.
     pub fn reseed(&mut self, seed: u64) {
         self.seed.set(seed);
+    }
+
+    /// Where its random sequence stands.
+    pub fn seed(&self) -> u64 {
+        self.seed.get()
     }
 
     /// The next number of this request's seeded random sequence (splitmix64): equal on every replica.
@@ -378,6 +389,7 @@ impl<'k> Locked<'k> {
     /// The slot of a key that is about to change: the one way there. A cut that still needs the key as it is gets it.
     pub(super) fn slot_mut(&mut self, key: &[u8]) -> Option<(u16, &mut Slot)> {
         let (keyspace, number) = (self.keyspace, self.number(key));
+        self.is_touched = true;
         let slot = self.held_slot_mut(number)?;
         if keyspace.is_uncut(number) {
             keyspace.before_change(number, slot, key);

@@ -10,6 +10,7 @@ use slotcast_base::time::{Clock, Millis};
 use slotcast_config::Config;
 use slotcast_config::setting::Durability;
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::journal::queue::Journal;
 use slotcast_net::bus::roster::Roster;
 use slotcast_raft::group::Group;
 use slotcast_topology::PortKind;
@@ -49,6 +50,8 @@ pub struct Context {
     pub tracked: Arc<Table>,
     /// Saving at clients' request.
     pub saves: Saves,
+    /// Rewrites of a single node's append-only log.
+    pub rewrites: Saves,
     /// The keyspaces of the shards with a copy here; in single-node mode one, of shard 1, with
     /// its databases.
     pub keyspaces: Arc<ArcSwap<BTreeMap<GroupId, Arc<Keyspace>>>>,
@@ -112,6 +115,12 @@ impl Context {
         let keyspaces = self.keyspaces.load();
         let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
         databases.map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum()
+    }
+
+    /// A single node's append-only log, if `appendonly` asks for one.
+    pub fn journal(&self) -> Option<Arc<Journal>> {
+        let keyspaces = self.config.live().appendonly.then(|| self.keyspaces.load())?;
+        keyspaces.values().next().map(|first| first.journal.clone())
     }
 
     /// Why this node keeps no keys on disk; `None`: it does.

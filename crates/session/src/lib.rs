@@ -37,6 +37,7 @@ use crate::pubsub::registry::Kind;
 use crate::pubsub::subscriptions::Subscriptions;
 use crate::shared::clients::Client;
 use crate::state::following::Following;
+use crate::state::journaled::Journaled;
 use crate::state::tracking::Tracking;
 use crate::state::transaction::Transaction;
 use crate::users::Users;
@@ -87,6 +88,8 @@ pub struct Session {
     pub stamped: bool,
     /// CLIENT NO-TOUCH: its reads don't count as uses.
     pub no_touch: bool,
+    /// How it stands to a single node's append-only log.
+    pub journaled: Journaled,
     /// The whole name of the command it sent last; the dispatcher notes it.
     pub last_command: &'static str,
     /// What of the above the others have been shown.
@@ -158,6 +161,7 @@ impl Session {
             monitors: false,
             stamped: false,
             no_touch: false,
+            journaled: Journaled::default(),
             last_command: "",
             shown: ("", -1),
             client,

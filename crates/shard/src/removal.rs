@@ -4,6 +4,8 @@
 //! keys go, and whoever caches them hears of it.
 
 use slotcast_keyspace::effect::Change;
+use slotcast_keyspace::journal::entry::Entry;
+use slotcast_keyspace::journal::unit::note;
 use slotcast_keyspace::locked::{Execution, Needs};
 use slotcast_keyspace::reclaim::eviction::{Cause, Victim};
 use slotcast_keyspace::{FETCHED_AT_ONCE, prefetch_keys};
@@ -92,6 +94,11 @@ impl Shard {
                     Cause::Expiry => locked.expire(key).then_some(Change::Expired),
                     Cause::Eviction(version) => locked.evict(key, version),
                 };
+                if locked.is_touched && keyspace.journal.is_on() {
+                    let is_eviction = matches!(cause, Cause::Eviction(_));
+                    note(&Entry::Removal { now: locked.now(), database: keyspace.number, key, is_eviction });
+                    locked.has_noted = true;
+                }
                 self.conclude(&mut locked, occasion);
                 drop(locked);
                 expired += usize::from(gone == Some(Change::Expired));

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use slotcast_base::log_clock::{LogTime, Setback, Shift};
 use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::journal::entry::Entry;
+use slotcast_keyspace::journal::unit::{commit, note};
 use slotcast_keyspace::locked::{Locked, Needs};
 
 use crate::Shard;
@@ -47,6 +49,14 @@ impl Shard {
         self.ownership.taking().into_iter().for_each(|id| self.refuse_transfer(id));
         let lock = |keyspace| Locked::new(keyspace, &Needs::Everything, time.millis(), 0, &Nobody);
         let mut held: Vec<Locked<'_>> = self.keyspace.databases().map(|keyspace| lock(&**keyspace)).collect();
+        if self.keyspace.journal.is_on() {
+            // A long script's writes so far would be replayed behind the shift. It is made when that has ended.
+            if held.iter().any(|locked| locked.keyspace().reserved.is_any()) {
+                return false;
+            }
+            note(&Entry::Shift { now: time.millis(), by: shift.by });
+            commit(&self.keyspace.journal);
+        }
         held.iter_mut().for_each(|locked| locked.shift_times(shift.by));
         self.stamp.restart(shifted, Setback { by: shift.by.min(0).unsigned_abs(), to: shifted.millis() });
         drop(held);

@@ -8,6 +8,7 @@ use slotcast_command::reply_limit::share_limit;
 use slotcast_command::spec::Command;
 use slotcast_command::table;
 use slotcast_keyspace::effect::{Audience, Nobody};
+use slotcast_keyspace::journal::unit::commit;
 use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::territory::Territory;
@@ -191,6 +192,9 @@ impl Shard {
     pub(super) fn conclude(&self, locked: &mut Locked<'_>, occasion: Occasion) -> u64 {
         if occasion.repeated.is_some() {
             return occasion.index.unwrap_or_default();
+        }
+        if locked.has_noted {
+            commit(&self.keyspace.journal);
         }
         let events = locked.events.take();
         if !events.is_empty() {

@@ -156,7 +156,13 @@ impl Connection {
     pub async fn run(mut self) {
         loop {
             match std::future::poll_fn(|task| self.poll_turn(task)).await {
-                Ok(Turn::Wait(pending)) => self.settle(pending).await,
+                Ok(Turn::Wait(pending)) => {
+                    if self.server.journal.is_on() {
+                        Box::pin(self.send_journaled()).await;
+                    }
+                    self.settle(pending).await;
+                    self.note_replies();
+                }
                 Ok(Turn::Close) => break,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
@@ -228,6 +234,9 @@ impl Connection {
                 self.session.renew_rights(&self.server.context);
                 if self.session.client.is_killed() {
                     // What is answered already leaves if the socket takes it: it may be about this.
+                    if self.server.journal.failure().is_none() {
+                        ready!(self.poll_journal(task));
+                    }
                     let _ = self.poll_flush(task)?;
                     return Poll::Ready(Ok(Turn::Close));
                 }
@@ -251,6 +260,7 @@ impl Connection {
                 if let Some(pending) = self.interrupted.take() {
                     return Poll::Ready(Ok(Turn::Wait(pending)));
                 }
+                self.session.journaled.is_writing = false;
                 let halt = match std::mem::take(&mut self.runnable) {
                     true => self.serve_kept(scratch),
                     false => ready!(self.poll_receive(task, scratch))?,
@@ -258,6 +268,7 @@ impl Connection {
                 if !self.holds_pushes() && !matches!(&halt, Halt::Wait(pending) if pending.has_begun()) {
                     self.outbox.drain(self.session.push_form(), &mut scratch.output);
                 }
+                self.note_replies();
                 self.send(task, scratch)?;
                 match halt {
                     Halt::Starved => {}
@@ -501,7 +512,7 @@ impl Connection {
     /// Sends as much of `out` as the socket takes and keeps the rest.
     pub(super) fn send_or_keep(&mut self, task: &mut TaskContext<'_>, out: &[u8]) -> io::Result<()> {
         let mut sent = 0;
-        if self.output.is_empty() {
+        if self.output.is_empty() && self.poll_journal(task).is_ready() {
             while sent < out.len() {
                 match self.socket.poll_write(task, &out[sent..]) {
                     Poll::Ready(written) => sent += written?,
@@ -529,6 +540,8 @@ impl Connection {
 
     /// Sends what is left of earlier turns.
     pub(super) fn poll_flush(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        // Also with nothing to send (CLIENT REPLY OFF): no client gets ahead of the disk by more than a turn.
+        ready!(self.poll_journal(task));
         if self.output.is_empty() {
             return Poll::Ready(Ok(()));
         }

@@ -430,6 +430,9 @@ impl<'a> Dispatch<'a> {
         if let Some(Err(step)) = shard.map(|shard| self.wait_for_script(shard, &needs)) {
             return step;
         }
+        if let Err(error) = self.admit_to_journal(command) {
+            return self.error(&error);
+        }
         if command.runs_scripts() {
             if let Some(Err(error)) = shard.map(|shard| self.keeps_queues_short(shard, command, args)) {
                 return self.error(&error);

@@ -63,6 +63,9 @@ impl<'a> Dispatch<'a> {
             return Ok(Plan::Done);
         };
         self.wait_for_script(shard, &slot.map_or(Needs::Nothing, Needs::Slot))?;
+        if let Err(error) = data.iter().try_for_each(|(command, _)| self.admit_to_journal(command)) {
+            return Err(self.error(&aborted(&error)));
+        }
         if data.iter().any(|(command, args)| self.may_grow(shard, command, *args)) {
             match self.room(shard) {
                 Ok(_) => {}
@@ -275,6 +278,11 @@ impl<'a> Dispatch<'a> {
                                 .for_each(|nodes| nodes.configure_later(args.clone()));
                         }
                         Ok(Verdict::Replied | Verdict::Tracking | Verdict::Close) => {}
+                        // WAITAOF. As in Redis it does not wait, and says that the disk lacks the last write.
+                        Ok(Verdict::Wait(_)) if self.view.is_none() => {
+                            reply.array(2);
+                            (0..2).for_each(|_| reply.integer(0));
+                        }
                         Ok(_) => drop(self.error(&WAITS)),
                         Err(error) => drop(self.error(&error)),
                     }

@@ -69,6 +69,9 @@ impl Tally {
 impl Connection {
     /// Waits for copies, and replies how many there are: true at the time of the answer.
     pub(crate) async fn wait_for_copies(&mut self, copies: Copies) {
+        if self.server.context.cluster.is_none() {
+            return self.wait_for_journal(copies).await;
+        }
         let until = self.wait_until(copies.timeout);
         let counts = match self.session.port.standalone {
             true => self.counted_afar(copies, until).await,
@@ -138,7 +141,7 @@ impl Connection {
     }
 
     /// Ends at the deadline, or when the client has gone.
-    async fn until_given_up(&mut self, until: Option<Instant>) {
+    pub(super) async fn until_given_up(&mut self, until: Option<Instant>) {
         loop {
             let look = Instant::now() + ABANDONED_CHECK;
             let next = until.map_or(look, |until| until.min(look));

@@ -6,6 +6,7 @@ pub(crate) mod confirmed;
 mod confirming;
 pub(crate) mod copies;
 pub(crate) mod frames;
+mod journaled;
 mod migrating;
 pub(crate) mod pending;
 pub(crate) mod place;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use slotcast_base::time::Millis;
+use slotcast_keyspace::journal::unit::Unit;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::script::{self, Call, Ended, Patience, Stop};
@@ -160,6 +161,8 @@ pub struct Progress {
     pub read: Option<BTreeSet<Box<[u8]>>>,
     /// Whether any of them has written.
     pub has_written: bool,
+    /// Their entries for a single node's journal, on the way to another thread.
+    pub noted: Unit,
     /// Whether answers are kept, so that they can go on after [`Halt::Elsewhere`].
     can_go_on: bool,
     message_bytes: usize,

@@ -42,6 +42,9 @@ pub const MAX_CHUNK: usize = 128 << 10;
 /// A slot of more than so many slices is not written at once.
 const LARGE_SLOT: usize = 4;
 
+/// As a snapshot's items, but for the scripts that EVALSHA knows: a single node forgets them when it stops, as Redis does.
+pub const WITHOUT_SCRIPTS: Form = Form { script: |_, _| {}, ..ITEMS };
+
 /// Cuts a keyspace. To be called between two changes, by the thread that makes them; `None` while an earlier cut is
 /// running.
 pub fn cut(keyspace: &Arc<Keyspace>) -> Option<Cut> {

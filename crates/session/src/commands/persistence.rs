@@ -1,4 +1,4 @@
-//! SAVE, BGSAVE and LASTSAVE: what a restart begins with is written to disk. For a single node that is its keys (`dump.rdb`).
+//! SAVE, BGSAVE, BGREWRITEAOF and LASTSAVE: what a restart begins with is written to disk. For a single node that is its keys.
 //! In a cluster it is a snapshot of every copy here; no acknowledged write depends on it, since the log holds it and the copies
 //! do, it only makes the next restart shorter. SYNC and REPLCONF are here for backups (`server/admin/backup`), not for replicas.
 
@@ -22,6 +22,8 @@ pub const ROWS: &[Row] = &[
         .docs("server", "1.0.0", "O(N) where N is the number of keys the node holds", "Writes this node's keys to disk and waits for the end."),
     Row::new("bgsave", -1, save_in_background).flags(ADMIN)
         .docs("server", "1.0.0", "O(1)", "Begins to write this node's keys to disk."),
+    Row::new("bgrewriteaof", 1, rewrite_in_background).flags(ADMIN)
+        .docs("server", "1.0.0", "O(1)", "Begins to compact a single node's append-only log."),
     Row::new("lastsave", 1, last_save).flags(Flags::LOADING.or(Flags::STALE).or(Flags::FAST))
         .categories(&["@admin", "@dangerous"])
         .tips(&["nondeterministic_output"])
@@ -59,6 +61,22 @@ fn save_in_background(
     }
     ask(context)?;
     reply.simple("Background saving started");
+    Ok(Verdict::Replied)
+}
+
+fn rewrite_in_background(
+    _: &mut Session,
+    context: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    if !context.config.live().appendonly {
+        return Err(CommandError::text("ERR Nothing to rewrite: appendonly is disabled"));
+    }
+    if !context.rewrites.ask(context.clock.now()) {
+        return Err(CommandError::text("ERR Background append only file rewriting already in progress"));
+    }
+    reply.simple("Background append only file rewriting started");
     Ok(Verdict::Replied)
 }
 

@@ -187,7 +187,7 @@ fn wait(
 }
 
 fn waitaof(
-    _: &mut Session,
+    session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
@@ -200,6 +200,16 @@ fn waitaof(
     let replicas = usize::try_from(replicas)
         .map_err(|_| CommandError::text("ERR value is out of range, must be positive"))?;
     let timeout = timeout(args.at(3))?;
+    if let Some(journal) = context.journal() {
+        let is_on_disk = journal.is_on_disk(session.journaled.written(&journal));
+        if local > 0 && !is_on_disk {
+            return Ok(Verdict::Wait(Copies { on_disk: Some(true), replicas, timeout }));
+        }
+        reply.array(2);
+        reply.integer(is_on_disk.into());
+        reply.integer(0);
+        return Ok(Verdict::Replied);
+    }
     let error = match (&context.cluster, context.config.startup.durability) {
         (None, _) => "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
         (_, Durability::Memory) => {

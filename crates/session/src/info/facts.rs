@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use slotcast_base::metrics::calls::Sums;
 use slotcast_config::setting::{Choice, Live};
+use slotcast_keyspace::journal::queue::Sizes;
 use slotcast_keyspace::memory::discard::{Discarded, discarded};
 use slotcast_topology::PortKind;
 
@@ -77,6 +78,10 @@ pub struct Facts {
     pub output_limit_disconnections: u64,
     pub dropped_messages: u64,
     pub saves: Status,
+    pub rewrites: Status,
+    /// `None`: `appendonly no`.
+    pub journal: Option<Sizes>,
+    pub is_journal_failing: bool,
     pub errors: Vec<(Box<str>, u64)>,
     /// Commands that were called, if they are asked for.
     pub calls: Vec<(&'static str, Sums)>,
@@ -101,6 +106,9 @@ impl Facts {
             replicas: context.replicas_shown_at(kind),
             followed: context.followed(kind),
             saves: context.saves.status().on_machine(&context.clock),
+            rewrites: context.rewrites.status().on_machine(&context.clock),
+            journal: context.journal().map(|journal| journal.sizes()),
+            is_journal_failing: context.journal().is_some_and(|journal| journal.failure().is_some()),
             errors: context.metrics.errors.counts(),
             ..Self::default()
         }
@@ -113,6 +121,11 @@ impl Facts {
     pub fn overhead(&self) -> u64 {
         let parts = self.memory_parts.iter().filter(|part| part.is_overhead).map(|part| part.bytes);
         parts.sum::<u64>() + self.scripts.script_bytes + self.scripts.function_bytes
+    }
+
+    /// Bytes that wait to be written to the append-only log.
+    pub fn journal_buffer(&self) -> u64 {
+        self.journal.map_or(0, |sizes| sizes.buffered)
     }
 
     /// The share of keys and values in what has been allocated since the start, in percent.

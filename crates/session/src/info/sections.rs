@@ -105,9 +105,9 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "rss_overhead_bytes": resident as i64 - held as i64,
         "mem_fragmentation_ratio": format!("{:.2}", ratio(resident, used)),
         "mem_fragmentation_bytes": resident.saturating_sub(used),
-        // No client is a replica, and there is no append-only file.
+        // No client is a replica.
         "mem_clients_slaves": 0,
-        "mem_aof_buffer": 0,
+        "mem_aof_buffer": facts.journal_buffer(),
         "mem_allocator": "jemalloc",
         "lazyfree_pending_objects": facts.freed.waiting,
         "lazyfreed_objects": facts.freed.freed,
@@ -120,8 +120,9 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
 fn persistence(facts: &Facts) -> Vec<(String, String)> {
     let saves = &facts.saves;
     let seconds = |millis: Option<u64>| millis.map_or(-1, |millis| (millis / 1000) as i64);
-    let running = saves.since.map(|since| (facts.now_micros / 1000).saturating_sub(since));
-    lines! {
+    let age = |since: u64| (facts.now_micros / 1000).saturating_sub(since);
+    let (running, rewrites) = (saves.since.map(age), &facts.rewrites);
+    let mut lines = lines! {
         "loading": 0,
         "async_loading": 0,
         "rdb_changes_since_last_save": saves.changes(),
@@ -130,9 +131,22 @@ fn persistence(facts: &Facts) -> Vec<(String, String)> {
         "rdb_last_bgsave_status": if saves.failed.is_some() { "err" } else { "ok" },
         "rdb_last_bgsave_time_sec": seconds(saves.took),
         "rdb_current_bgsave_time_sec": seconds(running),
-        "aof_enabled": 0,
-        "aof_rewrite_in_progress": 0,
+        "aof_enabled": u8::from(facts.journal.is_some()),
+        "aof_rewrite_in_progress": u8::from(rewrites.since.is_some()),
+    };
+    if let Some(sizes) = facts.journal {
+        lines.extend(lines! {
+            "aof_rewrite_scheduled": u8::from(rewrites.since.is_none() && sizes.base == 0),
+            "aof_last_rewrite_time_sec": seconds(rewrites.took),
+            "aof_current_rewrite_time_sec": seconds(rewrites.since.map(age)),
+            "aof_last_bgrewrite_status": if rewrites.failed.is_some() { "err" } else { "ok" },
+            "aof_last_write_status": if facts.is_journal_failing { "err" } else { "ok" },
+            "aof_current_size": sizes.base + sizes.log,
+            "aof_base_size": sizes.base,
+            "aof_buffer_length": sizes.buffered,
+        });
     }
+    lines
 }
 
 fn stats(facts: &Facts) -> Vec<(String, String)> {

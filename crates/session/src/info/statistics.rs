@@ -72,9 +72,9 @@ fn integers(facts: &Facts, keys: u64) -> Vec<(&'static str, i64)> {
     ];
     let parts = facts.memory_parts.iter().map(|part| (part.statistic, part.bytes));
     let further = [
-        // No client is a replica, and there is no append-only file.
+        // No client is a replica.
         ("clients.slaves", 0),
-        ("aof.buffer", 0),
+        ("aof.buffer", facts.journal_buffer()),
         ("lua.caches", facts.scripts.script_bytes),
         ("functions.caches", facts.scripts.function_bytes),
         ("overhead.total", facts.overhead()),

@@ -1,6 +1,7 @@
 //! What one session remembers from request to request.
 
 pub mod following;
+pub mod journaled;
 pub mod migration;
 pub mod reading;
 pub mod tracking;

@@ -125,6 +125,7 @@ impl Runner {
             subscribers: Arc::default(),
             tracked: Arc::default(),
             saves: Saves::new(START),
+            rewrites: Saves::new(START),
             keyspaces: Arc::new(ArcSwap::from_pointee(keyspaces)),
             groups: Arc::default(),
             gathering: Arc::default(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use slotcast_command::script::run::{Among, Halt, Progress, Setting, Stage, killed, perform};
 use slotcast_command::script::source::Texts;
+use slotcast_keyspace::journal::unit::Open;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::reservation::Reservation;
 use slotcast_lua::libraries::Libraries;
@@ -34,16 +35,20 @@ impl Shard {
         let own = self.database(setting.database.unwrap_or(0));
         let texts = &mut own.lock_for(&Needs::Nothing, occasion);
         texts.execution = Execution::Alone;
+        let unit = Open::resume(&self.keyspace.journal, std::mem::take(&mut progress.noted));
         let others = BTreeSet::new();
-        let mut stage = Reserving { first: self, own, texts, setting, occasion, running, others, added: 0 };
+        let mut stage =
+            Reserving { first: self, own, texts, setting, occasion, running, unit, others, added: 0 };
         // Nothing halts them here but an error, which is one request's reply.
         let _ = perform(requests, &mut stage, (setting, &mut progress), reply);
         self.remember_all(progress.read.iter().flatten(), occasion.asker);
         let index = self.history.applied();
+        let Reserving { unit, others, .. } = stage;
+        drop(unit);
         running.release();
         progress.messages.iter().for_each(|message| setting.caller.publish(message.as_args()));
         own.attend();
-        stage.others.iter().for_each(|number| self.database(*number).attend());
+        others.iter().for_each(|number| self.database(*number).attend());
         (progress.ends, index)
     }
 }
@@ -57,6 +62,8 @@ struct Reserving<'a, 'k> {
     setting: Setting<'a>,
     occasion: Occasion<'a>,
     running: &'a Running,
+    /// All its writes are one unit of the journal.
+    unit: Open<'a>,
     /// The further databases that it has reserved.
     others: BTreeSet<u32>,
     /// Bytes that it has added to those.
@@ -91,6 +98,7 @@ impl<'a> Reserving<'a, '_> {
         if command.may_change(args) && !self.running.commits(true) {
             return Err(Halt::Failed(killed(self.running.request.0)));
         }
+        self.unit.spill();
         self.occasion.seed = self.occasion.seed.wrapping_add(1);
         Ok(self.occasion)
     }

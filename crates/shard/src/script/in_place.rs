@@ -8,6 +8,7 @@ use std::sync::Arc;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage, perform};
 use slotcast_command::script::source::Texts;
+use slotcast_keyspace::journal::unit::suspend;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reservation::Reservation;
@@ -64,6 +65,9 @@ impl Shard {
             Needs::Everything if !is_alone => Err(Halt::Elsewhere),
             _ => perform(requests, &mut stage, (setting, &mut progress), reply),
         };
+        if ended.is_err() && locked.has_noted {
+            progress.noted = suspend();
+        }
         let index = self.conclude(&mut locked, occasion);
         self.remember_all(progress.read.iter().flatten(), occasion.asker);
         match ended {

@@ -1,0 +1,8 @@
+//! The journal: a single node's append-only log (`appendonly yes`), as far as it is in memory.
+//!
+//! A write is noted as the request that made it, with its time and seed, so replaying it has the same result, as applying a Raft
+//! entry has. The files, and the threads that write them, are the node's.
+
+pub mod entry;
+pub mod queue;
+pub mod unit;

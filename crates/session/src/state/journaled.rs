@@ -1,0 +1,26 @@
+//! What a connection's replies, and its WAITAOF, wait for on a single node with `appendonly yes`.
+
+use slotcast_keyspace::journal::queue::Journal;
+
+/// Positions in the node's journal.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Journaled {
+    /// A write is among the requests that are being answered.
+    pub is_writing: bool,
+    /// Its replies may tell of all up to here.
+    pub seen: u64,
+    /// Its own writes end before this.
+    written: u64,
+}
+
+impl Journaled {
+    /// Replies were produced.
+    pub fn answered(&mut self, journal: &Journal) {
+        (self.seen, self.written) = (journal.appended(), self.written(journal));
+    }
+
+    /// The position behind its last write.
+    pub fn written(&self, journal: &Journal) -> u64 {
+        if self.is_writing { journal.appended() } else { self.written }
+    }
+}

@@ -1,0 +1,182 @@
+//! The journal's folder: which of its files count, and how they stand to the `dump.rdb` beside it.
+//!
+//! | file | holds |
+//! | --- | --- |
+//! | `N.base` | all keys at the moment when `N.log` began; `N.base.new` until it is complete |
+//! | `N.log` | the writes since; during a rewrite, or after one that failed, further logs follow |
+//! | `dump` | the fingerprint of the `dump.rdb` that this node has loaded or written last |
+//! | `saved` | nothing. It is there from a graceful shutdown to the next start: that `dump.rdb` has all writes |
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::ops::RangeInclusive;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// Not Redis's `appendonlydir`, which may be there with files of another format.
+const NAME: &str = "slotcast-aof";
+const BASE: &str = "base";
+const UNFINISHED: &str = "base.new";
+const LOG: &str = "log";
+const DUMP: &str = "dump";
+const SAVED: &str = "saved";
+
+/// The folder, whether it is there or not.
+#[derive(Clone)]
+pub struct Folder(PathBuf);
+
+/// How a journal stands to `dump.rdb`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// Both have the same.
+    Same,
+    /// The journal may have later writes.
+    Ahead,
+    /// Both had the same; then an operator, or a release that knows no journal, has replaced the file.
+    Replaced,
+    /// Each may have writes that the other lacks.
+    Diverged,
+}
+
+impl Folder {
+    /// That of a node's `dir`.
+    pub fn of(dir: impl AsRef<Path>) -> Self {
+        Self(dir.as_ref().join(NAME))
+    }
+
+    /// Where it is.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// A generation's base.
+    pub fn base(&self, generation: u64) -> PathBuf {
+        self.0.join(format!("{generation}.{BASE}"))
+    }
+
+    /// The same while it is written.
+    pub fn unfinished(&self, generation: u64) -> PathBuf {
+        self.0.join(format!("{generation}.{UNFINISHED}"))
+    }
+
+    /// A generation's log.
+    pub fn log(&self, generation: u64) -> PathBuf {
+        self.0.join(format!("{generation}.{LOG}"))
+    }
+
+    /// The generations of which there is a file of this kind.
+    fn generations(&self, kind: &str) -> io::Result<Vec<u64>> {
+        let mut found = Vec::new();
+        for file in absent_as_none(fs::read_dir(&self.0))?.into_iter().flatten() {
+            let name = file?.file_name();
+            let number = name.to_str().and_then(|name| name.strip_suffix(kind)?.strip_suffix('.'));
+            found.extend(number.and_then(|number| number.parse::<u64>().ok()));
+        }
+        Ok(found)
+    }
+
+    /// The generations to replay, from the newest base on; `None`: no base was ever finished.
+    pub fn chain(&self) -> io::Result<Option<RangeInclusive<u64>>> {
+        let newest = |kind| self.generations(kind).map(|found| found.into_iter().max());
+        match (newest(BASE)?, newest(LOG)?) {
+            (Some(base), log) => Ok(Some(base..=log.unwrap_or(base).max(base))),
+            (None, Some(_)) if newest(UNFINISHED)?.is_none() => {
+                Err(io::Error::other("it has a log, but the .base file that the log continues is missing"))
+            }
+            (None, _) => Ok(None),
+        }
+    }
+
+    /// Makes it anew, empty, beside this `dump.rdb`.
+    pub fn create(&self, dump: &Path) -> io::Result<()> {
+        self.remove()?;
+        fs::create_dir(&self.0)?;
+        self.note_dumps(&[dump])?;
+        sync_parent(&self.0)
+    }
+
+    /// Removes it; a crash leaves all of it or nothing.
+    pub fn remove(&self) -> io::Result<()> {
+        let aside = self.0.with_extension("removed");
+        absent_as_none(fs::remove_dir_all(&aside))?;
+        if absent_as_none(fs::rename(&self.0, &aside))?.is_some() {
+            sync_parent(&self.0)?;
+            fs::remove_dir_all(&aside)?;
+        }
+        Ok(())
+    }
+
+    /// Removes what the base of this generation has made needless. No rewrite may be under way.
+    pub fn prune(&self, base: u64) -> io::Result<()> {
+        let older =
+            |kind| self.generations(kind).map(|found| found.into_iter().filter(|number| *number < base));
+        older(BASE)?.try_for_each(|number| fs::remove_file(self.base(number)))?;
+        older(LOG)?.try_for_each(|number| fs::remove_file(self.log(number)))?;
+        self.generations(UNFINISHED)?
+            .into_iter()
+            .try_for_each(|number| fs::remove_file(self.unfinished(number)))
+    }
+
+    /// Brings its list of files to the disk.
+    pub fn sync(&self) -> io::Result<()> {
+        File::open(&self.0)?.sync_all()
+    }
+
+    /// Records, if the folder is there, that a `dump.rdb` like one of these has no write that the journal lacks.
+    pub fn note_dumps(&self, dumps: &[&Path]) -> io::Result<()> {
+        if !self.0.is_dir() {
+            return Ok(());
+        }
+        let aside = self.0.join(format!("{DUMP}.new"));
+        let mut file = File::create(&aside)?;
+        for dump in dumps {
+            fingerprint(dump)?.iter().try_for_each(|line| writeln!(file, "{line}"))?;
+        }
+        file.sync_all()?;
+        fs::rename(&aside, self.0.join(DUMP))?;
+        self.sync()
+    }
+
+    /// Records whether that file has all writes of the journal.
+    pub fn note_saved(&self, is_saved: bool) -> io::Result<()> {
+        match is_saved {
+            true => drop(File::create(self.0.join(SAVED))?),
+            false => _ = absent_as_none(fs::remove_file(self.0.join(SAVED)))?,
+        }
+        self.sync()
+    }
+
+    /// How it stands to this `dump.rdb`.
+    pub fn standing(&self, dump: &Path) -> io::Result<Standing> {
+        let Some(found) = fingerprint(dump)? else { return Ok(Standing::Ahead) };
+        let noted = absent_as_none(fs::read_to_string(self.0.join(DUMP)))?.unwrap_or_default();
+        Ok(match (noted.lines().any(|line| line == found), self.0.join(SAVED).try_exists()?) {
+            (true, true) => Standing::Same,
+            (true, false) => Standing::Ahead,
+            (false, true) => Standing::Replaced,
+            (false, false) => Standing::Diverged,
+        })
+    }
+}
+
+/// An RDB file's length and the checksum that it ends with, which a copy keeps; `None`: there is no file.
+fn fingerprint(dump: &Path) -> io::Result<Option<String>> {
+    let Some(file) = absent_as_none(File::open(dump))? else { return Ok(None) };
+    let (length, mut sum) = (file.metadata()?.len(), [0; 8]);
+    if let Some(at) = length.checked_sub(sum.len() as u64) {
+        file.read_exact_at(&mut sum, at)?;
+    }
+    Ok(Some(format!("{length} {:016x}", u64::from_le_bytes(sum))))
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn absent_as_none<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,8 @@
+//! The files of a single node's [journal](slotcast_keyspace::journal): a snapshot, its *base*, and the logs of the writes since.
+
+pub mod folder;
+mod frame;
+pub mod replay;
+pub mod rewrite;
+pub mod upkeep;
+pub mod writer;

@@ -1,0 +1,87 @@
+//! Rewrites a single node's journal when BGREWRITEAOF or its growth asks for it, and follows `CONFIG SET appendonly`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_base::time::Millis;
+use slotcast_config::setting::Live;
+use slotcast_keyspace::journal::queue::Sizes;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use crate::node::journal::folder::Folder;
+use crate::node::journal::rewrite::rewrite;
+use crate::node::single::{apart, first, own_directory};
+use crate::server::Server;
+
+/// Between two looks whether anything is due.
+const LOOK: Duration = Duration::from_secs(1);
+/// What has failed is not tried again earlier than so many milliseconds, unless a client asks.
+const RETRY: Millis = 5_000;
+
+/// For ever.
+pub async fn keep(server: Arc<Server>) {
+    let (context, journal, mut not_before) = (&server.context, &server.journal, 0);
+    let watching = server.clone();
+    context.config.on_change(move |live| {
+        if live.appendonly && !watching.journal.is_on() {
+            watching.context.rewrites.ask(watching.context.clock.now());
+        }
+    });
+    loop {
+        let is_asked = timeout(LOOK, context.rewrites.asked()).await.is_ok();
+        let (live, now) = (Arc::clone(&context.config.live()), context.clock.now());
+        let is_due = || !journal.is_on() || journal.is_spoiled() || has_grown(journal.sizes(), &live);
+        let done = if is_asked {
+            let rewritten = if live.appendonly { rewrite_now(&server).await } else { Ok(()) };
+            context.rewrites.end(rewritten.clone(), context.clock.now());
+            rewritten.map_err(|why| format!("the append-only log is not rewritten: {why}"))
+        } else if now < not_before {
+            continue;
+        } else if !live.appendonly && journal.is_on() {
+            turn_off(&server).await.map_err(|why| format!("the append-only log is still there: {why}"))
+        } else {
+            if live.appendonly && is_due() {
+                context.rewrites.ask(now);
+            }
+            continue;
+        };
+        if let Err(why) = done {
+            warn!("{why}");
+            not_before = context.clock.now() + RETRY;
+        }
+    }
+}
+
+/// As Redis decides it.
+fn has_grown(Sizes { base, log, .. }: Sizes, live: &Live) -> bool {
+    let percent = u64::from(live.auto_aof_rewrite_percentage);
+    percent > 0 && base + log > live.auto_aof_rewrite_min_size && log * 100 / base.max(1) >= percent
+}
+
+async fn rewrite_now(server: &Server) -> Result<(), String> {
+    let (config, first) = (server.context.config.clone(), first(&server.context.keyspaces)?);
+    own_directory(&config).map_err(|error| error.to_string())?;
+    apart(move || rewrite(&config, &first)).await??;
+    info!("the append-only log is rewritten");
+    Ok(())
+}
+
+/// The journal goes only when `dump.rdb` has its writes.
+async fn turn_off(server: &Server) -> Result<(), String> {
+    let context = &server.context;
+    // One that is under way may have begun before the last write that was promised.
+    while !context.saves.ask(context.clock.now()) {
+        let _ = context.saves.ended().await;
+    }
+    context.saves.ended().await?;
+    if context.config.live().appendonly {
+        return Ok(());
+    }
+    let folder = Folder::of(&context.config.startup.dir);
+    // First, so that CONFIG SET from now on begins a new one.
+    server.journal.turn_off();
+    apart(move || folder.remove()).await?.map_err(|error| error.to_string())?;
+    info!("all keys are saved, and the append-only log is removed");
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! `appendonly yes`: no reply leaves before the writes that it may tell of are in the file, or with `appendfsync always` on the disk.
+//!
+//! That holds for reads too, or a client could see a value that a crash takes back. Only while the disk fails do reads go ahead.
+
+use std::future::poll_fn;
+use std::task::{Context as TaskContext, Poll, ready};
+use std::time::Duration;
+
+use slotcast_command::error::CommandError;
+use slotcast_command::spec::{Command, Flags};
+use slotcast_config::setting::Fsync;
+use slotcast_keyspace::journal::queue::Stage;
+use slotcast_session::verdict::Copies;
+use slotcast_wire::reply::Reply;
+use tokio::time::sleep;
+
+use crate::server::connection::Connection;
+use crate::server::dispatch::Dispatch;
+
+/// Between two looks whether a journal that was just turned on has its first base.
+const LOOK: Duration = Duration::from_millis(20);
+
+impl Dispatch<'_> {
+    /// Refuses a write that the disk would not take.
+    #[inline]
+    pub(crate) fn admit_to_journal(&mut self, command: &Command) -> Result<(), CommandError> {
+        // SCRIPT LOAD changes nothing that is kept.
+        let is_kept = || command.flags.has(Flags::WRITE) || command.runs_scripts() && command.is_write();
+        if !self.server.journal.is_on() || !is_kept() {
+            return Ok(());
+        }
+        if let Some(why) = self.server.journal.failure() {
+            return Err(CommandError(format!("MISCONF Errors writing to the AOF file: {why}").into()));
+        }
+        self.session.journaled.is_writing = true;
+        Ok(())
+    }
+}
+
+impl Connection {
+    /// To be called when replies were produced, before they are sent.
+    #[inline]
+    pub(crate) fn note_replies(&mut self) {
+        if self.server.journal.is_on() {
+            self.session.journaled.answered(&self.server.journal);
+        }
+    }
+
+    /// Ready when they may leave.
+    #[inline]
+    pub(crate) fn poll_journal(&self, task: &mut TaskContext<'_>) -> Poll<()> {
+        if !self.server.journal.is_on() {
+            return Poll::Ready(());
+        }
+        let stage = match self.server.context.config.live().appendfsync {
+            Fsync::Always => Stage::Synced,
+            Fsync::EverySecond | Fsync::Never => Stage::Written,
+        };
+        let (journaled, who) = (self.session.journaled, (self.session.client.id, task.waker()));
+        self.server.journal.poll((stage, journaled.seen), journaled.is_writing, who)
+    }
+
+    /// Sends the replies that were held back, before a later request of the pipeline waits, perhaps for ever.
+    pub(crate) async fn send_journaled(&mut self) {
+        let client = self.session.client.clone();
+        let sent = poll_fn(|task| {
+            ready!(self.poll_journal(task));
+            // What the socket does not take is kept, and an error comes again.
+            let _ = self.poll_flush(task);
+            Poll::Ready(())
+        });
+        tokio::select! {
+            biased;
+            () = sent => {}
+            () = client.until_killed() => {}
+        }
+    }
+
+    /// WAITAOF on a single node, which has no replicas to wait for.
+    pub(crate) async fn wait_for_journal(&mut self, copies: Copies) {
+        let (server, id, until) =
+            (self.server.clone(), self.session.client.id, self.wait_until(copies.timeout));
+        let position = self.session.journaled.written(&server.journal);
+        let on_disk = async {
+            while !server.journal.has_base() && server.context.config.live().appendonly {
+                sleep(LOOK).await;
+            }
+            poll_fn(|task| server.journal.poll((Stage::Synced, position), true, (id, task.waker()))).await;
+        };
+        tokio::select! {
+            biased;
+            () = on_disk => {}
+            () = self.until_given_up(until) => {}
+        }
+        let mut reply = Reply::new(&mut self.output, self.session.proto);
+        reply.array(2);
+        reply.integer(server.journal.is_on_disk(position).into());
+        reply.integer(0);
+    }
+}
