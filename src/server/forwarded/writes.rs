@@ -65,17 +65,20 @@ pub async fn take(server: &Arc<Server>, shard: &Arc<Shard>, message: &Bytes) -> 
         server.scripts.released().await;
     };
     let (until, mut outcomes) = (Instant::now() + patience(message.len()), Vec::with_capacity(taken.len()));
+    // A script is waited for only when it holds up no other answer. Its sender repeats it alone.
+    let script_until = (taken.len() == 1).then_some(until);
     for taken in taken {
         outcomes.push(match taken {
             Taken::Over(outcome) => outcome,
             Taken::Waits => Outcome::Running.bytes().into(),
             Taken::Submitted(tag, answer, script) => match (timeout_at(until, answer).await, script) {
-                (Ok(Ok(PieceReply::Aside)), Some(script)) => run_aside(server, tag, *script),
-                (Ok(Ok(PieceReply::Applied { .. } | PieceReply::Nothing)), _) => known(shard, &tag)
-                    .unwrap_or_else(|| {
-                        let is_lost = tag.kept.is_some() && shard.marks.lock().has(tag.id());
-                        if is_lost { Outcome::Lost } else { Outcome::Again }.bytes().into()
-                    }),
+                (Ok(Ok(PieceReply::Aside)), Some(script)) => {
+                    match run_aside(server, tag, *script, script_until).await {
+                        true => afterwards(shard, &tag),
+                        false => Outcome::Running.bytes().into(),
+                    }
+                }
+                (Ok(Ok(PieceReply::Applied { .. } | PieceReply::Nothing)), _) => afterwards(shard, &tag),
                 _ => Outcome::Again.bytes().into(),
             },
         });
@@ -91,15 +94,32 @@ fn known(shard: &Shard, tag: &Tag) -> Option<Bytes> {
     }
 }
 
-fn run_aside(server: &Arc<Server>, tag: Tag, (attendant, job): (Attendant, Job)) -> Bytes {
-    if server.forwarded_scripts.lock().insert(tag.id()) {
-        let server = server.clone();
-        tokio::spawn(async move {
-            attendant.attend_to(job).await;
-            server.forwarded_scripts.lock().remove(&tag.id());
-        });
+/// The outcome of a tag for which nothing is under way any more.
+fn afterwards(shard: &Shard, tag: &Tag) -> Bytes {
+    known(shard, tag).unwrap_or_else(|| {
+        let is_lost = tag.kept.is_some() && shard.marks.lock().has(tag.id());
+        if is_lost { Outcome::Lost } else { Outcome::Again }.bytes().into()
+    })
+}
+
+/// Whether it has ended by `until`. It may end with nothing in the log, as while the leadership is handed over. That must not pass for
+/// running: its sender would repeat it without a pause, and never give it up.
+async fn run_aside(
+    server: &Arc<Server>,
+    tag: Tag,
+    (attendant, job): (Attendant, Job),
+    until: Option<Instant>,
+) -> bool {
+    if !server.forwarded_scripts.lock().insert(tag.id()) {
+        return false;
     }
-    Outcome::Running.bytes().into()
+    let server = server.clone();
+    let script = tokio::spawn(async move {
+        attendant.attend_to(job).await;
+        server.forwarded_scripts.lock().remove(&tag.id());
+    });
+    let Some(until) = until else { return false };
+    timeout_at(until, script).await.is_ok()
 }
 
 /// Hands a message's batches to the proposer, together.
