@@ -13,8 +13,8 @@ use slotcast_wire::frame::Frame;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::{sleep, timeout};
 
-use crate::connection::{self, Answer, Connection, Request};
-use crate::node::{Door, NODES};
+use crate::connection::{self, Answer, Connection, Kind, Request};
+use crate::node::Door;
 use crate::trace::Trace;
 
 /// A request that is not answered within a time between these (ms) is given up, with its connection.
@@ -25,7 +25,7 @@ const ATTEMPTS: usize = 24;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Where to find the nodes that live.
-pub type Doors = Arc<Mutex<[Option<Door>; NODES]>>;
+pub type Doors = Arc<Mutex<Vec<Option<Door>>>>;
 /// What a client believes that keys hold, and from which of its connections (by node) it knows.
 pub type Cache = BTreeMap<Vec<u8>, (usize, Frame)>;
 
@@ -43,22 +43,34 @@ pub enum Outcome {
 /// See the module's documentation.
 pub struct Client {
     pub number: usize,
+    pub kind: Kind,
     pub rng: SmallRng,
     pub trace: Trace,
     pub doors: Doors,
     /// See [`PATIENCE`].
     pub patience: std::ops::Range<u64>,
-    connections: [Option<Connection>; NODES],
+    connections: Vec<Option<Connection>>,
     at: usize,
     pub cache: Cache,
 }
 
 impl Client {
-    /// A client that knows nothing yet.
+    /// A cluster client that knows nothing yet.
     pub fn new(number: usize, seed: u64, doors: Doors, trace: Trace) -> Client {
         let rng = SmallRng::seed_from_u64(seed.wrapping_mul(101).wrapping_add(number as u64));
-        let (connections, cache) = (Default::default(), Cache::new());
-        Client { number, rng, trace, doors, patience: PATIENCE, connections, at: number % NODES, cache }
+        let connections: Vec<_> = doors.lock().iter().map(|_| None).collect();
+        let (kind, at, cache) = (Kind::Cluster, number % connections.len(), Cache::new());
+        Client { number, kind, rng, trace, doors, patience: PATIENCE, connections, at, cache }
+    }
+
+    /// The same client as one of another kind.
+    pub fn of_kind(self, kind: Kind) -> Client {
+        Client { kind, ..self }
+    }
+
+    /// The node that it asks first.
+    pub fn home(&self) -> usize {
+        self.number % self.connections.len()
     }
 
     /// Waits up to so many milliseconds.
@@ -75,7 +87,7 @@ impl Client {
                 Ok(outcome) => return outcome,
                 Err(Some(node)) => self.at = node,
                 Err(None) => {
-                    self.at = self.rng.random_range(0..NODES);
+                    self.at = self.rng.random_range(0..self.connections.len());
                     sleep(PAUSE).await;
                 }
             }
@@ -105,7 +117,7 @@ impl Client {
         self.hear();
         if self.connections[node].is_none() {
             let door = self.doors.lock()[node].clone().ok_or(None)?;
-            self.connections[node] = Some(Connection::new(door.connect(), request));
+            self.connections[node] = Some(Connection::new(door.connect(self.kind), self.kind, request));
         }
         let Some(count) = self.connections[node].as_mut().and_then(|there| there.send(request)) else {
             self.disconnect(node);
@@ -113,6 +125,14 @@ impl Client {
         };
         let patience = Duration::from_millis(self.rng.random_range(self.patience.clone()));
         let replies = timeout(patience, self.replies(node, count)).await.ok().flatten();
+        let is_redirect = |reply: &&Frame| {
+            reply.as_error().is_some_and(|error| error.starts_with("MOVED") || error.starts_with("ASK"))
+        };
+        if let Some(redirect) =
+            replies.iter().flatten().find(is_redirect).filter(|_| self.kind != Kind::Cluster)
+        {
+            self.trace.violation(format!("node {node} tells a plain client {redirect:?}"));
+        }
         match replies.map(|replies| connection::read(request, replies)) {
             Some(Answer::Replies(replies)) => {
                 self.pause(1).await;
@@ -124,7 +144,7 @@ impl Client {
             Some(Answer::Refused) => Err(None),
             None => {
                 self.disconnect(node);
-                self.at = self.rng.random_range(0..NODES);
+                self.at = self.rng.random_range(0..self.connections.len());
                 Ok(Outcome::Unknown)
             }
         }
@@ -153,7 +173,7 @@ impl Client {
 
     /// Takes the pushes that have come, and notes connections that have broken.
     pub fn hear(&mut self) {
-        for node in 0..NODES {
+        for node in 0..self.connections.len() {
             while let Some(connection) = &mut self.connections[node] {
                 match connection.stream.frames.try_recv().map(|frame| self.take(node, frame)) {
                     Ok(Some(reply)) => {
@@ -200,7 +220,7 @@ impl Client {
     /// Caches what was read. Pushes of this connection that came before the replies have been heard.
     fn remember(&mut self, node: usize, request: &Request, replies: &[Frame]) {
         let (Request::Commands(requests) | Request::Transaction(requests)) = request else { return };
-        if requests.len() != replies.len() {
+        if self.kind == Kind::Plain || requests.len() != replies.len() {
             return; // An aborted transaction has one reply, and read nothing.
         }
         for (args, reply) in requests.iter().zip(replies) {

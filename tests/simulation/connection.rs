@@ -8,7 +8,7 @@ use crate::node::node_of;
 use crate::wire::Stream;
 use crate::workload::command;
 
-/// What a client sends. All keys of a request are in one slot.
+/// What a client sends. All keys of a cluster client's request are in one slot.
 #[derive(Clone, Debug)]
 pub enum Request {
     /// Commands, one behind the other.
@@ -28,13 +28,24 @@ pub enum Answer {
     Replies(Vec<Frame>),
     /// Nothing was done: it belongs to this node.
     Moved(usize),
-    /// Nothing was done: nobody leads the slot, or memory is full.
+    /// Nothing was done: nobody leads the slot, memory is full, or a node that is to track keys has no copy yet.
     Refused,
     /// Nobody knows what became of it, or a part was done.
     Uncertain,
 }
 
-/// See the module's documentation. It tracks what it reads, unless its first request is a stamped one.
+/// What kind of client has a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// It follows redirects. It tracks what it reads, unless its first request is a stamped one.
+    Cluster,
+    /// It speaks RESP2 to the standalone port.
+    Plain,
+    /// It speaks RESP3 there, and tracks what it reads.
+    PlainTracking,
+}
+
+/// See the module's documentation.
 pub struct Connection {
     pub stream: Stream,
     /// Replies to come that are to settings, and must be no errors.
@@ -46,8 +57,11 @@ pub struct Connection {
 
 impl Connection {
     /// One that is set up for requests like `first`.
-    pub fn new(stream: Stream, first: &Request) -> Connection {
+    pub fn new(stream: Stream, kind: Kind, first: &Request) -> Connection {
         let mut connection = Connection { stream, settings: 0, watches: false, is_readonly: false };
+        if kind == Kind::Plain {
+            return connection;
+        }
         connection.set(&["HELLO", "3"]);
         connection.set(&[
             "CLIENT",
@@ -129,6 +143,7 @@ fn refusal(reply: &Frame) -> Option<Answer> {
         Some(Redirect::Moved { port, .. }) => Some(Answer::Moved(node_of(port))),
         Some(Redirect::ClusterDown(_) | Redirect::TryAgain) => Some(Answer::Refused),
         None if error.contains("OOM command not allowed") => Some(Answer::Refused),
+        None if error.contains("takes a replica of the shard") => Some(Answer::Refused),
         None if error.starts_with("UNCERTAIN") => Some(Answer::Uncertain),
         _ => None,
     }

@@ -20,7 +20,8 @@ use slotcast_topology::migrations::Wanted;
 
 use crate::invariants::health::unsettled;
 use crate::machines::Durability;
-use crate::node::{NODES, address};
+use crate::node::address;
+use crate::setting::Layout;
 use crate::workload::slots;
 use crate::world::World;
 
@@ -60,13 +61,15 @@ enum Remedy {
 /// See the module's documentation.
 pub struct Faults {
     rng: SmallRng,
+    nodes: usize,
+    shards: u32,
     next: u64,
     open: Vec<(u64, Remedy)>,
     /// By how much clocks may be wrong (ms).
     pub skew: u64,
     pub count: usize,
     /// Nodes whose disks may lack what a machine has forgotten that lost power.
-    unsynced: [bool; NODES],
+    unsynced: Vec<bool>,
     /// Whether copies were lost, and others may not have taken their place yet.
     renewing: bool,
 }
@@ -74,13 +77,16 @@ pub struct Faults {
 impl Faults {
     /// Nothing has gone wrong yet.
     pub fn new(seed: u64) -> Faults {
+        let layout = Layout::of(seed);
         Faults {
+            nodes: layout.nodes(),
+            shards: layout.shards() as u32,
             rng: SmallRng::seed_from_u64(seed ^ 0xfa17),
             next: 0,
             open: Vec::new(),
             skew: if seed.is_multiple_of(CLOCKS) { SKEW } else { 0 },
             count: 0,
-            unsynced: [false; NODES],
+            unsynced: vec![false; layout.nodes()],
             renewing: false,
         }
     }
@@ -102,8 +108,8 @@ impl Faults {
 
     /// Undoes everything.
     pub fn heal(&mut self, world: &mut World) {
-        (0..NODES).for_each(|node| world.fill_disk(node, None));
-        (0..NODES).filter(|_| self.skew > 0).for_each(|node| world.set_clock(node, 0));
+        (0..self.nodes).for_each(|node| world.fill_disk(node, None));
+        (0..self.nodes).filter(|_| self.skew > 0).for_each(|node| world.set_clock(node, 0));
         for (_, remedy) in std::mem::take(&mut self.open) {
             match remedy {
                 Remedy::Restart { node, .. } => drop(restart(world, node)),
@@ -148,13 +154,13 @@ impl Faults {
     }
 
     fn happen(&mut self, world: &mut World) {
-        let node = self.rng.random_range(0..NODES);
-        let other = (node + self.rng.random_range(1..NODES)) % NODES;
-        let others: Vec<usize> = (0..NODES).filter(|other| *other != node).collect();
+        let node = self.rng.random_range(0..self.nodes);
+        let other = (node + self.rng.random_range(1..self.nodes)) % self.nodes;
+        let others: Vec<usize> = (0..self.nodes).filter(|other| *other != node).collect();
         let long = self.rng.random_ratio(1, 8);
         let until = world.now + self.rng.random_range(if long { LONG } else { SHORT });
         self.count += 1;
-        if self.rng.random_ratio(1, 6) {
+        if self.shards > 1 && self.rng.random_ratio(1, 6) {
             return self.migrate(world, node);
         }
         // It hinders nobody, so it comes on top of another fault.
@@ -179,7 +185,7 @@ impl Faults {
             62..69 => self.slow_down(world, node, until),
             69..85 if world.durability() != Durability::Memory => self.break_disk(world, node, until),
             69..85 => self.lose(world, node, until),
-            85..92 => world.become_home(node, GroupId(self.rng.random_range(1..=NODES as u32))),
+            85..92 => world.become_home(node, GroupId(self.rng.random_range(1..=self.shards))),
             92..96 => self.stop(world, node, until),
             96..98 => world.save(node),
             98..103 if self.rng.random() => self.detour(world, node, &others, until),
@@ -212,7 +218,7 @@ impl Faults {
 
     /// A node has no file descriptors left, or several have none.
     fn run_short(&mut self, world: &mut World, first: usize, until: u64) {
-        for node in (first..).take(self.rng.random_range(1..=NODES)).map(|node| node % NODES) {
+        for node in self.several(first) {
             if world.nodes()[node].is_some() {
                 world.set_short(node, true);
                 self.open.push((until, Remedy::FreeDescriptors(node)));
@@ -227,8 +233,8 @@ impl Faults {
             return world.cancel_migrations(node);
         }
         let topology = asked.cluster.topology().borrow().clone();
-        let from = GroupId(self.rng.random_range(1..=NODES as u32));
-        let to = GroupId((from.0 + self.rng.random_range(0..NODES as u32 - 1)) % NODES as u32 + 1);
+        let from = GroupId(self.rng.random_range(1..=self.shards));
+        let to = GroupId((from.0 + self.rng.random_range(0..self.shards - 1)) % self.shards + 1);
         let mut here = slots();
         here.retain(|slot| topology.slots.owner(*slot) == Some(from) && self.rng.random_ratio(2, 3));
         here.sort_unstable();
@@ -251,7 +257,7 @@ impl Faults {
 
     /// A machine has lost power, or will.
     fn note_power_loss(&mut self, node: usize) {
-        (0..NODES).filter(|other| *other != node).for_each(|other| self.unsynced[other] = true);
+        (0..self.nodes).filter(|other| *other != node).for_each(|other| self.unsynced[other] = true);
     }
 
     /// A node dies, alone or with all others, with its machine or without.
@@ -267,7 +273,7 @@ impl Faults {
         if forgets_last {
             self.note_power_loss(node);
         }
-        for node in (0..NODES).filter(|other| *other == node || all && !forgets && !forgets_last) {
+        for node in (0..self.nodes).filter(|other| *other == node || all && !forgets && !forgets_last) {
             if world.nodes()[node].is_none() {
                 continue;
             }
@@ -319,12 +325,17 @@ impl Faults {
 
     /// A node's disk fails once, or those of several do. No copy is lost by that.
     fn fail_disks(&mut self, world: &mut World, first: usize, until: u64) {
-        for node in (first..).take(self.rng.random_range(1..=NODES)).map(|node| node % NODES) {
+        for node in self.several(first) {
             if world.nodes()[node].is_some() {
                 world.fail_disk(node, self.rng.random_range(1..300), self.rng.random());
                 self.open.push((until, Remedy::Restart { node, forgets: false }));
             }
         }
+    }
+
+    /// One node, and perhaps others.
+    fn several(&mut self, first: usize) -> Vec<usize> {
+        (first..).take(self.rng.random_range(1..=self.nodes)).map(|node| node % self.nodes).collect()
     }
 
     /// Writes are many, the others few.
@@ -338,9 +349,10 @@ impl Faults {
     }
 
     fn slow_down(&mut self, world: &mut World, node: usize, until: u64) {
+        let count = self.nodes;
         let (latency, all) = (self.rng.random_range(5..60), self.rng.random_ratio(1, 3));
         world.trace.note(format!("bytes of node {node} take up to {latency} ms (of all nodes: {all})"));
-        for (from, to) in (0..NODES).flat_map(|from| (0..NODES).map(move |to| (from, to))) {
+        for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
             if all || from == node {
                 world.network.slow_down(address(from), address(to), latency);
                 self.open.push((until, Remedy::SpeedUp(from, to)));

@@ -15,7 +15,7 @@ use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
 
-use crate::node::NODES;
+use crate::setting::Layout;
 
 const SIZES: Sizes = Sizes { first: 2 << 10, longest: 16 << 10, room: 512 };
 /// Wall time (Unix, ms) when a simulation begins.
@@ -37,7 +37,7 @@ pub enum Durability {
 /// See the module's documentation.
 pub struct Machines {
     pub durability: Durability,
-    machines: [Machine; NODES],
+    machines: Vec<Machine>,
 }
 
 struct Machine {
@@ -52,7 +52,7 @@ struct Machine {
 }
 
 impl Machines {
-    /// Three machines with empty disks.
+    /// Machines with empty disks.
     pub fn new(seed: u64) -> Machines {
         let durability = match seed % 3 {
             0 => Durability::Memory,
@@ -68,7 +68,7 @@ impl Machines {
             ahead: 0,
             rng: StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(node as u64)),
         };
-        Machines { durability, machines: std::array::from_fn(machine) }
+        Machines { durability, machines: (0..Layout::of(seed).nodes()).map(machine).collect() }
     }
 
     /// What a node that is started on its machine is told to keep, and where.

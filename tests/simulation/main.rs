@@ -1,4 +1,4 @@
-//! A cluster of three nodes in virtual time, with everything going wrong that a seed says; then what must hold.
+//! A cluster of three or four nodes in virtual time, with everything going wrong that a seed says; then what must hold.
 //!
 //! One seed is one run: formation; at times a prelude ([`setting`]);
 //! [`story::CHAOS`] of clients at work while [`faults`] happen; healing, and bounded time
@@ -25,6 +25,7 @@ mod put_back;
 mod runs;
 mod setting;
 mod story;
+mod tally;
 mod trace;
 mod wire;
 mod workload;
@@ -44,6 +45,10 @@ const SEEDS: u64 = 6;
 /// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; one whose deposed
 /// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage.
 const ONCE_FAILED: [u64; 14] = [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010];
+/// And these, for one shard and for nodes that lack a copy, both with logs on disks.
+const LAYOUTS: [u64; 2] = [11, 13];
+/// Those that are run twice, to see that they replay: one of each durability.
+const REPLAYED: [u64; 3] = [3, 4, 5];
 /// A broken rule is noticed within so many seeds.
 const NOTICED_WITHIN: u64 = 100;
 /// A millisecond that takes so long never ends.
@@ -80,16 +85,17 @@ fn one_seed() {
 fn what_must_hold_holds_for_every_seed() {
     let first = number("SIMULATION_FROM").unwrap_or(1);
     let seeds = first..first + number("SIMULATION_SEEDS").unwrap_or(SEEDS);
-    let seeds: Vec<u64> = seeds.chain(ONCE_FAILED).collect();
+    let seeds: BTreeSet<u64> = seeds.chain(ONCE_FAILED).chain(LAYOUTS).collect();
+    let is_tested_beside = |seed: &u64| number("SIMULATION_SEEDS").is_none() && REPLAYED.contains(seed);
+    let seeds: Vec<u64> = seeds.into_iter().filter(|seed| !is_tested_beside(seed)).collect();
     let failed: Vec<Run> = run_all(&seeds, Broken::Nothing).into_iter().filter(|run| !run.passed).collect();
     let tell = |run: &Run| format!("SIMULATION_SEED={} fails:\n{}\n", run.seed, run.output);
     assert!(failed.is_empty(), "{}", failed.iter().map(tell).collect::<String>());
 }
 
-/// One seed of each durability.
 #[test]
 fn a_seed_replays_exactly() {
-    let hashes = [3, 4, 5].map(|seed| {
+    let hashes = REPLAYED.map(|seed| {
         let [once, again] = [seed; 2].map(|seed| run(seed, Broken::Nothing));
         assert!(once.passed, "{}", once.output);
         assert_eq!(once.hash(), again.hash());

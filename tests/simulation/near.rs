@@ -21,7 +21,7 @@ use slotcast_wire::position::Position;
 use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Doors, Outcome};
-use crate::connection::Request;
+use crate::connection::{self, Request};
 use crate::invariants::staleness::{Held, Staleness};
 use crate::node::NODES;
 use crate::trace::Trace;
@@ -201,7 +201,12 @@ pub async fn follow(near: Near, seed: u64) {
     loop {
         let door = near.doors.lock()[node].clone();
         if let Some(door) = door {
-            let mut following = Following { near: &near, rng: &mut rng, stream: door.connect(), node };
+            let mut following = Following {
+                near: &near,
+                rng: &mut rng,
+                stream: door.connect(connection::Kind::Cluster),
+                node,
+            };
             let why = following.run().await.unwrap_err();
             near.trace.note(format!("near cache {} leaves node {node}: {why}", near.number));
         }

@@ -8,8 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use slotcast::node::Rooms;
 use slotcast::node::comparison::compare;
+use slotcast::node::forwarding;
 use slotcast::node::hosted::Hosted;
 use slotcast::node::housekeeping::keep;
 use slotcast::node::memory::hot_keys::share;
@@ -29,29 +33,34 @@ use slotcast_raft::machine::{Cut, InstallError, Local, Machine, Staged, Stager, 
 use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_raft::state::Timing;
 use slotcast_raft::wal::simulated::SimulatedDisk;
+use slotcast_raft::workers::Workers;
 use slotcast_session::context::Context;
 use slotcast_session::table::vocabulary;
 use slotcast_session::users::{Rules, Users};
 use slotcast_shard::Shard;
+use slotcast_topology::PortKind;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::Wanted;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::connection::Kind;
 use crate::full;
 use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
 use crate::machines::{Durability, Machines};
-use crate::setting::election_timeout;
+use crate::setting::{Layout, election_timeout};
 use crate::wire::{self, Lie, Stream};
 
-/// Nodes, and shards, and copies of each.
+/// Copies of each shard; and in the usual [`Layout`] nodes, and shards.
 pub const NODES: usize = 3;
 /// Small, so that a node that was away for a second gets entries out of the files, or a snapshot.
 pub const LOG_BYTES: usize = 8 << 10;
 /// Longer than anybody is away while no acknowledged write may be lost.
 pub const MISSING_COPIES: Duration = Duration::from_secs(8);
+/// One in so many [slow workers](slow_workers) begins late, by up to so long (ms).
+const LATE_WORKERS: (u32, u64) = (16, 40);
 const CLIENT_PORT: u16 = 7001;
 const BUS_PORT: u16 = 17_001;
 /// A node whose disk fails while it sets damaged files aside waits for its operator, who ends it after so long.
@@ -111,8 +120,10 @@ impl Node {
             let config = Arc::new(Config::from_text("simulation", &text).unwrap());
             // Nobody publishes, so there is no traffic to carry.
             let (rooms, _) = Rooms::new(config.clone(), Arc::default());
-            let hosted = Hosted::new(rooms.observers(), setup.machines.clock(setup.node), seed);
-            let starting = Cluster::start(options(setup, seed), factory(setup, &hosted));
+            // Shards count on from it, and no two senders may get the same.
+            let first = SmallRng::seed_from_u64(seed).random();
+            let hosted = Hosted::new(rooms.observers(), setup.machines.clock(setup.node), first);
+            let starting = Cluster::start(options(setup, seed), factory(setup, &hosted, seed));
             let cluster = Arc::new(timeout(STANDS_STILL, starting).await??);
             let users = Users::new(&config, vocabulary(), Rules::new());
             let context = Context {
@@ -127,6 +138,8 @@ impl Node {
             tokio::spawn(async move { follower.follow(opened, view).await });
             let (comparer, replicas) = (cluster.clone(), hosted.clone());
             tokio::spawn(async move { compare(&comparer, &replicas).await });
+            forwarding::serve(&server, cluster.bus());
+            tokio::spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus().clone()));
             let mover = cluster.clone();
             tokio::spawn(async move { migrate(&mover, &hosted, config).await });
             tokio::spawn(keep(server.clone()));
@@ -198,9 +211,10 @@ pub struct Door {
 
 impl Door {
     /// A new connection.
-    pub fn connect(&self) -> Stream {
+    pub fn connect(&self, kind: Kind) -> Stream {
         let (stream, end) = wire::pair(self.machine.clone(), self.lie);
-        self.handle.spawn(serve_wire(Box::new(end), self.server.clone(), Default::default()));
+        let port = PortKind { standalone: kind != Kind::Cluster, ..PortKind::default() };
+        self.handle.spawn(serve_wire(Box::new(end), self.server.clone(), port));
         stream
     }
 }
@@ -221,8 +235,8 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
         region: String::new(),
         listen: address(setup.node),
         announce: None,
-        seeds: (0..NODES).map(seed_address).collect(),
-        shards: NODES,
+        seeds: (0..Layout::of(setup.seed).nodes()).map(seed_address).collect(),
+        shards: Layout::of(setup.seed).shards(),
         copies: NODES,
         timing: Timing { election_min, election_max: election_min * 2, ..usual },
         replace_after: Duration::from_secs(15),
@@ -234,8 +248,26 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
     }
 }
 
+/// Workers that at times get no core for a while, so that a leader may apply an entry later than its followers could.
+fn slow_workers(seed: u64) -> Workers {
+    let (handle, rng) = (Handle::current(), Mutex::new(SmallRng::seed_from_u64(seed ^ 0x510)));
+    Workers::new(move |work| {
+        let (rng, (one_in, longest)) = (&mut *rng.lock(), LATE_WORKERS);
+        let late = rng.random_ratio(1, one_in).then(|| Duration::from_millis(rng.random_range(1..longest)));
+        handle.spawn(async move {
+            if let Some(late) = late {
+                sleep(late).await;
+            }
+            work();
+        });
+    })
+}
+
 /// Makes the hosted shards' machines, each with a witness.
-fn factory(setup: &Setup<'_>, hosted: &Hosted) -> Factory {
+fn factory(setup: &Setup<'_>, hosted: &Hosted, seed: u64) -> Factory {
+    // The bounds for near caches allow for no such delays.
+    let workers =
+        if Layout::of(setup.seed) == Layout::Usual { Workers::default() } else { slow_workers(seed) };
     let (hosted, replicas, node) = (hosted.clone(), setup.replicas.clone(), setup.node);
     let staleness = setup.staleness.clone();
     let inner = hosted.factory();
@@ -244,7 +276,7 @@ fn factory(setup: &Setup<'_>, hosted: &Hosted) -> Factory {
         let shard = hosted.made(group).unwrap();
         replicas.began(node, group);
         let (replicas, staleness) = (replicas.clone(), staleness.clone());
-        Box::new(Witnessed { machine, shard, group, node, replicas, staleness })
+        Box::new(Witnessed { machine, shard, group, node, replicas, staleness, workers: workers.clone() })
     })
 }
 
@@ -256,6 +288,7 @@ struct Witnessed {
     node: usize,
     replicas: Replicas,
     staleness: Staleness,
+    workers: Workers,
 }
 
 impl Machine for Witnessed {
@@ -267,6 +300,10 @@ impl Machine for Witnessed {
         (term, &**bytes).hash(&mut hasher);
         self.replicas.applied(self.node, self.group, (term, index), hasher.finish(), &self.shard.keyspace);
         Ok(())
+    }
+
+    fn workers(&self) -> Workers {
+        self.workers.clone()
     }
 
     fn clock(&self) -> Option<Arc<LogClock>> {

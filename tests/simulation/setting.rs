@@ -7,6 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::full::is_full;
+use crate::node::NODES;
 
 /// Between nodes that are far from each other (ms).
 const FAR: u64 = 80;
@@ -22,6 +23,39 @@ pub enum Prelude {
     PutBack,
 }
 
+/// How many nodes and shards there are. Each shard has [`NODES`] copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// Every node has a copy of each of the three shards. Only this one has preludes, near caches, and an outage at its end.
+    Usual,
+    /// One shard, so that plain clients may use any keys together.
+    Undivided,
+    /// Four nodes and four shards, so that plain clients are relayed to the shard of which their node has no copy.
+    Sparse,
+}
+
+impl Layout {
+    /// A run's layout.
+    pub fn of(seed: u64) -> Layout {
+        match seed % 17 {
+            _ if is_full(seed) => Layout::Usual,
+            3 | 11 | 15 => Layout::Undivided,
+            0 | 6 | 13 => Layout::Sparse,
+            _ => Layout::Usual,
+        }
+    }
+
+    /// How many nodes.
+    pub fn nodes(self) -> usize {
+        NODES + usize::from(self == Layout::Sparse)
+    }
+
+    /// How many shards.
+    pub fn shards(self) -> usize {
+        if self == Layout::Undivided { 1 } else { self.nodes() }
+    }
+}
+
 /// What every round trip between two nodes takes more than in one rack (ms). Not with a full cache: a client would write too
 /// slowly to fill it.
 pub fn round_trip(seed: u64) -> u64 {
@@ -31,6 +65,7 @@ pub fn round_trip(seed: u64) -> u64 {
 /// A run's prelude, if it has one.
 pub fn prelude(seed: u64) -> Option<Prelude> {
     match seed % 11 {
+        _ if Layout::of(seed) != Layout::Usual => None,
         1 => Some(Prelude::Absence),
         2 | 8 => Some(Prelude::PutBack),
         _ => None,

@@ -8,17 +8,18 @@ use slotcast_topology::migrations::State;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;
+use crate::connection::Kind;
 use crate::entropy;
 use crate::faults::Faults;
 use crate::full;
 use crate::invariants::health::{PATIENCE, recover};
 use crate::invariants::linearizable::Pair;
 use crate::invariants::staleness::{Counts, Weather};
-use crate::invariants::{acknowledged, caches, expiry, linearizable, near, owners, replicas};
+use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, replicas};
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
-use crate::node::NODES;
-use crate::setting::{Prelude, prelude};
+use crate::setting::{Layout, Prelude, prelude};
+use crate::tally::{Tallies, count};
 use crate::trace::Trace;
 use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
@@ -58,7 +59,8 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
         _ => "no prelude".into(),
     };
     let (records, stop) = (Records::default(), Arc::new(AtomicBool::new(false)));
-    let (caches, clients) = begin_work(world, seed, &records, &stop);
+    let tallies = Tallies::default();
+    let (caches, clients) = begin_work(world, seed, (&records, &tallies), &stop);
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
     world.staleness.set_weather(Weather::Storm);
@@ -98,18 +100,21 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     acknowledged::check(world, &records, seed);
     replicas::check(world);
     owners::check(world);
+    // It writes, and so ends the rest.
+    let counted = once::check(world, &tallies, seed);
     let pair = Pair { mended, skew: faults.skew, round_trip: world.round_trip, evicts: full::is_full(seed) };
     linearizable::check(&records, &pair, &world.trace);
 
     let outage = match world.durability() {
-        Durability::Quorum => outage::tell(world, seed, &records, &caches)?,
-        Durability::Memory | Durability::QuorumFsync => "nothing lost".into(),
+        Durability::Quorum if world.layout == Layout::Usual => outage::tell(world, seed, &records, &caches)?,
+        _ => "nothing lost".into(),
     };
 
     let ((calls, unknown), (installed, compared)) = (records.counts(), world.replicas.counts());
     Some(format!(
-        "{first}, {} faults, {}, {calls} calls ({unknown} without an answer), {} leaderships, {installed} snapshots, \
+        "{:?}, {first}, {counted}, {} faults, {}, {calls} calls ({unknown} without an answer), {} leaderships, {installed} snapshots, \
          {evicted} evicted, {compared} digests, {tracked} tracked values, {near} near, {}, healthy after {recovery} ms, {after}, {outage}",
+        world.layout,
         faults.count,
         migrated(world),
         world.leaders.count(),
@@ -121,14 +126,24 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
 fn begin_work(
     world: &World,
     seed: u64,
-    records: &Records,
+    (records, tallies): (&Records, &Tallies),
     stop: &Arc<AtomicBool>,
 ) -> (Vec<Near>, Vec<JoinHandle<Client>>) {
     let client = |number| Client::new(number, seed, world.doors.clone(), world.trace.clone());
-    let workers = (0..CLIENTS).map(|number| world.spawn(work(client(number), records.clone(), stop.clone())));
-    let readers = (CLIENTS..CLIENTS + NODES)
+    let kind = |number| match number {
+        0 | 2 | 4 => Kind::Cluster,
+        // Only a node with a copy can tell of changes.
+        1 if world.layout != Layout::Sparse => Kind::PlainTracking,
+        _ => Kind::Plain,
+    };
+    let workers = (0..CLIENTS)
+        .map(|number| world.spawn(work(client(number).of_kind(kind(number)), records.clone(), stop.clone())));
+    let counters = (0..world.layout.nodes())
+        .map(|node| world.spawn(count(client(20 + node), world.layout, tallies.clone(), stop.clone())));
+    let readers = (CLIENTS..CLIENTS + world.layout.nodes())
         .map(|number| world.spawn(read_loyally(client(number), records.clone(), stop.clone())));
     let caches: Vec<Near> = (0..KINDS.len())
+        .filter(|_| world.layout == Layout::Usual)
         .map(|number| Near::new(number, world.staleness.clone(), world.doors.clone(), world.trace.clone()))
         .collect();
     let users = caches.iter().map(|near| {
@@ -136,7 +151,7 @@ fn begin_work(
         world.spawn(keep_using(near.clone(), client(40 + near.number), records.clone(), stop.clone()))
     });
     let filler = full::is_full(seed).then(|| world.spawn(full::fill(client(50), stop.clone())));
-    let clients = workers.chain(readers).chain(users).chain(filler).collect();
+    let clients = workers.chain(counters).chain(readers).chain(users).chain(filler).collect();
     (caches, clients)
 }
 
@@ -168,8 +183,8 @@ fn lose_all_power(world: &mut World, seed: u64) -> Option<String> {
     if world.durability() == Durability::Memory || seed.is_multiple_of(2) {
         return Some("no power lost".into());
     }
-    (0..NODES).for_each(|node| world.cut_power(node));
-    for node in 0..NODES {
+    (0..world.layout.nodes()).for_each(|node| world.cut_power(node));
+    for node in 0..world.layout.nodes() {
         world.start(node);
     }
     Some(format!("after a power loss {} ms", recover(world, seed)?))

@@ -12,7 +12,6 @@ use slotcast_wire::slot::slot_of;
 use crate::client::{Client, Outcome};
 use crate::connection::Request;
 use crate::invariants::linearizable::{Field, Op, Timed};
-use crate::node::NODES;
 use slotcast_verify::linearizability::Call;
 
 /// Objects that all clients work on.
@@ -74,7 +73,8 @@ pub fn object_keys() -> impl Iterator<Item = String> {
     (0..OBJECTS).flat_map(|object| (0..2).map(move |field| key(object, field)))
 }
 
-fn kept_key(client: usize, number: i64) -> String {
+/// A key in a client's own slot.
+pub fn kept_key(client: usize, number: i64) -> String {
     format!("{{kept{client}}}{number}")
 }
 
@@ -115,7 +115,7 @@ pub async fn read_loyally(mut client: Client, records: Records, stop: Arc<Atomic
         let (object, field) = (client.rng.random_range(0..OBJECTS), client.rng.random_range(0..2));
         let request = Request::Commands(vec![command(&["GET", &key(object, field)])]);
         let (moment, now) = (client.trace.moment(), client.trace.now());
-        if let Ok(outcome) = client.request_at(client.number % NODES, &request).await {
+        if let Ok(outcome) = client.request_at(client.home(), &request).await {
             let mut worker = Worker { client: &mut client, records: &records, object };
             worker.record(&request, (moment, now), outcome, |replies| {
                 vec![Op::Get { field, got: integer(replies.first()) }]

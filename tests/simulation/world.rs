@@ -1,4 +1,4 @@
-//! The simulated world: three nodes, the network between them, and virtual time, a millisecond a step.
+//! The simulated world: the nodes, the network between them, and virtual time, a millisecond a step.
 //!
 //! All of it runs on one thread. In each step the network delivers, then every node that is neither down nor paused
 //! lives one millisecond on its own runtime and clock, then the clients do.
@@ -20,8 +20,8 @@ use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
 use crate::invariants::votes::Votes;
 use crate::machines::{Durability, Machines};
-use crate::node::{NODES, Node, Setup, address};
-use crate::setting::round_trip;
+use crate::node::{Node, Setup, address};
+use crate::setting::{Layout, round_trip};
 use crate::trace::Trace;
 use crate::wire::Lie;
 use crate::workload::{object_keys, slots};
@@ -40,6 +40,7 @@ enum Trouble {
 /// See the module's documentation.
 pub struct World {
     pub now: u64,
+    pub layout: Layout,
     /// What every round trip between nodes takes more than in one rack (ms).
     pub round_trip: u64,
     pub trace: Trace,
@@ -53,51 +54,53 @@ pub struct World {
     lie: Option<Lie>,
     machines: Machines,
     nodes: Vec<Option<Node>>,
-    paused_until: [u64; NODES],
+    paused_until: Vec<u64>,
     /// Nodes that stop in order.
-    stopping: [Option<JoinHandle<()>>; NODES],
+    stopping: Vec<Option<JoinHandle<()>>>,
     /// Whether the machine dies with the process that its disk makes crash.
-    loses_power: [bool; NODES],
-    troubles: [Trouble; NODES],
+    loses_power: Vec<bool>,
+    troubles: Vec<Trouble>,
     lives: u64,
     clients: Runtime,
     start: Instant,
 }
 
 impl World {
-    /// Three nodes that have just been started.
+    /// Nodes that have just been started.
     pub fn new(seed: u64, lie: Option<Lie>, trace: Trace) -> World {
         let clients = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let start = clients.block_on(async { Instant::now() });
-        let machines = Machines::new(seed);
-        let disks: Vec<_> = (0..NODES).map(|node| (address(node), machines.disk(node).clone())).collect();
+        let (machines, layout) = (Machines::new(seed), Layout::of(seed));
+        let (count, cached) = (layout.nodes(), object_keys().filter(|_| layout == Layout::Usual));
+        let disks: Vec<_> = (0..count).map(|node| (address(node), machines.disk(node).clone())).collect();
         let has_died = move |host| disks.iter().any(|(at, disk)| *at == host && disk.has_crashed());
         let mut world = World {
             now: 0,
+            layout,
             round_trip: round_trip(seed),
             replicas: Replicas::new(trace.clone(), slots()),
-            staleness: Staleness::new(trace.clone(), object_keys(), round_trip(seed)),
+            staleness: Staleness::new(trace.clone(), cached, round_trip(seed)),
             trace,
-            doors: Doors::default(),
+            doors: Doors::new(vec![None; count].into()),
             leaders: Leaders::default(),
             votes: Votes::default(),
             seed,
             lie,
             network: Network::new(seed, has_died),
             machines,
-            nodes: (0..NODES).map(|_| None).collect(),
-            paused_until: [0; NODES],
-            stopping: Default::default(),
-            loses_power: [false; NODES],
-            troubles: Default::default(),
+            nodes: (0..count).map(|_| None).collect(),
+            paused_until: vec![0; count],
+            stopping: (0..count).map(|_| None).collect(),
+            loses_power: vec![false; count],
+            troubles: vec![Trouble::None; count],
             lives: 0,
             clients,
             start,
         };
-        for (one, other) in (0..NODES).flat_map(|one| (0..one).map(move |other| (one, other))) {
+        for (one, other) in (0..count).flat_map(|one| (0..one).map(move |other| (one, other))) {
             world.set_round_trip(one, other, world.round_trip);
         }
-        (0..NODES).for_each(|node| assert!(world.start(node)));
+        (0..count).for_each(|node| assert!(world.start(node)));
         world
     }
 
@@ -112,7 +115,7 @@ impl World {
         self.trace.advance(self.now);
         self.network.advance(self.now);
         self.machines.advance(self.now);
-        for number in 0..NODES {
+        for number in 0..self.nodes.len() {
             let awake = self.paused_until[number] <= self.now;
             if let Some(node) = self.nodes[number].as_mut().filter(|_| awake) {
                 node.advance(self.now);
@@ -369,7 +372,7 @@ impl World {
 
     /// Ends all pauses.
     pub fn resume_all(&mut self) {
-        self.paused_until = [0; NODES];
+        self.paused_until.fill(0);
     }
 
     fn note(&self, node: usize, what: &str) {

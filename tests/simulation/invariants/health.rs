@@ -73,14 +73,16 @@ pub fn unsettled(nodes: &[Option<Node>]) -> Option<String> {
             return Some(format!("node {number} waits for {what}"));
         }
         let groups = node.cluster.groups();
-        if groups.len() != NODES + 1 {
+        let topology = node.cluster.topology().borrow().clone();
+        let held =
+            topology.shards.values().filter(|shard| shard.copies.contains_key(&node.server.context.me));
+        if topology.shards.is_empty() || groups.len() != held.count() + 1 {
             return Some(format!("node {number} has {} groups", groups.len()));
         }
-        let topology = node.cluster.topology().borrow().clone();
         for group in groups {
-            let copies = match topology.shards.get(&group.id()) {
-                Some(shard) => &shard.copies,
-                None => &topology.meta,
+            let (copies, wanted) = match topology.shards.get(&group.id()) {
+                Some(shard) => (&shard.copies, NODES),
+                None => (&topology.meta, nodes.len()),
             };
             let copies: BTreeSet<MemberId> = copies.values().copied().collect();
             if group.is_doubted() {
@@ -90,8 +92,9 @@ pub fn unsettled(nodes: &[Option<Node>]) -> Option<String> {
             let state = state.borrow();
             let voters: BTreeSet<MemberId> = state.voters.keys().copied().collect();
             let first = agreed.entry(group.id()).or_insert_with(|| voters.clone());
-            let learns = !state.learners.is_empty();
-            if voters != copies || voters != *first || learns || copies.len() != NODES {
+            // Of four nodes, one only learns in the metadata group.
+            let members: BTreeSet<MemberId> = voters.iter().chain(state.learners.keys()).copied().collect();
+            if members != copies || voters != *first || voters.len() != NODES || copies.len() != wanted {
                 return Some(format!("node {number}, {}: {voters:?} vote, of {copies:?}", group.id()));
             }
         }

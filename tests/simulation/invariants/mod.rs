@@ -9,6 +9,7 @@ pub mod leaders;
 pub mod linearizable;
 pub mod logs;
 pub mod near;
+pub mod once;
 pub mod owners;
 pub mod replicas;
 pub mod staleness;

@@ -8,6 +8,7 @@ use slotcast_base::id::GroupId;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::snapshot::digest;
 
+use crate::node::NODES;
 use crate::trace::Trace;
 use crate::world::World;
 
@@ -108,14 +109,14 @@ impl Replicas {
 
 /// At rest all copies hold the same.
 pub fn check(world: &World) {
-    let nodes = || world.nodes().iter().flatten();
-    let Some(first) = nodes().next() else { return };
-    for (group, keyspace) in &*first.server.context.keyspaces.load_full() {
-        let held = world.replicas.digest(keyspace);
-        let same = |keyspace: &_| world.replicas.digest(keyspace) == held;
-        if !nodes()
-            .all(|node| node.server.context.keyspaces.load().get(group).is_some_and(|other| same(other)))
-        {
+    let mut held = BTreeMap::<GroupId, Vec<u64>>::new();
+    for node in world.nodes().iter().flatten() {
+        for (group, keyspace) in &*node.server.context.keyspaces.load_full() {
+            held.entry(*group).or_default().push(world.replicas.digest(keyspace));
+        }
+    }
+    for (group, digests) in held {
+        if digests != [digests[0]; NODES] {
             world.trace.violation(format!("the copies of {group} differ at rest"));
         }
     }
