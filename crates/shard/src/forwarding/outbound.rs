@@ -205,7 +205,7 @@ impl Outbound {
         for number in numbers {
             let outcome = Outcome::read(&mut answer).unwrap_or(Outcome::Again);
             #[cfg(feature = "broken")]
-            let outcome = believed(outcome);
+            let outcome = if *number < QUESTIONS { believed(outcome) } else { outcome };
             let Some(errand) = state.open.get_mut(number) else { continue };
             match outcome {
                 Outcome::Again => errand.again = Some(now + PAUSE),
