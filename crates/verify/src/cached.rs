@@ -3,9 +3,14 @@
 /// Keys that caches read and authors write: as many as make each entry live for some reads, and be overtaken soon.
 pub const KEYS: usize = 600;
 
-/// The name of a key.
-pub fn name(key: usize) -> String {
-    format!("cached:{key}")
+/// The name of a key. A tenth are not UTF-8, and all the same to a cache that decodes them as text. Another tenth contain
+/// U+FFFD, which is what a client sends for a string with an unpaired surrogate.
+pub fn name(key: usize) -> Vec<u8> {
+    match key % 10 {
+        1 => [&b"cached:"[..], &[0x80 + (key / 10) as u8]].concat(),
+        2 => format!("cached:\u{fffd}{key}").into_bytes(),
+        _ => format!("cached:{key}").into_bytes(),
+    }
 }
 
 /// What a write of a key puts there: it says which write it was.
@@ -23,6 +28,14 @@ pub fn number(key: usize, value: Option<&[u8]>) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_differ_as_bytes_but_not_as_text() {
+        let names = std::collections::BTreeSet::from_iter((0..KEYS).map(name));
+        assert_eq!(names.len(), KEYS);
+        assert_eq!(names.iter().filter(|name| std::str::from_utf8(name).is_err()).count(), KEYS / 10);
+        assert_eq!(String::from_utf8_lossy(&name(1)), String::from_utf8_lossy(&name(11)));
+    }
 
     #[test]
     fn a_value_tells_which_write_of_its_key_it_was() {

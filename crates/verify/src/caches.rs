@@ -6,6 +6,7 @@
 //! have not been told anything for long.
 
 use std::cell::RefCell;
+use std::collections::HashSet;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::error::Error;
 use slotcast_near_cache::options::Options;
 use slotcast_verify::staleness::{From, Judge, Read};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, RwLock, oneshot};
 use tokio::task::LocalSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
@@ -27,12 +28,11 @@ use crate::calm::{Calm, Pause};
 use crate::client::Client;
 use crate::clock;
 use crate::closing::{self, Closing};
-use crate::cluster::Cluster;
-use crate::node::Node;
+use crate::network::other_address;
 use crate::processors::Processors;
 
 /// How stale caches may be, in turn: tighter ones distrust a silent stream sooner.
-const BOUNDS: [Duration; 4] = [
+pub const BOUNDS: [Duration; 4] = [
     Duration::from_millis(2_000),
     Duration::from_millis(1_000),
     Duration::from_millis(500),
@@ -40,14 +40,31 @@ const BOUNDS: [Duration; 4] = [
 ];
 /// Heartbeats: of a bound of half a second two may be late.
 const HEARTBEAT: Duration = Duration::from_millis(150);
-/// A cache reads some keys so often,
+/// Between two ticks of the caches' thread, at the least.
 const TICK: Duration = Duration::from_millis(5);
-/// so many: each key ten times a second.
-const AT_A_TICK: usize = 30;
 /// They go on for so long when nobody writes any more, so that they hold what there is.
 const REFILL: Duration = Duration::from_secs(3);
 /// To find a cluster in good health takes less.
 const CONNECT: Duration = Duration::from_secs(30);
+
+/// A node's address, and where caches reach it.
+pub type Route = (SocketAddr, SocketAddr);
+
+/// How hard each cache is read.
+#[derive(Clone, Copy)]
+pub struct Pace {
+    /// Between two ticks.
+    pub tick: Duration,
+    /// Reads begun at each tick.
+    pub at_a_tick: usize,
+    /// No read begins while so many wait for the cluster.
+    pub max_waiting: usize,
+}
+
+impl Pace {
+    /// Each key ten times a second, however many others wait.
+    pub const BRISK: Pace = Pace { tick: TICK, at_a_tick: 30, max_waiting: KEYS };
+}
 
 /// What authors and caches have in common; clones share it.
 #[derive(Clone)]
@@ -56,16 +73,17 @@ pub struct Watch(Arc<Shared>);
 struct Shared {
     judge: Mutex<Judge>,
     calm: Calm,
+    writers: RwLock<()>,
     /// Caches are to stop reading.
     over: AtomicBool,
 }
 
 impl Watch {
-    /// Nothing has been written or read.
-    fn new(caches: usize, calm: Calm) -> Watch {
-        let bounds = (0..caches).map(bound).collect();
+    /// Nothing has been written or read. The caches take these bounds in turn.
+    pub fn new(caches: usize, bounds: &[Duration], calm: Calm) -> Watch {
+        let bounds = bounds.iter().copied().cycle().take(caches).collect();
         let judge = Mutex::new(Judge::new(KEYS, bounds));
-        Watch(Arc::new(Shared { judge, calm, over: AtomicBool::new(false) }))
+        Watch(Arc::new(Shared { judge, calm, writers: RwLock::default(), over: AtomicBool::new(false) }))
     }
 
     /// The judge.
@@ -73,13 +91,14 @@ impl Watch {
         self.0.judge.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Shared by all writes under way. A backup or a restore locks it, so that each write is on one side of it.
+    pub fn writers(&self) -> &RwLock<()> {
+        &self.0.writers
+    }
+
     fn is_over(&self) -> bool {
         self.0.over.load(Ordering::Acquire)
     }
-}
-
-fn bound(cache: usize) -> Duration {
-    BOUNDS[cache % BOUNDS.len()]
 }
 
 /// The caches' thread.
@@ -93,17 +112,23 @@ pub struct Caches {
 }
 
 impl Caches {
-    /// Starts so many caches in front of a cluster in good health.
-    pub fn start(count: usize, cluster: &Cluster, calm: Calm) -> Result<Caches, String> {
-        let names = |node: &Node| [node.address, node.other_address()].map(|name| (name, node.cache_address));
-        let nodes = cluster.nodes.iter().flat_map(names).collect();
-        let (watch, pause) = (Watch::new(count, calm), cluster.cache_pause.clone());
+    /// Starts the first `count` caches of `watch` in front of a cluster in good health. `routes` has each node's address, and
+    /// where caches reach it.
+    pub fn start(
+        count: usize,
+        pace: Pace,
+        watch: Watch,
+        routes: Vec<Route>,
+        pause: Pause,
+    ) -> Result<Caches, String> {
         let ((end, ended), (closed, closing)) = (oneshot::channel(), oneshot::channel());
         let (watched, processors) = (watch.clone(), Processors::start(watch.0.calm.clone())?);
         let thread = std::thread::Builder::new().name("caches".into()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let result = match runtime {
-                Ok(runtime) => LocalSet::new().block_on(&runtime, live(count, nodes, watched, pause, ended)),
+                Ok(runtime) => {
+                    LocalSet::new().block_on(&runtime, live(count, pace, routes, watched, pause, ended))
+                }
                 Err(error) => Err(error.to_string()),
             };
             let _ = closed.send(result);
@@ -119,28 +144,38 @@ impl Caches {
     }
 }
 
-/// `nodes`: what each may call itself, and where caches reach it.
+/// Connects a cache by way of `routes`.
+pub async fn connect(routes: &[Route], max_staleness: Duration) -> Result<NearCache, String> {
+    let names = |(index, (node, reached)): (usize, &Route)| {
+        let moved = SocketAddr::new(other_address(index), node.port());
+        [*node, moved].map(|name| (name.to_string(), reached.to_string()))
+    };
+    let options = Options {
+        max_staleness,
+        heartbeat: HEARTBEAT,
+        addresses: routes.iter().enumerate().flat_map(names).collect(),
+        ..Options::new(routes.iter().map(|(node, _)| node.to_string()))
+    };
+    let cache = timeout(CONNECT, NearCache::connect(options)).await;
+    cache.map_err(|_| "a cache finds no cluster")?.map_err(|error| error.to_string())
+}
+
 async fn live(
     count: usize,
-    nodes: Vec<(SocketAddr, SocketAddr)>,
+    pace: Pace,
+    routes: Vec<Route>,
     watch: Watch,
     pause: Pause,
     ended: oneshot::Receiver<()>,
 ) -> Result<Closing, String> {
     let (mut caches, mut readers) = (Vec::new(), Vec::new());
     for number in 0..count {
-        let options = Options {
-            max_staleness: bound(number),
-            heartbeat: HEARTBEAT,
-            addresses: nodes.iter().map(|(node, reached)| (node.to_string(), reached.to_string())).collect(),
-            ..Options::new(nodes.iter().map(|(node, _)| node.to_string()))
-        };
-        let cache = timeout(CONNECT, NearCache::connect(options)).await;
-        let cache = cache.map_err(|_| "a cache finds no cluster")?.map_err(|error| error.to_string())?;
+        let bound = watch.judge().bound(number);
+        let cache = connect(&routes, bound).await?;
         caches.push(cache.clone());
-        let waiting = Rc::new(RefCell::new(vec![false; KEYS]));
-        let reader = Reader { number, cache, watch: watch.clone(), waiting };
-        readers.push(tokio::task::spawn_local(reader.run()));
+        let (waiting, answered) = Default::default();
+        let reader = Reader { number, cache, watch: watch.clone(), waiting, answered };
+        readers.push(tokio::task::spawn_local(reader.run(pace)));
     }
     let pausing = tokio::task::spawn_local(stand_still(pause));
     // Dropped: the campaign has come to its end before the caches could.
@@ -151,8 +186,7 @@ async fn live(
         reader.await.map_err(|error| error.to_string())?;
     }
     pausing.abort();
-    // Each node has two names in a row.
-    let nodes: Vec<SocketAddr> = nodes.into_iter().step_by(2).map(|(node, _)| node).collect();
+    let nodes: Vec<SocketAddr> = routes.into_iter().map(|(node, _)| node).collect();
     let mut client = Client::new(u16::MAX - 1, nodes.into(), 0);
     closing::compare(&caches, &mut client).await
 }
@@ -175,18 +209,23 @@ struct Reader {
     cache: NearCache,
     watch: Watch,
     /// Keys that the cluster has been asked for: of each once at a time.
-    waiting: Rc<RefCell<Vec<bool>>>,
+    waiting: Rc<RefCell<HashSet<usize>>>,
+    /// Told when one of them leaves.
+    answered: Rc<Notify>,
 }
 
 impl Reader {
-    async fn run(self) {
-        let mut ticks = interval(TICK);
+    async fn run(self, pace: Pace) {
+        let mut ticks = interval(pace.tick);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Caches begin at different places.
         let mut key = self.number * 97;
         while !self.watch.is_over() {
             ticks.tick().await;
-            for _ in 0..AT_A_TICK {
+            for _ in 0..pace.at_a_tick {
+                while self.waiting.borrow().len() >= pace.max_waiting {
+                    self.answered.notified().await;
+                }
                 key = (key + 1) % KEYS;
                 self.look(key).await;
             }
@@ -195,7 +234,7 @@ impl Reader {
 
     /// Reads a key, which takes no time if it is served from memory; if not, others are read meanwhile.
     async fn look(&self, key: usize) {
-        if self.waiting.borrow()[key] {
+        if self.waiting.borrow().contains(&key) {
             return;
         }
         let (cache, began) = (self.cache.clone(), clock::now());
@@ -203,11 +242,12 @@ impl Reader {
         match poll_fn(|context| Poll::Ready(read.as_mut().poll(context))).await {
             Poll::Ready(result) => self.judge(key, began, result),
             Poll::Pending => {
-                self.waiting.borrow_mut()[key] = true;
+                self.waiting.borrow_mut().insert(key);
                 let reader = self.clone();
                 tokio::task::spawn_local(async move {
                     let result = read.await;
-                    reader.waiting.borrow_mut()[key] = false;
+                    reader.waiting.borrow_mut().remove(&key);
+                    reader.answered.notify_one();
                     reader.judge(key, began, result);
                 });
             }

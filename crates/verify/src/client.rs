@@ -79,8 +79,8 @@ impl Client {
     }
 
     /// The node that is believed to lead a key's slot.
-    pub fn owner(&self, key: &str) -> usize {
-        usize::from(self.owners[usize::from(slot_of(key.as_bytes()))])
+    pub fn owner(&self, key: impl AsRef<[u8]>) -> usize {
+        usize::from(self.owners[usize::from(slot_of(key.as_ref()))])
     }
 
     /// Asks some node who serves what.
@@ -94,14 +94,14 @@ impl Client {
     }
 
     /// Requests about one key, sent together to whoever serves it.
-    pub async fn call(&mut self, key: &str, requests: &[Vec<String>]) -> Called {
+    pub async fn call(&mut self, key: impl AsRef<[u8]>, requests: &[Vec<impl AsRef<[u8]>>]) -> Called {
         let until = Instant::now() + REPEAT;
         let mut ask = None;
         for attempt in 0.. {
             let invoked = clock::now();
             let answer = match ask.take() {
                 Some(node) => self.exchange_asking(node, requests).await,
-                None => self.exchange(self.owner(key), requests).await,
+                None => self.exchange(self.owner(&key), requests).await,
             };
             let returned = clock::now();
             let outcome = match answer {
@@ -155,14 +155,19 @@ impl Client {
     async fn exchange_asking(
         &mut self,
         node: usize,
-        requests: &[Vec<String>],
+        requests: &[Vec<impl AsRef<[u8]>>],
     ) -> Result<Vec<Frame>, Silence> {
-        let asking: Vec<_> = std::iter::once(request(&["ASKING"])).chain(requests.iter().cloned()).collect();
+        let mut asking = vec![vec![&b"ASKING"[..]]];
+        asking.extend(requests.iter().map(|words| words.iter().map(AsRef::as_ref).collect()));
         self.exchange(node, &asking).await.map(|replies| replies[1..].to_vec())
     }
 
     /// Requests to one node, whatever it serves.
-    pub async fn exchange(&mut self, node: usize, requests: &[Vec<String>]) -> Result<Vec<Frame>, Silence> {
+    pub async fn exchange(
+        &mut self,
+        node: usize,
+        requests: &[Vec<impl AsRef<[u8]>>],
+    ) -> Result<Vec<Frame>, Silence> {
         let mut connection = self.take(node).await?;
         let replies = connection.exchange(requests, self.patience).await?;
         self.connections[node] = Some(connection);

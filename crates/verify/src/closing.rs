@@ -44,17 +44,16 @@ pub async fn compare(caches: &[NearCache], client: &mut Client) -> Result<Closin
         let (mut differ, mut wrong) = (Vec::new(), Vec::new());
         for (cache, key) in open {
             let held = caches[cache].read(name(key)).await;
+            let name = name(key).escape_ascii().to_string();
             let said = truth[key].as_deref();
-            match held.map_err(|error| format!("cache {cache}, {}: {error}", name(key)))? {
+            match held.map_err(|error| format!("cache {cache}, {name}: {error}"))? {
                 (_, Source::Cluster) => {}
                 (held, Source::Near) if held.as_deref() == said => closing.compared += 1,
                 (held, source) => {
                     let show =
                         |value: Option<&[u8]>| value.map(|value| String::from_utf8_lossy(value).into_owned());
                     let (held, said) = (show(held.as_deref()), show(said));
-                    let text =
-                        format!("cache {cache}, {}: {held:?} ({source:?}) instead of {said:?}", name(key));
-                    wrong.push(text);
+                    wrong.push(format!("cache {cache}, {name}: {held:?} ({source:?}) instead of {said:?}"));
                     differ.push((cache, key));
                 }
             }

@@ -16,6 +16,8 @@ use crate::network::{self, Network};
 use crate::node::{Launch, Node};
 use crate::slots::{self, Lead};
 
+/// Forming a cluster takes less, also on slow disks.
+pub const FORMATION: Duration = Duration::from_secs(180);
 /// Between two looks at all nodes.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -47,8 +49,8 @@ struct Returning {
 }
 
 impl Cluster {
-    /// Starts that many nodes.
-    pub async fn start(
+    /// That many nodes, which do not run yet.
+    pub async fn new(
         count: usize,
         port: u16,
         folder: &Path,
@@ -73,7 +75,7 @@ impl Cluster {
         }
         let (forgets, mistrusts) = (launch.forgets(), !launch.waits_for_disks());
         let (cache_pause, returning, ends) = Default::default();
-        let cluster = Cluster {
+        Ok(Cluster {
             nodes,
             network,
             forgets,
@@ -83,12 +85,16 @@ impl Cluster {
             cache_pause,
             returning,
             ends,
+        })
+    }
+
+    /// Starts all nodes.
+    pub fn start(&self) -> Result<(), String> {
+        let start = |node: &Node| {
+            node.start(&self.announced())
+                .map_err(|error| format!("node {} cannot be started: {error}", node.number))
         };
-        for node in &cluster.nodes {
-            node.start(&cluster.announced())
-                .map_err(|error| format!("{} cannot be started: {error}", launch.server.display()))?;
-        }
-        Ok(cluster)
+        self.nodes.iter().try_for_each(start)
     }
 
     /// The nodes' processes.

@@ -71,7 +71,7 @@ impl Connection {
     /// Sends requests at once and waits for a reply to each.
     pub async fn exchange(
         &mut self,
-        requests: &[Vec<String>],
+        requests: &[Vec<impl AsRef<[u8]>>],
         patience: Duration,
     ) -> Result<Vec<Frame>, Silence> {
         if let Some(until) = HUSHED.get().filter(|until| *until > Instant::now()) {

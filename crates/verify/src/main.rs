@@ -21,6 +21,7 @@ mod full;
 mod load;
 mod members;
 mod mishaps;
+mod near;
 mod network;
 mod node;
 mod probe;
@@ -41,14 +42,13 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
-use tokio::time::timeout;
 
-use crate::authors::AUTHORS;
-use crate::caches::Caches;
+use crate::authors::{AUTHORS, THINK};
+use crate::caches::{BOUNDS, Caches, Pace, Watch};
 use crate::calm::Calm;
 use crate::campaign::Campaign;
 use crate::client::Client;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, FORMATION};
 use crate::deadlines::Tolerance;
 use crate::distance::Detour;
 use crate::faults::{KINDS, Kind};
@@ -60,12 +60,8 @@ use crate::records::Records;
 use crate::report::Findings;
 use crate::workload::Stop;
 
-/// Forming a cluster takes less, also on slow disks.
-const FORMATION: Duration = Duration::from_secs(180);
 /// Clients that watch keys expire.
 const TIMED: u16 = 4;
-/// The last calls take less: a client's patience and its repetitions.
-const FINISH: Duration = Duration::from_secs(40);
 
 /// A fault campaign on slotcast processes. scripts/verify starts it.
 #[derive(Debug, Parser)]
@@ -91,6 +87,14 @@ struct Flags {
     /// A full cache: nodes have little memory and evict by this volatile- policy, and further clients keep them full.
     #[arg(long, value_name = "POLICY", num_args = 0..=1, default_missing_value = "volatile-ttl", value_parser = full::policy)]
     full: Option<String>,
+    /// The campaign for near caches instead: Rust and Node caches on 12 shards, under all its faults or those named. Each
+    /// occurs at least once, however few the minutes.
+    #[arg(long, value_name = "FAULTS", num_args = 0.., value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["faults", "full", "durability", "nodes", "clients", "caches"])]
+    near: Option<Vec<near::faults::Kind>>,
+    /// The near cache for Node that --near runs, with its dependencies installed.
+    #[arg(long, value_name = "DIR", default_value = "clients/node")]
+    node_library: PathBuf,
     /// The caller made network and mount namespaces for this: give each node a network of its own.
     #[arg(long)]
     namespaces: bool,
@@ -155,10 +159,30 @@ async fn until_signal(flags: Flags) -> Result<bool, String> {
 /// Whether nothing was found.
 async fn verify(flags: Flags) -> Result<bool, String> {
     let seed = flags.seed.unwrap_or_else(|| SmallRng::from_os_rng().random::<u32>().into());
-    let kinds = kinds(&flags);
+    let is_clean = match &flags.near {
+        Some(kinds) => {
+            let cluster = cluster(&flags, near::NODES, near::flags(), None).await?;
+            near::verify(cluster, kinds, &flags.node_library, flags.lasts(), seed).await?
+        }
+        None => verify_nodes(&flags, seed).await?,
+    };
+    if !is_clean {
+        println!(
+            "\nthe nodes' logs and any histories are in {}; again with --seed {seed}",
+            flags.dir.display()
+        );
+    }
+    Ok(is_clean)
+}
+
+/// The general campaign; whether nothing was found.
+async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
+    let kinds = kinds(flags);
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     println!("seed {seed}, {} minutes of {}", flags.minutes, names.join(", "));
-    let mut cluster = cluster(&flags, &kinds).await?;
+    let faketime = faketime().filter(|_| kinds.iter().any(|kind| kind.sets_a_clock()));
+    let mut cluster = cluster(flags, flags.nodes, Vec::new(), faketime).await?;
+    cluster.start()?;
     cluster.is_rearranged = kinds.iter().any(|kind| kind.rearranges());
     let leads = cluster.settled(FORMATION).await?;
     println!("{} nodes serve {} shards; logs in {}", cluster.nodes.len(), leads.len(), flags.dir.display());
@@ -168,9 +192,13 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     let probes = Probes::start(&leads, &nodes, &stop);
     let caches = match flags.caches {
         0 => None,
-        count => Some(Caches::start(count, &cluster, calm.clone())?),
+        count => {
+            let routes = cluster.nodes.iter().map(|node| (node.address, node.cache_address)).collect();
+            let watch = Watch::new(count, &BOUNDS, calm.clone());
+            Some(Caches::start(count, Pace::BRISK, watch, routes, cluster.cache_pause.clone())?)
+        }
     };
-    let mut tasks = start_clients(&flags, &nodes, seed, caches.as_ref(), &records, &stop);
+    let mut tasks = start_clients(flags, &nodes, seed, caches.as_ref(), &records, &stop);
     let gauge = flags.full.as_ref().map(|_| Gauge::default());
     if let Some(gauge) = &gauge {
         tasks.extend(nodes.iter().map(|node| spawn_local(gauge.clone().watch(*node, stop.clone()))));
@@ -184,13 +212,7 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     if let Some(gauge) = &gauge {
         gauge.filled().await;
     }
-    stop.set(true);
-    for task in tasks {
-        timeout(FINISH, task)
-            .await
-            .map_err(|_| "a client does not come to its end")?
-            .map_err(|e| e.to_string())?;
-    }
+    workload::finish(&stop, tasks).await?;
     let mut findings = look(&records, Client::new(u16::MAX, nodes, seed)).await;
     findings.other.extend(broke_off);
     findings.other.extend(gauge.as_ref().and_then(Gauge::violation));
@@ -205,10 +227,6 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     freshness.iter().for_each(Freshness::print);
     if !findings.is_empty() {
         records.look(|seen| findings.explain(seen, &flags.dir));
-        println!(
-            "\nthe nodes' logs and the histories are in {}; again with --seed {seed}",
-            flags.dir.display()
-        );
     }
     Ok(findings.is_empty())
 }
@@ -237,7 +255,8 @@ fn start_clients(
         tasks.push(spawn_local(deadlines::watch(client(), tolerance, records.clone(), stop.clone())));
     }
     for (author, caches) in (0..AUTHORS).filter_map(|author| Some((author, caches?))) {
-        let write = authors::write(client(), author, caches.watch.clone(), records.clone(), stop.clone());
+        let write =
+            authors::write(client(), author, THINK, caches.watch.clone(), records.clone(), stop.clone());
         tasks.push(spawn_local(write));
     }
     if flags.full.is_some() {
@@ -319,23 +338,27 @@ fn kinds(flags: &Flags) -> Vec<Kind> {
     possible
 }
 
-async fn cluster(flags: &Flags, kinds: &[Kind]) -> Result<Cluster, String> {
+/// A cluster that does not run yet; its nodes get `words` besides what the flags imply.
+async fn cluster(
+    flags: &Flags,
+    nodes: usize,
+    mut words: Vec<String>,
+    faketime: Option<PathBuf>,
+) -> Result<Cluster, String> {
     if !is_empty(&flags.dir) {
         return Err(format!("{} is not empty: give an empty folder with --dir", flags.dir.display()));
     }
     std::fs::create_dir_all(&flags.dir).map_err(|error| format!("{}: {error}", flags.dir.display()))?;
-    let words = ["--cluster-enabled", "yes", "--protected-mode", "no"];
-    let mut common: Vec<String> = words.map(str::to_owned).to_vec();
+    words.extend(["--cluster-enabled", "yes", "--protected-mode", "no"].map(str::to_owned));
     if let Some(durability) = &flags.durability {
-        common.extend(["--durability".to_owned(), durability.clone()]);
+        words.extend(["--durability".to_owned(), durability.clone()]);
     }
     if let Some(policy) = &flags.full {
         let limit = full::MAXMEMORY.to_string();
-        common.extend(["--maxmemory", &limit, "--maxmemory-policy", policy].map(str::to_owned));
+        words.extend(["--maxmemory", &limit, "--maxmemory-policy", policy].map(str::to_owned));
     }
-    let faketime = faketime().filter(|_| kinds.iter().any(|kind| kind.sets_a_clock()));
-    let launch = Launch { server: flags.server.clone(), flags: common, faketime };
-    Cluster::start(flags.nodes, flags.port, &flags.dir, launch, flags.namespaces, flags.disks).await
+    let launch = Launch { server: flags.server.clone(), flags: words, faketime };
+    Cluster::new(nodes, flags.port, &flags.dir, launch, flags.namespaces, flags.disks).await
 }
 
 /// The library that fakes a process's clock, in its build for processes with threads.

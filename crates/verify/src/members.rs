@@ -113,7 +113,7 @@ async fn has_left(asked: &Node, id: &str) -> bool {
 }
 
 /// Waits until a node knows its cluster, and none of that id in it. One that has just been started may list only itself.
-async fn forgotten(asked: &Node, id: &str) {
+pub async fn forgotten(asked: &Node, id: &str) {
     let has_slots = |line: &str| line.split_whitespace().count() > 8;
     while !text(asked, "NODES").await.is_some_and(|nodes| nodes.lines().any(has_slots) && !nodes.contains(id))
     {
@@ -122,7 +122,7 @@ async fn forgotten(asked: &Node, id: &str) {
 }
 
 /// Says a wish until it is taken.
-async fn tell(node: &Node, words: &[&str]) -> Result<(), String> {
+pub async fn tell(node: &Node, words: &[&str]) -> Result<(), String> {
     let is_so = |frame: Option<Frame>| match frame {
         // An earlier try has taken the node back, and its answer was lost.
         Some(Frame::Error(text)) => text.contains("Nobody wants"),

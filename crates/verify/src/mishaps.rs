@@ -1,5 +1,6 @@
 //! Faults of a node's surroundings: its machine's clock, its limit of open files, its settings, and its directory.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
@@ -129,11 +130,6 @@ pub async fn old_directory(cluster: &Cluster, index: usize, lasts: Duration) -> 
     let count = cluster.nodes.len();
     let (node, neighbour) = (&cluster.nodes[index], (index + 1) % count);
     let copy = node.dir.with_extension("old");
-    let copy_files = async |from: &std::path::Path, to: &std::path::Path| {
-        let status = Command::new("cp").arg("-aT").args([from, to]).status().await;
-        let is_copied = status.is_ok_and(|status| status.success());
-        is_copied.then_some(()).ok_or_else(|| format!("{} cannot be copied", from.display()))
-    };
     node.terminate().await?;
     copy_files(&node.dir, &copy).await?;
     cluster.restart(index, false)?;
@@ -159,4 +155,11 @@ pub async fn old_directory(cluster: &Cluster, index: usize, lasts: Duration) -> 
     (0..count)
         .filter(|other| ![neighbour, index].contains(other))
         .try_for_each(|node| cluster.restart(node, false))
+}
+
+/// Copies the contents of one directory to another.
+pub async fn copy_files(from: &Path, to: &Path) -> Result<(), String> {
+    let status = Command::new("cp").arg("-aT").args([from, to]).status().await;
+    let is_copied = status.is_ok_and(|status| status.success());
+    is_copied.then_some(()).ok_or_else(|| format!("{} cannot be copied", from.display()))
 }

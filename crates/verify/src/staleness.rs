@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use crate::stalls::Stalls;
+use crate::writes::{Fate, Writes};
 
 /// While all is well, an entry must not be served for longer after it was overtaken.
 pub const PROMPT: Duration = Duration::from_millis(100);
@@ -65,18 +66,9 @@ pub struct Read {
     pub calm_since: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
-    UnderWay,
-    Acknowledged(u64),
-    Unknown,
-    Never,
-}
-
 #[derive(Clone, Debug, Default)]
 struct Key {
-    /// By number, from 1 on.
-    writes: Vec<Fate>,
+    writes: Writes,
     /// A write of unknown outcome may take effect until then.
     unsettled: u64,
 }
@@ -137,6 +129,17 @@ pub struct Tally {
     pub invented: u64,
     /// Some of them, for people.
     pub described: Vec<String>,
+    /// By cache.
+    pub shares: Vec<Share>,
+}
+
+/// One cache's part of a [`Tally`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Share {
+    /// Reads served from memory.
+    pub near: u64,
+    /// Those of them that were stale for more than the cache's bound.
+    pub beyond_bound: u64,
 }
 
 /// See the module's documentation.
@@ -155,13 +158,18 @@ impl Judge {
     /// Nothing is written and nothing read; `bounds` says how stale each cache may be.
     pub fn new(keys: usize, bounds: Vec<Duration>) -> Judge {
         let entries = vec![vec![Entry::default(); keys]; bounds.len()];
-        Judge {
-            keys: vec![Key::default(); keys],
-            bounds,
-            entries,
-            suspects: Vec::new(),
-            tally: Tally::default(),
-        }
+        let tally = Tally { shares: vec![Share::default(); bounds.len()], ..Tally::default() };
+        Judge { keys: vec![Key::default(); keys], bounds, entries, suspects: Vec::new(), tally }
+    }
+
+    /// How stale a cache may be.
+    pub fn bound(&self, cache: usize) -> Duration {
+        self.bounds[cache]
+    }
+
+    /// The writes of every key, to record what happens to all keys at once: a backup, a restore, eviction.
+    pub fn writes(&mut self) -> impl Iterator<Item = &mut Writes> {
+        self.keys.iter_mut().map(|key| &mut key.writes)
     }
 
     /// What came of all reads so far.
@@ -171,20 +179,16 @@ impl Judge {
 
     /// A write of a key is about to be sent; its number.
     pub fn begin(&mut self, key: usize) -> u32 {
-        let writes = &mut self.keys[key].writes;
-        writes.push(Fate::UnderWay);
-        writes.len() as u32
+        self.keys[key].writes.begin()
     }
 
     /// The latest write of a key was acknowledged: whoever has shown an older value is overtaken.
     pub fn acknowledged(&mut self, key: usize, at: u64) {
-        let Some(last) = self.keys[key].writes.last_mut() else { return };
-        *last = Fate::Acknowledged(at);
-        let number = self.keys[key].writes.len() as u32;
+        let writes = &mut self.keys[key].writes;
+        writes.end(Fate::Acknowledged(at));
         for entries in &mut self.entries {
             let entry = &mut entries[key];
-            if entry.stage == Stage::Shown && entry.number < number && self.keys[key].is_settled(entry.number)
-            {
+            if entry.stage == Stage::Shown && writes.overtaken(entry.number).is_some() {
                 entry.stage = Stage::Overtaken;
                 self.tally.overtaken += 1;
             }
@@ -194,26 +198,27 @@ impl Judge {
     /// Nobody knows what became of the latest write of a key.
     pub fn lost(&mut self, key: usize, at: u64) {
         self.keys[key].unsettled = at + LINGERS;
-        self.keys[key].writes.last_mut().into_iter().for_each(|last| *last = Fate::Unknown);
+        self.keys[key].writes.end(Fate::Unknown);
     }
 
     /// The latest write of a key certainly did nothing.
     pub fn refused(&mut self, key: usize) {
-        self.keys[key].writes.last_mut().into_iter().for_each(|last| *last = Fate::Never);
+        self.keys[key].writes.end(Fate::Never);
     }
 
     /// Judges a read.
     pub fn read(&mut self, read: &Read) {
-        let key = &self.keys[read.key];
-        if read.found > 0 && !matches!(key.fate(read.found), Some(fate) if fate != Fate::Never) {
+        let writes = &self.keys[read.key].writes;
+        if !writes.may_have_written(read.found) {
             self.tally.invented += 1;
             self.describe(read, "nobody has written that");
             return;
         }
-        let overtaken = key.overtaken(read.found).filter(|at| *at < read.began);
+        let overtaken = writes.overtaken(read.found).filter(|at| *at < read.began);
         match read.from {
             From::Near => {
                 self.tally.near += 1;
+                self.tally.shares[read.cache].near += 1;
                 if let Some(at) = overtaken {
                     self.judge_age(read, at);
                 }
@@ -241,6 +246,7 @@ impl Judge {
         let bound = self.bounds[read.cache];
         if age > bound {
             self.tally.beyond_bound += 1;
+            self.tally.shares[read.cache].beyond_bound += 1;
             self.describe(read, &format!("overtaken {age:?} ago, more than the bound of {bound:?}"));
         }
         let is_calm = read.calm_since.is_some_and(|since| since + nanos(SETTLING) <= at);
@@ -280,7 +286,7 @@ impl Judge {
         }
         let since = if entry.number == read.found { entry.since } else { read.began };
         // Newer writes may have been acknowledged by now; those that come count.
-        let stage = match self.keys[read.key].overtaken(read.found) {
+        let stage = match self.keys[read.key].writes.overtaken(read.found) {
             Some(_) => Stage::Overtaken,
             None => Stage::Shown,
         };
@@ -292,7 +298,7 @@ impl Judge {
     /// An entry that was shown is gone.
     fn judge_drop(&mut self, read: &Read) {
         let (entry, key) = (self.entries[read.cache][read.key], &self.keys[read.key]);
-        let unwritten = key.writes.len() == entry.number as usize && key.unsettled < entry.since;
+        let unwritten = key.writes.begun() == entry.number && key.unsettled < entry.since;
         self.tally.needless += u64::from(entry.stage == Stage::Shown && unwritten);
     }
 
@@ -311,33 +317,12 @@ impl Judge {
 
     fn describe(&mut self, read: &Read, what: &str) {
         if self.tally.described.len() < DESCRIBED {
-            let (at, written) = (read.began as f64 / 1e6, self.keys[read.key].writes.len());
+            let (at, written) = (read.began as f64 / 1e6, self.keys[read.key].writes.begun());
             self.tally.described.push(format!(
                 "{at:.3} ms  cache {} read write {} of key {} ({:?}; {written} were begun by now): {what}",
                 read.cache, read.found, read.key, read.from
             ));
         }
-    }
-}
-
-impl Key {
-    fn fate(&self, number: u32) -> Option<Fate> {
-        self.writes.get((number as usize).checked_sub(1)?).copied()
-    }
-
-    /// Whether it is known when a value was there: 0 is, before all writes.
-    fn is_settled(&self, number: u32) -> bool {
-        number == 0 || matches!(self.fate(number), Some(Fate::Acknowledged(_)))
-    }
-
-    /// When a newer write than this was first acknowledged; none: never, or nobody knows.
-    fn overtaken(&self, number: u32) -> Option<u64> {
-        let newer = self.writes.get(number as usize..)?.iter();
-        let mut acknowledged = newer.filter_map(|fate| match fate {
-            Fate::Acknowledged(at) => Some(*at),
-            _ => None,
-        });
-        acknowledged.next().filter(|_| self.is_settled(number))
     }
 }
 
@@ -467,6 +452,21 @@ mod tests {
         scene.write(5);
         assert_eq!(violations(scene.read(From::Cluster, 0, 5)), [0, 0, 0, 2], "it may have been before");
         assert_eq!(violations(scene.read(From::Cluster, 0, 6)), [0, 0, 1, 2]);
+    }
+
+    #[test]
+    fn after_a_restore_a_cache_must_drop_the_undone_value_and_notice_new_writes() {
+        let mut scene = Scene::new();
+        scene.write(1);
+        scene.0.writes().for_each(Writes::back_up);
+        scene.write(10);
+        scene.0.writes().for_each(|writes| writes.restore(ms(1_000)));
+        assert_eq!(violations(scene.read(From::Near, 2, 1_500)), [0; 4]);
+        assert_eq!(violations(scene.read(From::Cluster, 1, 1_500)), [0; 4]);
+        assert_eq!(violations(scene.read(From::Near, 2, 1_501)), [0, 1, 0, 0]);
+        scene.write(2_000);
+        assert_eq!(violations(scene.read(From::Near, 1, 2_501)), [0, 2, 0, 0]);
+        assert_eq!(scene.0.tally().shares[0].beyond_bound, 2);
     }
 
     #[test]

@@ -8,7 +8,8 @@ use std::time::Duration;
 use rand::Rng;
 use slotcast_verify::register::Op;
 use slotcast_wire::frame::Frame;
-use tokio::time::sleep;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
 
 use crate::client::{Called, Client, Outcome, outcome};
 use crate::clock;
@@ -30,9 +31,21 @@ const THINK: Duration = Duration::from_millis(20);
 const LOYAL: Duration = Duration::from_millis(10);
 /// A key is read at the end this often until it is answered.
 const ATTEMPTS: usize = 4;
+/// The last calls take less: a client's patience and its repetitions.
+const FINISH: Duration = Duration::from_secs(40);
 
 /// When clients stop.
 pub type Stop = Rc<Cell<bool>>;
+
+/// Tells clients to stop, and waits for their last calls.
+pub async fn finish(stop: &Stop, tasks: Vec<JoinHandle<()>>) -> Result<(), String> {
+    stop.set(true);
+    for task in tasks {
+        let ended = timeout(FINISH, task).await.map_err(|_| "a client does not come to its end")?;
+        ended.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
 
 /// The name of a shared key.
 pub fn key(number: usize) -> String {
@@ -104,14 +117,15 @@ pub async fn read_all(client: &mut Client, records: &Records) -> Result<Vec<Stri
 }
 
 /// Reads a key until somebody answers, or it is no use.
-pub async fn read(client: &mut Client, key: &str) -> Result<Called, String> {
+pub async fn read(client: &mut Client, key: impl AsRef<[u8]>) -> Result<Called, String> {
+    let key = key.as_ref();
     for _ in 0..ATTEMPTS {
-        let called = client.call(key, &[request(&["GET", key])]).await;
+        let called = client.call(key, &[vec![b"GET", key]]).await;
         if matches!(called.outcome, Outcome::Answer(_)) {
             return Ok(called);
         }
     }
-    Err(format!("nobody answers for {key} at the end"))
+    Err(format!("nobody answers for {} at the end", key.escape_ascii()))
 }
 
 struct Worker<'a> {
