@@ -15,6 +15,7 @@ use slotcast_base::time::Millis;
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::journal::queue::Stage;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::rdb::checksum::Sum;
 use slotcast_keyspace::rdb::file::{Item, Key, LAST, RECORDS, Reader, put_database, put_head, put_record};
@@ -62,6 +63,8 @@ pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), Strin
                 file.put(&chunk.map_err(|lost| lost.to_string())?)?;
             }
         }
+        // After a crash the journal counts instead of this file, so it must not have less.
+        first.journal.block_until(Stage::Synced, false);
         Ok(())
     })
 }

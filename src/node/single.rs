@@ -112,6 +112,7 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<u64, String> {
                 .iter()
                 .for_each(|wanted| warn!("{} is not loaded, as {name} is there", wanted.display()));
             let (base, log) = replay((first, config.startup.databases), &folder, chain.clone())?;
+            folder.adopt();
             if is_wanted {
                 folder.note_saved(false).and_then(|()| folder.prune(base.generation)).map_err(failed)?;
                 writer::start(config, &first.journal).map_err(failed)?;
@@ -218,9 +219,15 @@ pub async fn end(server: &Server) -> Result<(), String> {
     }
     // Without yielding: this thread's other tasks would wait for the slots, which stay locked.
     journal.block_until(Stage::Synced, false);
-    if is_saved && journal.is_on_disk(journal.appended()) {
+    let folder = Folder::of(&context.config.startup.dir);
+    if is_saved && journal.is_spoiled() {
+        // It lacks writes that the file has, and the next start would prefer it.
+        if let Err(error) = folder.remove() {
+            error!("{} lacks writes; remove it before the next start: {error}", folder.path().display());
+        }
+    } else if is_saved && journal.is_on_disk(journal.appended()) {
         // Without the note the next start only takes more care.
-        let _ = Folder::of(&context.config.startup.dir).note_saved(true);
+        let _ = folder.note_saved(true);
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind, Write};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Not Redis's `appendonlydir`, which may be there with files of another format.
 const NAME: &str = "slotcast-aof";
@@ -20,6 +21,9 @@ const UNFINISHED: &str = "base.new";
 const LOG: &str = "log";
 const DUMP: &str = "dump";
 const SAVED: &str = "saved";
+
+/// Whether this process has made or replayed the folder. Of another process's journal it cannot say what that holds.
+static IS_OURS: AtomicBool = AtomicBool::new(false);
 
 /// The folder, whether it is there or not.
 #[derive(Clone)]
@@ -91,8 +95,18 @@ impl Folder {
     pub fn create(&self, dump: &Path) -> io::Result<()> {
         self.remove()?;
         fs::create_dir(&self.0)?;
+        self.adopt();
         self.note_dumps(&[dump])?;
         sync_parent(&self.0)
+    }
+
+    /// From now on this process has all writes that the folder has.
+    pub fn adopt(&self) {
+        IS_OURS.store(true, Ordering::Release);
+    }
+
+    fn is_ours(&self) -> bool {
+        IS_OURS.load(Ordering::Acquire) && self.0.is_dir()
     }
 
     /// Removes it; a crash leaves all of it or nothing.
@@ -103,6 +117,7 @@ impl Folder {
             sync_parent(&self.0)?;
             fs::remove_dir_all(&aside)?;
         }
+        IS_OURS.store(false, Ordering::Release);
         Ok(())
     }
 
@@ -122,9 +137,9 @@ impl Folder {
         File::open(&self.0)?.sync_all()
     }
 
-    /// Records, if the folder is there, that a `dump.rdb` like one of these has no write that the journal lacks.
+    /// Records, if the folder is ours, that a `dump.rdb` like one of these has no write that the journal lacks.
     pub fn note_dumps(&self, dumps: &[&Path]) -> io::Result<()> {
-        if !self.0.is_dir() {
+        if !self.is_ours() {
             return Ok(());
         }
         let aside = self.0.join(format!("{DUMP}.new"));
@@ -139,6 +154,9 @@ impl Folder {
 
     /// Records whether that file has all writes of the journal.
     pub fn note_saved(&self, is_saved: bool) -> io::Result<()> {
+        if !self.is_ours() {
+            return Ok(());
+        }
         match is_saved {
             true => drop(File::create(self.0.join(SAVED))?),
             false => _ = absent_as_none(fs::remove_file(self.0.join(SAVED)))?,

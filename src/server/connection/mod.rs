@@ -248,6 +248,7 @@ impl Connection {
                     && !self.gathers(task)
                     && self.outbox.drain(self.session.push_form(), &mut self.output)
                 {
+                    self.note_replies();
                     ready!(self.poll_flush(task))?;
                 }
                 if self.closing {
@@ -255,6 +256,9 @@ impl Connection {
                 }
                 if may_push {
                     self.poll_feed(task);
+                    if !self.output.is_empty() {
+                        self.note_replies();
+                    }
                 }
                 ready!(self.poll_flush(task))?;
                 if let Some(pending) = self.interrupted.take() {

@@ -38,7 +38,7 @@ impl Dispatch<'_> {
 }
 
 impl Connection {
-    /// To be called when replies were produced, before they are sent.
+    /// To be called when replies or pushes were produced, before they are sent.
     #[inline]
     pub(crate) fn note_replies(&mut self) {
         if self.server.journal.is_on() {
