@@ -228,3 +228,15 @@ fn a_replaced_dump_counts_after_a_shutdown_and_is_refused_after_a_crash() {
     fs::remove_file(&dump).expect("removed");
     assert_eq!(start(&dir, &[]).connect().ask("GET key"), "\"unsaved\"");
 }
+
+#[test]
+fn a_save_by_a_node_that_never_read_the_log_is_not_passed_over() {
+    let dir = folder("aof-foreign");
+    let owner = start(&dir, &[]);
+    write(&mut owner.connect(), &["SET logged 1"]);
+    let other = Node::start(&["--dir", &dir, "--save", ""]);
+    drop(owner);
+    write(&mut other.connect(), &["SET saved 1", "SAVE"]);
+    drop(other);
+    assert!(refusal(&dir).contains("move away the one that you do not want"));
+}
