@@ -1,8 +1,9 @@
 //! A small cluster client that never guesses: it follows redirects, repeats what certainly did nothing, and says of
-//! everything else that the outcome is unknown.
+//! everything else that the outcome is unknown. As a [plain](Client::plain) one it stays with a node until that fails.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
@@ -16,6 +17,7 @@ use tokio::time::sleep;
 use crate::clock;
 use crate::connection::{Connection, Silence, request};
 use crate::network::other_address;
+use crate::node::standalone_address;
 use crate::slots;
 
 /// How long a client waits for one answer: some give up early and leave their request behind, some outlast the
@@ -37,6 +39,14 @@ const HURRY: u32 = 3;
 
 /// The refusal of a node that isn't there.
 const NO_CONNECTION: &str = "no connection";
+
+/// Times that a plain client was redirected: it must never be.
+static REDIRECTED: AtomicUsize = AtomicUsize::new(0);
+
+/// Times so far that a plain client was redirected.
+pub fn redirected() -> usize {
+    REDIRECTED.load(Ordering::Relaxed)
+}
 
 /// What came of a call.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,6 +73,7 @@ pub struct Client {
     /// What it draws its choices from.
     pub rng: SmallRng,
     nodes: Rc<[SocketAddr]>,
+    is_plain: bool,
     patience: Duration,
     /// Index of the node that is believed to lead a slot.
     owners: Vec<u8>,
@@ -75,7 +86,12 @@ impl Client {
         let rng = SmallRng::seed_from_u64(seed ^ (u64::from(number) << 32));
         let connections = nodes.iter().map(|_| None).collect();
         let patience = PATIENCE[usize::from(number) % PATIENCE.len()];
-        Client { number, rng, nodes, patience, owners: vec![0; SLOTS], connections }
+        Client { number, rng, nodes, is_plain: false, patience, owners: vec![0; SLOTS], connections }
+    }
+
+    /// The same client at the nodes' standalone ports.
+    pub fn plain(self) -> Client {
+        Client { nodes: self.nodes.iter().copied().map(standalone_address).collect(), is_plain: true, ..self }
     }
 
     /// The node that is believed to lead a key's slot.
@@ -83,8 +99,11 @@ impl Client {
         usize::from(self.owners[usize::from(slot_of(key.as_ref()))])
     }
 
-    /// Asks some node who serves what.
+    /// Asks some node who serves what. A plain client just goes to some node.
     pub async fn refresh(&mut self) {
+        if self.is_plain {
+            return self.owners.fill(self.rng.random_range(0..self.nodes.len()) as u8);
+        }
         let Some(node) = self.nodes.choose(&mut self.rng).copied() else { return };
         for (range, owner) in slots::leads(node).await.unwrap_or_default() {
             if let Some(index) = self.index(owner) {
@@ -169,8 +188,21 @@ impl Client {
         requests: &[Vec<impl AsRef<[u8]>>],
     ) -> Result<Vec<Frame>, Silence> {
         let mut connection = self.take(node).await?;
-        let replies = connection.exchange(requests, self.patience).await?;
+        let replies = self.send(&mut connection, requests).await?;
         self.connections[node] = Some(connection);
+        Ok(replies)
+    }
+
+    async fn send(
+        &self,
+        connection: &mut Connection,
+        requests: &[Vec<impl AsRef<[u8]>>],
+    ) -> Result<Vec<Frame>, Silence> {
+        let replies = connection.exchange(requests, self.patience).await?;
+        let is_redirect = |error: &str| error.starts_with("MOVED") || error.starts_with("ASK");
+        if self.is_plain && replies.iter().filter_map(Frame::as_error).any(|error| is_redirect(&error)) {
+            REDIRECTED.fetch_add(1, Ordering::Relaxed);
+        }
         Ok(replies)
     }
 
@@ -215,7 +247,7 @@ impl Client {
         };
         self.think(SWAP).await;
         let invoked = clock::now();
-        let outcome = match connection.exchange(transaction, self.patience).await {
+        let outcome = match self.send(&mut connection, transaction).await {
             Ok(replies) => {
                 self.connections[node] = Some(connection);
                 outcome(replies)
@@ -231,7 +263,7 @@ impl Client {
         watch: &[Vec<String>],
     ) -> Result<(Connection, Vec<Frame>), Silence> {
         let mut connection = self.take(node).await?;
-        let replies = connection.exchange(watch, self.patience).await?;
+        let replies = self.send(&mut connection, watch).await?;
         Ok((connection, replies))
     }
 

@@ -104,13 +104,13 @@ struct Flags {
     /// Nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Clients.
+    /// Clients. Every third knows no clusters, and uses a standalone port.
     #[arg(long, default_value_t = 24)]
     clients: u16,
     /// Near caches whose reads are judged; 0: none. For a long run with emphasis on them, more, and fewer clients.
     #[arg(long, default_value_t = 8)]
     caches: usize,
-    /// Port of the first node, or of all with --namespaces.
+    /// Port of the first node, or of all with --namespaces. A node's standalone port is 50 higher.
     #[arg(long, default_value_t = 7301)]
     port: u16,
 }
@@ -243,11 +243,14 @@ fn start_clients(
     let mut numbers = 0..;
     let mut client = || Client::new(numbers.next().unwrap_or_default(), nodes.clone(), seed);
     let mut tasks = Vec::new();
-    for _ in 0..flags.clients {
-        tasks.push(spawn_local(workload::work(client(), records.clone(), stop.clone())));
+    for number in 0..flags.clients {
+        let worker = if number % 3 == 2 { client().plain() } else { client() };
+        tasks.push(spawn_local(workload::work(worker, records.clone(), stop.clone())));
     }
     for node in 0..nodes.len() {
-        tasks.push(spawn_local(workload::read_loyally(client(), node, records.clone(), stop.clone())));
+        for reader in [client(), client().plain()] {
+            tasks.push(spawn_local(workload::read_loyally(reader, node, records.clone(), stop.clone())));
+        }
     }
     let tolerance = if flags.full.is_some() { Tolerance::USUAL.with_eviction() } else { Tolerance::USUAL };
     tasks.push(spawn_local(deadlines::watch_lasting(client(), tolerance, records.clone(), stop.clone())));
@@ -284,6 +287,10 @@ async fn look(records: &Records, mut reader: Client) -> Findings {
     findings
         .other
         .extend((unasked > 0).then(|| format!("{unasked} times a node sent what nobody had asked for")));
+    let redirected = client::redirected();
+    findings
+        .other
+        .extend((redirected > 0).then(|| format!("{redirected} times a plain client was redirected")));
     findings
 }
 

@@ -26,6 +26,14 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Between two looks at a process.
 const POLL: Duration = Duration::from_millis(5);
 
+/// A node's standalone port is so far above its port.
+const STANDALONE: u16 = 50;
+
+/// Where plain clients reach the node that others reach at `address`.
+pub fn standalone_address(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip(), address.port().saturating_add(STANDALONE))
+}
+
 /// How nodes are started.
 #[derive(Clone, Debug)]
 pub struct Launch {
@@ -157,6 +165,7 @@ impl Node {
             command.args(["--cluster-election-timeout", &millis.to_string()]);
         }
         command.arg("--cluster-seeds").args(seeds.iter().map(SocketAddr::to_string));
+        command.args(["--standalone-port", &standalone_address(self.address).port().to_string()]);
         // The first address is the one it announces.
         let mut binds = vec![self.announced().ip(), self.address.ip(), self.cache_address.ip()];
         binds.dedup();
