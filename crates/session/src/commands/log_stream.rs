@@ -142,7 +142,7 @@ fn range(
     Ok(Verdict::Replied)
 }
 
-/// XINFO STREAM key [FULL]
+/// `XINFO STREAM key [FULL]`
 fn describe(
     session: &mut Session,
     context: &Context,
