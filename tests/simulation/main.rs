@@ -40,12 +40,12 @@ use crate::wire::Lie;
 
 /// Seeds run if nothing else is said: two of each durability.
 const SEEDS: u64 = 6;
-/// And these, which have failed once: a member that came back when its life was over; a follower for which there was
+/// With `SIMULATION_SEEDS` also these, which have failed once: a member that came back when its life was over; a follower with
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
 /// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; one whose deposed
 /// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage.
 const ONCE_FAILED: [u64; 14] = [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010];
-/// And these, for one shard and for nodes that lack a copy, both with logs on disks.
+/// Always these, for one shard and for nodes that lack a copy, both with logs on disks.
 const LAYOUTS: [u64; 2] = [11, 13];
 /// Those that are run twice, to see that they replay: one of each durability.
 const REPLAYED: [u64; 3] = [3, 4, 5];
@@ -84,9 +84,11 @@ fn one_seed() {
 #[test]
 fn what_must_hold_holds_for_every_seed() {
     let first = number("SIMULATION_FROM").unwrap_or(1);
-    let seeds = first..first + number("SIMULATION_SEEDS").unwrap_or(SEEDS);
-    let seeds: BTreeSet<u64> = seeds.chain(ONCE_FAILED).chain(LAYOUTS).collect();
-    let is_tested_beside = |seed: &u64| number("SIMULATION_SEEDS").is_none() && REPLAYED.contains(seed);
+    let asked = number("SIMULATION_SEEDS");
+    let once_failed = ONCE_FAILED.into_iter().filter(|_| asked.is_some());
+    let seeds = first..first + asked.unwrap_or(SEEDS);
+    let seeds: BTreeSet<u64> = seeds.chain(once_failed).chain(LAYOUTS).collect();
+    let is_tested_beside = |seed: &u64| asked.is_none() && REPLAYED.contains(seed);
     let seeds: Vec<u64> = seeds.into_iter().filter(|seed| !is_tested_beside(seed)).collect();
     let failed: Vec<Run> = run_all(&seeds, Broken::Nothing).into_iter().filter(|run| !run.passed).collect();
     let tell = |run: &Run| format!("SIMULATION_SEED={} fails:\n{}\n", run.seed, run.output);
