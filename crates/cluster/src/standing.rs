@@ -1,10 +1,10 @@
 //! What only this node knows of its part in the cluster, for CLUSTER HEALTH.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, MemberId};
 use slotcast_raft::group::Group;
 use slotcast_topology::Topology;
 use slotcast_topology::health::{Difference, Position, Standing};
@@ -47,7 +47,9 @@ impl Inspector {
         let is_governed = identity.group().is_some_and(|group| self.is_led(&group));
         let reached = |id: &GroupId| Some((*id, Position::Reached(identity.member_of(*id)?.reached())));
         let positions = topology.shards.keys().filter_map(reached).chain(identity.panics.lock().clone());
-        Standing { is_governed, troubles, remarks, positions: positions.collect() }
+        let groups = topology.shards.keys().filter_map(|id| identity.member_of(*id)).chain(identity.group());
+        let voters = groups.filter_map(|group| Some((group.id(), settled_voters(&group)?))).collect();
+        Standing { is_governed, troubles, remarks, positions: positions.collect(), voters }
     }
 
     /// The shards whose replicas here have differed from others.
@@ -112,4 +114,12 @@ impl Inspector {
             stopped.iter().map(|(id, why)| format!("has stopped its copy of shard {}: {why}.", id.0));
         stopped.chain(found).collect()
     }
+}
+
+/// See [`Standing::voters`].
+fn settled_voters(group: &Group) -> Option<BTreeSet<MemberId>> {
+    let state = group.state();
+    let state = state.borrow();
+    let is_settled = state.members_committed && !state.joint;
+    (state.am_leader && state.ready).then(|| state.voters.keys().copied().filter(|_| is_settled).collect())
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_wire::slot::SLOTS;
 
 use crate::Shard;
@@ -56,6 +56,8 @@ pub struct Standing {
     pub remarks: Vec<String>,
     /// How far its replicas have come, those that run and those that have panicked.
     pub positions: BTreeMap<GroupId, Position>,
+    /// The voters of the groups that it leads, the metadata group too; none while a change of them is not committed.
+    pub voters: BTreeMap<GroupId, BTreeSet<MemberId>>,
 }
 
 /// Where a replica stands in its shard's log.
@@ -132,9 +134,8 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     found.extend(case.regions());
     found.extend(case.cut_off());
     found.extend(nodes.iter().flat_map(|(id, known)| case.node(*id, known)));
-    found.extend(
-        case.ungoverned().into_iter().chain(case.durabilities()).map(|sentence| (State::Degraded, sentence)),
-    );
+    let weaknesses = [case.ungoverned(), case.unsettled(), case.durabilities()];
+    found.extend(weaknesses.into_iter().flatten().map(|sentence| (State::Degraded, sentence)));
     let moves = case.leaving().into_iter().chain(case.migrating()).chain(case.versions());
     let moves = moves.chain(case.fragile()).chain(case.remarks());
     found.extend(moves.map(|sentence| (State::Good, sentence)));
@@ -309,6 +310,31 @@ impl Case<'_> {
                 "No leader of the metadata group is heard on {}: no node can join or be replaced without one. If most nodes are \
                  gone for good, {RECOVER}.",
                 self.names(&nodes)
+            )
+        })
+    }
+
+    /// The topology only says who is to vote. Until a group's own log says so too, the loss of one node may stop it for good.
+    fn unsettled(&self) -> Option<String> {
+        let topology = &self.view.topology;
+        let silent = self.nodes.keys().copied().filter(|id| !self.lives(*id)).collect();
+        let wanted = |group: GroupId| match topology.shards.get(&group) {
+            Some(shard) => shard.voting().filter(|id| self.lives(*id)).map(|id| shard.copies[&id]).collect(),
+            None => {
+                let living = topology.meta.iter().filter(|(id, _)| self.lives(**id));
+                &topology.meta_voters(&silent) & &living.map(|(_, member)| *member).collect()
+            }
+        };
+        let led =
+            self.reports().flat_map(|(_, report)| &report.standing).flat_map(|standing| &standing.voters);
+        let known = led.filter(|(group, _)| **group == GroupId::META || topology.shards.contains_key(group));
+        let lacking = known.filter(|(group, voters)| !voters.is_superset(&wanted(**group)));
+        let groups: BTreeSet<GroupId> = lacking.map(|(group, _)| *group).collect();
+        let groups: Vec<String> = groups.iter().map(GroupId::to_string).collect();
+        (!groups.is_empty()).then(|| {
+            format!(
+                "New copies do not vote yet in these groups: {}. Wait for them before a node is stopped.",
+                groups.join(", ")
             )
         })
     }
@@ -593,6 +619,23 @@ mod tests {
             "The clock of h:7003 is 5 s behind the one of h:7001",
         ];
         assert_says(&examine(&view(&[], 3), &nodes), State::Degraded, &expected);
+    }
+
+    #[test]
+    fn a_cluster_is_not_good_before_its_groups_have_the_voters_that_the_topology_names() {
+        let view = view(&[], 3);
+        let first: BTreeSet<MemberId> = view.topology.shards[&GroupId(1)].copies.values().copied().collect();
+        let with = |meta: &[MemberId], shard: &BTreeSet<MemberId>| {
+            let voters =
+                [(GroupId::META, meta.iter().copied().collect()), (GroupId(1), shard.clone())].into();
+            let standing = Some(Standing { is_governed: true, voters, ..Standing::default() });
+            let mut nodes = well();
+            nodes.insert(id(1), Known::Says(Report { standing, ..leading(&[1]) }, 0));
+            examine(&view, &nodes)
+        };
+        assert_says(&with(&[1, 2, 3], &first), State::Good, &[]);
+        assert_says(&with(&[1, 2], &first), State::Degraded, &["in these groups: meta."]);
+        assert_says(&with(&[1, 2, 3], &BTreeSet::new()), State::Degraded, &["in these groups: shard-1."]);
     }
 
     #[test]
