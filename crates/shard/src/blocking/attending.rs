@@ -4,6 +4,7 @@
 //! element executes them, before it goes on to its next request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::execute;
@@ -14,13 +15,17 @@ use slotcast_keyspace::locked::Needs;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::{Proto, Reply};
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use crate::Shard;
-use crate::asker::{Asker, Occasion, PieceReply};
+use crate::asker::{Asker, Held, Occasion, PieceReply};
 use crate::blocking::waiters::Waiter;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
 use crate::log::proposal::{put_request, put_selection};
+
+/// Between two looks whether the script has ended that keeps an element from being put back.
+const GLANCE: Duration = Duration::from_millis(1);
 
 impl Shard {
     /// Joins the queues of the keys that a request waits for, and is asked at once if it is the first and there is
@@ -117,21 +122,34 @@ impl Shard {
     }
 
     /// Puts back what was taken out for somebody who has gone, ahead of all writes that wait unless it is long.
-    pub fn put_back(&self, request: &OwnedArgs, asker: Asker) {
+    pub fn put_back(self: &Arc<Self>, request: &OwnedArgs, asker: Asker) {
         if asker.is_forwarded {
             return self.outbound.submit(Piece::unasked(), self.unit_of(request.encoded()));
         }
         if let Some(proposer) = self.proposer() {
             return proposer.submit_upkeep(self.unit_of(request.encoded()));
         }
-        let args = request.as_args();
-        if let Some(command) = table::row_of(args)
-            && let Ok(needs) = needs(command, args)
-        {
-            let (now, seed) = (self.stamp.now(), self.stamp.seed());
-            let occasion = Occasion::local(now, seed, Asker::default());
-            self.write((command, args), &needs, occasion, &mut Reply::new(&mut Vec::new(), Proto::Resp2));
+        if self.put_back_here(request).is_err() {
+            let (shard, request) = (self.clone(), request.clone());
+            tokio::spawn(async move {
+                while shard.put_back_here(&request).is_err() {
+                    sleep(GLANCE).await;
+                }
+            });
         }
+    }
+
+    fn put_back_here(&self, request: &OwnedArgs) -> Result<(), Held> {
+        let args = request.as_args();
+        let Some(command) = table::row_of(args) else { return Ok(()) };
+        let Ok(needs) = needs(command, args) else { return Ok(()) };
+        let occasion = Occasion::local(self.stamp.now(), self.stamp.seed(), Asker::default());
+        self.write_unless_held(
+            (command, args),
+            &needs,
+            occasion,
+            &mut Reply::new(&mut Vec::new(), Proto::Resp2),
+        )
     }
 
     /// Executes a waiter's request; false: there was nothing for it, and nothing is written.
@@ -160,5 +178,28 @@ impl Shard {
             waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
         }
         finds
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::id::GroupId;
+    use slotcast_base::time::Clock;
+    use slotcast_keyspace::effect::Nobody;
+    use slotcast_keyspace::reservation::Reservation;
+    use slotcast_wire::slot::slot_of;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_element_is_not_put_back_in_the_middle_of_a_script() {
+        let shard = Arc::new(Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1));
+        let script = Reservation::new(shard.keyspace.clone());
+        shard.put_back(&OwnedArgs::from_iter(["LPUSH", "jobs", "job"]), Asker::default());
+        sleep(10 * GLANCE).await;
+        assert_eq!(shard.keyspace.slot_len(slot_of(b"jobs")), 0);
+        drop(script);
+        sleep(10 * GLANCE).await;
+        assert_eq!(shard.keyspace.slot_len(slot_of(b"jobs")), 1);
     }
 }
