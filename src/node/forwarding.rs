@@ -1,5 +1,5 @@
 //! Carries the [errands](slotcast_shard::forwarding) of the standalone port's clients to their shards' leaders, and takes those
-//! of other nodes in. It runs where the bus lives, and touches no key.
+//! of other nodes in. It touches no key, and runs where the bus lives; only the read index is asked for by the connections' own threads.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,13 +18,15 @@ use slotcast_base::time::Alarm;
 use slotcast_keyspace::Keyspace;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_net::bus::line::Line;
 use slotcast_shard::forwarding::outbound::{Message, Outbound};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::hosted::Hosted;
 use crate::server::Server;
 use crate::server::forwarded;
 use crate::server::forwarded::limits::patience;
+use crate::server::wait::confirming::QUESTIONS;
 
 /// The bus's service numbers: for whole messages, and for the parts of long ones.
 const ERRAND_SERVICE: u8 = 12;
@@ -39,6 +41,8 @@ const STALE: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(10);
 /// Between two looks at which replicas run here, unless the routes change.
 const SURVEY: Duration = Duration::from_millis(200);
+/// Between two looks for a line's idle connections.
+const IDLE: Duration = Duration::from_secs(5);
 /// For a message's way there and back.
 const TRAVEL: Duration = Duration::from_millis(500);
 
@@ -108,7 +112,8 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
             BTreeMap::from_iter(carried.drain(..).map(|known| (Arc::as_ptr(&known.0).addr(), known)));
         for shard in server.shards.load_full().values().chain(server.stand_ins.load_full().values()) {
             carried.push(former.remove(&Arc::as_ptr(&shard.outbound).addr()).unwrap_or_else(|| {
-                let (carrier, stop) = abortable(carry(&server, &bus, shard.id, shard.outbound.clone()));
+                let call = |leader, message| call(&server, &bus, leader, message);
+                let (carrier, stop) = abortable(carry(&server, shard.id, shard.outbound.clone(), call));
                 carriers.push(carrier);
                 (shard.outbound.clone(), stop)
             }));
@@ -126,8 +131,47 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
     }
 }
 
+/// Sends this thread's questions for the read index over a line of its own, for ever.
+pub async fn ask_from_here(server: Arc<Server>, bus: Bus) {
+    let Some(mut routes) = server.routes.clone() else { return };
+    let (line, mut carriers) = (Arc::new(Line::new(bus)), BTreeMap::new());
+    while let Some(view) = server.context.view() {
+        QUESTIONS.with_borrow_mut(|questions| {
+            let shards = &view.topology.shards;
+            for id in shards.keys().filter(|id| !carriers.contains_key(*id)).copied().collect::<Vec<_>>() {
+                // Only writes need a life.
+                let outbound = Arc::new(Outbound::new(id, 0, false));
+                questions.insert(id, outbound.clone());
+                let (server, line) = (server.clone(), line.clone());
+                let carrier = async move {
+                    carry(&server, id, outbound, |leader, message| ask(&server, &line, leader, message))
+                        .await;
+                };
+                carriers.insert(id, tokio::spawn(carrier));
+            }
+            carriers.retain(|id, carrier| {
+                if !shards.contains_key(id) {
+                    carrier.abort();
+                    questions.remove(id).inspect(|outbound| outbound.close());
+                }
+                shards.contains_key(id)
+            });
+        });
+        drop(view);
+        line.close_idle();
+        if let Ok(Err(_)) = timeout(IDLE, routes.changed()).await {
+            return;
+        }
+    }
+}
+
 /// Sends one shard's errands to whoever leads it, for ever.
-async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Outbound>) {
+async fn carry<Answer: Future<Output = Option<Bytes>>>(
+    server: &Arc<Server>,
+    shard: GroupId,
+    outbound: Arc<Outbound>,
+    call: impl Fn(Peer, Bytes) -> Answer,
+) {
     let Some(mut routes) = server.routes.clone() else { return };
     let (mut calls, mut leader, mut alarm, mut look) =
         (FuturesUnordered::new(), None, Alarm::default(), Instant::now());
@@ -138,8 +182,7 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
             outbound.begin_again();
         }
         if let Some(leader) = leader {
-            let call =
-                |Message { numbers, bytes }| call(server, bus, leader, bytes).map(|answer| (numbers, answer));
+            let call = |Message { numbers, bytes }| call(leader, bytes).map(|answer| (numbers, answer));
             calls.extend(outbound.messages().into_iter().map(call));
         }
         tokio::select! {
@@ -159,6 +202,15 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
             Ok(()) = routes.changed() => {}
         }
     }
+}
+
+/// As [`call`], for questions.
+async fn ask(server: &Arc<Server>, line: &Line, leader: Peer, message: Bytes) -> Option<Bytes> {
+    if leader.node == Some(server.context.me) {
+        return Some(forwarded::serve(server.clone(), server.context.me, message).await);
+    }
+    // A connection that stays silent is given up by the line, and a question that takes too long by its asker.
+    line.submit(leader, ERRAND_SERVICE, message).await.ok()
 }
 
 /// The leader's answer to a message, if one comes.

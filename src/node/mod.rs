@@ -127,8 +127,9 @@ impl Node {
                 cluster.caught_up.clone(),
             ));
         }
+        let bus = cluster.as_ref().map(|cluster| &cluster.bus).filter(|_| config.startup.serves_standalone());
         let threads =
-            IoThreads::start(config.startup.threads(), &server, keep_memory(&server, cluster.as_ref()))
+            IoThreads::start(config.startup.threads(), &server, keep_memory(&server, cluster.as_ref()), bus)
                 .map_err(|error| format!("cannot start a thread: {error}"))?;
         for (listener, port) in listeners {
             tokio::spawn(listener::accept(listener, port, server.clone(), threads.senders()));

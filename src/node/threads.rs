@@ -17,6 +17,7 @@ use slotcast_config::Config;
 use slotcast_keyspace::memory::record::with_pool_spares;
 use slotcast_lua::STACK;
 use slotcast_net::bus::Bus;
+use slotcast_net::bus::line::MOST_LINES;
 use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::tls::Tls;
 use slotcast_net::bus::transport::{Tcp, Transport};
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::node::comparison::compare;
+use crate::node::forwarding::ask_from_here;
 use crate::node::hosted::Hosted;
 use crate::node::memory::reclaimer::help_to_expire;
 use crate::node::migration::migrate;
@@ -55,8 +57,13 @@ pub struct IoThreads {
 }
 
 impl IoThreads {
-    /// Starts `count` threads. They help with expiry when it is `behind`.
-    pub fn start(count: usize, server: &Arc<Server>, behind: Option<Arc<Notify>>) -> io::Result<Self> {
+    /// Starts `count` threads. They help with expiry when it is `behind`, and the first ask leaders over `bus` themselves.
+    pub fn start(
+        count: usize,
+        server: &Arc<Server>,
+        behind: Option<Arc<Notify>>,
+        bus: Option<&Bus>,
+    ) -> io::Result<Self> {
         let mut senders = Vec::new();
         for n in 0..count {
             let (sender, accepted) = channel(HANDOVER);
@@ -64,6 +71,9 @@ impl IoThreads {
             let runtime = Builder::new_current_thread().thread_stack_size(STACK).enable_all().build()?;
             if let Some(behind) = &behind {
                 runtime.spawn(help_to_expire(server.clone(), behind.clone()));
+            }
+            if let Some(bus) = bus.filter(|_| n < MOST_LINES) {
+                runtime.spawn(ask_from_here(server.clone(), bus.clone()));
             }
             let thread = std::thread::Builder::new().name(format!("io-{n}")).stack_size(STACK);
             thread.spawn(move || {

@@ -12,7 +12,7 @@ pub mod forwarded;
 pub(crate) mod memory;
 pub mod push;
 pub(crate) mod script;
-mod wait;
+pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;

@@ -39,6 +39,8 @@ pub struct Batch {
     used: usize,
     blank: usize,
     last: bool,
+    /// The next parse ends behind its first request if that is a read: one that has to wait would leave all others to be parsed again.
+    pub probes: bool,
 }
 
 impl Default for Batch {
@@ -48,6 +50,7 @@ impl Default for Batch {
             used: 0,
             blank: 0,
             last: false,
+            probes: false,
         }
     }
 }
@@ -82,7 +85,7 @@ impl Batch {
         keyspace_of: impl Fn(&Command, u16) -> Option<&'k Keyspace>,
     ) -> Option<ProtocolError> {
         (self.used, self.blank, self.last) = (0, 0, false);
-        let mut at = 0;
+        let (mut at, probes) = (0, std::mem::take(&mut self.probes));
         while let Some(prepared) = self.requests.get_mut(self.used) {
             let rest = &buf[at..];
             match parser.parse(rest, limits, &mut prepared.request) {
@@ -103,6 +106,12 @@ impl Batch {
                     }
                     at += len;
                     self.used += 1;
+                    if probes
+                        && self.used == 1
+                        && prepared.entry.is_some_and(|entry| !entry.command.is_write())
+                    {
+                        break;
+                    }
                 }
                 Ok(Parsed::Blank(len)) => {
                     self.blank += len;

@@ -321,6 +321,8 @@ impl Connection {
         }
         let metrics = &self.server.context.metrics;
         metrics.input_bytes.add(count as u64);
+        // Who had to ask a leader last time probably has to again.
+        scratch.batch.probes = !self.confirmed.is_empty();
         self.confirmed.clear();
         if self.gathering {
             // What a change has queued that was acknowledged before this was sent goes before the answer.

@@ -26,6 +26,12 @@ impl Confirmed {
         self.0.clear();
     }
 
+    /// Whether there is none.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether it is among them.
     #[inline]
     pub fn has(&self, shard: GroupId) -> bool {

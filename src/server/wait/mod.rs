@@ -3,7 +3,7 @@
 mod afar;
 mod blocking;
 pub(crate) mod confirmed;
-mod confirming;
+pub(crate) mod confirming;
 pub(crate) mod copies;
 pub(crate) mod frames;
 mod journaled;

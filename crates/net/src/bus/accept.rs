@@ -21,6 +21,7 @@ use crate::bus::call::Service;
 use crate::bus::complaints::Complaints;
 use crate::bus::frame::Frame;
 use crate::bus::handshake::{Credentials, Refusal};
+use crate::bus::line::MOST_LINES;
 use crate::bus::places::{Place, Places};
 use crate::bus::reach::Reach;
 use crate::bus::roster::{Direction, Roster};
@@ -33,8 +34,8 @@ const STRANGERS: usize = 256;
 const STRANGER_TIME: Duration = Duration::from_secs(2);
 /// Connections that other nodes hold here.
 const CONNECTIONS: usize = 1024;
-/// The same for one node. It needs one a lane, and a few more while it doesn't know yet that old ones are dead.
-const CONNECTIONS_EACH: usize = 16;
+/// The same for one node. It needs one a lane and one a line, and more while it doesn't know yet that old ones are dead.
+const CONNECTIONS_EACH: usize = 16 + MOST_LINES;
 /// Calls of one connection being answered; beyond that nothing more is read from it.
 const MAX_ANSWERING: usize = 4096;
 /// A connection whose node sends nothing (not even a ping) for so long is closed.

@@ -10,6 +10,7 @@ pub mod call;
 mod complaints;
 mod frame;
 mod handshake;
+pub mod line;
 mod link;
 mod links;
 mod places;
