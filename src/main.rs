@@ -1,7 +1,7 @@
 //! The `slotcast` binary: command line, log, and a node that runs until a signal.
 //!
 //! Exit codes: 0 after SIGTERM or SIGINT, or when only asked for help; 1 when the configuration is refused or the
-//! node cannot start. Errors of the start go to standard error, the log to standard output.
+//! node cannot start. Errors of the start go to standard error, the log to standard output or to `logfile`.
 
 mod allocator;
 mod log;
@@ -24,7 +24,7 @@ fn main() -> ExitCode {
             Ok(report) => print(&report),
             Err(error) => ended(Err(error)),
         },
-        Ok(Invocation::Checked) => print("the configuration is good\n"),
+        Ok(Invocation::Checked(config)) => check(&config),
         Ok(Invocation::Print(text)) => print(&text),
         Err(error) => {
             eprintln!("slotcast: {error}");
@@ -42,8 +42,16 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
+fn check(config: &Config) -> ExitCode {
+    config.remarks.iter().for_each(|remark| eprintln!("slotcast: {remark}"));
+    match slotcast::node::check(config) {
+        Ok(()) => print("the configuration is good\n"),
+        Err(error) => ended(Err(error)),
+    }
+}
+
 fn run(config: Config) -> ExitCode {
-    log::start(&config);
+    let logs_to_file = log::start_for_node(&config);
     if config.startup.disable_thp
         && let Err(error) = nix::sys::prctl::set_thp_disable(true)
     {
@@ -67,7 +75,11 @@ fn run(config: Config) -> ExitCode {
         "slotcast starts"
     );
     config.remarks.iter().for_each(|remark| tracing::warn!("configuration: {remark}"));
-    ended(slotcast::node::run(config))
+    let result = slotcast::node::run(config);
+    if logs_to_file && let Err(error) = &result {
+        tracing::error!("{error}");
+    }
+    ended(result)
 }
 
 fn ended(result: Result<(), String>) -> ExitCode {

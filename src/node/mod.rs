@@ -18,6 +18,7 @@ pub mod salvage;
 mod saving;
 mod signals;
 mod single;
+mod supervision;
 mod threads;
 pub mod vouching;
 
@@ -36,6 +37,7 @@ use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::workers::Workers;
 use slotcast_session::context::Context;
 use slotcast_session::info::vitals::Vitals;
+use slotcast_session::renames;
 use slotcast_session::shared::clients::Clients;
 use slotcast_session::shared::saves::Saves;
 use slotcast_session::table::vocabulary;
@@ -51,13 +53,14 @@ use crate::node::hosted::{Hosted, Observers};
 use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::relay::Carrier;
 use crate::node::signals::Signals;
+use crate::node::supervision::{PidFile, tell_ready, tell_stopping};
 use crate::node::threads::{ClusterThread, IoThreads};
 use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::admin::scraping;
 use crate::server::connection::handshakes::Handshakes;
-use crate::server::connection::listener;
+use crate::server::connection::{listener, unix};
 use crate::server::push::invalidation::Invalidation;
 use crate::server::push::notifications::Notifications;
 use crate::server::push::observed::Observed;
@@ -76,6 +79,17 @@ pub fn run(config: Config) -> Result<(), String> {
     runtime.block_on(Node::start(Arc::new(config)))
 }
 
+/// What the start would refuse of users and commands. An `aclfile` that is not there may be on the node's machine.
+pub fn check(config: &Config) -> Result<(), String> {
+    renames::check(&config.startup.renames)?;
+    let file = &config.startup.aclfile;
+    if file.is_empty() || std::path::Path::new(file).exists() {
+        return configured(config, vocabulary()).map(drop);
+    }
+    eprintln!("slotcast: aclfile {file} is not there, and its users are not checked");
+    Ok(())
+}
+
 struct Node {
     server: Arc<Server>,
     cluster: Option<ClusterThread>,
@@ -85,6 +99,7 @@ impl Node {
     async fn start(config: Arc<Config>) -> Result<(), String> {
         let mut signals = Signals::watch()?;
         descriptors::share_out(&config);
+        renames::check(&config.startup.renames)?;
         let users = Users::new(&config, vocabulary(), configured(&config, vocabulary())?);
         let certificates = load_certificates(&config)?;
         let unheard = |error| format!("cannot listen: {error}");
@@ -93,10 +108,9 @@ impl Node {
             0 => Vec::new(),
             port => listen(&config, port).map_err(unheard)?,
         };
-        let metrics = Arc::new(Metrics::default());
-        let vitals = Vitals::read();
-        metrics.startup_memory.store(vitals.resident.saturating_sub(vitals.resident_files), Relaxed);
-        let (rooms, traffic) = Rooms::new(config.clone(), metrics);
+        let (local, _socket_file) = unix::listen(&config.startup)?.unzip();
+        let _pid_file = PidFile::write(&config.startup);
+        let (rooms, traffic) = Rooms::new(config.clone(), first_metrics());
         let hosted = Hosted::new(rooms.observers(), Clock::System, rand::random());
         let mut saved = 0;
         let cluster = match traffic {
@@ -134,6 +148,9 @@ impl Node {
         for (listener, port) in listeners {
             tokio::spawn(listener::accept(listener, port, server.clone(), threads.senders()));
         }
+        if let Some(listener) = local {
+            tokio::spawn(unix::accept(listener, server.clone(), threads.senders()));
+        }
         for listener in scraped {
             tokio::spawn(scraping::answer(listener, server.clone()));
         }
@@ -145,6 +162,7 @@ impl Node {
             tokio::spawn(single::save_when_due(server.clone()));
             tokio::spawn(journal::upkeep::keep(server.clone()));
         }
+        tell_ready(&config.startup);
         Node { server, cluster }.until_stopped(signals).await;
         info!("bye");
         Ok(())
@@ -158,16 +176,27 @@ impl Node {
                 () = self.server.shutdown.notified() => info!("SHUTDOWN: stopping"),
             }
             self.server.is_stopping.store(true, Relaxed);
+            let startup = &self.server.context.config.startup;
             match &self.cluster {
-                Some(cluster) => return cluster.stop().await,
+                Some(cluster) => {
+                    tell_stopping(startup);
+                    return cluster.stop().await;
+                }
                 None => match single::end(&self.server).await {
-                    Ok(()) => return,
+                    Ok(()) => return tell_stopping(startup),
                     Err(why) => error!("not stopped, since the keys cannot be saved: {why}"),
                 },
             }
             self.server.is_stopping.store(false, Relaxed);
         }
     }
+}
+
+/// Counters that know how much memory the process takes without keys.
+fn first_metrics() -> Arc<Metrics> {
+    let (metrics, vitals) = (Arc::new(Metrics::default()), Vitals::read());
+    metrics.startup_memory.store(vitals.resident.saturating_sub(vitals.resident_files), Relaxed);
+    metrics
 }
 
 /// Starts expiry and eviction. A single node's other threads are to help with expiry when they are woken by what this gives.
@@ -216,7 +245,7 @@ fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortKind)
     let mut listeners = Vec::new();
     for (port, kind, is_open) in [
         // 0: one that the system picks, unless there is another.
-        (port, kind(false, false), port != 0 || tls_port == 0),
+        (port, kind(false, false), port != 0 || tls_port == 0 && config.startup.unixsocket.is_empty()),
         (tls_port, kind(true, false), tls_port != 0),
         (replica_port, kind(false, true), replica_port != 0),
         (tls_replica_port, kind(true, true), tls_replica_port != 0),

@@ -5,6 +5,7 @@
 
 mod appendonly;
 mod blocking;
+mod configuration;
 mod databases;
 mod figures;
 mod full_cache;
@@ -21,11 +22,14 @@ mod notifications;
 #[path = "../cluster/operator_cases.rs"]
 mod operator_cases;
 mod pubsub;
+mod renames;
 mod saving;
 mod script;
 mod scripts;
 mod signals;
+mod supervision;
 mod tls;
 mod tracking;
 mod transactions;
+mod unix_socket;
 mod users;

@@ -109,6 +109,23 @@ fn who_cannot_be_believed_is_refused_and_told_why() {
 }
 
 #[test]
+fn versions_and_ciphers_are_those_that_the_directives_leave() {
+    let ca = Authority::new(&directory("ciphers"), "ca");
+    let me = ca.sign("node");
+    let secure = start(&me, &ca, &["--tls-protocols", "TLSv1.1 TLSv1.2", "--tls-ciphers", "HIGH:!AES"]);
+    let agreed = || {
+        let mut stream = connect(secure.port, &ca.client(Some(&me)));
+        assert_eq!(ask(&mut stream, "PING").unwrap(), "PONG");
+        format!("{:?}", stream.conn.negotiated_cipher_suite().expect("a cipher").suite())
+    };
+    assert_eq!(agreed(), "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256");
+    let mut plain = secure.node.connect();
+    assert_eq!(plain.ask("CONFIG SET tls-protocols TLSv1.3 tls-ciphersuites TLS_AES_128_GCM_SHA256"), "OK");
+    assert!(plain.ask("CONFIG SET tls-protocols TLSv1").contains("Unable to update"));
+    assert_eq!(agreed(), "TLS13_AES_128_GCM_SHA256");
+}
+
+#[test]
 fn another_certificate_is_used_without_a_restart_and_a_broken_one_never() {
     let dir = directory("renewed");
     let (ca, next) = (Authority::new(&dir, "ca"), Authority::new(&dir, "next"));

@@ -73,7 +73,8 @@ impl CommandError {
             let Some(room) = MAX_SHOWN.checked_sub(shown.len()).filter(|room| *room > 0) else { break };
             shown.push_str(&format!("'{}' ", text_of(arg, room)));
         }
-        let name = text_of(args.name(), MAX_SHOWN);
+        // As in Redis, a name is shown up to a zero byte.
+        let name = text_of(args.name().split(|byte| *byte == 0).next().unwrap_or_default(), MAX_SHOWN);
         Self(format!("ERR unknown command '{name}', with args beginning with: {shown}").into())
     }
 

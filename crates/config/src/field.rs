@@ -11,9 +11,10 @@ use slotcast_net::tls::ClientAuth;
 
 use crate::machine;
 use crate::notify::NotifyEvents;
+use crate::renames::Renames;
 use crate::setting::{
     Address, Bind, Choice, DebugAccess, Durability, EvictionPolicy, Fsync, LogLevel, NotifyScope,
-    OutputLimit, OutputLimits, Portion, PubsubDefault, SavePoint,
+    OutputLimit, OutputLimits, Portion, PubsubDefault, SavePoint, Supervisor,
 };
 
 /// The way to a field of type `T` in the settings `S`.
@@ -51,7 +52,12 @@ pub enum Field<S> {
     Binds(Lens<S, Vec<Bind>>),
     Addresses(Lens<S, Vec<Address>>),
     /// A line each; never shown, as passwords may be in them.
-    Users(Lens<S, Vec<String>>),
+    Users(Lens<S, Vec<Vec<String>>>),
+    /// A line each; never shown, as a new name is a kind of password.
+    Renames(Lens<S, Renames>),
+    /// A file's permissions, in octal digits.
+    Mode(Lens<S, u32>),
+    Supervisor(Lens<S, Supervisor>),
     OutputLimits(Lens<S, OutputLimits>),
     /// Seconds and changes in turn.
     SavePoints(Lens<S, Vec<SavePoint>>),
@@ -66,6 +72,7 @@ impl<S> Field<S> {
             self,
             Field::Binds(_)
                 | Field::Users(_)
+                | Field::Renames(_)
                 | Field::Addresses(_)
                 | Field::OutputLimits(_)
                 | Field::SavePoints(_)
@@ -124,8 +131,13 @@ impl<S> Field<S> {
             Field::Binds(lens) => *lens(settings) = list(words, "not an IP address")?,
             Field::Addresses(lens) => *lens(settings) = list(words, "not a host:port")?,
             Field::Secrets(lens) => *lens(settings) = secrets(words)?,
-            Field::Users(lens) if words != [""] => lens(settings).push(words.join(" ")),
+            Field::Users(lens) if words != [""] => {
+                lens(settings).push(words.iter().map(|word| (*word).into()).collect())
+            }
             Field::Users(_) => {}
+            Field::Renames(lens) => rename(lens(settings), words)?,
+            Field::Mode(lens) => *lens(settings) = mode(word)?,
+            Field::Supervisor(lens) => *lens(settings) = choice(word)?,
             Field::SavePoints(lens) => *lens(settings) = save_points(words)?,
             Field::OutputLimits(_) => {}
         }
@@ -163,7 +175,9 @@ impl<S> Field<S> {
             Field::Events(lens) => lens(settings).letters(),
             Field::Binds(lens) => joined(lens(settings)),
             Field::Addresses(lens) => joined(lens(settings)),
-            Field::Users(_) => String::new(),
+            Field::Users(_) | Field::Renames(_) => String::new(),
+            Field::Mode(lens) => format!("{:o}", lens(settings)),
+            Field::Supervisor(lens) => lens(settings).word().to_owned(),
             Field::OutputLimits(lens) => print_output_limits(lens(settings)),
             Field::SavePoints(lens) => {
                 let point = |point: &SavePoint| format!("{} {}", point.seconds, point.changes);
@@ -171,6 +185,18 @@ impl<S> Field<S> {
             }
             Field::Secrets(lens) if lens(settings).is_empty() => String::new(),
             Field::Secrets(_) => "(hidden)".to_owned(),
+        }
+    }
+
+    /// The number that a word is here, and the field's range, whether it is in that or not.
+    pub fn number(&self, word: &str) -> Option<(u64, u64, u64)> {
+        let plain = word.parse().ok();
+        match *self {
+            Field::Count(_, from, to) => Some((plain?, from as u64, to as u64)),
+            Field::Number(_, from, to) => Some((plain?, from.into(), to.into())),
+            Field::Millis(_, from, to) => Some((plain?, from, to)),
+            Field::Bytes(_, from, to) => Some((bytes(word).ok()?, from, to)),
+            _ => None,
         }
     }
 
@@ -203,6 +229,9 @@ impl<S> Field<S> {
             Field::Binds(_) => "IP addresses, * for all, - in front of one that may be missing".to_owned(),
             Field::Addresses(_) => "addresses host:port".to_owned(),
             Field::Users(_) => "a name and rules, as ACL SETUSER takes them".to_owned(),
+            Field::Renames(_) => "a command and its new name, or nothing in quotes for none".to_owned(),
+            Field::Mode(_) => "permissions in octal digits, such as 770".to_owned(),
+            Field::Supervisor(_) => words_of::<Supervisor>(),
             Field::OutputLimits(_) => {
                 "class hard-limit soft-limit soft-seconds, for classes normal, replica, pubsub".to_owned()
             }
@@ -293,6 +322,20 @@ fn portion(word: &str) -> Result<Portion, String> {
         Ok(percent @ 1..=100) => Ok(Portion::Percent(percent as u8)),
         Ok(_) => Err("percentage argument must be less or equal to 100".to_owned()),
         Err(_) => Err("argument must be a memory or percent value".to_owned()),
+    }
+}
+
+fn mode(word: &str) -> Result<u32, String> {
+    let mode = u32::from_str_radix(word, 8).ok().filter(|mode| *mode <= 0o777);
+    mode.ok_or_else(|| "argument must be between 0 and 777 inclusive".to_owned())
+}
+
+/// A single empty word is none.
+fn rename(renames: &mut Renames, words: &[&str]) -> Result<(), String> {
+    match words {
+        [""] => Ok(()),
+        [old, new] => Ok(renames.rename(old, new)?),
+        _ => Err("wrong number of arguments".to_owned()),
     }
 }
 

@@ -1,11 +1,12 @@
 //! The command line: `slotcast [FILE] [--directive value …]`, as redis-server takes it. Every directive is a flag,
 //! built from its row. Reads the file; prints nothing and ends nothing.
 
-use crate::syntax::{self, Origin};
-use crate::table::{DIRECTIVES, Directive};
-use crate::{Config, ConfigError, Line, lines};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use crate::syntax::{self, Line, Origin};
+use crate::table::{self, DIRECTIVES, Directive};
+use crate::{Config, ConfigError, file, unused};
+use clap::{Arg, ArgAction, Command};
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
@@ -26,20 +27,18 @@ pub enum Invocation {
     },
     /// Write what is intact of the log and the snapshots in this folder to an RDB file (`--salvage`).
     Salvage(PathBuf),
-    /// The configuration is good; say so and end (`--check-config`).
-    Checked,
+    /// The directives are good; check what they say of users and commands, and end (`--check-config`).
+    Checked(Box<Config>),
     /// Print this and end (`--help`, `--version`).
     Print(String),
 }
-
-/// Longest configuration read, in bytes; a longer one is a mistake (a device, a data file).
-const LONGEST_FILE: u64 = 1 << 20;
 
 /// Reads the arguments (the program's name first) and the file they name; `stdin` stands for the file `-`.
 pub fn parse<A: Into<OsString> + Clone>(
     arguments: impl IntoIterator<Item = A>,
     stdin: &mut dyn Read,
 ) -> Result<Invocation, ConfigError> {
+    let (arguments, flags) = split_off_directives(arguments.into_iter().map(Into::into).collect())?;
     let matches = match command().try_get_matches_from(arguments) {
         Ok(matches) => matches,
         Err(error) if !error.use_stderr() => return Ok(Invocation::Print(error.to_string())),
@@ -53,14 +52,15 @@ pub fn parse<A: Into<OsString> + Clone>(
         return Ok(Invocation::Salvage(folder.clone()));
     }
     let mut settings = match matches.get_one::<String>(FILE) {
-        Some(file) => read_file(file, stdin)?,
+        Some(name) if name == "-" => file::read("<stdin>", Ok(stdin))?,
+        Some(name) => file::read(name, File::open(name))?,
         None => Vec::new(),
     };
-    settings.extend(DIRECTIVES.iter().flat_map(|row| flag_lines(row, &matches)));
+    settings.extend(flags);
     let mut config = Box::new(Config::from_lines(&settings)?);
     let (load, to) = (matches.get_one::<PathBuf>(LOAD).cloned(), matches.get_one::<String>(TO).cloned());
     if matches.get_flag(CHECK) {
-        return Ok(Invocation::Checked);
+        return Ok(Invocation::Checked(config));
     }
     if let (Some(file), Some(to)) = (load.clone(), to) {
         return Ok(Invocation::Import { file, to, replace: matches.get_flag(REPLACE), config });
@@ -84,7 +84,7 @@ fn command() -> Command {
     let command = Command::new("slotcast")
         .version(env!("CARGO_PKG_VERSION"))
         .about("A cache cluster that speaks the Redis protocol.")
-        .after_help("Flags win over the file. cluster.conf explains every directive.")
+        .after_help("Flags win over the file. cluster.conf explains every directive. Redis's and Valkey's other directives are flags too.")
         .arg(Arg::new(FILE).help("Configuration in the syntax of redis.conf; - reads standard input"))
         .arg(
             Arg::new(CHECK)
@@ -116,39 +116,77 @@ fn flag(row: &'static Directive) -> Arg {
     if row.many() { flag.value_name("WORD").num_args(1..) } else { flag.value_name("VALUE").num_args(1) }
 }
 
-/// Each use of a directive's flag as a line of a file. Words given as one argument (`--bind "* ::*"`) are split as
-/// redis-server splits them.
-fn flag_lines(row: &'static Directive, matches: &ArgMatches) -> Vec<Line> {
-    let Some(uses) = matches.get_occurrences::<String>(row.name) else { return Vec::new() };
-    let line = |values: &mut dyn Iterator<Item = &String>| {
-        let mut words = vec![row.name.to_owned()];
-        for value in values {
-            match syntax::words(value) {
-                Ok(split) if row.many() && !split.is_empty() => words.extend(split),
-                _ => words.push(value.clone()),
+/// Takes each use of a directive's flag out of the arguments, as a line of a file, in their order.
+///
+/// clap knows these flags for the help and for its suggestions, but cannot read them as redis-server does: in either case, with
+/// values that begin with a dash (`--user a -@all`), or with the value in the same argument (`"--port 7001"`).
+fn split_off_directives(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Vec<Line>), ConfigError> {
+    let (mut arguments, mut lines) = (arguments.into_iter().peekable(), Vec::new());
+    let (mut others, own) = (Vec::from_iter(arguments.next()), command());
+    while let Some(argument) = arguments.next_if(|argument| argument != "--") {
+        let text = argument.to_string_lossy();
+        let Some((name, many, rest)) = directive(&text) else {
+            others.push(argument);
+            continue;
+        };
+        let refusal =
+            |why: &str| ConfigError { origin: Some(Origin::Flag(name.clone())), message: why.to_owned() };
+        let mut values = match rest.strip_prefix('=') {
+            Some(value) => vec![OsString::from(value)],
+            None => {
+                syntax::words(&format!("{name}{rest}")).map_err(refusal)?.drain(1..).map(Into::into).collect()
             }
+        };
+        // A password may begin with dashes, but is no flag's name.
+        let is_flag = |word: &str| {
+            let long = word.strip_prefix("--").and_then(|long| long.split('=').next());
+            directive(word).is_some()
+                || long.is_some() && own.get_arguments().any(|own| own.get_long() == long)
+        };
+        let goes_on = |word: &str, is_first| match is_first {
+            _ if rest.starts_with('=') || matches!(word, "-h" | "-V" | "--help" | "--version" | "--") => {
+                false
+            }
+            true => !is_flag(word),
+            false => many && !word.starts_with("--"),
+        };
+        while let Some(value) = arguments.next_if(|word| goes_on(&word.to_string_lossy(), values.is_empty()))
+        {
+            values.push(value);
         }
-        Line { origin: Origin::Flag(row.name), words }
-    };
-    uses.map(|mut values| line(&mut values)).collect()
+        let values: Option<Vec<&str>> =
+            argument.to_str().and(values.iter().map(|value| value.to_str()).collect());
+        let words = match values.ok_or_else(|| refusal("its value is not UTF-8"))?.as_slice() {
+            [] if name == "save" => vec![name.clone(), String::new()],
+            [] => return Err(refusal("a value is required")),
+            values => words(&name, many, values),
+        };
+        lines.push(Line { origin: Origin::Flag(name), words });
+    }
+    others.extend(arguments);
+    Ok((others, lines))
 }
 
-fn read_file(file: &str, stdin: &mut dyn Read) -> Result<Vec<Line>, ConfigError> {
-    let mut text = String::new();
-    let (name, read) = if file == "-" {
-        ("<stdin>", stdin.take(LONGEST_FILE).read_to_string(&mut text))
-    } else {
-        let read = std::fs::File::open(file).and_then(|f| f.take(LONGEST_FILE).read_to_string(&mut text));
-        (file, read)
-    };
-    match read {
-        Ok(size) if size as u64 == LONGEST_FILE => Err(ConfigError {
-            origin: None,
-            message: format!("{name}: larger than 1 MiB; not a configuration file"),
-        }),
-        Ok(_) => lines(name, &text),
-        Err(error) => Err(ConfigError { origin: None, message: format!("cannot read {name}: {error}") }),
+/// The directive that an argument names, whether it takes several words, and what follows the name.
+fn directive(argument: &str) -> Option<(String, bool, &str)> {
+    let flag = argument.strip_prefix("--")?;
+    let (name, rest) = flag.split_at(flag.find([' ', '=']).unwrap_or(flag.len()));
+    let name = name.to_ascii_lowercase();
+    let many = table::find(&name).map(Directive::many).or_else(|| unused::takes_many(&name))?;
+    Some((name, many, rest))
+}
+
+/// Words given as one argument (`--bind "* ::*"`) are split as redis-server splits them. A user's password stays whole.
+fn words(name: &str, many: bool, values: &[&str]) -> Vec<String> {
+    let mut words = vec![name.to_owned()];
+    for value in values {
+        let is_password = name == "user" && value.starts_with(['>', '<']);
+        match syntax::words(value) {
+            Ok(split) if many && !is_password && !split.is_empty() => words.extend(split),
+            _ => words.push((*value).to_owned()),
+        }
     }
+    words
 }
 
 #[cfg(test)]
@@ -205,6 +243,38 @@ mod tests {
     }
 
     #[test]
+    fn flags_are_read_as_redis_server_reads_them() {
+        let line = "--MaxMemory 1gb|--daemonize|no|-|--save|--requirepass|--word|--hz=20|--oom-score-adj-values|0|1|2|\
+                    --user|a|>two words|-@all|--rename-command|KEYS||--list-max-listpack-size|-3";
+        let config = config(&Vec::from_iter(line.split('|')), "timeout 5");
+        let shown =
+            config.matching(&["requirepass", "timeout", "save", "maxmemory", "hz", "oom-score-adj-values"]);
+        let values = Vec::from_iter(shown.into_iter().map(|(_, value)| value));
+        assert_eq!(values, ["--word", "5", "", "1073741824", "20", "0 1 2"]);
+        assert_eq!(config.startup.users, [["a", ">two words", "-@all"]]);
+        assert_eq!(config.startup.renames.taken, ["keys"]);
+        assert_eq!(refused(&["--requirepass", "--port", "1"], ""), "--requirepass: a value is required");
+        assert!(refused(&["--replicaof", "a", "1"], "").contains("would take writes"));
+    }
+
+    #[test]
+    fn every_directive_without_a_meaning_is_a_flag() {
+        for (name, default) in unused::all().filter(|(name, _)| table::find(name).is_none()) {
+            let config = config(&[&format!("--{name}"), default], "");
+            assert_eq!(config.remarks, [format!("these directives mean nothing here: {name}")]);
+        }
+    }
+
+    #[test]
+    fn only_comments_may_be_in_another_encoding() {
+        let read =
+            |mut bytes: &[u8]| parse(["slotcast", "-"], &mut bytes).err().map(|error| error.to_string());
+        assert_eq!(read(b"\xef\xbb\xbf# Gr\xf6\xdfe \"\r\nPORT\t1\r\n"), None);
+        let refusal = read(b"\nrequirepass gr\xf6\xdfe").expect("refused");
+        assert_eq!(refusal, "<stdin>:2: 'requirepass': this line is not UTF-8: save the file as UTF-8");
+    }
+
+    #[test]
     fn errors_name_the_flag_the_line_or_the_nearest_name() {
         assert_eq!(
             refused(&["--port", "x"], ""),
@@ -221,7 +291,7 @@ mod tests {
 
     #[test]
     fn asks_that_start_nothing() {
-        assert!(matches!(run(&["--check-config"], ""), Ok(Invocation::Checked)));
+        assert!(matches!(run(&["--check-config"], ""), Ok(Invocation::Checked(_))));
         assert!(run(&["--check-config", "--port", "x"], "").is_err());
         let Ok(Invocation::Print(help)) = run(&["--help"], "") else { panic!("no help") };
         for row in DIRECTIVES {

@@ -13,26 +13,32 @@
 //!
 //! A part of the slotcast server, without a stable API.
 
+pub mod encoding;
 mod field;
+mod file;
 pub mod flags;
 mod machine;
 pub mod notify;
+pub mod renames;
 pub mod setting;
-mod syntax;
+mod substitutes;
+pub mod syntax;
 mod table;
 mod unused;
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Cache, Guard};
 use parking_lot::Mutex;
 use slotcast_base::glob;
 
-use crate::setting::{Live, Startup};
-use crate::syntax::Origin;
-use crate::table::{DIRECTIVES, Directive, Value};
+use crate::setting::{Live, Startup, Supervisor};
+use crate::substitutes::substitute;
+use crate::syntax::{Line, Origin};
+use crate::table::{DIRECTIVES, Directive, SECRETS, Value};
 
 /// A node's configuration. Shared as `Arc<Config>`.
 pub struct Config {
@@ -75,6 +81,12 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
+impl From<file::Refusal> for ConfigError {
+    fn from((origin, message): file::Refusal) -> Self {
+        Self { origin, message }
+    }
+}
+
 /// Why CONFIG SET is refused; prints as the error reply without its `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SetError {
@@ -97,35 +109,15 @@ impl fmt::Display for SetError {
     }
 }
 
-/// Directives whose values no message repeats.
-const SECRETS: [&str; 9] = [
-    "requirepass",
-    "sentinel-password",
-    "cluster-secret",
-    "masterauth",
-    "primaryauth",
-    "user",
-    "masteruser",
-    "tls-key-file-pass",
-    "tls-client-key-file-pass",
-];
-
 /// Whether the value of the directive with this name, in either case, must not be shown.
 pub fn is_secret(name: &[u8]) -> bool {
     SECRETS.iter().any(|secret| name.eq_ignore_ascii_case(secret.as_bytes()))
 }
 
-/// One setting as written: the first word names the directive.
-#[derive(Clone)]
-pub struct Line {
-    origin: Origin,
-    words: Vec<String>,
-}
-
 impl Config {
     /// Defaults, then `lines` in order, then the checks that look at several settings together.
     pub fn from_lines(lines: &[Line]) -> Result<Config, ConfigError> {
-        let (mut startup, mut live, mut remarks) = (Startup::default(), Live::default(), Vec::new());
+        let (mut startup, mut live, mut notes) = (Startup::default(), Live::default(), Notes::default());
         for row in DIRECTIVES {
             let default = syntax::words(row.default).unwrap_or_default();
             let default: Vec<&str> = default.iter().map(String::as_str).collect();
@@ -134,9 +126,11 @@ impl Config {
             }
         }
         let mut save = Vec::new();
-        for line in lines {
-            read_line(&with_those_before(line, &mut save), &mut startup, &mut live, &mut remarks)?;
+        for line in &file::with_included(lines.to_vec())? {
+            read_line(&with_those_before(line, &mut save), &mut startup, &mut live, &mut notes)?;
         }
+        let Notes { mut remarks, mut passed_over } = notes;
+        find_in_dir(&mut startup, &mut live);
         // Redis has two kinds of connections between nodes, and a file may say no for one of them.
         startup.tls_cluster |= startup.tls_replication;
         startup.tls_replication = startup.tls_cluster;
@@ -146,8 +140,11 @@ impl Config {
                 "appendonly yes is not followed: in a cluster, durability says what is kept".to_owned(),
             );
         }
-        if !live.unused.is_empty() {
-            let names: Vec<&str> = live.unused.keys().copied().collect();
+        passed_over.extend(live.unused.keys().map(|name| (*name).to_owned()));
+        passed_over
+            .extend((startup.supervised == Supervisor::Upstart).then(|| "supervised upstart".to_owned()));
+        if !passed_over.is_empty() {
+            let names = Vec::from_iter(passed_over);
             remarks.push(format!("these directives mean nothing here: {}", names.join(", ")));
         }
         Ok(Config { remarks, ..Config::new(startup, live) })
@@ -155,7 +152,7 @@ impl Config {
 
     /// Reads the text of a configuration file; `file` is its name in error messages.
     pub fn from_text(file: &str, text: &str) -> Result<Config, ConfigError> {
-        Config::from_lines(&lines(file, text)?)
+        Config::from_lines(&file::lines(file, text.as_bytes())?)
     }
 
     fn new(startup: Startup, live: Live) -> Config {
@@ -227,7 +224,7 @@ impl Config {
                 let value = String::from_utf8_lossy(value.as_ref()).into_owned();
                 let accepted =
                     unused::accept(&name, &value).ok_or_else(|| SetError::Unknown(name.clone()))?;
-                live.unused.insert(accepted.map_err(refused)?, value);
+                keep_unused(&mut live, accepted.map_err(refused)?, value);
                 continue;
             };
             if seen.contains(&row.name) {
@@ -256,8 +253,8 @@ impl Config {
         let value = std::str::from_utf8(value).map_err(|_| "argument must be UTF-8 text".to_owned())?;
         let words: Vec<&str> = if row.many() { value.split(' ').collect() } else { vec![value] };
         match row.value {
-            Value::Startup(_) => Err("can't set immutable config".to_owned()),
-            Value::Live(_) | Value::Fixed => row.read(&mut self.startup.clone(), live, &words),
+            Value::Startup(_) | Value::Include => Err("can't set immutable config".to_owned()),
+            Value::Live(_) => row.read(&mut self.startup.clone(), live, &words),
         }
     }
 }
@@ -266,29 +263,6 @@ impl Default for Config {
     fn default() -> Config {
         Config::from_lines(&[]).unwrap_or_else(|_| Config::new(Startup::default(), Live::default()))
     }
-}
-
-/// Splits the text of a file into settings, without looking at what they mean.
-pub fn lines(file: &str, text: &str) -> Result<Vec<Line>, ConfigError> {
-    let mut lines = Vec::new();
-    for (index, line) in text.lines().enumerate() {
-        let origin = Origin::Line(file.to_owned(), index + 1);
-        match syntax::words(line) {
-            Ok(words) if words.is_empty() => {}
-            Ok(words) => lines.push(Line { origin, words }),
-            Err(reason) => {
-                // A name that is unknown may be a secret's, misspelt.
-                let row = line.split_whitespace().next().and_then(table::find);
-                let message = match row {
-                    Some(row) if SECRETS.contains(&row.name) => format!("'{}': {reason}", row.name),
-                    Some(_) => format!("'{}': {reason}", line.trim()),
-                    None => reason.to_owned(),
-                };
-                return Err(ConfigError { origin: Some(origin), message });
-            }
-        }
-    }
-    Ok(lines)
 }
 
 /// Lines of `save` add up, until one with nothing in quotes takes them away: each counts together with those before it.
@@ -308,11 +282,19 @@ fn with_those_before(line: &Line, save: &mut Vec<String>) -> Line {
     line
 }
 
+/// What the log is to say of the lines.
+#[derive(Default)]
+struct Notes {
+    remarks: Vec<String>,
+    /// Directives without a meaning that CONFIG does not know.
+    passed_over: BTreeSet<String>,
+}
+
 fn read_line(
     line: &Line,
     startup: &mut Startup,
     live: &mut Live,
-    remarks: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<(), ConfigError> {
     let error = |message| ConfigError { origin: Some(line.origin.clone()), message };
     let words: Vec<&str> = line.words.iter().map(String::as_str).collect();
@@ -320,27 +302,58 @@ fn read_line(
     let Some(row) = table::find(name) else {
         let value = values.join(" ");
         if let Some(accepted) = unused::accept(name, &value) {
-            live.unused.insert(accepted.map_err(|reason| error(format!("'{name}': {reason}")))?, value);
+            keep_unused(live, accepted.map_err(|reason| error(format!("'{name}': {reason}")))?, value);
             return Ok(());
         }
-        let hint = table::nearest(name).map_or_else(
-            || "cluster.conf and --help list the directives".to_owned(),
-            |near| format!("did you mean '{near}'?"),
-        );
-        return Err(error(format!("unknown directive '{name}'; {hint}")));
+        if let Some(passed) = unused::pass_over(name, values) {
+            passed.map_err(|reason| error(format!("'{name}': {reason}")))?;
+            notes.passed_over.insert(name.to_ascii_lowercase());
+            return Ok(());
+        }
+        return Err(error(unknown(name)));
     };
+    startup.is_dir_given |= row.name == "dir";
     // Once only: some directives add to what is there.
-    let read = row.read(startup, live, values);
-    if let (Value::Fixed, Err(_)) = (&row.value, &read) {
-        // An existing file has it; what it leads to is said where it can be read.
-        remarks.push(format!("{} {} is not followed: {}", row.name, values.join(" "), row.doc));
-        return Ok(());
+    let Err(reason) = row.read(startup, live, values) else { return Ok(()) };
+    let written = if SECRETS.contains(&row.name) { String::new() } else { format!(" {}", values.join(" ")) };
+    let mut message = format!("'{}{written}': {reason}; expected {}", row.name, row.expects());
+    if values.iter().skip(1).any(|word| word.starts_with('#')) {
+        message += "; a comment needs a line of its own";
     }
-    read.map_err(|reason| {
-        let written =
-            if SECRETS.contains(&row.name) { String::new() } else { format!(" {}", values.join(" ")) };
-        error(format!("'{}{written}': {reason}; expected {}", row.name, row.expects()))
-    })
+    match substitute(row, values).filter(|value| row.read(startup, live, &[value]).is_ok()) {
+        Some(value) => notes.remarks.push(format!("{}: {message}. \"{value}\" is used instead", line.origin)),
+        None => return Err(error(message)),
+    }
+    Ok(())
+}
+
+fn unknown(name: &str) -> String {
+    // What stands behind the sign may be a secret.
+    if let Some((name, _)) = name.split_once(['=', ':']) {
+        return format!("'{}': a directive and its value stand apart by a blank only", name.escape_debug());
+    }
+    let hint = table::nearest(name).map_or_else(
+        || "cluster.conf and --help list the directives".to_owned(),
+        |near| format!("did you mean '{near}'?"),
+    );
+    format!("unknown directive '{}'; {hint}", name.escape_debug())
+}
+
+fn keep_unused(live: &mut Live, name: &'static str, value: String) {
+    let is_hidden = name.ends_with("-pass") && !value.is_empty();
+    live.unused.insert(name, if is_hidden { "(hidden)".to_owned() } else { value });
+}
+
+/// Redis works in `dir`, so a file with a relative name that is not in the working directory may be there.
+fn find_in_dir(startup: &mut Startup, live: &mut Live) {
+    let tls = &mut live.tls;
+    let (cert, key) = (&mut tls.cert_file, &mut tls.key_file);
+    for name in [&mut startup.aclfile, cert, key, &mut tls.ca_cert_file, &mut tls.ca_cert_dir] {
+        let there = Path::new(&startup.dir).join(&name);
+        if !name.is_empty() && !Path::new(name).exists() && there.exists() {
+            *name = there.to_string_lossy().into_owned();
+        }
+    }
 }
 
 /// What no single line can get wrong.
@@ -349,8 +362,13 @@ fn check(startup: &Startup, live: &Live) -> Result<(), String> {
         return Err("bind: no address to listen on".to_owned());
     }
     let open = startup.bind.iter().find(|bind| !bind.address.is_loopback());
+    // Where the default user has rules of its own, those who read them decide.
+    let is_default =
+        |user: &Vec<String>| user.first().and_then(|name| name.split(' ').next()) == Some("default");
     if let Some(open) = open
         && startup.protected_mode
+        && startup.aclfile.is_empty()
+        && !startup.users.iter().any(is_default)
         && live.requirepass.is_empty()
     {
         return Err(format!(
@@ -589,14 +607,73 @@ mod tests {
         assert_eq!(shown, [("replicaof", String::new()), ("min-replicas-to-write", "0".into())]);
         assert_eq!(config.set(&[("min-replicas-to-write", "0")]), Ok(()));
         let refusal = |name, value| config.set(&[(name, value)]).expect_err("bad").to_string();
-        assert!(refusal("min-replicas-to-write", "1").ends_with("accepts only the default \"0\""));
+        assert!(
+            refusal("min-replicas-to-write", "1")
+                .contains("only the default \"0\". If it were ignored, writes")
+        );
         for (name, value) in [("daemonize", "yes"), ("Daemonize", "no"), ("replicaof", ""), ("logfile", "")] {
             assert!(refusal(name, value).ends_with("can't set immutable config"), "{name}");
         }
         assert!(
             refused("replicaof 10.0.0.1 6379").starts_with("x.conf:1: 'replicaof': slotcast has no such")
         );
-        assert!(!refused("tls-key-file-pass hidden").contains("hidden"));
+        let with_pass = Config::from_text("x", "tls-key-file-pass word\nreplicaof No One").expect("good");
+        assert_eq!(with_pass.matching(&["tls-key-file-pass"]), [("tls-key-file-pass", "(hidden)".into())]);
+        assert!(refused("tls-auth-clients-user CN").contains("would act as the default user"));
+        assert!(refused("loadmodule /json/libldap.so").contains("guards access"));
+        assert!(refused("sentinel monitor m 10.0.0.1 6379 2").contains("sentinel-port"));
+    }
+
+    #[test]
+    fn modules_of_types_and_their_directives_are_named_once() {
+        let text = "loadmodule /lib/rejson.so\nloadmodule redisbloom.so A 1\nSearch-Timeout 5\nlookahead 1\nlookahead 2";
+        let config = Config::from_text("x", text).expect("good");
+        assert_eq!(
+            config.remarks,
+            ["these directives mean nothing here: loadmodule, lookahead, search-timeout"]
+        );
+    }
+
+    #[test]
+    fn values_that_redis_takes_or_that_once_started_a_node_get_a_substitute() {
+        for (name, given, used) in [
+            ("appendfsync", "sometimes", "always"),
+            ("appendfsync", "no # fast", "always"),
+            ("appendonly", "true", "yes"),
+            ("auto-aof-rewrite-percentage", "-1", "100"),
+            ("auto-aof-rewrite-min-size", "1tb", "67108864"),
+            ("lua-time-limit", "-1", "5000"),
+            ("supervised", "yes", "auto"),
+            ("logfile", "a b", ""),
+            ("pidfile", "", ""),
+            ("hz", "1000", "500"),
+            ("tcp-backlog", "0", "1"),
+            ("proto-max-bulk-len", "4gb", "2147483648"),
+            ("maxmemory-policy", "allkeys-lrm", "allkeys-lru"),
+            ("notify-keyspace-events", "Exoc", "xE"),
+        ] {
+            let config = Config::from_text("x", &format!("{name} {given}")).expect("a node starts");
+            assert_eq!(config.matching(&[name]), [(name, used.into())]);
+            let [remark] = &config.remarks[..] else { panic!("{:?}", config.remarks) };
+            assert!(
+                remark.starts_with(&format!("x:1: '{name} {given}'")) && remark.ends_with("instead"),
+                "{remark}"
+            );
+            assert!(config.set(&[(name, given)]).is_err(), "{name}");
+        }
+        for line in ["hz -1", "databases 0", "maxmemory-policy any-lrm", "notify-keyspace-events Z"] {
+            assert!(refused(line).contains(line));
+        }
+    }
+
+    #[test]
+    fn habits_of_other_formats_are_named() {
+        assert!(refused("maxmemory 1gb # enough").ends_with("a comment needs a line of its own"));
+        assert_eq!(
+            refused("requirepass=word"),
+            "x.conf:1: 'requirepass': a directive and its value stand apart by a blank only"
+        );
+        assert!(refused("\u{200b}port 1").contains("u{200b}port"));
     }
 
     #[test]

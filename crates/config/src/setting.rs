@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use slotcast_net::tls;
 use slotcast_net::tls::ClientAuth;
 
 use crate::notify::NotifyEvents;
+use crate::renames::Renames;
 
 /// What is fixed when a node starts. One field a directive, of the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,8 +47,22 @@ pub struct Startup {
     pub tcp_backlog: u32,
     pub protected_mode: bool,
     /// A name and rules each, as they were written.
-    pub users: Vec<String>,
+    pub users: Vec<Vec<String>>,
     pub aclfile: String,
+    pub renames: Renames,
+    /// Empty: none. Ask [`Startup::own_file`].
+    pub unixsocket: String,
+    /// 0: as the umask leaves them.
+    pub unixsocketperm: u32,
+    /// Empty: the process's.
+    pub unixsocketgroup: String,
+    /// Empty: standard output. Ask [`Startup::own_file`].
+    pub logfile: String,
+    /// Empty: none. Ask [`Startup::own_file`].
+    pub pidfile: String,
+    pub supervised: Supervisor,
+    /// Whether a setting has named `dir`.
+    pub is_dir_given: bool,
     /// Of a single node; a cluster has one.
     pub databases: u32,
     pub enable_debug_command: DebugAccess,
@@ -167,6 +183,17 @@ impl Startup {
             0 => self.client_port().saturating_add(BUS_PORT_OFFSET),
             port => port,
         }
+    }
+
+    /// Where a file is to be that the node makes. Redis works in `dir`, so a relative name is in it, if it was given; then `dir` is
+    /// created.
+    pub fn own_file(&self, name: &str) -> PathBuf {
+        if !self.is_dir_given || Path::new(name).is_absolute() {
+            return name.into();
+        }
+        // Whoever opens the file says what is wrong.
+        let _ = std::fs::create_dir_all(&self.dir);
+        Path::new(&self.dir).join(name)
     }
 
     /// Whether anybody speaks TLS with this node.
@@ -431,6 +458,25 @@ pub enum Durability {
 impl Choice for Durability {
     const ALL: &'static [(&'static str, Self)] =
         &[("quorum", Self::Quorum), ("quorum-fsync", Self::QuorumFsync), ("memory", Self::Memory)];
+}
+
+/// Who has started the node, and waits to hear that it is ready.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Supervisor {
+    /// Nobody.
+    #[default]
+    No,
+    /// systemd, with `Type=notify`.
+    Systemd,
+    /// The same if the environment says so.
+    Auto,
+    /// It is told nothing.
+    Upstart,
+}
+
+impl Choice for Supervisor {
+    const ALL: &'static [(&'static str, Self)] =
+        &[("upstart", Self::Upstart), ("systemd", Self::Systemd), ("auto", Self::Auto), ("no", Self::No)];
 }
 
 /// Who may use DEBUG.

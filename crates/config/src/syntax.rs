@@ -9,7 +9,16 @@ pub enum Origin {
     /// A file (or `<stdin>`) and its line, counted from 1.
     Line(String, usize),
     /// A flag of the command line.
-    Flag(&'static str),
+    Flag(String),
+}
+
+/// One setting as written: the first word names the directive.
+#[derive(Clone)]
+pub struct Line {
+    /// Where.
+    pub origin: Origin,
+    /// Without their quotes.
+    pub words: Vec<String>,
 }
 
 impl std::fmt::Display for Origin {
@@ -37,61 +46,48 @@ pub fn words(line: &str) -> Result<Vec<String>, &'static str> {
 }
 
 fn word(text: &str) -> Result<(String, &str), &'static str> {
-    let mut word = String::new();
-    for (at, c) in text.char_indices() {
-        match c {
-            c if c.is_whitespace() => return Ok((word, &text[at..])),
-            '"' | '\'' => {
-                let after = quoted(&text[at + 1..], c, &mut word)?;
-                if after.starts_with(|next: char| !next.is_whitespace()) {
-                    return Err("a closing quote must be followed by a blank");
-                }
-                return Ok((word, after));
-            }
-            c => word.push(c),
-        }
+    let at = text.find(|c: char| c.is_whitespace() || matches!(c, '"' | '\'')).unwrap_or(text.len());
+    let (plain, rest) = text.split_at(at);
+    let Some(quote @ (b'"' | b'\'')) = rest.bytes().next() else { return Ok((plain.to_owned(), rest)) };
+    let mut word = plain.as_bytes().to_vec();
+    let after = &rest[rest.len() - quoted(&rest.as_bytes()[1..], quote, &mut word)?.len()..];
+    if after.starts_with(|next: char| !next.is_whitespace()) {
+        return Err("a closing quote must be followed by a blank");
     }
-    Ok((word, ""))
+    // CONFIG REWRITE spells every letter beyond ASCII with escapes.
+    let word =
+        String::from_utf8(word).map_err(|_| "its \\x escapes are not UTF-8: write the character itself")?;
+    Ok((word, after))
 }
 
 /// Reads up to the closing `quote` into `word`; returns what follows it.
-fn quoted<'a>(text: &'a str, quote: char, word: &mut String) -> Result<&'a str, &'static str> {
-    let mut rest = text;
+pub fn quoted<'a>(mut text: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Result<&'a [u8], &'static str> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
     loop {
-        let c = rest.chars().next().ok_or("unbalanced quotes")?;
-        let after = &rest[c.len_utf8()..];
-        rest = after;
-        match c {
-            c if c == quote => return Ok(after),
-            '\\' if quote == '"' => rest = escape(after, word)?,
-            '\\' if after.starts_with('\'') => {
-                word.push('\'');
-                rest = &after[1..];
+        let (byte, rest) = match (text, quote) {
+            ([], _) => return Err("unbalanced quotes"),
+            ([first, rest @ ..], _) if *first == quote => return Ok(rest),
+            ([b'\\', b'x', high, low, rest @ ..], b'"') if digit(high).and(digit(low)).is_some() => {
+                (digit(high).unwrap_or(0) << 4 | digit(low).unwrap_or(0), rest)
             }
-            c => word.push(c),
-        }
+            ([b'\\', letter, rest @ ..], b'"') => (escaped(*letter), rest),
+            ([b'\\', b'\'', rest @ ..], _) => (b'\'', rest),
+            ([first, rest @ ..], _) => (*first, rest),
+        };
+        word.push(byte);
+        text = rest;
     }
 }
 
-fn escape<'a>(text: &'a str, word: &mut String) -> Result<&'a str, &'static str> {
-    let code = text.strip_prefix('x').and_then(|hex| hex.get(..2));
-    if let Some(byte) = code.and_then(|code| u8::from_str_radix(code, 16).ok()) {
-        if !byte.is_ascii() {
-            return Err("\\x escapes above 7f are not text: write the character itself");
-        }
-        word.push(char::from(byte));
-        return Ok(&text[3..]);
-    }
-    let c = text.chars().next().ok_or("unbalanced quotes")?;
-    word.push(match c {
-        'n' => '\n',
-        'r' => '\r',
-        't' => '\t',
-        'b' => '\u{8}',
-        'a' => '\u{7}',
+fn escaped(letter: u8) -> u8 {
+    match letter {
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'b' => 8,
+        b'a' => 7,
         other => other,
-    });
-    Ok(&text[c.len_utf8()..])
+    }
 }
 
 #[cfg(test)]
@@ -107,6 +103,7 @@ mod tests {
         assert_eq!(split(r#"save """#), ["save", ""]);
         assert_eq!(split(r#"requirepass "a b\x41\n\"" "#), ["requirepass", "a bA\n\""]);
         assert_eq!(split(r"requirepass 'it\'s \n'"), ["requirepass", r"it's \n"]);
+        assert_eq!(split(r#"requirepass "\xc3\xa4\ä\xg""#), ["requirepass", "ääxg"]);
         assert_eq!(split("bind 127.0.0.1 -::1"), ["bind", "127.0.0.1", "-::1"]);
     }
 

@@ -26,8 +26,8 @@ pub enum Value {
     Startup(Field<Startup>),
     /// CONFIG SET may change it.
     Live(Field<Live>),
-    /// Known to redis.conf and asked for by clients, but slotcast has only one answer: the default.
-    Fixed,
+    /// Nowhere: the lines of another file take the place of this one.
+    Include,
 }
 
 const fn startup(
@@ -43,9 +43,20 @@ const fn live(name: &'static str, default: &'static str, field: Field<Live>, doc
     Directive { name, default, doc, value: Value::Live(field) }
 }
 
-const fn fixed(name: &'static str, default: &'static str, doc: &'static str) -> Directive {
-    Directive { name, default, doc, value: Value::Fixed }
-}
+/// Directives whose values no message repeats.
+pub const SECRETS: &[&str] = &[
+    "requirepass",
+    "sentinel-password",
+    "cluster-secret",
+    "masterauth",
+    "primaryauth",
+    "user",
+    "masteruser",
+    "primaryuser",
+    "rename-command",
+    "tls-key-file-pass",
+    "tls-client-key-file-pass",
+];
 
 /// Redis's upper bound of most numbers.
 const INT_MAX: u64 = i32::MAX as u64;
@@ -80,8 +91,14 @@ pub static DIRECTIVES: &[Directive] = &[
          logs in (HTTP's Basic) as a user that may use INFO, unless the default user may and has no password."),
     startup("tcp-backlog", "511", Field::Number(|s| &mut s.tcp_backlog, 1, 65_535),
         "Connections the kernel keeps waiting to be accepted (it caps this at net.core.somaxconn)."),
+    startup("unixsocket", "\"\"", Field::Text(|s| &mut s.unixsocket),
+        "A Unix socket where clients are served as at port; with port 0, instead of it. Empty: none."),
+    startup("unixsocketperm", "0", Field::Mode(|s| &mut s.unixsocketperm),
+        "Its permissions: who may write to it may connect. 0: as the umask leaves them."),
+    startup("unixsocketgroup", "\"\"", Field::Text(|s| &mut s.unixsocketgroup),
+        "The group that it belongs to, by name or number. Empty: that of the process."),
     startup("protected-mode", "yes", Field::YesNo(|s| &mut s.protected_mode),
-        "yes: refuse to start when bind reaches beyond this machine and no requirepass is set."),
+        "yes: refuse to start when bind reaches beyond this machine and the default user needs no password."),
     live("requirepass", "\"\"", Field::Text(|s| &mut s.requirepass),
         "The default user's password, which clients must give with AUTH or HELLO. Empty: none."),
     startup("user", "\"\"", Field::Users(|s| &mut s.users),
@@ -89,8 +106,11 @@ pub static DIRECTIVES: &[Directive] = &[
          SETUSER, DELUSER or LOAD says otherwise."),
     startup("aclfile", "\"\"", Field::Text(|s| &mut s.aclfile),
         "A file of users, in place of user lines, for ACL LOAD and ACL SAVE."),
+    startup("rename-command", "\"\"", Field::Renames(|s| &mut s.renames),
+        "A command, and the only name under which clients and scripts find it; with nothing in quotes, none. May be given once \
+         a command. The same on all nodes."),
     live("acl-pubsub-default", "resetchannels", Field::PubsubDefault(|s| &mut s.acl_pubsub_default),
-        "Which channels a user that ACL SETUSER makes may use to begin with: allchannels or resetchannels (none)."),
+        "Which channels a new user may use to begin with: allchannels or resetchannels (none)."),
     live("acllog-max-len", "128", Field::Count(|s| &mut s.acllog_max_len, 0, 1 << 20),
         "Entries of ACL LOG, which shows what was denied lately."),
     live("maxclients", "10000", Field::Count(|s| &mut s.maxclients, 1, u32::MAX as usize),
@@ -128,6 +148,14 @@ pub static DIRECTIVES: &[Directive] = &[
     live("tls-auth-clients", "yes", Field::ClientAuth(|s| &mut s.tls.auth_clients),
         "yes: a client has to show a certificate of one of these CAs. optional: if it shows one it has to be such. no: it is \
          asked for none."),
+    live("tls-protocols", "\"\"", Field::Text(|s| &mut s.tls.protocols),
+        "The versions of TLS that may be used, of TLSv1.2 and TLSv1.3. Older ones never are. Empty: both."),
+    live("tls-ciphers", "\"\"", Field::Text(|s| &mut s.tls.ciphers),
+        "The ciphers that TLS 1.2 may use, as a list of OpenSSL's. Only those with ECDHE and AES-GCM or ChaCha20 ever are. Empty: all of these."),
+    live("tls-ciphersuites", "\"\"", Field::Text(|s| &mut s.tls.ciphersuites),
+        "The cipher suites that TLS 1.3 may use, with colons between them. Empty: all."),
+    live("tls-prefer-server-ciphers", "no", Field::YesNo(|s| &mut s.tls.prefer_server_ciphers),
+        "yes: the order of these lists decides which cipher is used. no: the client's does."),
     startup("tls-cluster", "no", Field::YesNo(|s| &mut s.tls_cluster),
         "yes: nodes speak TLS with each other, and each has to show a certificate of one of these CAs. The same on all nodes."),
     startup("tls-replication", "no", Field::YesNo(|s| &mut s.tls_replication),
@@ -135,9 +163,15 @@ pub static DIRECTIVES: &[Directive] = &[
 
     // Log and directory
     live("loglevel", "notice", Field::LogLevel(|s| &mut s.loglevel),
-        "How much is logged (to standard output): debug, verbose, notice, warning or nothing."),
-    fixed("logfile", "\"\"",
-        "slotcast logs to standard output only."),
+        "How much is logged: debug, verbose, notice, warning or nothing."),
+    startup("logfile", "\"\"", Field::Text(|s| &mut s.logfile),
+        "The file that the log is appended to. It may be rotated without a signal. Empty: standard output."),
+    startup("pidfile", "\"\"", Field::Text(|s| &mut s.pidfile),
+        "A file that holds the process's id while the node runs. Empty: none."),
+    startup("supervised", "no", Field::Supervisor(|s| &mut s.supervised),
+        "systemd: tell it when the node accepts connections, for a unit of Type=notify. auto: the same if NOTIFY_SOCKET is set."),
+    Directive { name: "include", default: "\"\"", value: Value::Include,
+        doc: "A file of settings that is read in the place of this one; with * or ?, all that match, in the order of their names." },
     startup("dir", "data", Field::Text(|s| &mut s.dir),
         "The directory of what the node must remember: its identity, logs and snapshots in a cluster, dump.rdb of a single \
          node. It is created. Two nodes never share one."),
@@ -326,7 +360,7 @@ impl Directive {
         match &self.value {
             Value::Startup(field) => field.many(),
             Value::Live(field) => field.many(),
-            Value::Fixed => false,
+            Value::Include => false,
         }
     }
 
@@ -335,7 +369,7 @@ impl Directive {
         match &self.value {
             Value::Startup(field) => field.expects(),
             Value::Live(field) => field.expects(),
-            Value::Fixed => format!("{}, nothing else", self.default),
+            Value::Include => "a file, or a pattern".to_owned(),
         }
     }
 
@@ -344,8 +378,7 @@ impl Directive {
         match &self.value {
             Value::Startup(field) => field.read(startup, words),
             Value::Live(field) => field.read(live, words),
-            Value::Fixed if words.join(" ").eq_ignore_ascii_case(self.fixed_value()) => Ok(()),
-            Value::Fixed => Err("can't set immutable config".to_owned()),
+            Value::Include => Ok(()),
         }
     }
 
@@ -354,12 +387,17 @@ impl Directive {
         match &self.value {
             Value::Startup(field) => field.print(startup),
             Value::Live(field) => field.print(live),
-            Value::Fixed => self.fixed_value().to_owned(),
+            Value::Include => String::new(),
         }
     }
 
-    fn fixed_value(&self) -> &'static str {
-        self.default.trim_matches('"')
+    /// See [`Field::number`].
+    pub fn number(&self, word: &str) -> Option<(u64, u64, u64)> {
+        match &self.value {
+            Value::Startup(field) => field.number(word),
+            Value::Live(field) => field.number(word),
+            Value::Include => None,
+        }
     }
 }
 

@@ -41,8 +41,10 @@ pub fn listen(addr: SocketAddr, backlog: u32) -> io::Result<std::net::TcpListene
 
 /// A client that has connected.
 pub struct Accepted {
-    stream: std::net::TcpStream,
-    port: PortKind,
+    pub(super) stream: std::net::TcpStream,
+    pub(super) port: PortKind,
+    /// It has come to the Unix socket.
+    pub(super) is_unix: bool,
 }
 
 /// Accepts for ever, giving connections to `threads` in turn.
@@ -52,10 +54,23 @@ pub async fn accept(
     server: Arc<Server>,
     threads: Vec<Sender<Accepted>>,
 ) {
+    let listener = &listener;
+    let next = || async move {
+        Ok(Accepted { stream: listener.accept().await?.0.into_std()?, port, is_unix: false })
+    };
+    hand_over(next, &server, &threads).await;
+}
+
+/// The same with any kind of listener.
+pub(super) async fn hand_over<F: Future<Output = io::Result<Accepted>>>(
+    accept: impl Fn() -> F,
+    server: &Server,
+    threads: &[Sender<Accepted>],
+) {
     let (mut next, mut has_failed) = (0, false);
     loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let accepted = match accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 if !std::mem::replace(&mut has_failed, true) {
                     warn!(%error, "cannot accept a connection");
@@ -68,9 +83,7 @@ pub async fn accept(
         has_failed = false;
         let mut turns = (1..=threads.len()).map(|step| (next + step) % threads.len());
         next = turns.find(|thread| threads[*thread].capacity() > 0).unwrap_or((next + 1) % threads.len());
-        if let Ok(stream) = stream.into_std()
-            && threads[next].send(Accepted { stream, port }).await.is_err()
-        {
+        if threads[next].send(accepted).await.is_err() {
             return;
         }
     }
@@ -85,7 +98,6 @@ async fn refuse(mut stream: TcpStream) {
 /// Starts serving an accepted connection on the calling thread's runtime.
 pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
     let stream = TcpStream::from_std(accepted.stream)?;
-    stream.set_nodelay(true)?;
     let live = server.context.config.live();
     // Here and not when it was accepted: those before it have their places by now.
     if !server.context.clients.has_room(live.maxclients) {
@@ -96,6 +108,16 @@ pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
         }
         return Ok(());
     }
+    if accepted.is_unix {
+        // For whatever goes by addresses it is a client on this machine, at the node's port.
+        let here = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let startup = &server.context.config.startup;
+        let client = server.context.clients.register(here(0), here(startup.port), server.context.clock.now());
+        client.profile.lock().unix_socket = Some(startup.unixsocket.as_str().into());
+        begin(server, socket::Socket::Plain(stream), client, accepted.port);
+        return Ok(());
+    }
+    stream.set_nodelay(true)?;
     if !live.tcp_keepalive.is_zero() {
         let keepalive = TcpKeepalive::new().with_time(live.tcp_keepalive);
         SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;

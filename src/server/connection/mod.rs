@@ -13,7 +13,9 @@ pub(crate) mod handshakes;
 pub(crate) mod input;
 pub mod listener;
 mod refused;
+mod renaming;
 pub mod socket;
+pub mod unix;
 
 use std::cell::RefCell;
 use std::io;
@@ -27,6 +29,7 @@ use slotcast_base::time::Alarm;
 use slotcast_session::Session;
 use slotcast_session::shared::holdings::Holdings;
 use slotcast_topology::view::View;
+use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
 use tokio::io::ReadBuf;
 use tokio::task::yield_now;
@@ -36,6 +39,7 @@ use crate::server::Server;
 use crate::server::connection::batch::Batch;
 use crate::server::connection::input::Input;
 use crate::server::connection::refused::hear_out;
+use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
 use crate::server::dispatch::piece::Gather;
 use crate::server::dispatch::{Dispatch, Step};
@@ -80,6 +84,8 @@ pub(crate) struct Connection {
     pub(super) feeding: Option<Box<Feeding>>,
     /// Received, not yet executed.
     pub(super) input: Input,
+    /// What comes before that, if commands are renamed.
+    renaming: Option<Box<Renaming>>,
     /// To be sent, from `sent` on.
     pub(super) output: Vec<u8>,
     pub(super) sent: usize,
@@ -129,6 +135,7 @@ impl Connection {
         server.publisher.connect(session.client.id, outbox.clone());
         session.make_known(&server.context);
         Self {
+            renaming: (!server.context.config.startup.renames.is_empty()).then(Box::default),
             server,
             socket,
             session,
@@ -208,10 +215,11 @@ impl Connection {
 
     /// Lets the others know what it holds, if that has changed.
     fn count_memory(&mut self, waiter: usize) {
+        let received = self.renaming.as_ref().map(|renaming| &renaming.received);
         let holdings = Holdings {
             own: size_of::<Self>() + self.socket.bytes(),
-            input: self.input.len(),
-            input_free: self.input.free(),
+            input: self.input.len() + received.map_or(0, |received| received.len()),
+            input_free: self.input.free() + received.map_or(0, Input::free),
             output: self.output.capacity() + self.input.replies_len(),
             transaction: self.session.transaction.bytes(),
             waiter,
@@ -267,6 +275,9 @@ impl Connection {
                 self.session.journaled.is_writing = false;
                 let halt = match std::mem::take(&mut self.runnable) {
                     true => self.serve_kept(scratch),
+                    false if self.renaming.as_ref().is_some_and(|renaming| renaming.is_stuck) => {
+                        self.serve_renamed(scratch)
+                    }
                     false => ready!(self.poll_receive(task, scratch))?,
                 };
                 if !self.holds_pushes() && !matches!(&halt, Halt::Wait(pending) if pending.has_begun()) {
@@ -328,6 +339,10 @@ impl Connection {
             // What a change has queued that was acknowledged before this was sent goes before the answer.
             self.outbox.drain(self.session.push_form(), &mut scratch.output);
         }
+        if let Some(renaming) = &mut self.renaming {
+            renaming.receive(&scratch.input[..count]);
+            return Poll::Ready(Ok(self.serve_renamed(scratch)));
+        }
         if !self.input.is_empty() {
             self.input.append(&scratch.input[..count], self.parser.known());
             return Poll::Ready(Ok(self.serve_kept(scratch)));
@@ -336,6 +351,27 @@ impl Connection {
         let (consumed, halt) = self.serve(input, out, &mut scratch.batch);
         self.input.append(&input[consumed..], self.parser.known());
         Poll::Ready(Ok(halt))
+    }
+
+    /// Executes what is whole of what was received, at a node that knows commands by other names.
+    #[cold]
+    fn serve_renamed(&mut self, scratch: &mut Scratch) -> Halt {
+        let (limits, config) = (self.limits(), &self.server.context.config);
+        if let Some(renaming) = &mut self.renaming {
+            if let Err(error) = renaming.pass_on(&config.startup.renames, &limits, &mut self.input) {
+                Reply::new(&mut scratch.output, self.session.proto).error(&format!("ERR {error}"));
+                self.refused = true;
+                return Halt::Close;
+            }
+            if renaming.received.len() as u64 > config.live().client_query_buffer_limit {
+                debug!(
+                    client = self.session.client.id,
+                    "closed: its request exceeds client-query-buffer-limit"
+                );
+                return Halt::Close;
+            }
+        }
+        self.serve_kept(scratch)
     }
 
     /// Executes what is whole of the kept input, and keeps the replies; what has to be waited for then.

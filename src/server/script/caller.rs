@@ -12,10 +12,11 @@ use slotcast_session::Session;
 use slotcast_session::entry::Entry;
 use slotcast_session::pubsub::message::Message;
 use slotcast_session::pubsub::registry::Kind;
+use slotcast_session::renames::unrenamed;
 use slotcast_session::table::{entry_of, find};
 use slotcast_session::verdict::Verdict;
 use slotcast_topology::route::{Route, route};
-use slotcast_wire::args::Args;
+use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
@@ -72,6 +73,10 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         Ok((entry.command, entry.number))
     }
 
+    fn unrenamed(&self, args: Args<'_>) -> Option<OwnedArgs> {
+        unrenamed(&self.server.borrow().context.config.startup.renames, args)
+    }
+
     fn user(&self) -> &[u8] {
         self.session.borrow().login.name()
     }
@@ -81,6 +86,8 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
     }
 
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError> {
+        let unrenamed = self.unrenamed(args);
+        let args = unrenamed.as_ref().map_or(args, OwnedArgs::as_args);
         let entry = entry(args, CommandError::text("ERR Invalid command passed to redis.acl_check_cmd()"))?;
         Ok(self.session.borrow().admits(entry, args).is_ok())
     }

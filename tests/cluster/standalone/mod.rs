@@ -2,6 +2,7 @@
 
 mod failovers;
 mod one_shard;
+mod renames;
 mod shards;
 
 use slotcast_testkit::client::{Client, connect};

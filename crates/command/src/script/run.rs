@@ -105,6 +105,10 @@ pub trait Stage: Texts {
 pub trait Caller {
     /// The row of what a script calls and the number that it is counted under, if the user may call it.
     fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, u16), CommandError>;
+    /// The call under its command's own name, if the node knows commands by other names (`rename-command`).
+    fn unrenamed(&self, _: Args<'_>) -> Option<OwnedArgs> {
+        None
+    }
     /// How many databases the node has.
     fn databases(&self) -> u32;
     /// `redis.acl_check_cmd`.
@@ -365,13 +369,15 @@ impl Running<'_, '_> {
         }
         let (start, caller) = (out.len(), self.setting.caller);
         let reply = &mut Reply::new(out, proto);
+        let unrenamed = caller.unrenamed(args);
+        let call = unrenamed.as_ref().map_or(args, OwnedArgs::as_args);
         let (number, answered) = match args.name() {
             b"acl_check_cmd" if args.len() > 1 => (
                 None,
                 caller.is_permitted(args.from(1)).map(|is| reply.integer(is.into())).map_err(Into::into),
             ),
-            _ => match caller.admit(args, self.selected()) {
-                Ok((command, number)) => (Some(number), self.call(script, command, args, reply)),
+            _ => match caller.admit(call, self.selected()) {
+                Ok((command, number)) => (Some(number), self.call(script, command, call, reply)),
                 Err(error) => (None, Err(error.into())),
             },
         };

@@ -21,7 +21,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::tls::failures::Failures;
 use crate::tls::nodes::AnyNode;
-use crate::tls::{ClientAuth, Settings};
+use crate::tls::{ClientAuth, Settings, ciphers};
 
 /// A longer file is no certificate.
 const LONGEST_FILE: u64 = 4 << 20;
@@ -165,13 +165,14 @@ fn read_all(directory: &Path) -> Result<Vec<Vec<u8>>, String> {
 }
 
 fn configs(settings: &Settings, files: &Files, between_nodes: bool) -> Result<Configs, String> {
-    let provider = provider();
+    let provider = provider(settings)?;
     let chain: Vec<CertificateDer<'static>> = certificates(&files.certificate)
         .filter(|chain| !chain.is_empty())
         .ok_or_else(|| format!("tls-cert-file {}: it holds no certificate in PEM", settings.cert_file))?;
     let key = || {
-        PrivateKeyDer::from_pem_slice(&files.key)
-            .map_err(|_| format!("tls-key-file {}: it holds no private key in PEM", settings.key_file))
+        PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| {
+            format!("tls-key-file {}: it holds no private key in PEM without a passphrase", settings.key_file)
+        })
     };
     let unfit = |error: rustls::Error| {
         format!("tls-cert-file {} and tls-key-file {}: {error}", settings.cert_file, settings.key_file)
@@ -184,7 +185,9 @@ fn configs(settings: &Settings, files: &Files, between_nodes: bool) -> Result<Co
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
-        builder.with_single_cert(chain.clone(), key()?).map(Arc::new).map_err(unfit)
+        let mut config = builder.with_single_cert(chain.clone(), key()?).map_err(unfit)?;
+        config.ignore_client_order = settings.prefer_server_ciphers;
+        Ok(Arc::new(config))
     };
     if settings.auth_clients == ClientAuth::No && !between_nodes {
         return Ok(Configs { clients: accepting(None)?, nodes: None });
@@ -217,8 +220,9 @@ fn configs(settings: &Settings, files: &Files, between_nodes: bool) -> Result<Co
 /// ring: it builds everywhere without further tools. Key exchange that quantum computers can't break is what it lacks; a
 /// cache's secrets are short-lived.
 #[allow(deprecated)]
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, String> {
+    let cipher_suites = ciphers::allowed(&settings.protocols, &settings.ciphers, &settings.ciphersuites)?;
+    Ok(Arc::new(CryptoProvider { cipher_suites, ..ring::default_provider() }))
 }
 
 fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {

@@ -6,6 +6,7 @@
 //! ports, sockets, requests.
 
 pub mod certificates;
+mod ciphers;
 mod failures;
 mod nodes;
 pub mod stream;
@@ -19,6 +20,10 @@ pub struct Settings {
     pub ca_cert_file: String,
     pub ca_cert_dir: String,
     pub auth_clients: ClientAuth,
+    pub protocols: String,
+    pub ciphers: String,
+    pub ciphersuites: String,
+    pub prefer_server_ciphers: bool,
 }
 
 /// Whether a client has to show a certificate.

@@ -219,7 +219,7 @@ fn load(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply
     let text = std::fs::read(file).map_err(|error| {
         CommandError(format!("ERR Error loading ACLs, opening file '{file}': {error}").into())
     })?;
-    let rules = parse(file, &text, context.users.vocabulary()).map_err(|errors| {
+    let rules = parse(&context.config, &text, context.users.vocabulary()).map_err(|errors| {
         let unchanged =
             "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
         CommandError(format!("ERR {errors}{unchanged}").into())
@@ -232,7 +232,7 @@ fn save(_: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) 
     if file.is_empty() {
         return Err(NO_FILE);
     }
-    write(file, &context.users.table()).map_err(|error| {
+    write(file, &context.users.table(), context.users.vocabulary()).map_err(|error| {
         tracing::warn!("the users are not saved to {file}: {error}");
         CommandError::text(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",

@@ -26,8 +26,8 @@ pub fn line(client: &Client, now: Millis) -> String {
          events=r \
          cmd={} user={} redir={} resp={} lib-name={} lib-ver={}\n",
         client.id,
-        client.addr,
-        client.local_addr,
+        shown(&profile, client.addr),
+        shown(&profile, client.local_addr),
         profile.name,
         seconds(client.since),
         seconds(client.last_active.load(Relaxed)),
@@ -48,6 +48,11 @@ pub fn line(client: &Client, now: Millis) -> String {
     )
 }
 
+/// An end of a connection. Both ends at a Unix socket are its path.
+fn shown(profile: &Profile, address: std::net::SocketAddr) -> String {
+    profile.unix_socket.as_ref().map_or_else(|| address.to_string(), |path| format!("{path}:0"))
+}
+
 fn flags(profile: &Profile) -> String {
     let set = [
         (profile.multi >= 0, 'x'),
@@ -56,6 +61,7 @@ fn flags(profile: &Profile) -> String {
         (profile.tracking.on, 't'),
         (profile.redirect_broken, 'R'),
         (profile.tracking.scope == Scope::Broadcast, 'B'),
+        (profile.unix_socket.is_some(), 'U'),
         (profile.readonly, 'r'),
         (profile.no_evict, 'e'),
         (profile.no_touch, 'T'),
@@ -149,7 +155,7 @@ impl Filter {
     /// Whether it means this connection.
     pub fn admits(&self, client: &Client, now: Millis) -> bool {
         let is = |wanted: &Option<String>, address: std::net::SocketAddr| {
-            wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
+            wanted.as_ref().is_none_or(|wanted| *wanted == shown(&client.profile.lock(), address))
         };
         (self.ids.is_empty() || self.ids.contains(&(client.id as i64)))
             && self.kind.is_none_or(|kind| kind == Kind::of(client))

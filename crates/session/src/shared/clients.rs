@@ -89,6 +89,8 @@ pub struct Profile {
     pub paused: bool,
     /// Which of the node's ports it has come to.
     pub port: PortKind,
+    /// The Unix socket that it has come to instead.
+    pub unix_socket: Option<Box<str>>,
 }
 
 /// How CLIENT UNBLOCK ends a wait.

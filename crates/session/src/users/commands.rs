@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::users::absent;
 use crate::users::rule::RuleError;
 use crate::users::vocabulary::{Vocabulary, is_category};
 
@@ -74,6 +75,7 @@ impl CommandRules {
                 true if is_category(rule) => {
                     vocabulary.category(rule).flat_map(|name| vocabulary.with_subcommands(name)).collect()
                 }
+                true if absent::knows(rule) => Vec::new(),
                 // A newer version's category is taken: nobody here knows what is in it.
                 true if !grants => vocabulary.all().collect(),
                 true => Vec::new(),
@@ -122,7 +124,7 @@ fn check(grants: bool, target: &str, vocabulary: &Vocabulary) -> Result<(), Rule
         vocabulary.has(target)
     };
     match target.rsplit_once('|') {
-        _ if known => Ok(()),
+        _ if known || absent::knows(target) => Ok(()),
         Some((command, word)) if grants && vocabulary.has(command) => match word {
             _ if command.contains('|') => Err(RuleError::FirstWordOfSubcommand),
             "" => Err(RuleError::Syntax),

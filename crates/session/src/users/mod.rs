@@ -10,10 +10,12 @@
 //! reach every node; on a single node they are in memory, as in Redis. A session holds its user, and looks once a turn
 //! whether the table has changed. This room doesn't know sessions, nor how a change is replicated.
 
+pub(crate) mod absent;
 pub mod admission;
 mod commands;
 pub(crate) mod denials;
 pub mod file;
+mod line;
 pub mod login;
 mod rule;
 pub(crate) mod selector;

@@ -17,6 +17,8 @@ pub enum RuleError {
     BadHash,
     /// `+config|get|word`.
     FirstWordOfSubcommand,
+    /// Valkey's `db=1` and `resetdbs`.
+    Databases,
 }
 
 impl RuleError {
@@ -36,6 +38,9 @@ impl RuleError {
                 "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
             }
             Self::FirstWordOfSubcommand => "Allowing first-arg of a subcommand is not supported",
+            Self::Databases => {
+                "slotcast cannot keep a user to some databases, and without this rule it would reach all of them"
+            }
         }
     }
 }

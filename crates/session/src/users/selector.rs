@@ -54,6 +54,9 @@ impl Selector {
             (b"resetchannels", _) => self.channels = Patterns::default(),
             (b"allcommands" | b"+@all", _) => self.commands.reset(true),
             (b"nocommands" | b"-@all", _) => self.commands.reset(false),
+            // Valkey writes it for every user.
+            (b"alldbs", _) => {}
+            (b"resetdbs" | [b'd', b'b', b'=', ..], _) => return Err(RuleError::Databases),
             (_, [b'~', pattern @ ..]) => self.add_key(Access::BOTH, pattern)?,
             (_, [b'%', rest @ ..]) => {
                 let (access, pattern) = accesses(rest)?;
@@ -146,6 +149,8 @@ impl Selector {
         };
         match &self.keys {
             Patterns::All => vec![b"~*".to_vec()],
+            // `%R~* %W~*` is shown as `~*`, which no pattern may follow.
+            Patterns::These(keys) if keys.iter().any(|key| word(key) == b"~*") => vec![b"~*".to_vec()],
             Patterns::These(keys) => keys.iter().map(word).collect(),
         }
     }

@@ -69,6 +69,12 @@ impl User {
         Ok(user)
     }
 
+    /// Whether ACL SETUSER would take these rules for a new user.
+    pub fn takes(rules: &[Vec<u8>], vocabulary: &Vocabulary) -> bool {
+        let mut user = Self::new(false);
+        rules.iter().all(|rule| user.take(rule, vocabulary).is_ok())
+    }
+
     fn work_out(&mut self, vocabulary: &Vocabulary) {
         self.permit.take();
         self.root.work_out(vocabulary);
@@ -306,6 +312,7 @@ mod tests {
         "~a*",
         "%R~a*",
         "%W~b",
+        "%RW~*",
         "resetkeys",
         "&*",
         "&c",

@@ -1,0 +1,60 @@
+//! What a connection receives at a node with `rename-command`, before it becomes its input.
+//!
+//! The input is parsed in many places, and its bytes go into logs and to other nodes. So it holds only whole requests with their
+//! commands' [own names](slotcast_session::renames). A node without renames has none of this.
+
+use slotcast_config::renames::Renames;
+use slotcast_session::renames::unrenamed;
+use slotcast_wire::request::{Limits, Parsed, ProtocolError, Request, RequestParser};
+
+use crate::server::connection::input::Input;
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Renaming {
+    /// As the client has sent it. Bounded like the input.
+    pub received: Input,
+    parser: RequestParser,
+    /// It begins with bytes that were no request while others were before them. Those may have changed the limits (AUTH).
+    pub is_stuck: bool,
+}
+
+impl Renaming {
+    /// Takes bytes from the socket.
+    pub fn receive(&mut self, bytes: &[u8]) {
+        self.received.append(bytes, self.parser.known());
+    }
+
+    /// Moves the whole requests to `input`. `Err`: the first thing that is left to answer is no request.
+    pub fn pass_on(
+        &mut self,
+        renames: &Renames,
+        limits: &Limits,
+        input: &mut Input,
+    ) -> Result<(), ProtocolError> {
+        let (mut request, mut at) = (Request::default(), 0);
+        self.is_stuck = false;
+        loop {
+            let rest = &self.received[at..];
+            match self.parser.parse(rest, limits, &mut request) {
+                Ok(Parsed::Request(length)) => {
+                    let unrenamed = unrenamed(renames, request.args(rest));
+                    input.append(unrenamed.as_ref().map_or(request.encoded(rest), |args| args.encoded()), 0);
+                    at += length;
+                }
+                Ok(Parsed::Blank(length)) => at += length,
+                Ok(Parsed::Incomplete) => break,
+                Err(error) if at == 0 => return Err(error),
+                Err(_) => {
+                    (self.parser, self.is_stuck) = (RequestParser::default(), true);
+                    break;
+                }
+            }
+        }
+        // Nothing is given back while a request grows.
+        if at > 0 {
+            self.received.consume(at);
+        }
+        Ok(())
+    }
+}
