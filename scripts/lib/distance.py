@@ -27,8 +27,11 @@ class Distant(SlotcastCluster):
         super().__init__()
         self.delay_us = round(delay_ms * 1000)
         seeds = " ".join(f"127.0.1.{node}:{self.port(node)}" for node in range(1, MASTERS + 1))
-        # The bus listens at the first address only.
-        self.flags = f"--bind 127.0.0.1 127.0.1.{{node}} --cluster-announce-ip 127.0.1.{{node}} --cluster-seeds {seeds}"
+        # Nodes are told the delayed address, and clients the one where the node listens.
+        self.flags = (
+            f"--bind 127.0.0.1 --cluster-announce-ip 127.0.1.{{node}} --cluster-seeds {seeds}"
+            " --cluster-announce-hostname 127.0.0.1 --cluster-preferred-endpoint-type hostname"
+        )
 
     def start(self):
         bus = [(f"127.0.1.{node}", self.port(node) + BUS_PORT_OFFSET) for node in range(1, MASTERS + 1)]

@@ -11,6 +11,7 @@ pub mod forwarding;
 pub mod hosted;
 pub mod housekeeping;
 mod journal;
+mod listening;
 pub mod memory;
 pub mod migration;
 mod relay;
@@ -22,8 +23,6 @@ mod supervision;
 mod threads;
 pub mod vouching;
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -32,7 +31,6 @@ use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
 use slotcast_base::time::Clock;
 use slotcast_config::Config;
-use slotcast_config::setting::Startup;
 use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::workers::Workers;
 use slotcast_session::context::Context;
@@ -43,13 +41,12 @@ use slotcast_session::shared::saves::Saves;
 use slotcast_session::table::vocabulary;
 use slotcast_session::users::Users;
 use slotcast_session::users::file::configured;
-use slotcast_topology::PortKind;
 use slotcast_tracking::rings::Rings;
-use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 use tracing::{error, info, warn};
 
 use crate::node::hosted::{Hosted, Observers};
+use crate::node::listening::{await_names, listen, listen_for_clients};
 use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::relay::Carrier;
 use crate::node::signals::Signals;
@@ -71,12 +68,20 @@ use crate::server::{SINGLE, Server};
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs a node until a signal or SHUTDOWN. An error is a failure to start, in words for the operator.
-pub fn run(config: Config) -> Result<(), String> {
+pub fn run(mut config: Config) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| format!("cannot start: {error}"))?;
-    runtime.block_on(Node::start(Arc::new(config)))
+    runtime.block_on(async {
+        let mut signals = Signals::watch()?;
+        tokio::select! {
+            biased;
+            named = await_names(&mut config.startup) => named?,
+            () = signals.any() => return Ok(()),
+        }
+        Node::start(Arc::new(config), signals).await
+    })
 }
 
 /// What the start would refuse of users and commands. An `aclfile` that is not there may be on the node's machine.
@@ -96,8 +101,7 @@ struct Node {
 }
 
 impl Node {
-    async fn start(config: Arc<Config>) -> Result<(), String> {
-        let mut signals = Signals::watch()?;
+    async fn start(config: Arc<Config>, mut signals: Signals) -> Result<(), String> {
         descriptors::share_out(&config);
         renames::check(&config.startup.renames)?;
         let users = Users::new(&config, vocabulary(), configured(&config, vocabulary())?);
@@ -231,48 +235,6 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
         }
     });
     Ok(Some(loaded))
-}
-
-/// Binds all ports for clients.
-fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortKind)>> {
-    let Startup {
-        port, tls_port, replica_port, tls_replica_port, standalone_port, tls_standalone_port, ..
-    } = config.startup;
-    let kind = |tls, replica| PortKind { tls, replica, ..PortKind::default() };
-    let sentinel = |tls| PortKind { sentinel: true, ..kind(tls, false) };
-    let Startup { sentinel_port, tls_sentinel_port, .. } = config.startup;
-    let standalone = |tls| PortKind { standalone: config.startup.cluster_enabled, ..kind(tls, false) };
-    let mut listeners = Vec::new();
-    for (port, kind, is_open) in [
-        // 0: one that the system picks, unless there is another.
-        (port, kind(false, false), port != 0 || tls_port == 0 && config.startup.unixsocket.is_empty()),
-        (tls_port, kind(true, false), tls_port != 0),
-        (replica_port, kind(false, true), replica_port != 0),
-        (tls_replica_port, kind(true, true), tls_replica_port != 0),
-        (standalone_port, standalone(false), standalone_port != 0),
-        (tls_standalone_port, standalone(true), tls_standalone_port != 0),
-        (sentinel_port, sentinel(false), sentinel_port != 0),
-        (tls_sentinel_port, sentinel(true), tls_sentinel_port != 0),
-    ] {
-        if is_open {
-            listeners.extend(listen(config, port)?.into_iter().map(|listener| (listener, kind)));
-        }
-    }
-    Ok(listeners)
-}
-
-/// Binds every address; an optional one that the machine does not have is left out.
-fn listen(config: &Config, port: u16) -> io::Result<Vec<TcpListener>> {
-    let mut listeners = Vec::new();
-    for bind in &config.startup.bind {
-        let addr = SocketAddr::new(bind.address, port);
-        match listener::listen(addr, config.startup.tcp_backlog) {
-            Ok(listener) => listeners.push(TcpListener::from_std(listener)?),
-            Err(error) if bind.optional => warn!(%addr, %error, "not listening there"),
-            Err(error) => return Err(io::Error::new(error.kind(), format!("{addr}: {error}"))),
-        }
-    }
-    Ok(listeners)
 }
 
 /// Lets the users be those of the metadata group, for ever. Connections look whether theirs is concerned.

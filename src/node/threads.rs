@@ -320,10 +320,9 @@ async fn enter(
     let me =
         node_id(Path::new(&startup.dir), &mut rng).map_err(|error| format!("{}: {error}", startup.dir))?;
     let secret = Secret::new(&config.cluster_secret());
-    let options = ClusterOptions::read(startup, me, transport, secret, rng.next_u64())
-        .await
-        .map_err(|error| format!("cannot resolve this node's address, or use {}: {error}", startup.dir))?;
-    let listen = options.listen;
+    let options = ClusterOptions::read(config, me, transport, secret, rng.next_u64())
+        .map_err(|error| format!("cannot use {}: {error}", startup.dir))?;
+    let listen = options.listen.first().map_or_else(|| "any address".to_owned(), ToString::to_string);
     let cluster = Cluster::start(options, hosted.factory()).await.map_err(|error| {
         format!("cannot listen for other nodes on {listen}, or read {}: {error}", startup.dir)
     })?;

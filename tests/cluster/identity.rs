@@ -21,7 +21,6 @@ fn all_nodes_come_back_at_other_addresses_under_the_same_names() {
         let lines = names.iter().map(|(n, name)| format!("{} {name}\n", address(*n)));
         std::fs::write(&hosts, lines.collect::<String>()).unwrap();
         for (n, name) in &names {
-            // The bus listens on the first address only.
             cluster.run_with(*n, &["--bind", &address(*n), "127.0.0.1", "--cluster-announce-ip", name]);
         }
         cluster.serves();

@@ -17,6 +17,7 @@ mod large;
 mod luck;
 mod migrations;
 mod near_cache;
+mod networks;
 mod nodes;
 mod notifications;
 mod operator_cases;

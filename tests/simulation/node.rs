@@ -24,6 +24,7 @@ use slotcast::server::connection::listener::serve_wire;
 use slotcast_base::id::GroupId;
 use slotcast_base::log_clock::LogClock;
 use slotcast_cluster::Cluster;
+use slotcast_cluster::meta::location::Announced;
 use slotcast_cluster::options::{ClusterOptions, SeedAddress};
 use slotcast_cluster::shards::Factory;
 use slotcast_config::Config;
@@ -38,9 +39,9 @@ use slotcast_session::context::Context;
 use slotcast_session::table::vocabulary;
 use slotcast_session::users::{Rules, Users};
 use slotcast_shard::Shard;
-use slotcast_topology::PortKind;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::Wanted;
+use slotcast_topology::{PortKind, Ports};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -225,16 +226,12 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
     let durable = setup.machines.durable(setup.node, seed);
     let usual = Timing { missing_copies: MISSING_COPIES, ..Timing::default() };
     let election_min = election_timeout(setup.seed, setup.life).unwrap_or(usual.election_min);
+    let ports = Ports { plain: CLIENT_PORT + setup.node as u16, tls: 0 };
     ClusterOptions {
         me: setup.machines.owner(setup.node),
-        host: address(setup.node).ip().to_string(),
-        port: CLIENT_PORT + setup.node as u16,
-        tls_port: 0,
-        replica_ports: Default::default(),
-        standalone: Default::default(),
+        announced: tokio::sync::watch::channel(Announced { ports, ..Announced::default() }).1,
         region: String::new(),
-        listen: address(setup.node),
-        announce: None,
+        listen: vec![address(setup.node)],
         seeds: (0..Layout::of(setup.seed).nodes()).map(seed_address).collect(),
         shards: Layout::of(setup.seed).shards(),
         copies: NODES,

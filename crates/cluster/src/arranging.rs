@@ -52,7 +52,8 @@ fn next(identity: &NodeIdentity, topology: &Topology, clock: Clock, shape: Shape
         return Some(Change::Reshape(Wish { shards: Some(shards), copies: Some(copies), ..Wish::default() }));
     }
     // A node names its standalone ports a moment after it has joined. Until then an undivided cluster would look free to be divided.
-    let is_unnamed = |node: &Node| node.standalone.are_none() && !identity.site.standalone.are_none();
+    let is_unnamed =
+        |node: &Node| node.standalone.are_none() && !identity.location.now().0.standalone.are_none();
     if topology.version >= StandalonePorts::SINCE
         && topology.nodes.get(&identity.site.me).is_some_and(is_unnamed)
     {

@@ -1,8 +1,8 @@
 //! Finds the other nodes wherever they are now, and lets them find this one.
 //!
 //! A node is its id; every address may be an old one, in the topology, in the groups' memberships, in what the nodes
-//! remember: all may have been started again somewhere else. So while one of them does not answer, the seeds' names are
-//! resolved anew and whoever is there is connected to; the bus then knows who is where ([`Bus::whereabouts`]). And as
+//! remember: all may have been started again somewhere else. So while one of them does not answer, the seeds' names and its
+//! own are resolved anew and whoever is there is connected to; the bus then knows who is where ([`Bus::whereabouts`]). And as
 //! long as the topology has another address of this node than it has now, or nobody leads the metadata group here, it
 //! tells everybody where it is: they connect to it, and the leader puts its address into the topology.
 //!
@@ -13,16 +13,16 @@
 //! [`Bus::whereabouts`]: slotcast_net::bus::Bus::whereabouts
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use slotcast_base::id::NodeId;
 use slotcast_net::bus::call::Peer;
 use slotcast_raft::groups::Groups;
-use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
+use slotcast_topology::{Node, Topology};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::leaving::take_leave;
@@ -31,6 +31,7 @@ use crate::meta::identity::NodeIdentity;
 use crate::meta::joining::Founding;
 use crate::meta::message::{Answer, Hello, Phase, Request, ask};
 use crate::meta::proposer::propose_here;
+use crate::options::SeedAddress;
 use crate::view_publisher::ViewPublisher;
 
 /// Between two rounds.
@@ -49,7 +50,7 @@ pub(super) struct Finder {
     identity: Arc<NodeIdentity>,
     groups: Groups,
     founding: Founding,
-    /// Where the seeds were when last asked for.
+    /// Where the seeds and the missing nodes were when last asked for.
     seeds: BTreeSet<SocketAddr>,
     /// The addresses that connections are kept to.
     kept: BTreeSet<SocketAddr>,
@@ -72,6 +73,9 @@ impl Finder {
             let is_lost = self.identity.group().is_some_and(|group| group.leaderless_for() > LEADERLESS);
             if is_lost || has_changed(&now, &self.identity.hello()) {
                 self.tell().await;
+            } else if self.refused.take().is_some() {
+                // What was refused is not announced any more.
+                self.identity.wait_for(None);
             }
             let _ = timeout_at(self.identity.bus.tick(ROUND), topology.changed()).await;
         }
@@ -89,14 +93,17 @@ impl Finder {
             .collect();
         // Without a topology this node has just joined, or stopped before it knew that one was committed.
         if topology.nodes.is_empty() || !topology.nodes.keys().all(|id| bus.is_reachable(*id)) {
-            self.seeds = seed_addresses(&self.founding).await;
+            let missing = topology.nodes.iter().filter(|(id, _)| !bus.is_reachable(**id));
+            let missing: Vec<&Node> = missing.map(|(_, node)| node).collect();
+            let (seeds, named) = join(seed_addresses(&self.founding), named_addresses(missing)).await;
+            self.seeds = &seeds | &named;
         }
         if !others.is_empty() {
             self.identity.gathering.belong(others.iter().map(|peer| bus.whereabouts(*peer)));
         }
         let addresses = others.iter().flat_map(|peer| [peer.addr, bus.whereabouts(*peer)]);
         let mut wanted: BTreeSet<SocketAddr> = addresses.chain(self.seeds.iter().copied()).collect();
-        wanted.remove(&self.identity.site.bus);
+        wanted.remove(&self.identity.location.bus());
         bus.keep(&wanted);
         self.kept = wanted;
     }
@@ -167,7 +174,7 @@ pub(super) async fn beckon(identity: Arc<NodeIdentity>, views: Arc<ViewPublisher
         let view = views.view().load_full();
         let is_missing = !view.unreachable.is_empty() || view.topology.nodes.is_empty();
         if let (Phase::Member(cluster), true) = (identity.hello().phase, is_missing) {
-            let request = Request::Beckon(cluster, identity.site.bus);
+            let request = Request::Beckon(cluster, identity.location.bus());
             let is_stranger =
                 |id: &NodeId| !view.topology.nodes.contains_key(id) || view.unreachable.contains(id);
             let strangers =
@@ -187,6 +194,20 @@ pub(super) async fn beckon(identity: Arc<NodeIdentity>, views: Arc<ViewPublisher
 fn has_changed(topology: &Topology, me: &Hello) -> bool {
     let known = topology.nodes.get(&me.id);
     known.is_some_and(|known| known.incarnation == me.node.incarnation && *known != me.node)
+}
+
+/// Where the names of these nodes lead now. Nodes that were brought together without seeds have no other way to each other once all
+/// have moved.
+async fn named_addresses(nodes: Vec<&Node>) -> BTreeSet<SocketAddr> {
+    let mut lookups = Vec::new();
+    for node in nodes {
+        // The name that nodes are told comes before the one for clients.
+        let name = if node.host.parse::<IpAddr>().is_err() { Some(node.host.as_str()) } else { node.name() };
+        let Some(name) = name else { continue };
+        let (named, v4) = (SeedAddress { host: name.to_owned(), port: node.bus.port() }, node.bus.is_ipv4());
+        lookups.push(timeout(RESOLVE_TIMEOUT, async move { named.resolve(v4).await }));
+    }
+    join_all(lookups).await.into_iter().flatten().flatten().collect()
 }
 
 /// Where the seeds are now; without those that cannot be told.

@@ -6,6 +6,7 @@
 //!
 //! A part of the slotcast server, without a stable API.
 
+mod announcing;
 mod arranging;
 pub mod directory;
 mod finding;
@@ -50,6 +51,7 @@ use crate::finding::Finder;
 use crate::meta::alone::go_alone;
 use crate::meta::identity::{LOG_BYTES, NodeIdentity, Site};
 use crate::meta::joining::{Founding, Resolve, enter};
+use crate::meta::location::Location;
 use crate::meta::message::{ClusterId, Phase};
 use crate::meta::proposer::propose;
 use crate::meta::revival::revive;
@@ -81,21 +83,10 @@ impl Cluster {
     }
 
     async fn enter(options: ClusterOptions, factory: Factory) -> io::Result<Cluster> {
-        let bus =
-            Bus::start(options.me, options.secret.clone(), options.listen, options.transport.clone()).await?;
-        let announced = match options.announce {
-            Some(address) => SocketAddr::new(address, bus.local_addr().port()),
-            None => bus.local_addr(),
-        };
+        let (bus, location) = listen(&options).await?;
         let site = Site {
             me: options.me,
-            host: options.host.clone(),
-            port: options.port,
-            tls_port: options.tls_port,
-            replica_ports: options.replica_ports,
-            standalone: options.standalone,
             region: options.region.clone(),
-            bus: announced,
             timing: options.timing,
             log_bytes: options.log_bytes.min(LOG_BYTES),
             snapshots: options.durable.as_ref().map(|durable| durable.snapshots.clone()),
@@ -110,7 +101,9 @@ impl Cluster {
             Former::Summons(members) => (None, members),
             Former::Nothing | Former::Remains => (None, BTreeSet::new()),
         };
-        let identity = Arc::new(NodeIdentity::new(site, bus.clone(), groups.clone(), publisher, rng, memory));
+        memory.iter().for_each(|memory| location.recall(memory.node.bus.ip()));
+        let identity =
+            Arc::new(NodeIdentity::new(site, location, bus.clone(), groups.clone(), publisher, rng, memory));
         identity.summon(summons);
         if over {
             identity.forget(false).await;
@@ -138,12 +131,13 @@ impl Cluster {
         if let Some(wal) = groups.wal() {
             tasks.spawn(upkeep::watch_disk(wal.condition(), groups.clone(), identity.clone()));
         }
-        let founding = founding(&options, announced);
+        let founding = founding(&options, identity.location.clone());
         tasks.spawn(Finder::new(identity.clone(), groups.clone(), founding.clone()).run());
         tasks.spawn(finding::beckon(identity.clone(), view_publisher.clone()));
         tasks.spawn(groups.clone().keep_witnesses());
         tasks.spawn(summoning::summon(identity.clone()));
         tasks.spawn(live(identity.clone(), founding, shards));
+        tasks.spawn(announcing::follow(identity.clone(), options.announced));
         Ok(Cluster { identity, groups, view_publisher, opened, tasks: Mutex::new(tasks) })
     }
 
@@ -204,7 +198,7 @@ impl Cluster {
 
     /// Where other nodes reach this one.
     pub fn bus_addr(&self) -> SocketAddr {
-        self.identity.site.bus
+        self.identity.location.bus()
     }
 
     /// Makes this node the home of a shard; its leadership follows when this node is fit for it.
@@ -258,6 +252,26 @@ impl Cluster {
     }
 }
 
+/// Starts the bus at all its addresses.
+async fn listen(options: &ClusterOptions) -> io::Result<(Bus, Arc<Location>)> {
+    let Some((first, further)) = options.listen.split_first() else {
+        return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "this machine has no address of bind"));
+    };
+    let bus = Bus::start(options.me, options.secret.clone(), *first, options.transport.clone()).await?;
+    let mut listening = vec![bus.local_addr()];
+    for addr in further {
+        match bus.listen_also(*addr).await {
+            Ok(()) => listening.push(*addr),
+            // Not fatal: a proxy in front of the bus may have the port there.
+            Err(error) => tracing::warn!(%addr, %error, "not listening for other nodes there"),
+        }
+    }
+    let location = Arc::new(Location::new(listening, options.announced.borrow().clone()));
+    let learner = location.clone();
+    bus.on_contact(Box::new(move |contact| learner.note(contact)));
+    Ok((bus, location))
+}
+
 /// Life after life: into the cluster, then with it until it goes on without this one.
 async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shards) {
     loop {
@@ -280,14 +294,14 @@ async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shard
     }
 }
 
-fn founding(options: &ClusterOptions, announced: SocketAddr) -> Founding {
+fn founding(options: &ClusterOptions, location: Arc<Location>) -> Founding {
     let seeds = options.seeds.clone();
     let names = seeds.iter().map(SeedAddress::to_string).collect();
     let resolve: Resolve = Arc::new(move |at| {
-        let seed = seeds.get(at).cloned();
+        let (seed, v4) = (seeds.get(at).cloned(), location.bus().is_ipv4());
         Box::pin(async move {
             let seed = seed.ok_or(io::ErrorKind::NotFound)?;
-            seed.resolve(announced.is_ipv4()).await
+            seed.resolve(v4).await
         })
     });
     Founding { seeds: names, resolve, shards: options.shards, copies: options.copies }

@@ -9,9 +9,12 @@ use std::time::Duration;
 
 use slotcast_base::id::NodeId;
 use slotcast_base::time::{Clock, Millis};
+use slotcast_config::Config;
+use slotcast_config::network::Announce;
 use slotcast_config::setting::{BUS_PORT_OFFSET, Durability, Startup};
 use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::transport::Transport;
+use slotcast_net::local::is_own;
 use slotcast_raft::groups::Groups;
 use slotcast_raft::state::Timing;
 use slotcast_raft::wal::disk::{Directory, Disk};
@@ -19,6 +22,9 @@ use slotcast_raft::wal::recovery::{WalOptions, set_aside};
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
 use slotcast_topology::{Ports, StandalonePorts};
+use tokio::sync::watch;
+
+use crate::meta::location::Announced;
 
 /// Bytes of log before a snapshot is written, at least; and that one shard has in memory, whatever the node's budget leaves.
 const LOG_BYTES: usize = 64 << 20;
@@ -33,22 +39,12 @@ const UNUSED: &str = "unused";
 pub struct ClusterOptions {
     /// This node ([`crate::directory::node_id`]).
     pub me: NodeId,
-    /// Host that clients are told to reach it at.
-    pub host: String,
-    /// Port that clients reach it at.
-    pub port: u16,
-    /// Port that clients with TLS reach it at; 0: none.
-    pub tls_port: u16,
-    /// Ports where clients see it as a replica.
-    pub replica_ports: Ports,
-    /// Ports for clients that know no clusters.
-    pub standalone: StandalonePorts,
+    /// Where others are told to reach it, and each change of that.
+    pub announced: watch::Receiver<Announced>,
     /// Where it stands; empty: at home.
     pub region: String,
-    /// Where the bus listens.
-    pub listen: SocketAddr,
-    /// The address other nodes are told, if it is another than that of `listen`; the port is `listen`'s.
-    pub announce: Option<IpAddr>,
+    /// Where the bus listens: at the first address, and at the others if it can.
+    pub listen: Vec<SocketAddr>,
     /// Bus addresses of all nodes a new cluster is made of, the same on all of them.
     pub seeds: Vec<SeedAddress>,
     /// Shards of a new cluster; 0: as many as nodes.
@@ -126,34 +122,67 @@ impl fmt::Display for SeedAddress {
 impl SeedAddress {
     /// Its address at this moment, one of this node's own kind (`v4`) if there is one.
     pub async fn resolve(&self, v4: bool) -> io::Result<SocketAddr> {
-        if let Ok(address) = self.host.parse::<IpAddr>() {
-            return Ok(SocketAddr::new(address, self.port));
-        }
-        let found: Vec<SocketAddr> =
-            tokio::net::lookup_host((self.host.as_str(), self.port)).await?.collect();
-        let own_kind = found.iter().find(|address| address.is_ipv4() == v4);
-        own_kind.or(found.first()).copied().ok_or_else(|| io::ErrorKind::NotFound.into())
+        let first = lookup(&self.host, v4).await?.into_iter().next();
+        Ok(SocketAddr::new(first.ok_or(io::ErrorKind::NotFound)?, self.port))
+    }
+}
+
+/// The addresses of a host at this moment, those of this node's own kind (`v4`) first.
+pub(crate) async fn lookup(host: &str, v4: bool) -> io::Result<Vec<IpAddr>> {
+    if let Ok(address) = host.parse() {
+        return Ok(vec![address]);
+    }
+    let mut found: Vec<IpAddr> = tokio::net::lookup_host((host, 0)).await?.map(|found| found.ip()).collect();
+    found.sort_by_key(|address| address.is_ipv4() != v4);
+    Ok(found)
+}
+
+/// What the configuration has this node announce, now and after each CONFIG SET.
+fn announcements(config: &Config) -> watch::Receiver<Announced> {
+    let (sender, announcements) = watch::channel(announced(&config.startup, &config.live().announce));
+    let startup = config.startup.clone();
+    config.guard("cluster-announce-", move |live| startup.check_announce(&live.announce));
+    let startup = config.startup.clone();
+    config.on_change(move |live| {
+        let now = announced(&startup, &live.announce);
+        sender.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
+    });
+    announcements
+}
+
+fn announced(startup: &Startup, announce: &Announce) -> Announced {
+    let published = |own| startup.published(announce, own);
+    let ports = |plain, tls| Ports { plain: published(plain), tls: published(tls) };
+    Announced {
+        host: announce.host().map(str::to_owned),
+        hostname: announce.hostname.clone(),
+        ports: ports(startup.port, startup.tls_port),
+        replica_ports: ports(startup.replica_port, startup.tls_replica_port),
+        standalone: StandalonePorts {
+            data: ports(startup.standalone_port, startup.tls_standalone_port),
+            sentinel: ports(startup.sentinel_port, startup.tls_sentinel_port),
+        },
+        bus_port: Some(published(startup.bus_port())),
     }
 }
 
 impl ClusterOptions {
-    /// What the configuration says. Seeds are given by client port: where `cluster-port` is set it is every node's
-    /// bus port, otherwise each one's is its client port + 10000.
-    pub async fn read(
-        startup: &Startup,
+    /// What the configuration says. Seeds are given by client port. Unless one names its bus port too, that is `cluster-port`
+    /// where this is set, and otherwise its client port + 10000.
+    pub fn read(
+        config: &Config,
         me: NodeId,
         transport: Arc<dyn Transport>,
         secret: Secret,
         seed: u64,
     ) -> io::Result<ClusterOptions> {
+        let startup = &config.startup;
         let bus_port = |port: u16| match startup.cluster_port {
             0 => port.saturating_add(BUS_PORT_OFFSET),
             port => port,
         };
-        let host = startup.announce_host();
-        let announced = SeedAddress { host: host.clone(), port: startup.bus_port() };
-        let first_bind = startup.bind.first().map(|bind| bind.address);
-        let listen = first_bind.unwrap_or(IpAddr::from([127, 0, 0, 1]));
+        let addresses = startup.addresses().into_iter();
+        let addresses = addresses.filter(|(address, is_optional)| !is_optional || is_own(*address));
         let election_min = startup.cluster_election_timeout;
         let timing = Timing {
             heartbeat: startup.cluster_heartbeat_interval,
@@ -163,21 +192,13 @@ impl ClusterOptions {
         };
         let address = |seed: &slotcast_config::setting::Address| SeedAddress {
             host: seed.host.clone(),
-            port: bus_port(seed.port),
+            port: seed.bus_port.unwrap_or(bus_port(seed.port)),
         };
         Ok(ClusterOptions {
             me,
-            port: startup.port,
-            tls_port: startup.tls_port,
-            replica_ports: Ports { plain: startup.replica_port, tls: startup.tls_replica_port },
-            standalone: StandalonePorts {
-                data: Ports { plain: startup.standalone_port, tls: startup.tls_standalone_port },
-                sentinel: Ports { plain: startup.sentinel_port, tls: startup.tls_sentinel_port },
-            },
+            announced: announcements(config),
             region: startup.cluster_region.clone(),
-            listen: SocketAddr::new(listen, startup.bus_port()),
-            announce: Some(announced.resolve(listen.is_ipv4()).await?.ip()),
-            host,
+            listen: addresses.map(|(address, _)| SocketAddr::new(address, startup.bus_port())).collect(),
             seeds: startup.cluster_seeds.iter().map(address).collect(),
             shards: startup.cluster_shards,
             copies: startup.cluster_copies,

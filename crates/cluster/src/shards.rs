@@ -298,7 +298,7 @@ impl Shards {
             cluster: self.cluster.0,
             group,
             member,
-            me: Member { node: site.me, addr: site.bus },
+            me: Member { node: site.me, addr: self.identity.location.bus() },
             timing: site.timing,
             log_bytes: self.log_bytes,
             snapshots: site.snapshots.clone(),

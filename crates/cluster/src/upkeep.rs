@@ -232,6 +232,7 @@ mod tests {
         let [a, b] = [1, 2].map(|n| NodeId::from_bytes([n; 20]));
         let node = |port| Node {
             host: "h".into(),
+            hostname: String::new(),
             port,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -10,11 +10,12 @@ use std::time::Duration;
 use slotcast_net::tls::ClientAuth;
 
 use crate::machine;
+use crate::network::{self, Bind, EndpointType, PortMapping};
 use crate::notify::NotifyEvents;
 use crate::renames::Renames;
 use crate::setting::{
-    Address, Bind, Choice, DebugAccess, Durability, EvictionPolicy, Fsync, LogLevel, NotifyScope,
-    OutputLimit, OutputLimits, Portion, PubsubDefault, SavePoint, Supervisor,
+    Address, Choice, DebugAccess, Durability, EvictionPolicy, Fsync, LogLevel, NotifyScope, OutputLimit,
+    OutputLimits, Portion, PubsubDefault, SavePoint, Supervisor,
 };
 
 /// The way to a field of type `T` in the settings `S`.
@@ -51,6 +52,9 @@ pub enum Field<S> {
     ClientAuth(Lens<S, ClientAuth>),
     Binds(Lens<S, Vec<Bind>>),
     Addresses(Lens<S, Vec<Address>>),
+    Hostname(Lens<S, String>),
+    Endpoint(Lens<S, EndpointType>),
+    PortMappings(Lens<S, Vec<PortMapping>>),
     /// A line each; never shown, as passwords may be in them.
     Users(Lens<S, Vec<Vec<String>>>),
     /// A line each; never shown, as a new name is a kind of password.
@@ -74,6 +78,7 @@ impl<S> Field<S> {
                 | Field::Users(_)
                 | Field::Renames(_)
                 | Field::Addresses(_)
+                | Field::PortMappings(_)
                 | Field::OutputLimits(_)
                 | Field::SavePoints(_)
                 | Field::Secrets(_)
@@ -128,7 +133,10 @@ impl<S> Field<S> {
                 *lens(settings) = NotifyEvents::parse(word)
                     .map_err(|_| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned())?;
             }
-            Field::Binds(lens) => *lens(settings) = list(words, "not an IP address")?,
+            Field::Binds(lens) => *lens(settings) = list(words, "neither an IP address nor a host name")?,
+            Field::Hostname(lens) => *lens(settings) = network::hostname(word)?,
+            Field::Endpoint(lens) => *lens(settings) = choice(word)?,
+            Field::PortMappings(lens) => *lens(settings) = list(words, "not a port:port")?,
             Field::Addresses(lens) => *lens(settings) = list(words, "not a host:port")?,
             Field::Secrets(lens) => *lens(settings) = secrets(words)?,
             Field::Users(lens) if words != [""] => {
@@ -178,6 +186,9 @@ impl<S> Field<S> {
             Field::Users(_) | Field::Renames(_) => String::new(),
             Field::Mode(lens) => format!("{:o}", lens(settings)),
             Field::Supervisor(lens) => lens(settings).word().to_owned(),
+            Field::Hostname(lens) => lens(settings).clone(),
+            Field::Endpoint(lens) => lens(settings).word().to_owned(),
+            Field::PortMappings(lens) => joined(lens(settings)),
             Field::OutputLimits(lens) => print_output_limits(lens(settings)),
             Field::SavePoints(lens) => {
                 let point = |point: &SavePoint| format!("{} {}", point.seconds, point.changes);
@@ -226,8 +237,13 @@ impl<S> Field<S> {
             Field::PubsubDefault(_) => words_of::<PubsubDefault>(),
             Field::ClientAuth(_) => words_of::<ClientAuth>(),
             Field::Events(_) => "letters of Ag$lshzxeKEtmdn".to_owned(),
-            Field::Binds(_) => "IP addresses, * for all, - in front of one that may be missing".to_owned(),
+            Field::Binds(_) => {
+                "IP addresses or host names, * for all, - in front of one that may be missing".to_owned()
+            }
             Field::Addresses(_) => "addresses host:port".to_owned(),
+            Field::Hostname(_) => "a host name".to_owned(),
+            Field::Endpoint(_) => words_of::<EndpointType>(),
+            Field::PortMappings(_) => "pairs of ports, published:own".to_owned(),
             Field::Users(_) => "a name and rules, as ACL SETUSER takes them".to_owned(),
             Field::Renames(_) => "a command and its new name, or nothing in quotes for none".to_owned(),
             Field::Mode(_) => "permissions in octal digits, such as 770".to_owned(),
@@ -483,15 +499,15 @@ mod tests {
     fn lists_print_as_they_were_written() {
         let mut binds = Vec::new();
         let field: Field<Vec<Bind>> = Field::Binds(|s| s);
-        field.read(&mut binds, &["127.0.0.1", "-::1", "*"]).unwrap();
-        assert_eq!(field.print(&mut binds), "127.0.0.1 -::1 *");
-        assert_eq!(field.read(&mut binds, &["localhost"]), Err("'localhost' is not an IP address".into()));
+        field.read(&mut binds, &["127.0.0.1", "-::1", "*", "localhost"]).unwrap();
+        assert_eq!(field.print(&mut binds), "127.0.0.1 -::1 * localhost");
+        assert!(field.read(&mut binds, &["a:1"]).unwrap_err().contains("neither an IP address nor"));
 
         let mut seeds = Vec::new();
         let field: Field<Vec<Address>> = Field::Addresses(|s| s);
-        field.read(&mut seeds, &["127.0.0.1:7001", "[::1]:7002", "cache-3:7003"]).unwrap();
-        assert_eq!(field.print(&mut seeds), "127.0.0.1:7001 [::1]:7002 cache-3:7003");
-        for bad in ["7001", "host:", ":7001", "::1:7001", "host:0", "host:99999"] {
+        field.read(&mut seeds, &["127.0.0.1:7001", "[::1]:7002", "cache-3:7003@9"]).unwrap();
+        assert_eq!(field.print(&mut seeds), "127.0.0.1:7001 [::1]:7002 cache-3:7003@9");
+        for bad in ["7001", "host:", ":7001", "::1:7001", "host:0", "host:1@", "host:1@0", "host:99999"] {
             assert!(field.read(&mut seeds, &[bad]).is_err(), "{bad}");
         }
     }

@@ -18,6 +18,7 @@ mod field;
 mod file;
 pub mod flags;
 mod machine;
+pub mod network;
 pub mod notify;
 pub mod renames;
 pub mod setting;
@@ -361,7 +362,7 @@ fn check(startup: &Startup, live: &Live) -> Result<(), String> {
     if startup.bind.is_empty() {
         return Err("bind: no address to listen on".to_owned());
     }
-    let open = startup.bind.iter().find(|bind| !bind.address.is_loopback());
+    let open = startup.bind.iter().find(|bind| bind.is_open());
     // Where the default user has rules of its own, those who read them decide.
     let is_default =
         |user: &Vec<String>| user.first().and_then(|name| name.split(' ').next()) == Some("default");
@@ -391,6 +392,7 @@ fn check(startup: &Startup, live: &Live) -> Result<(), String> {
              protected-mode no if the network is closed"
         ));
     }
+    startup.check_announce(&live.announce)?;
     check_cluster(startup)
 }
 
@@ -409,19 +411,8 @@ fn check_region(name: &str) -> Result<(), String> {
 }
 
 fn check_ports(startup: &Startup) -> Result<(), String> {
-    let Startup { port, tls_port, replica_port, tls_replica_port, .. } = *startup;
-    let ports = [
-        ("port", port),
-        ("tls-port", tls_port),
-        ("replica-port", replica_port),
-        ("tls-replica-port", tls_replica_port),
-        ("standalone-port", startup.standalone_port),
-        ("tls-standalone-port", startup.tls_standalone_port),
-        ("sentinel-port", startup.sentinel_port),
-        ("tls-sentinel-port", startup.tls_sentinel_port),
-        ("metrics-port", startup.metrics_port),
-        ("cluster-port", if startup.cluster_enabled { startup.bus_port() } else { 0 }),
-    ];
+    let Startup { replica_port, tls_replica_port, .. } = *startup;
+    let ports = startup.ports();
     let taken = ports.iter().filter(|(_, number)| *number != 0);
     for (at, (name, number)) in taken.clone().enumerate() {
         if let Some((other, _)) = taken.clone().take(at).find(|(_, other)| other == number) {
@@ -550,7 +541,10 @@ mod tests {
         let text =
             "# three nodes\nCluster-Enabled yes\ncluster-seeds a:1 b:2\n\nmaxmemory 1gb\nmaxmemory 2gb\n";
         let config = Config::from_text("x.conf", text).expect("good");
-        let seeds = [Address { host: "a".into(), port: 1 }, Address { host: "b".into(), port: 2 }];
+        let seeds = [
+            Address { host: "a".into(), port: 1, bus_port: None },
+            Address { host: "b".into(), port: 2, bus_port: None },
+        ];
         assert_eq!(config.startup.cluster_seeds, seeds);
         assert_eq!(config.live().maxmemory, 2 << 30);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use slotcast_net::tls;
 use slotcast_net::tls::ClientAuth;
 
+use crate::network::{Announce, Bind, EndpointType};
 use crate::notify::NotifyEvents;
 use crate::renames::Renames;
 
@@ -84,8 +85,6 @@ pub struct Startup {
     pub cluster_region: String,
     /// 0: 10000 above the client port. Ask [`Startup::bus_port`].
     pub cluster_port: u16,
-    /// Empty: the first bound address. Ask [`Startup::announce_host`].
-    pub cluster_announce_ip: String,
     /// Empty: `requirepass`, or else `masterauth`. Ask [`crate::Config::cluster_secret`].
     pub cluster_secret: Vec<String>,
     pub masterauth: Vec<String>,
@@ -136,6 +135,8 @@ pub struct Live {
     /// Rounds of upkeep a second. Ask [`Live::upkeep_interval`].
     pub hz: u32,
     pub replica_max_staleness: Duration,
+    pub announce: Announce,
+    pub cluster_preferred_endpoint_type: EndpointType,
     pub cluster_park_timeout: Duration,
     pub cluster_node_timeout: Duration,
     pub cluster_require_full_coverage: bool,
@@ -207,13 +208,59 @@ impl Startup {
         self.cluster_enabled && (self.standalone_port != 0 || self.tls_standalone_port != 0)
     }
 
-    /// The host clients and nodes are told to connect to.
-    pub fn announce_host(&self) -> String {
-        if !self.cluster_announce_ip.is_empty() {
-            return self.cluster_announce_ip.clone();
+    /// The addresses of `bind`, each once (a name may repeat one), and whether they may be missing.
+    pub fn addresses(&self) -> Vec<(IpAddr, bool)> {
+        let mut addresses: Vec<(IpAddr, bool)> = Vec::new();
+        for bind in &self.bind {
+            for address in &bind.addresses {
+                match addresses.iter_mut().find(|(known, _)| known == address) {
+                    Some((_, optional)) => *optional &= bind.optional,
+                    None => addresses.push((*address, bind.optional)),
+                }
+            }
         }
-        let own = self.bind.iter().map(|bind| bind.address).find(|address| !address.is_unspecified());
-        own.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)).to_string()
+        addresses
+    }
+
+    /// Whether clients on this machine find it over loopback.
+    pub fn binds_loopback(&self) -> bool {
+        let mut addresses = self.bind.iter().flat_map(|bind| &bind.addresses);
+        addresses.any(|address| address.is_loopback() || address.is_unspecified())
+    }
+
+    /// All its ports by their directives; 0: none.
+    pub fn ports(&self) -> [(&'static str, u16); 10] {
+        [
+            ("port", self.port),
+            ("tls-port", self.tls_port),
+            ("replica-port", self.replica_port),
+            ("tls-replica-port", self.tls_replica_port),
+            ("standalone-port", self.standalone_port),
+            ("tls-standalone-port", self.tls_standalone_port),
+            ("sentinel-port", self.sentinel_port),
+            ("tls-sentinel-port", self.tls_sentinel_port),
+            ("metrics-port", self.metrics_port),
+            ("cluster-port", if self.cluster_enabled { self.bus_port() } else { 0 }),
+        ]
+    }
+
+    /// What others connect to in order to reach one of this node's ports. 0 stays 0.
+    pub fn published(&self, announce: &Announce, own: u16) -> u16 {
+        let named = match own {
+            0 => return 0,
+            _ if own == self.tls_port && announce.tls_port != 0 => announce.tls_port,
+            // With TLS alone, too: Redis before 7.2 means that by `cluster-announce-port`.
+            _ if own == self.client_port() => announce.port,
+            _ if own == self.bus_port() => announce.bus_port,
+            _ => 0,
+        };
+        let mapped = || announce.mapped_ports.iter().find(|mapping| mapping.own == own);
+        if named != 0 { named } else { mapped().map_or(own, |mapping| mapping.published) }
+    }
+
+    /// Refuses `cluster-announce-` settings that make no sense for this node.
+    pub fn check_announce(&self, announce: &Announce) -> Result<(), String> {
+        announce.check(&self.ports().map(|(_, port)| port))
     }
 }
 
@@ -286,50 +333,23 @@ impl fmt::Display for Portion {
     }
 }
 
-/// An address to listen on. Written `127.0.0.1`, `*` (all IPv4), `::*` (all IPv6); `-` in front: skip it if the
-/// machine does not have it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // said above
-pub struct Bind {
-    pub address: IpAddr,
-    pub optional: bool,
-}
-
-impl FromStr for Bind {
-    type Err = ();
-    fn from_str(text: &str) -> Result<Bind, ()> {
-        let (optional, text) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
-        let address = match text {
-            "*" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-            "::*" => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-            _ => text.parse().map_err(|_| ())?,
-        };
-        Ok(Bind { address, optional })
-    }
-}
-
-impl fmt::Display for Bind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.optional { "-" } else { "" })?;
-        match self.address {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => f.write_str("*"),
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => f.write_str("::*"),
-            address => address.fmt(f),
-        }
-    }
-}
-
-/// `host:port` of a node's client port; the host is a name or an address (`[::1]:7001` for IPv6).
+/// `host:port` of a node's client port; the host is a name or an address (`[::1]:7001` for IPv6). `@port` behind it is the
+/// node's bus port.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(missing_docs)] // said above
 pub struct Address {
     pub host: String,
     pub port: u16,
+    pub bus_port: Option<u16>,
 }
 
 impl FromStr for Address {
     type Err = ();
     fn from_str(text: &str) -> Result<Address, ()> {
+        let (text, bus_port) = match text.rsplit_once('@') {
+            Some((text, port)) => (text, Some(port.parse().ok().filter(|port| *port != 0).ok_or(())?)),
+            None => (text, None),
+        };
         let (host, port) = text.rsplit_once(':').ok_or(())?;
         let port = port.parse().map_err(|_| ())?;
         let inner = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
@@ -337,17 +357,18 @@ impl FromStr for Address {
         if host.is_empty() || port == 0 || (inner.is_none() && host.contains(':')) {
             return Err(());
         }
-        Ok(Address { host: host.to_owned(), port })
+        Ok(Address { host: host.to_owned(), port, bus_port })
     }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {
-            write!(f, "[{}]:{}", self.host, self.port)
+            write!(f, "[{}]:{}", self.host, self.port)?;
         } else {
-            write!(f, "{}:{}", self.host, self.port)
+            write!(f, "{}:{}", self.host, self.port)?;
         }
+        self.bus_port.map_or(Ok(()), |port| write!(f, "@{port}"))
     }
 }
 
@@ -419,6 +440,11 @@ impl Choice for EvictionPolicy {
         ("volatile-adaptive", Self::VolatileAdaptive),
         ("allkeys-adaptive", Self::AllKeysAdaptive),
     ];
+}
+
+impl Choice for EndpointType {
+    const ALL: &'static [(&'static str, Self)] =
+        &[("ip", Self::Ip), ("hostname", Self::Hostname), ("unknown-endpoint", Self::Unknown)];
 }
 
 impl Choice for ClientAuth {

@@ -70,7 +70,7 @@ const MAX_BULK: u64 = 2 << 30;
 pub static DIRECTIVES: &[Directive] = &[
     // Network
     startup("bind", "127.0.0.1 -::1", Field::Binds(|s| &mut s.bind),
-        "Addresses to listen on, for clients and for the other nodes. * is every IPv4 address, ::* every IPv6 one; \
+        "Addresses or host names to listen on, for clients and for the other nodes. * is every IPv4 address, ::* every IPv6 one; \
          an address with - in front is skipped if the machine does not have it."),
     startup("port", "6379", Field::Port(|s| &mut s.port),
         "The port clients connect to. 0: none if there is a tls-port; else one the system picks (single-node mode only)."),
@@ -268,7 +268,7 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("cluster-seeds", "\"\"", Field::Addresses(|s| &mut s.cluster_seeds),
         "The client address, host:port, of every node a new cluster is made of, the same on all of them. The cluster \
          forms once all are present and empty, and never a second time. Without seeds a node waits for redis-cli --cluster \
-         create, or CLUSTER MEET."),
+         create, or CLUSTER MEET. host:port@port also names a seed's bus port."),
     startup("cluster-shards", "0", Field::Count(|s| &mut s.cluster_shards, 0, 1024),
         "Shards a new cluster is made with; each is a Raft group that owns an equal part of the 16384 slots. 0: as many \
          as nodes, also when nodes come and go. CLUSTER ARRANGE changes it later."),
@@ -280,9 +280,23 @@ pub static DIRECTIVES: &[Directive] = &[
          follows with a copy of each, for reads (replica-port), until CLUSTER PROMOTE makes it the one that leads. Empty: wherever shards are led."),
     startup("cluster-port", "0", Field::Port(|s| &mut s.cluster_port),
         "The port the other nodes connect to. 0: port + 10000 (tls-port + 10000 with port 0)."),
-    startup("cluster-announce-ip", "\"\"", Field::Text(|s| &mut s.cluster_announce_ip),
-        "The host name or address that clients and nodes are told to reach this node by. Empty: the first address of \
-         bind."),
+    live("cluster-announce-ip", "\"\"", Field::Text(|s| &mut s.announce.ip),
+        "The address or host name that clients and nodes are told to reach this node by. A name is waited for until it resolves. \
+         Empty: the address of bind; of several, the one at which the other nodes meet this one."),
+    live("cluster-announce-port", "0", Field::Port(|s| &mut s.announce.port),
+        "What clients are told in place of port, behind a port mapping (in place of tls-port, if that is the only one). 0: port."),
+    live("cluster-announce-tls-port", "0", Field::Port(|s| &mut s.announce.tls_port),
+        "What clients with TLS are told in place of tls-port. 0: tls-port."),
+    live("cluster-announce-bus-port", "0", Field::Port(|s| &mut s.announce.bus_port),
+        "What other nodes are told in place of cluster-port. 0: cluster-port."),
+    live("cluster-announce-mapped-ports", "\"\"", Field::PortMappings(|s| &mut s.announce.mapped_ports),
+        "The same for any of this node's ports, such as replica-port, standalone-port and sentinel-port: pairs published:own, as \
+         docker run -p takes them."),
+    live("cluster-announce-hostname", "\"\"", Field::Hostname(|s| &mut s.announce.hostname),
+        "A name for this node that clients are told beside its address, or in its place (cluster-preferred-endpoint-type)."),
+    live("cluster-preferred-endpoint-type", "ip", Field::Endpoint(|s| &mut s.cluster_preferred_endpoint_type),
+        "Where this node sends clients. ip: to a node's cluster-announce-ip or address. hostname: to its cluster-announce-hostname. \
+         unknown-endpoint: to the host that they have asked, at the node's port."),
     startup("cluster-secret", "\"\"", Field::Secrets(|s| &mut s.cluster_secret),
         "What the nodes of a cluster know each other by, the same on all of them; who doesn't know it reaches nothing at \
          cluster-port. Empty: requirepass, or else masterauth. To change it without a pause, start each node again with the \

@@ -71,11 +71,13 @@ const UNUSED: &[(&str, &str)] = &[
     ("aof-load-corrupt-tail-max-size", "0"), ("array-slice-size", "4096"), ("array-sparse-kmax", "10"), ("array-sparse-kmin", "5"),
     ("cluster-compatibility-sample-ratio", "0"), ("cluster-slot-migration-handoff-max-lag-bytes", "1048576"),
     ("cluster-slot-migration-max-archived-tasks", "32"), ("cluster-slot-migration-sync-buffer-drain-timeout", "60000"),
-    ("cluster-slot-migration-write-pause-timeout", "10000"), ("cluster-slot-stats-enabled", "no"), ("key-memory-histograms", "no"),
+    ("cluster-slot-migration-write-pause-timeout", "10000"), ("key-memory-histograms", "no"),
     ("lazyexpire-nested-arbitrary-keys", "yes"), ("lookahead", "16"), ("slowlog-entry-max-argc", "32"),
     ("slowlog-entry-max-string-len", "128"), ("stream-idmp-duration", "100"), ("stream-idmp-maxsize", "100"),
     ("vset-force-single-threaded-execution", "no"),
     // Valkey 8's and 9's.
+    ("cluster-announce-client-ipv4", ""), ("cluster-announce-client-ipv6", ""), ("cluster-announce-client-port", "0"),
+    ("cluster-announce-client-tls-port", "0"),
     ("active-defrag-cycle-us", "500"), ("cluster-blacklist-ttl", "60"), ("cluster-config-save-behavior", "sync"),
     ("cluster-manual-failover-timeout", "5000"), ("cluster-message-gossip-perc", "10"), ("cluster-slot-migration-log-max-len", "1000"),
     ("slot-migration-max-failover-repl-bytes", "0"), ("events-per-io-thread", "2"), ("io-threads-always-active", "no"),
@@ -116,13 +118,6 @@ const MANY: &[&str] = &[
     "shutdown-on-sigint", "shutdown-on-sigterm", "ignore-warnings", "rdma-bind",
 ];
 
-/// What slotcast cannot do, each with the default that asks for nothing. Whoever sets another value would rely on it.
-#[rustfmt::skip] // by subject
-const ONLY_DEFAULT: &[(&str, &str)] = &[
-    ("cluster-announce-port", "0"), ("cluster-announce-tls-port", "0"), ("cluster-announce-bus-port", "0"),
-    ("cluster-announce-hostname", ""), ("cluster-preferred-endpoint-type", "ip"),
-];
-
 /// Those that Redis reads only when it starts: CONFIG SET refuses them, whatever the value.
 #[rustfmt::skip] // by subject
 const IMMUTABLE: &[&str] = &[
@@ -137,9 +132,6 @@ const IMMUTABLE: &[&str] = &[
 
 /// The name of such a directive, in either case, as it is spelt here, if it may have this value. `Err`: why not.
 pub fn accept(name: &str, value: &str) -> Option<Result<&'static str, String>> {
-    let find = |rows: &[(&'static str, &'static str)]| {
-        rows.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).copied()
-    };
     let checked = |(known, default): (&'static str, &str)| match value.eq_ignore_ascii_case(default) {
         true => Ok(known),
         false => Err(format!("slotcast has no such feature, and accepts only the default \"{default}\"")),
@@ -149,7 +141,7 @@ pub fn accept(name: &str, value: &str) -> Option<Result<&'static str, String>> {
         let checked = checked((known, if is_master { value } else { default }));
         return Some(checked.map_err(|refusal| format!("{refusal}. If it were ignored, {harm}")));
     }
-    find(UNUSED).map(|(known, _)| Ok(known)).or_else(|| find(ONLY_DEFAULT).map(checked))
+    UNUSED.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(known, _)| Ok(*known))
 }
 
 /// The same for directives that CONFIG does not know: whether a node may start without doing what this one asks.
@@ -180,9 +172,5 @@ pub fn is_immutable(name: &str) -> bool {
 
 /// All of them, with their defaults.
 pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
-    UNUSED
-        .iter()
-        .chain(ONLY_DEFAULT)
-        .copied()
-        .chain(GUARDS.iter().map(|(name, default, _)| (*name, *default)))
+    UNUSED.iter().copied().chain(GUARDS.iter().map(|(name, default, _)| (*name, *default)))
 }

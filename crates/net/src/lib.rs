@@ -3,4 +3,5 @@
 //! A part of the slotcast server, without a stable API.
 
 pub mod bus;
+pub mod local;
 pub mod tls;

@@ -6,7 +6,7 @@
 //!
 //! A part of the slotcast server, without a stable API.
 
-mod cluster;
+pub mod cluster;
 pub mod commands;
 pub mod context;
 pub mod entry;

@@ -15,6 +15,7 @@ use slotcast_topology::{Node, PortKind};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
+use crate::cluster::naming::Naming;
 use crate::commands::client::client_name;
 use crate::commands::connection::{HELLO_NEEDS_AUTH, NO_PASSWORD_SET, parse_hello};
 use crate::context::Context;
@@ -60,6 +61,7 @@ impl<'a> Sentinel<'a> {
     /// As a connection begins.
     pub fn new(context: &'a Context, client: Arc<Client>, port: PortKind) -> Self {
         client.profile.lock().port = port;
+        let naming = Naming::of(context, &client);
         Self {
             context,
             client,
@@ -67,7 +69,7 @@ impl<'a> Sentinel<'a> {
             proto: Proto::Resp2,
             is_authenticated: context.config.startup.sentinel_password.is_empty(),
             subscriptions: BTreeSet::new(),
-            announced: context.view().and_then(|view| master(&view, port.tls)),
+            announced: context.view().and_then(|view| master(&view, port.tls, naming)),
         }
     }
 
@@ -86,7 +88,9 @@ impl<'a> Sentinel<'a> {
 
     /// Publishes `+switch-master` if the master is another one by now.
     pub fn announce(&mut self, out: &mut Vec<u8>) {
-        let Some(new) = self.context.view().and_then(|view| master(&view, self.tls)) else { return };
+        let Some(new) = self.context.view().and_then(|view| master(&view, self.tls, self.naming())) else {
+            return;
+        };
         let old = self.announced.replace(new.clone());
         let Some(old) = old.filter(|old| (&old.host, old.port) != (&new.host, new.port)) else { return };
         let text = format!("{} {} {} {} {}", self.name(), old.host, old.port, new.host, new.port);
@@ -100,6 +104,10 @@ impl<'a> Sentinel<'a> {
             reply.push(words.len());
             words.iter().for_each(|word| reply.bulk(word));
         }
+    }
+
+    fn naming(&self) -> Naming {
+        Naming::of(self.context, &self.client)
     }
 
     fn name(&self) -> &'a str {
@@ -240,7 +248,8 @@ impl<'a> Sentinel<'a> {
     fn sentinel(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         let view = self.context.view().ok_or(NO_SUCH_MASTER)?;
         let is_known = args.at(2) == self.name().as_bytes();
-        let master = master(&view, self.tls).filter(|_| is_known || is_word(args.at(1), "masters"));
+        let master =
+            master(&view, self.tls, self.naming()).filter(|_| is_known || is_word(args.at(1), "masters"));
         match (&args.at(1).to_ascii_lowercase()[..], args.len()) {
             (b"myid", 2) => reply.bulk(view.me.to_string().as_bytes()),
             (b"masters", 2) => {
@@ -270,7 +279,7 @@ impl<'a> Sentinel<'a> {
                         reply,
                         &[
                             ("name", &id),
-                            ("ip", &node.host),
+                            ("ip", &self.naming().host(node)),
                             ("port", &port),
                             ("runid", &id),
                             ("flags", flags),
@@ -308,7 +317,7 @@ impl<'a> Sentinel<'a> {
         let view = self.context.view();
         let line = view.and_then(|view| {
             let (Master { host, port, .. }, sentinels) =
-                (master(&view, self.tls)?, others(&view, self.tls).count() + 1);
+                (master(&view, self.tls, self.naming())?, others(&view, self.tls).count() + 1);
             Some(format!(
                 "master0:name={},status=ok,address={host}:{port},slaves=0,sentinels={sentinels}\r\n",
                 self.name()
@@ -325,10 +334,10 @@ impl<'a> Sentinel<'a> {
 }
 
 /// With its port of the client's kind, or else the other: clients set TLS for Sentinels and for masters separately.
-fn master(view: &View, tls: bool) -> Option<Master> {
+fn master(view: &View, tls: bool, naming: Naming) -> Option<Master> {
     let (id, node) = view.sentinel_master()?;
     let port = [tls, !tls].map(|tls| node.standalone.data.of(tls)).into_iter().find(|port| *port != 0)?;
-    Some(Master { id, host: node.host.clone(), port })
+    Some(Master { id, host: naming.host(node), port })
 }
 
 /// The other nodes that are Sentinels for clients of this kind.

@@ -160,6 +160,7 @@ mod tests {
     fn topology() -> Topology {
         let node = |n: u8| Node {
             host: "h".into(),
+            hostname: String::new(),
             port: u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),

@@ -353,6 +353,7 @@ mod tests {
     pub fn node(port: u16, incarnation: u64) -> Node {
         Node {
             host: "127.0.0.1".into(),
+            hostname: String::new(),
             port,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -512,6 +512,7 @@ mod tests {
                 id(n),
                 Node {
                     host: "h".into(),
+                    hostname: String::new(),
                     port,
                     tls_port: 0,
                     replica_ports: Default::default(),

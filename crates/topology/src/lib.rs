@@ -90,8 +90,11 @@ pub struct Shape {
 /// One process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Host that clients reach it at.
+    /// Address or name that clients reach it at.
     pub host: String,
+    /// A further name for clients (`cluster-announce-hostname`); empty: none. Named only since [`Node::HOSTNAME_SINCE`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub hostname: String,
     /// Port that clients reach it at; 0: only by the next one.
     pub port: u16,
     /// Port that clients with TLS reach it at; 0: none.
@@ -185,6 +188,17 @@ impl Topology {
 }
 
 impl Node {
+    /// Earlier versions would lose `hostname` from their snapshots.
+    pub const HOSTNAME_SINCE: u16 = 5;
+
+    /// Its host name, if it has one.
+    pub fn name(&self) -> Option<&str> {
+        match self.hostname.as_str() {
+            "" => self.host.parse::<std::net::IpAddr>().is_err().then_some(&self.host),
+            hostname => Some(hostname),
+        }
+    }
+
     /// The port it is known by: that of clients without TLS, if there is one.
     pub fn client_port(&self) -> u16 {
         if self.port == 0 { self.tls_port } else { self.port }

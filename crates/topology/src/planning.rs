@@ -423,6 +423,7 @@ mod tests {
         let (bus, port) = (([127, 0, 0, 1], 17_000 + u16::from(n)).into(), 7000 + u16::from(n));
         Node {
             host: "h".into(),
+            hostname: String::new(),
             port,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -139,6 +139,7 @@ mod tests {
     fn node(n: u8, region: &str) -> Node {
         Node {
             host: "h".into(),
+            hostname: String::new(),
             port: u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),

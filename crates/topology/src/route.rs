@@ -1,7 +1,6 @@
 //! The one place that decides about redirects.
 
-use slotcast_base::id::GroupId;
-use slotcast_wire::redirect::Redirect;
+use slotcast_base::id::{GroupId, NodeId};
 
 use crate::PortKind;
 use crate::view::View;
@@ -13,8 +12,8 @@ pub enum Route {
     Lead(GroupId),
     /// This node has a copy of it and the session has said READONLY.
     Follow(GroupId),
-    /// Another node does.
-    Redirect(Redirect),
+    /// The client is to ask this node, which leads it.
+    Redirect(NodeId),
     /// Nobody is known to lead it now: wait for a leader a while (a failover takes less than a second), then
     /// answer CLUSTERDOWN.
     Park,
@@ -33,22 +32,13 @@ pub fn route(view: &View, slot: u16, readonly: bool, port: PortKind) -> Route {
         return Route::Follow(shard);
     }
     let leader = view.leader(shard).filter(|leader| *leader != view.me || port.replica);
-    match leader.and_then(|leader| view.topology.nodes.get(&leader)) {
-        Some(node) => Route::Redirect(Redirect::Moved {
-            slot,
-            host: node.host.clone(),
-            port: node.ports().of(port.tls),
-        }),
-        None => Route::Park,
-    }
+    leader.filter(|leader| view.topology.nodes.contains_key(leader)).map_or(Route::Park, Route::Redirect)
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
-
-    use slotcast_base::id::NodeId;
 
     use super::*;
     use crate::change::Change;
@@ -61,6 +51,7 @@ mod tests {
     fn view() -> View {
         let node = |port| Node {
             host: "h".into(),
+            hostname: String::new(),
             port,
             tls_port: 0,
             replica_ports: Default::default(),
@@ -81,22 +72,18 @@ mod tests {
 
     const MAIN: PortKind = PortKind { tls: false, replica: false, standalone: false, sentinel: false };
 
-    fn moved(slot: u16, port: u16) -> Route {
-        Route::Redirect(Redirect::Moved { slot, host: "h".into(), port })
-    }
-
     #[test]
     fn own_slots_are_served_and_others_redirected() {
         assert_eq!(route(&view(), 0, false, MAIN), Route::Lead(GroupId(1)));
-        assert_eq!(route(&view(), 16383, false, MAIN), moved(16383, 2));
+        assert_eq!(route(&view(), 16383, false, MAIN), Route::Redirect(B));
         assert_eq!(route(&view(), 16383, true, MAIN), Route::Follow(GroupId(2)));
     }
 
     #[test]
     fn a_replica_serves_reads_alone_and_sends_others_to_leaders_itself_included() {
         let replica = PortKind { replica: true, ..MAIN };
-        assert_eq!(route(&view(), 0, false, replica), moved(0, 1));
-        assert_eq!(route(&view(), 16383, false, replica), moved(16383, 2));
+        assert_eq!(route(&view(), 0, false, replica), Route::Redirect(A));
+        assert_eq!(route(&view(), 16383, false, replica), Route::Redirect(B));
         assert_eq!(route(&view(), 0, true, replica), Route::Lead(GroupId(1)));
         assert_eq!(route(&view(), 16383, true, replica), Route::Follow(GroupId(2)));
     }

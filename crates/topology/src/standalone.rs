@@ -53,6 +53,7 @@ mod tests {
             let data = Ports { plain: if standalone.contains(&n) { 7100 } else { 0 }, tls: 0 };
             let node = Node {
                 host: "h".into(),
+                hostname: String::new(),
                 port: u16::from(n),
                 tls_port: 0,
                 replica_ports: Ports::default(),

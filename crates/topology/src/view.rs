@@ -129,6 +129,7 @@ mod tests {
                 id(n),
                 Node {
                     host: "h".into(),
+                    hostname: String::new(),
                     port: u16::from(n),
                     tls_port: 0,
                     replica_ports: Default::default(),

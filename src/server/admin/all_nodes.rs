@@ -129,6 +129,13 @@ impl AllNodes {
     }
 }
 
+/// A CONFIG SET without what is true of the asked node alone: where it is.
+fn without_addresses(request: Args<'_>) -> OwnedArgs {
+    let words: Vec<&[u8]> = request.iter().collect();
+    let is_shared = |pair: &&[&[u8]]| !pair[0].to_ascii_lowercase().starts_with(b"cluster-announce-");
+    words.chunks(2).filter(is_shared).flatten().copied().collect()
+}
+
 /// This node's answer to another.
 fn execute(context: &Context, from: NodeId, body: &[u8]) -> Result<Vec<u8>, CommandError> {
     if !context.view().is_some_and(|view| view.topology.nodes.contains_key(&from)) {
@@ -140,7 +147,7 @@ fn execute(context: &Context, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Comm
     };
     let request = request.args(body);
     if is_word(request.name(), "config") && is_word(request.at(1), "set") {
-        config::change(context, request)?;
+        config::change(context, without_addresses(request).as_args())?;
     } else {
         Tally::of(&context.subscribers, request).ok_or(CommandError::SYNTAX)?.put(&mut answer);
     }

@@ -9,7 +9,7 @@ use slotcast_session::Session;
 use slotcast_session::shared::clients::Client;
 use slotcast_topology::PortKind;
 use slotcast_wire::reply::{Proto, Reply};
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::Sender;
@@ -25,19 +25,6 @@ use crate::server::connection::socket;
 pub const HANDOVER: usize = 16;
 /// Pause after accepting failed (no file descriptors left, most likely).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-
-/// Opens a listening socket.
-pub fn listen(addr: SocketAddr, backlog: u32) -> io::Result<std::net::TcpListener> {
-    let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    if addr.is_ipv6() {
-        socket.set_only_v6(true)?;
-    }
-    socket.bind(&addr.into())?;
-    socket.listen(backlog.min(i32::MAX as u32) as i32)?;
-    Ok(socket.into())
-}
 
 /// A client that has connected.
 pub struct Accepted {

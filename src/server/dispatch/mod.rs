@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::Guard;
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::metrics::calls::Figures;
 use slotcast_base::time::Millis;
 use slotcast_base::version::NEWEST;
@@ -34,6 +34,7 @@ use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_config::setting::EvictionPolicy;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::{Lookups, Needs};
+use slotcast_session::cluster::naming::Naming;
 use slotcast_session::entry::Entry;
 use slotcast_session::rights::NO_AUTH;
 use slotcast_session::state::migration::Migration;
@@ -558,7 +559,7 @@ impl<'a> Dispatch<'a> {
                 }
             }
             Route::Redirect(_) if self.is_coming(slot) => Err(Step::Park(slot)),
-            Route::Redirect(redirect) => Err(self.redirect(&redirect)),
+            Route::Redirect(leader) => Err(self.moved(slot, leader)),
             Route::Park => Err(Step::Park(slot)),
         }
     }
@@ -654,5 +655,14 @@ impl<'a> Dispatch<'a> {
     pub fn redirect(&mut self, redirect: &Redirect) -> Step {
         self.reply().error(&redirect.to_string());
         Step::Done
+    }
+
+    /// Sends the client to the node that leads a slot.
+    pub fn moved(&mut self, slot: u16, leader: NodeId) -> Step {
+        let Some(node) = self.view.as_ref().and_then(|view| view.topology.nodes.get(&leader)) else {
+            return Step::Park(slot);
+        };
+        let naming = Naming::of(&self.server.context, &self.session.client);
+        self.redirect(&naming.moved(slot, node, self.session.port.tls))
     }
 }

@@ -101,7 +101,7 @@ impl Dispatch<'_> {
         match needs {
             Needs::Slot(slot) => match route(view, slot, true, self.session.port) {
                 Route::Lead(_) | Route::Follow(_) => Ok(()),
-                Route::Redirect(redirect) => Err(self.redirect(&redirect)),
+                Route::Redirect(leader) => Err(self.moved(slot, leader)),
                 Route::Park => Err(Step::Park(slot)),
             },
             Needs::Slots(_) => Err(self.redirect(&Redirect::CrossSlot)),

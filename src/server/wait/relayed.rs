@@ -66,7 +66,11 @@ impl Connection {
     }
 
     /// Executes the request; `None`: there was nothing.
-    async fn take_afar(&mut self, shard: &Arc<Shard>, request: &OwnedArgs) -> Result<Option<Vec<u8>>, Unfinished> {
+    async fn take_afar(
+        &mut self,
+        shard: &Arc<Shard>,
+        request: &OwnedArgs,
+    ) -> Result<Option<Vec<u8>>, Unfinished> {
         let answer = match row_of(request.as_args()).is_some_and(|command| command.is_write()) {
             true => propose(&self.session, shard, vec![PieceStep::Logged], shard.unit_of(request.encoded())),
             false => propose(&self.session, shard, vec![PieceStep::Read(request.clone())], Vec::new()),

@@ -201,7 +201,11 @@ pub async fn follow(identity: &Arc<NodeIdentity>, call: Call) -> Answer {
     let (hello, topology) = (identity.hello(), identity.topology().borrow().clone());
     let is_older = call.origin.precedes(call.of.0, topology.origin.as_ref());
     if hello.phase != Phase::Member(call.of) || !is_older {
-        return Answer::Refused(format!("{} does not go over to cluster {}", identity.site.bus, call.by));
+        return Answer::Refused(format!(
+            "{} does not go over to cluster {}",
+            identity.location.bus(),
+            call.by
+        ));
     }
     let incarnation = hello.node.incarnation;
     // A node that was started again is a member at once, but what it has is known only when this runs. It is told again.

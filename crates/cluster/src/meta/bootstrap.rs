@@ -196,12 +196,16 @@ pub fn admit(
         ));
     }
     let others = || topology.nodes.iter().filter(|(other, _)| *other != id);
-    let same_client = |other: &Node| (&other.host, other.port) == (&node.host, node.port);
+    let same_client = |other: &Node| (&other.host, other.client_port()) == (&node.host, node.client_port());
     // One that answers somewhere else has moved, and will say so.
     if let Some((other, known)) =
         others().find(|(other, known)| same_client(known) && find(**other) == Ok(known.bus))
     {
-        return Err(format!("node {other} has the same client address {}:{}", known.host, known.port));
+        return Err(format!(
+            "node {other} has the same client address {}:{}",
+            known.host,
+            known.client_port()
+        ));
     }
     let join = Change::Join { id: *id, node: (*node).clone() };
     if topology.nodes.contains_key(id) {
@@ -239,6 +243,7 @@ mod tests {
         let bus = ([127, 0, 0, 1], 17000 + u16::from(n)).into();
         let node = Node {
             host: "h".into(),
+            hostname: String::new(),
             port: 7000 + u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),

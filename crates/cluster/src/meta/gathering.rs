@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::meta::bootstrap::Seed;
 use crate::meta::identity::NodeIdentity;
-use crate::meta::message::{Answer, Request, ask};
+use crate::meta::message::{Answer, Request, ask, hello};
 
 /// For an answer.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// What this node tells those it meets.
 pub fn acquaintance(identity: &NodeIdentity) -> Acquaintance {
     let mut met = identity.gathering.met();
-    met.insert(identity.site.bus);
+    met.insert(identity.location.bus());
     Acquaintance { slots: identity.gathering.slots(), met }
 }
 
@@ -29,7 +29,7 @@ pub fn acquaintance(identity: &NodeIdentity) -> Acquaintance {
 pub async fn gather(identity: &NodeIdentity) -> Result<Vec<Seed>, String> {
     identity.gathering.forget_silent(Instant::now());
     let met = introduce(identity, &identity.gathering.met() | &identity.gathering.named()).await;
-    let me = Seed { name: identity.site.bus.to_string(), answer: Ok(identity.hello()) };
+    let me = Seed { name: identity.location.bus().to_string(), answer: Ok(identity.hello()) };
     let slots = identity.gathering.slots() + met.iter().map(|(_, slots)| slots).sum::<usize>();
     let mut seeds: Vec<Seed> = met.into_iter().map(|(seed, _)| seed).chain([me]).collect();
     if seeds.iter().any(Seed::is_member) {
@@ -52,10 +52,17 @@ pub async fn gather(identity: &NodeIdentity) -> Result<Vec<Seed>, String> {
 
 /// Tells others whom this node knows, and learns whom they do. What each of them is, and how many slots it is to have.
 pub async fn introduce(identity: &NodeIdentity, others: BTreeSet<SocketAddr>) -> Vec<(Seed, usize)> {
-    let request = Request::Meet(acquaintance(identity));
-    let others = others.into_iter().filter(|address| *address != identity.site.bus);
+    let others = others.into_iter().filter(|address| *address != identity.location.bus());
     let meet = async |address: SocketAddr| {
+        // The connection tells a node its own address, which it is about to pass on.
+        if identity.location.is_provisional()
+            && let Err(why) = hello(&identity.bus, Peer::at(address)).await
+        {
+            return (Seed { name: address.to_string(), answer: Err(why) }, 0);
+        }
+        let request = Request::Meet(acquaintance(identity));
         let (answer, slots) = match ask(&identity.bus, Peer::at(address), &request, PATIENCE).await {
+            Ok(Answer::Unavailable(why)) => (Err(why), 0),
             Ok(Answer::Met(hello, theirs)) => {
                 let now = Instant::now();
                 if hello.node.bus != address {

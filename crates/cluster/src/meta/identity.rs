@@ -28,6 +28,7 @@ use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::meta::location::Location;
 use crate::meta::machine::{MetaMachine, Publisher};
 use crate::meta::memory::{Memory, Note};
 use crate::meta::message::{ClusterId, Hello, Phase, Plan, hello};
@@ -46,20 +47,8 @@ const CALLS: Duration = Duration::from_secs(2);
 pub struct Site {
     /// This node.
     pub me: NodeId,
-    /// Host that clients reach it at.
-    pub host: String,
-    /// Port that clients reach it at.
-    pub port: u16,
-    /// Port that clients with TLS reach it at; 0: none.
-    pub tls_port: u16,
-    /// Ports where clients see it as a replica.
-    pub replica_ports: Ports,
-    /// Ports for clients that know no clusters.
-    pub standalone: StandalonePorts,
     /// Where it stands; empty: at home, like all that name no region.
     pub region: String,
-    /// Where other nodes reach it.
-    pub bus: SocketAddr,
     /// How fast groups fail over.
     pub timing: Timing,
     /// Bytes of log that the metadata group keeps for members that lag.
@@ -75,30 +64,14 @@ impl Site {
     pub fn promised_millis(&self) -> u64 {
         self.timing.election_max.as_millis() as u64
     }
-
-    /// This node in one of its lives, as nodes understand it that all know a version.
-    pub fn node(&self, incarnation: u64, known: u16) -> Node {
-        // Without a topology nothing is known: whoever lets it in has to hear it, and sees to it that all understand
-        // (`bootstrap`).
-        let is_told = known == 0 || known >= regions::SINCE;
-        Node {
-            host: self.host.clone(),
-            port: self.port,
-            tls_port: self.tls_port,
-            replica_ports: if known >= Ports::SINCE { self.replica_ports } else { Ports::default() },
-            standalone: if known >= StandalonePorts::SINCE { self.standalone } else { Default::default() },
-            region: if is_told { self.region.clone() } else { String::new() },
-            bus: self.bus,
-            incarnation,
-            version: understood(),
-        }
-    }
 }
 
 /// The current life of this node. Shared between those who ask and those who answer.
 pub struct NodeIdentity {
     /// See there.
     pub site: Site,
+    /// Where it is.
+    pub location: Arc<Location>,
     /// To the other nodes.
     pub bus: Bus,
     /// What tools say to a node that belongs to no cluster yet.
@@ -158,6 +131,7 @@ impl NodeIdentity {
     /// The life that is remembered, or the first one, empty.
     pub fn new(
         site: Site,
+        location: Arc<Location>,
         bus: Bus,
         groups: Groups,
         publisher: Publisher,
@@ -170,6 +144,7 @@ impl NodeIdentity {
         let (promised, calls, summoned, caller, stopped, panics) = Default::default();
         NodeIdentity {
             site,
+            location,
             bus,
             gathering,
             groups,
@@ -234,7 +209,31 @@ impl NodeIdentity {
     pub fn hello(&self) -> Hello {
         let known = self.publisher.borrow().version;
         let life = self.life.borrow();
-        Hello { id: self.site.me, node: self.site.node(life.incarnation, known), phase: life.phase }
+        Hello { id: self.site.me, node: self.node(life.incarnation, known), phase: life.phase }
+    }
+
+    /// This node in one of its lives, as nodes understand it that all know a version.
+    fn node(&self, incarnation: u64, known: u16) -> Node {
+        let (announced, bus) = self.location.now();
+        // Without a topology nothing is known: whoever lets it in has to hear it, and sees to it that all understand
+        // (`bootstrap`).
+        let is_told = known == 0 || known >= regions::SINCE;
+        Node {
+            host: announced.host.unwrap_or_else(|| bus.ip().to_string()),
+            hostname: if known >= Node::HOSTNAME_SINCE { announced.hostname } else { String::new() },
+            port: announced.ports.plain,
+            tls_port: announced.ports.tls,
+            replica_ports: if known >= Ports::SINCE { announced.replica_ports } else { Ports::default() },
+            standalone: if known >= StandalonePorts::SINCE {
+                announced.standalone
+            } else {
+                Default::default()
+            },
+            region: if is_told { self.site.region.clone() } else { String::new() },
+            bus,
+            incarnation,
+            version: understood(),
+        }
     }
 
     /// This node's member of a group.
@@ -293,7 +292,7 @@ impl NodeIdentity {
         let (leader, node) = state.leader?;
         let addr = state.voters.get(&leader)?.addr;
         let addr = match node == self.site.me {
-            true => self.site.bus,
+            true => self.location.bus(),
             false => self.bus.whereabouts(Peer { node: Some(node), addr }),
         };
         Some(Member { node, addr })
@@ -348,8 +347,8 @@ impl NodeIdentity {
     /// Does not come to life while another process does in a copy of its directory, where it was `before`: the two would
     /// give each vote twice.
     async fn wait_for_twin(&self, before: &Node) {
-        let is_twin = |hello: &Hello| hello.id == self.site.me && hello.node.bus != self.site.bus;
-        while before.bus != self.site.bus
+        let is_twin = |hello: &Hello| hello.id == self.site.me && hello.node.bus != self.location.bus();
+        while before.bus != self.location.bus()
             && hello(&self.bus, Peer::at(before.bus)).await.is_ok_and(|hello| is_twin(&hello))
         {
             let why = format!(
@@ -421,7 +420,7 @@ impl NodeIdentity {
             cluster: cluster.0,
             group: GroupId::META,
             member,
-            me: Member { node: self.site.me, addr: self.site.bus },
+            me: Member { node: self.site.me, addr: self.location.bus() },
             timing: self.site.timing,
             log_bytes: self.site.log_bytes,
             snapshots: self.site.snapshots.clone(),

@@ -62,6 +62,7 @@ pub struct Founding {
 /// Brings the node into a cluster, however long that takes: returns when the topology names this life of it.
 pub async fn enter(identity: &NodeIdentity, founding: &Founding) -> ClusterId {
     let mut story = Story::default();
+    identity.location.until_known().await;
     loop {
         // Also after a life that has gone over into another cluster before it had settled.
         if let Err(why) = identity.resume().await {
@@ -98,10 +99,12 @@ async fn leave_emptiness(identity: &NodeIdentity, founding: &Founding, story: &m
                 false => Ok(ask_seeds(identity, founding).await),
             };
             let me = identity.hello();
+            // A cluster that misses it may know it by its name alone.
+            let listened = identity.location.known_since().unwrap_or(identity.bus.begun()) + LISTEN;
             let waits = match seeds.map(|seeds| decide(&me, &seeds)) {
                 Err(why) | Ok(Decision::Wait(why)) => Err(why),
-                Ok(Decision::Form(_)) if Instant::now() < identity.bus.begun() + LISTEN => {
-                    sleep_until(identity.bus.begun() + LISTEN).await;
+                Ok(Decision::Form(_)) if Instant::now() < listened => {
+                    sleep_until(listened).await;
                     continue;
                 }
                 Ok(Decision::Form(nodes)) => form(identity, founding, &nodes).await,
@@ -118,7 +121,7 @@ async fn leave_emptiness(identity: &NodeIdentity, founding: &Founding, story: &m
 async fn ask_seeds(identity: &NodeIdentity, founding: &Founding) -> Vec<Seed> {
     let ask = async |at: usize, name: &String| {
         let answer = match (founding.resolve)(at).await {
-            Ok(addr) if addr == identity.site.bus => Ok(identity.hello()),
+            Ok(addr) if addr == identity.location.bus() => Ok(identity.hello()),
             Ok(addr) => hello(&identity.bus, Peer::at(addr)).await,
             Err(error) => Err(format!("its address is unknown: {error}")),
         };

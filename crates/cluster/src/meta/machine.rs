@@ -88,6 +88,7 @@ mod tests {
         let bus = ([127, 0, 0, 1], 17001).into();
         let node = Node {
             host: "h".into(),
+            hostname: String::new(),
             port: 7001,
             tls_port: 0,
             replica_ports: Default::default(),

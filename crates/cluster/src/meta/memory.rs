@@ -73,6 +73,7 @@ mod tests {
     fn a_life_is_read_as_it_was_noted() {
         let node = Node {
             host: "h".into(),
+            hostname: String::new(),
             port: 7001,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -215,6 +215,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 pub async fn hello(bus: &Bus, peer: Peer) -> Result<Hello, String> {
     match ask(bus, peer, &Request::Hello, HELLO_TIMEOUT).await? {
         Answer::Hello(hello) => Ok(hello),
+        Answer::Unavailable(why) => Err(why),
         other => Err(format!("an answer that does not fit: {other:?}")),
     }
 }

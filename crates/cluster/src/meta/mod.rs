@@ -13,6 +13,7 @@ pub mod bootstrap;
 pub(crate) mod gathering;
 pub(crate) mod identity;
 pub(crate) mod joining;
+pub mod location;
 mod machine;
 pub(crate) mod memory;
 pub mod message;

@@ -51,6 +51,13 @@ struct Desk {
 impl Desk {
     async fn answer(&self, from: NodeId, body: &[u8]) -> Answer {
         let request = match serde_json::from_slice(body) {
+            // Whoever asks would put a placeholder into the topology. A cluster that misses a node here has to be heard, though.
+            Ok(request)
+                if self.identity.location.known_since().is_none()
+                    && !matches!(request, Request::Beckon(..)) =>
+            {
+                return Answer::Unavailable("it waits for its own name to resolve".into());
+            }
             Ok(Request::Hello) => return Answer::Hello(self.identity.hello()),
             Ok(request) => request,
             Err(error) => return Answer::Refused(format!("a request that cannot be read: {error}")),
@@ -126,7 +133,7 @@ impl Desk {
         let (identity, phase) = (&self.identity, self.identity.hello().phase);
         if let (Some(theirs), Phase::Member(ours)) = (of, phase) {
             if theirs != ours {
-                return Answer::Refused(format!("{} belongs to another cluster", identity.site.bus));
+                return Answer::Refused(format!("{} belongs to another cluster", identity.location.bus()));
             }
             // Its members of the groups may be needed before there is a leader to tell everybody where they are.
             identity.bus.watch_address(node.bus);
@@ -153,7 +160,7 @@ impl Desk {
             futures::future::join(self.hello_back(Peer::at(node.bus)), at_known_address).await;
         let applicant = Applicant { id, node: &node, at_its_address, at_known_address };
         let find = |other| match other == identity.site.me {
-            true => Ok(identity.site.bus),
+            true => Ok(identity.location.bus()),
             false => identity.bus.find(other),
         };
         let change = match admit(&topology, &applicant, find, identity.site.replace_after) {

@@ -17,6 +17,7 @@ use rand::{SeedableRng, TryRngCore};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
 use slotcast_cluster::meta::bootstrap::plan;
+use slotcast_cluster::meta::location::Announced;
 use slotcast_cluster::meta::message::{Answer, ClusterId, Hello, Phase, Request, ask, hello};
 use slotcast_cluster::options::{ClusterOptions, Durable, SeedAddress};
 use slotcast_cluster::shards::Factory;
@@ -32,7 +33,7 @@ use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
 use slotcast_topology::change::Change;
-use slotcast_topology::{Node as TopologyNode, Topology};
+use slotcast_topology::{Node as TopologyNode, Ports, Topology};
 use tokio::sync::oneshot;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
@@ -110,14 +111,13 @@ impl Node {
         let seed = |addr: &SocketAddr| SeedAddress { host: addr.ip().to_string(), port: addr.port() };
         let mut options = ClusterOptions {
             me: id,
-            host: bus.ip().to_string(),
-            port: bus.port() - 10_000,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
+            announced: tokio::sync::watch::channel(Announced {
+                ports: Ports { plain: bus.port() - 10_000, tls: 0 },
+                ..Announced::default()
+            })
+            .1,
             region: String::new(),
-            listen: bus,
-            announce: None,
+            listen: vec![bus],
             seeds: seeds.iter().map(seed).collect(),
             shards: 3,
             copies: 3,
@@ -381,6 +381,7 @@ fn who_is_no_member_changes_nothing_and_nobody_speaks_for_another() {
     };
     let node = TopologyNode {
         host: "h".into(),
+        hostname: String::new(),
         port: 1,
         tls_port: 0,
         replica_ports: Default::default(),
@@ -420,6 +421,7 @@ fn seeds_that_prepared_for_a_cluster_whose_first_node_died_are_empty_again() {
         let bus = Bus::start(id(1), Secret::none(), seeds[0], Arc::new(Tcp)).await.unwrap();
         let node = |bus: SocketAddr| TopologyNode {
             host: "h".into(),
+            hostname: String::new(),
             port: 1,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -313,10 +313,9 @@ fn read_slots(frame: &Frame, asked: &str) -> Option<Vec<(usize, usize, Arc<str>)
         let [Frame::Integer(first), Frame::Integer(last), Frame::Array(node), ..] = range.as_slice() else {
             return None;
         };
-        let (host, Some(Frame::Integer(port))) = (node.first()?.as_bytes()?, node.get(1)) else {
-            return None;
-        };
-        let host = match std::str::from_utf8(host).ok()? {
+        let [host, Frame::Integer(port), ..] = node.as_slice() else { return None };
+        // Null, as `cluster-preferred-endpoint-type unknown-endpoint` has it, means the same as empty.
+        let host = match std::str::from_utf8(host.as_bytes().unwrap_or_default()).ok()? {
             "" => asked.rsplit_once(':')?.0,
             host => host,
         };

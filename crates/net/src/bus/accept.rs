@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::bus::call::Service;
 use crate::bus::complaints::Complaints;
+use crate::bus::contact::{Contact, Contacts};
 use crate::bus::frame::Frame;
 use crate::bus::handshake::{Credentials, Refusal};
 use crate::bus::line::MOST_LINES;
@@ -26,7 +27,7 @@ use crate::bus::places::{Place, Places};
 use crate::bus::reach::Reach;
 use crate::bus::roster::{Direction, Roster};
 use crate::bus::stream::{Reader, Room, Writer};
-use crate::bus::transport::{Halves, Listener};
+use crate::bus::transport::{Halves, Incoming, Listener};
 
 /// Connections from who has proven nothing yet ...
 const STRANGERS: usize = 256;
@@ -53,6 +54,7 @@ pub struct Entrance {
     room: Room,
     reach: Arc<Reach>,
     roster: Arc<Roster>,
+    contacts: Arc<Contacts>,
     complaints: Complaints,
     /// By the network that somebody comes from.
     strangers: Arc<Places<IpAddr>>,
@@ -68,6 +70,7 @@ impl Entrance {
         room: Room,
         reach: Arc<Reach>,
         roster: Arc<Roster>,
+        contacts: Arc<Contacts>,
     ) -> Entrance {
         let (strangers, nodes) = (Places::new(STRANGERS), Places::new(CONNECTIONS));
         Entrance {
@@ -76,6 +79,7 @@ impl Entrance {
             room,
             reach,
             roster,
+            contacts,
             complaints: Complaints::default(),
             strangers,
             nodes,
@@ -84,13 +88,12 @@ impl Entrance {
 }
 
 /// Accepts connections for ever.
-pub async fn accept(mut listener: Box<dyn Listener>, entrance: Entrance) {
-    let entrance = Arc::new(entrance);
+pub async fn accept(mut listener: Box<dyn Listener>, entrance: Arc<Entrance>) {
     loop {
         match listener.accept().await {
-            Ok((halves, from)) => {
-                let place = entrance.strangers.take(network(from.ip()), STRANGERS);
-                tokio::spawn(entrance.clone().serve(halves, from, place));
+            Ok(incoming) => {
+                let place = entrance.strangers.take(network(incoming.from.ip()), STRANGERS);
+                tokio::spawn(entrance.clone().serve(incoming, place));
             }
             Err(error) => {
                 tracing::warn!(%error, "the node bus cannot accept a connection; trying again");
@@ -110,7 +113,8 @@ fn network(address: IpAddr) -> IpAddr {
 
 impl Entrance {
     /// From a stranger's first byte to a node's last.
-    async fn serve(self: Arc<Self>, mut halves: Halves, from: SocketAddr, mut place: Place<IpAddr>) {
+    async fn serve(self: Arc<Self>, incoming: Incoming, mut place: Place<IpAddr>) {
+        let Incoming { mut halves, from, at } = incoming;
         let examined = timeout(STRANGER_TIME, self.credentials.examine(&mut halves));
         let proven = match place.hold(examined).await {
             Some(Ok(Ok(proven))) => proven,
@@ -119,6 +123,7 @@ impl Entrance {
             None => return tracing::debug!(%from, "a stranger gave way to another"),
         };
         drop(place);
+        self.contacts.note(Contact::Accepted { at });
         let mut place = match self.reach.connections(proven.node) {
             0 => self.nodes.take(None, CONNECTIONS),
             _ => self.nodes.take(Some(proven.node), CONNECTIONS_EACH),

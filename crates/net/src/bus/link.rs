@@ -18,6 +18,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, tim
 
 use crate::bus::call::{Answered, BusError, Lane};
 use crate::bus::complaints::Complaints;
+use crate::bus::contact::{Contact, Contacts};
 use crate::bus::frame::Frame;
 use crate::bus::handshake::Credentials;
 use crate::bus::reach::Reach;
@@ -63,6 +64,8 @@ pub struct Outgoing {
     pub reach: Arc<Reach>,
     /// Lists the connections.
     pub roster: Arc<Roster>,
+    /// Hears of each connection.
+    pub contacts: Arc<Contacts>,
     /// What the log was told about refusals.
     pub complaints: Complaints,
 }
@@ -223,7 +226,7 @@ impl Keeper {
     }
 
     async fn greet(&self) -> io::Result<(Reader, Writer, NodeId)> {
-        let Outgoing { transport, credentials, room, complaints, .. } = &*self.outgoing;
+        let Outgoing { transport, credentials, room, contacts, complaints, .. } = &*self.outgoing;
         let peer = self.sight.addr;
         let mut halves = timeout(CONNECT_TIMEOUT, transport.connect(peer)).await??;
         let proven = credentials.introduce(&mut halves, self.sight.lane).await.map_err(|refusal| {
@@ -232,6 +235,7 @@ impl Keeper {
             }
             io::Error::other(refusal)
         })?;
+        contacts.note(Contact::Dialled { peer: peer.ip() });
         Ok((Reader::new(halves.0, room.clone()), Writer::new(halves.1), proven.node))
     }
 

@@ -8,6 +8,7 @@
 mod accept;
 pub mod call;
 mod complaints;
+pub mod contact;
 mod frame;
 mod handshake;
 pub mod line;
@@ -33,12 +34,13 @@ use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::bus::accept::{Entrance, Services};
 use crate::bus::call::{BusError, Lane, Peer, PendingAnswer, Service};
 use crate::bus::complaints::Complaints;
+use crate::bus::contact::{ContactHook, Contacts};
 use crate::bus::frame::MAX_FRAME;
 use crate::bus::handshake::Credentials;
 use crate::bus::link::{Link, Outgoing};
@@ -58,7 +60,9 @@ struct Inner {
     services: Services,
     outgoing: Arc<Outgoing>,
     links: Mutex<Links>,
-    accepting: AbortHandle,
+    entrance: Arc<Entrance>,
+    /// A task for each address; they end when this is dropped.
+    accepting: Mutex<JoinSet<()>>,
     /// Carries the connections, whichever thread calls first.
     runtime: Handle,
 }
@@ -75,13 +79,34 @@ impl Bus {
         let local_addr = listener.local_addr()?;
         let (credentials, services) = (Credentials { me, secret }, Services::default());
         let (room, reach, roster) = (Room::new(), Arc::new(Reach::new()), Arc::new(Roster::default()));
-        let entrance =
-            Entrance::new(credentials.clone(), services.clone(), room.clone(), reach.clone(), roster.clone());
-        let accepting = tokio::spawn(accept::accept(listener, entrance)).abort_handle();
+        let contacts = Arc::new(Contacts::default());
+        let entrance = Arc::new(Entrance::new(
+            credentials.clone(),
+            services.clone(),
+            room.clone(),
+            reach.clone(),
+            roster.clone(),
+            contacts.clone(),
+        ));
+        let accepting = Mutex::new(JoinSet::new());
+        accepting.lock().spawn(accept::accept(listener, entrance.clone()));
         let complaints = Complaints::default();
-        let outgoing = Arc::new(Outgoing { transport, credentials, room, reach, roster, complaints });
+        let outgoing =
+            Arc::new(Outgoing { transport, credentials, room, reach, roster, contacts, complaints });
         let (links, runtime) = (Mutex::default(), Handle::current());
-        Ok(Bus(Arc::new(Inner { local_addr, services, outgoing, links, accepting, runtime })))
+        Ok(Bus(Arc::new(Inner { local_addr, services, outgoing, links, entrance, accepting, runtime })))
+    }
+
+    /// Listens on a further address. The limits on connections count for all addresses together.
+    pub async fn listen_also(&self, listen: SocketAddr) -> io::Result<()> {
+        let listener = self.0.outgoing.transport.listen(listen).await?;
+        self.0.accepting.lock().spawn_on(accept::accept(listener, self.0.entrance.clone()), &self.0.runtime);
+        Ok(())
+    }
+
+    /// Calls `hook` for each connection from now on. A bus has one.
+    pub fn on_contact(&self, hook: ContactHook) {
+        assert!(self.0.outgoing.contacts.0.set(hook).is_ok(), "the bus has a hook for contacts already");
     }
 
     /// This node.
@@ -89,7 +114,7 @@ impl Bus {
         self.0.outgoing.credentials.me
     }
 
-    /// Where it listens (the port, if `listen` named port 0).
+    /// Where it listens first (the port, if `listen` named port 0).
     pub fn local_addr(&self) -> SocketAddr {
         self.0.local_addr
     }
@@ -204,7 +229,7 @@ impl Bus {
 
     /// Closes all outgoing connections and stops listening; what is being answered still is.
     pub fn shutdown(&self) {
-        self.0.accepting.abort();
+        self.0.accepting.lock().abort_all();
         self.0.links.lock().clear();
     }
 
@@ -214,12 +239,6 @@ impl Bus {
             Link::open(addr, lane, self.0.outgoing.clone())
         };
         self.0.links.lock().get((addr, lane), open)
-    }
-}
-
-impl Drop for Inner {
-    fn drop(&mut self) {
-        self.accepting.abort();
     }
 }
 

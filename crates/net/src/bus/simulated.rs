@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use crate::bus::transport::{Halves, Listener, Transport};
+use crate::bus::transport::{Halves, Incoming, Listener, Transport};
 
 /// Milliseconds a chunk takes at most, in good times.
 pub const LATENCY: u64 = 1;
@@ -343,10 +343,10 @@ impl Listener for Inbox {
         Ok(self.addr)
     }
 
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Halves, SocketAddr)>> {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Incoming>> {
         Box::pin(async move {
             match self.connections.recv().await {
-                Some(accepted) => Ok(accepted),
+                Some((halves, from)) => Ok(Incoming { halves, from, at: self.addr.ip() }),
                 None => std::future::pending().await, // Dead: nobody comes any more.
             }
         })

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, split};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::bus::transport::{Halves, Listener, Transport};
+use crate::bus::transport::{Halves, Incoming, Listener, Transport, listen};
 use crate::tls::certificates::{Certificates, NodeConfigs};
 use crate::tls::stream::TlsStream;
 
@@ -30,7 +30,7 @@ struct TlsListener {
 impl Transport for Tls {
     fn listen(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let (listener, certificates) = (TcpListener::bind(addr).await?, self.certificates.clone());
+            let (listener, certificates) = (listen(addr)?, self.certificates.clone());
             Ok(Box::new(TlsListener { listener, certificates }) as Box<dyn Listener>)
         })
     }
@@ -50,13 +50,13 @@ impl Listener for TlsListener {
         self.listener.local_addr()
     }
 
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Halves, SocketAddr)>> {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Incoming>> {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
             stream.set_nodelay(true)?;
             let config = between_nodes(&self.certificates, |nodes| nodes.accept.clone())?;
-            let failures = self.certificates.failures.clone();
-            Ok((halves(TlsStream::accept(stream, from.ip(), config, failures)?), from))
+            let (failures, at) = (self.certificates.failures.clone(), stream.local_addr()?.ip());
+            Ok(Incoming { halves: halves(TlsStream::accept(stream, from.ip(), config, failures)?), from, at })
         })
     }
 }

@@ -7,10 +7,13 @@ use slotcast_topology::view::View;
 use slotcast_wire::reply::Reply;
 
 use crate::cluster::masters::{Endpoint, Master, followers, masters, ranges};
+use crate::cluster::naming::Naming;
+use crate::context::Context;
+use crate::shared::clients::Client;
 
 /// CLUSTER SLOTS: a range an entry, ascending: `[first, last, [host, port, id, metadata], ...]`, its master first, then the
 /// replicas that answer.
-pub fn slots(view: &View, port: PortKind, reply: &mut Reply<'_>) {
+pub fn slots(view: &View, port: PortKind, naming: Naming, reply: &mut Reply<'_>) {
     let ranges = ranges(view);
     reply.array(ranges.len());
     for range in ranges {
@@ -22,28 +25,33 @@ pub fn slots(view: &View, port: PortKind, reply: &mut Reply<'_>) {
         reply.array(2 + endpoints.len());
         reply.integer(range.first.into());
         reply.integer(range.last.into());
-        endpoints.iter().for_each(|endpoint| slots_node(endpoint, port.tls, reply));
+        endpoints.iter().for_each(|endpoint| slots_node(endpoint, port.tls, naming, reply));
     }
 }
 
-fn slots_node(endpoint: &Endpoint<'_>, tls: bool, reply: &mut Reply<'_>) {
+fn slots_node(endpoint: &Endpoint<'_>, tls: bool, naming: Naming, reply: &mut Reply<'_>) {
     reply.array(4);
-    reply.bulk(endpoint.node.host.as_bytes());
+    let host = naming.endpoint(endpoint.node);
+    match &host {
+        Some(host) => reply.bulk(host.as_bytes()),
+        None => reply.null(),
+    }
     reply.integer(endpoint.ports.of(tls).into());
     reply.bulk(endpoint.id.to_string().as_bytes());
-    // The address a host name stands for, for clients that cannot resolve it.
-    match endpoint.hostname() {
-        Some(_) => {
-            reply.map(1);
-            reply.bulk(b"ip");
-            reply.bulk(endpoint.ip().as_bytes());
-        }
-        None => reply.map(0),
+    // What else the node is called: an address for clients that cannot resolve its name, a name for those that verify certificates.
+    let ip = naming.ip(endpoint.node);
+    let others = [("ip", Some(ip.as_str())), ("hostname", endpoint.node.name())];
+    let others = others.iter().filter_map(|(field, value)| Some((field, (*value)?)));
+    let others = others.filter(|(_, value)| Some(*value) != host.as_deref());
+    reply.map(others.clone().count());
+    for (field, value) in others {
+        reply.bulk(field.as_bytes());
+        reply.bulk(value.as_bytes());
     }
 }
 
 /// CLUSTER SHARDS: one entry a master with all its ranges (a client keeps one entry an address).
-pub fn shards(view: &View, reply: &mut Reply<'_>) {
+pub fn shards(view: &View, naming: Naming, reply: &mut Reply<'_>) {
     let masters = masters(view);
     reply.array(masters.len());
     for master in masters {
@@ -56,13 +64,13 @@ pub fn shards(view: &View, reply: &mut Reply<'_>) {
         }
         reply.bulk(b"nodes");
         reply.array(1 + master.replicas.len());
-        shard_node(&master.endpoint, "master", reply);
-        master.replicas.iter().for_each(|replica| shard_node(replica, "replica", reply));
+        shard_node(&master.endpoint, "master", naming, reply);
+        master.replicas.iter().for_each(|replica| shard_node(replica, "replica", naming, reply));
     }
 }
 
-fn shard_node(endpoint: &Endpoint<'_>, role: &str, reply: &mut Reply<'_>) {
-    let hostname = endpoint.hostname();
+fn shard_node(endpoint: &Endpoint<'_>, role: &str, naming: Naming, reply: &mut Reply<'_>) {
+    let hostname = endpoint.node.name();
     let ports = [("port", endpoint.ports.plain), ("tls-port", endpoint.ports.tls)];
     let ports = ports.iter().filter(|(_, port)| *port != 0);
     reply.map(6 + ports.clone().count() + usize::from(hostname.is_some()));
@@ -75,8 +83,8 @@ fn shard_node(endpoint: &Endpoint<'_>, role: &str, reply: &mut Reply<'_>) {
         reply.bulk(field.as_bytes());
         reply.integer((*port).into());
     }
-    text(reply, "ip", &endpoint.ip());
-    text(reply, "endpoint", &endpoint.node.host);
+    text(reply, "ip", &naming.ip(endpoint.node));
+    text(reply, "endpoint", &naming.endpoint(endpoint.node).unwrap_or_default());
     if let Some(hostname) = hostname {
         text(reply, "hostname", hostname);
     }
@@ -89,11 +97,12 @@ fn shard_node(endpoint: &Endpoint<'_>, role: &str, reply: &mut Reply<'_>) {
 /// CLUSTER NODES: `id ip:port@bus-port[,hostname] flags master ping pong epoch link ranges`, a line a node: first all
 /// masters, then the replicas. Nodes here exchange no pings of their own, so both times are 0; the epoch is the topology's,
 /// the same for all.
-pub fn nodes(view: &View, port: PortKind) -> String {
+pub fn nodes(view: &View, port: PortKind, naming: Naming) -> String {
     let masters = masters(view);
     let replicas = followers(view, &masters);
     let replicas = replicas.iter().filter(|(replica, _)| replica.ports.of(port.tls) != 0);
-    let replicas = replicas.map(|(replica, master)| line(replica, Some(*master), port, view.topology.epoch));
+    let replicas =
+        replicas.map(|(replica, master)| line(replica, Some(*master), port, naming, view.topology.epoch));
     let replicas: Vec<String> = replicas.collect();
     let master = |master: &Master<'_>| {
         let range = |(first, last): &(u16, u16)| match first == last {
@@ -101,28 +110,35 @@ pub fn nodes(view: &View, port: PortKind) -> String {
             false => format!(" {first}-{last}"),
         };
         let ranges: String = master.ranges.iter().map(range).collect();
-        line(&master.endpoint, None, port, view.topology.epoch) + &ranges
+        line(&master.endpoint, None, port, naming, view.topology.epoch) + &ranges
     };
     masters.iter().map(master).chain(replicas).map(|line| line + "\n").collect()
 }
 
 /// CLUSTER REPLICAS: a line each, as in CLUSTER NODES.
-pub fn replicas(view: &View, master: NodeId, port: PortKind, reply: &mut Reply<'_>) {
+pub fn replicas(view: &View, master: NodeId, port: PortKind, naming: Naming, reply: &mut Reply<'_>) {
     let masters = masters(view);
     let replicas =
         masters.iter().filter(|known| known.endpoint.id == master).flat_map(|known| &known.replicas);
     let replicas = replicas.filter(|replica| replica.ports.of(port.tls) != 0);
     let lines: Vec<String> =
-        replicas.map(|replica| line(replica, Some(master), port, view.topology.epoch)).collect();
+        replicas.map(|replica| line(replica, Some(master), port, naming, view.topology.epoch)).collect();
     reply.array(lines.len());
     lines.iter().for_each(|line| reply.bulk(line.as_bytes()));
 }
 
 /// `master`: whose replica it is; none: it is one itself. `port`: where the client has come to that asks.
-fn line(endpoint: &Endpoint<'_>, master: Option<NodeId>, port: PortKind, epoch: u64) -> String {
-    let hostname = endpoint.hostname().map(|name| format!(",{name}")).unwrap_or_default();
+fn line(
+    endpoint: &Endpoint<'_>,
+    master: Option<NodeId>,
+    port: PortKind,
+    naming: Naming,
+    epoch: u64,
+) -> String {
+    let hostname = endpoint.node.name().map(|name| format!(",{name}")).unwrap_or_default();
     let myself = if endpoint.myself && port.replica == master.is_some() { "myself," } else { "" };
-    let (ip, port, bus_port) = (endpoint.ip(), endpoint.ports.of(port.tls), endpoint.node.bus.port());
+    let (ip, port, bus_port) =
+        (naming.ip(endpoint.node), endpoint.ports.of(port.tls), endpoint.node.bus.port());
     let role = if master.is_none() { "master" } else { "slave" };
     let (fails, link) = if endpoint.answers { ("", "connected") } else { (",fail", "disconnected") };
     let master = master.map_or_else(|| "-".to_owned(), |master| master.to_string());
@@ -133,6 +149,15 @@ fn line(endpoint: &Endpoint<'_>, master: Option<NodeId>, port: PortKind, epoch: 
 }
 
 /// The line of this node while it belongs to no cluster yet.
-pub fn stranger(id: NodeId, host: &str, port: u16, bus_port: u16) -> String {
-    format!("{id} {host}:{port}@{bus_port} myself,master - 0 0 0 connected\n")
+pub fn stranger(id: NodeId, context: &Context, client: &Client) -> String {
+    let (startup, live) = (&context.config.startup, context.config.live());
+    let host = live.announce.host().map_or_else(|| client.local_addr.ip().to_string(), str::to_owned);
+    // A connection that is not over TCP has come to none of the ports.
+    let asked = Some(client.local_addr.port()).filter(|port| *port != 0).unwrap_or(startup.client_port());
+    let [port, bus_port] = [asked, startup.bus_port()].map(|own| startup.published(&live.announce, own));
+    let comma = if live.announce.hostname.is_empty() { "" } else { "," };
+    format!(
+        "{id} {host}:{port}@{bus_port}{comma}{} myself,master - 0 0 0 connected\n",
+        live.announce.hostname
+    )
 }

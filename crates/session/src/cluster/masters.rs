@@ -4,7 +4,6 @@
 //! While a shard's leader does not answer, a copy that does is listed in its place (`View::listed`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_topology::view::View;
@@ -59,19 +58,6 @@ impl<'v> Endpoint<'v> {
         let master = Self::master(view, id)?;
         let ports = master.node.replica_ports;
         (!ports.are_none()).then(|| Self { id: id.as_replica(), ports, ..master })
-    }
-
-    /// The address to show where a client must find an IP address.
-    pub fn ip(&self) -> String {
-        match self.hostname() {
-            Some(_) => self.node.bus.ip().to_string(),
-            None => self.node.host.clone(),
-        }
-    }
-
-    /// The host name that clients are to use, if they are to use one.
-    pub fn hostname(&self) -> Option<&str> {
-        self.node.host.parse::<IpAddr>().is_err().then_some(&self.node.host)
     }
 }
 
@@ -190,6 +176,7 @@ mod tests {
             let id = |n: u8| NodeId::from_bytes([(n * 3 + shift) % 7 + 1; 20]);
             let node = |n: u8| Node {
                 host: "h".into(),
+                hostname: String::new(),
                 port: u16::from(n),
                 tls_port: 0,
                 replica_ports: Ports { plain: 100 + u16::from(n), tls: 0 },

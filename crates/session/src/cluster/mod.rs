@@ -2,10 +2,10 @@
 //!
 //! Every node leads some shards and follows others, but at its port it is shown only as master of the slots it leads:
 //! several clients lose whole shards, silently, when one address stands in two roles. Where it is a replica too it has
-//! another address and another id (`replica-port`). So [`masters`] turns the view into one master a process, and its
-//! replicas, and SLOTS, SHARDS and NODES ([`listing`]) only print that. All nodes print the same, apart from `myself`:
+//! another address and another id (`replica-port`). So `masters` turns the view into one master a process, and its
+//! replicas, and SLOTS, SHARDS and NODES (`listing`) only print that. All nodes print the same, apart from `myself`:
 //! tools compare. Nothing here decides about redirects, and nothing but FAILOVER,
-//! [`arrangement`], [`promotion`] and [`migrations`] changes the topology.
+//! `arrangement`, `promotion` and `migrations` changes the topology.
 
 mod arrangement;
 mod failover;
@@ -15,6 +15,7 @@ mod listing;
 mod lookup;
 pub(crate) mod masters;
 mod migrations;
+pub mod naming;
 mod promotion;
 mod skipping;
 mod status;
@@ -29,6 +30,7 @@ use slotcast_wire::reply::Reply;
 use crate::Session;
 use crate::cluster::failover::{lacks_majority, replicated_here};
 use crate::cluster::lookup::{known_node, view};
+use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::row::{Refused, Row};
 use crate::verdict::Verdict;
@@ -124,17 +126,17 @@ fn slots(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    listing::slots(&*view(context)?, session.port, reply);
+    listing::slots(&*view(context)?, session.port, Naming::of(context, &session.client), reply);
     Ok(Verdict::Replied)
 }
 
 fn shards(
-    _: &mut Session,
+    session: &mut Session,
     context: &Context,
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    listing::shards(&*view(context)?, reply);
+    listing::shards(&*view(context)?, Naming::of(context, &session.client), reply);
     Ok(Verdict::Replied)
 }
 
@@ -145,10 +147,9 @@ fn nodes(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    let mut text = listing::nodes(&view, session.port);
+    let mut text = listing::nodes(&view, session.port, Naming::of(context, &session.client));
     if !view.topology.nodes.contains_key(&view.me) {
-        let (startup, port) = (&context.config.startup, session.client.local_addr.port());
-        text += &listing::stranger(view.me, &startup.announce_host(), port, startup.bus_port());
+        text += &listing::stranger(view.me, context, &session.client);
     }
     reply.verbatim("txt", text.as_bytes());
     Ok(Verdict::Replied)
@@ -282,6 +283,12 @@ fn replicas(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    listing::replicas(&view, known_node(&view, args.at(2))?, session.port, reply);
+    listing::replicas(
+        &view,
+        known_node(&view, args.at(2))?,
+        session.port,
+        Naming::of(context, &session.client),
+        reply,
+    );
     Ok(Verdict::Replied)
 }

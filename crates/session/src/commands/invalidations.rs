@@ -20,6 +20,7 @@ use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::SLOTS;
 
 use crate::Session;
+use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::row::Row;
 use crate::shared::near_cache::NearCache;
@@ -114,7 +115,11 @@ fn subscribe(
             }
             None => {
                 following.feed.expect(shard, from);
-                ("notserved", Position::default(), master(&shard_slots, shard, session.port.tls))
+                (
+                    "notserved",
+                    Position::default(),
+                    master(&shard_slots, shard, session.port.tls, Naming::of(context, &session.client)),
+                )
             }
         };
         reply.integer(shard.0.into());
@@ -139,9 +144,9 @@ fn shards(context: &Context, shard_slots: &ShardSlots) -> Vec<GroupId> {
 }
 
 /// The address of a shard's leader.
-fn master(shard_slots: &ShardSlots, shard: GroupId, tls: bool) -> String {
+fn master(shard_slots: &ShardSlots, shard: GroupId, tls: bool, naming: Naming) -> String {
     let node = shard_slots.0.as_ref().and_then(|view| view.topology.nodes.get(&view.master(shard)?));
-    node.map(|node| format!("{}:{}", node.host, node.ports().of(tls))).unwrap_or_default()
+    node.map(|node| format!("{}:{}", naming.host(node), node.ports().of(tls))).unwrap_or_default()
 }
 
 fn unsubscribe(

@@ -22,11 +22,11 @@ use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::position::Position;
-use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
 use crate::Session;
+use crate::cluster::naming::Naming;
 use crate::commands::invalidations::add_prefix;
 use crate::context::Context;
 use crate::row::Row;
@@ -206,8 +206,7 @@ fn log_of(key: &[u8], session: &Session, context: &Context) -> Result<(GroupId, 
     }
     let leader = |view: &View| {
         let node = view.topology.nodes.get(&view.master(shard?)?)?;
-        let port = node.ports().of(session.port.tls);
-        let moved = Redirect::Moved { slot, host: node.host.clone(), port };
+        let moved = Naming::of(context, &session.client).moved(slot, node, session.port.tls);
         Some(CommandError(moved.to_string().into()))
     };
     Err(view.as_deref().and_then(leader).unwrap_or(CommandError::text("CLUSTERDOWN Hash slot not served")))

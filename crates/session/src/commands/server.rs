@@ -9,6 +9,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
 
+use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::info::statistics::memory_statistics;
 use crate::row::{Refused, Row};
@@ -141,10 +142,11 @@ fn role(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
+    let naming = Naming::of(context, &session.client);
     if let Some(Followed { host, port, answers, offset }) = context.followed(session.port) {
         reply.array(5);
         reply.bulk(b"slave");
-        reply.bulk(host.as_bytes());
+        reply.bulk(naming.reachable(&host).as_bytes());
         reply.integer(port.into());
         reply.bulk(if answers { b"connected" } else { b"connect" });
         reply.integer(offset as i64);
@@ -157,7 +159,7 @@ fn role(
     reply.array(replicas.nodes.len());
     for replica in &replicas.nodes {
         reply.array(3);
-        reply.bulk(replica.host.as_bytes());
+        reply.bulk(naming.reachable(&replica.host).as_bytes());
         [u64::from(replica.port), replica.offset]
             .iter()
             .for_each(|figure| reply.bulk(figure.to_string().as_bytes()));

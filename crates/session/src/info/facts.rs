@@ -10,6 +10,7 @@ use slotcast_keyspace::journal::queue::Sizes;
 use slotcast_keyspace::memory::discard::{Discarded, discarded};
 use slotcast_topology::PortKind;
 
+use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::entry::names;
 use crate::info::memory::{Allocator, Part, Scripts, parts, ratio};
@@ -115,6 +116,15 @@ impl Facts {
         .with_settings(&live)
         .with_keys(context, kind)
         .with_counters(context)
+    }
+
+    /// With the other nodes as one client reaches them.
+    pub fn with_naming(mut self, naming: Naming) -> Self {
+        let replicas = self.replicas.nodes.iter_mut().map(|replica| &mut replica.host);
+        for host in replicas.chain(self.followed.as_mut().map(|followed| &mut followed.host)) {
+            *host = naming.reachable(host);
+        }
+        self
     }
 
     /// What the node has allocated besides keys and values, as far as it is counted.

@@ -15,6 +15,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
 use crate::Session;
+use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::info::facts::Facts;
 use crate::info::sections::{BY_COMMAND, SECTIONS};
@@ -35,6 +36,7 @@ fn info(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let mut facts = Facts::gather(context, session.client.local_addr.port(), session.port)
+        .with_naming(Naming::of(context, &session.client))
         .with_connections(context, Some(session.port));
     if is_asked_for("Persistence", args.from(1)) {
         facts = facts.with_changes(context);

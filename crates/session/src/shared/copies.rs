@@ -14,6 +14,7 @@ use slotcast_topology::copies::{CopyState, Led};
 use tokio::time::Instant;
 
 use crate::cluster::masters::followed;
+use crate::cluster::naming::Naming;
 use crate::context::Context;
 
 /// A node with copies of shards that are led here.
@@ -70,7 +71,7 @@ impl Context {
         let groups = self.groups.load();
         let of_master = groups.iter().filter(|(shard, _)| view.listed(**shard) == Some(master.id));
         let offset = of_master.map(|(_, group)| group.state().borrow().last_log).sum();
-        let (host, port) = (master.node.host.clone(), master.ports.of(port.tls));
+        let (host, port) = (Naming::general(self).host(master.node), master.ports.of(port.tls));
         Some(Followed { host, port, answers: master.answers, offset })
     }
 
@@ -92,7 +93,7 @@ impl Context {
             }
             let replica = nodes.entry(copy.node).or_insert_with(|| Replica {
                 node: copy.node,
-                host: node.host.clone(),
+                host: Naming::general(self).host(node),
                 port: node.client_port(),
                 offset: written,
                 votes: true,

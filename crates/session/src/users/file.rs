@@ -21,7 +21,7 @@ pub fn configured(config: &Config, vocabulary: &Vocabulary) -> Result<Rules, Str
     let default = users.get(DEFAULT).and_then(|rules| User::recall(rules, vocabulary).ok());
     let is_free =
         default.map_or(config.live().requirepass.is_empty(), |user| user.is_enabled() && user.is_open());
-    let open = config.startup.bind.iter().find(|bind| !bind.address.is_loopback());
+    let open = config.startup.bind.iter().find(|bind| bind.is_open());
     match open.filter(|_| is_free && config.startup.protected_mode) {
         None => Ok(users),
         Some(open) => Err(format!(

@@ -67,6 +67,7 @@ fn cluster(name: Option<&str>) -> View {
     let host = |port| name.map_or("127.0.0.1".to_owned(), |name| format!("{name}-{port}"));
     let node = |port| Node {
         host: host(port),
+        hostname: String::new(),
         port,
         tls_port: 0,
         replica_ports: Default::default(),

@@ -1,0 +1,221 @@
+//! Machines that are network namespaces, with names in an `/etc/hosts` of their own.
+//!
+//! A test runs itself again inside new user, network, mount and PID namespaces, and builds its network there. So it needs no root,
+//! shares no address or port with another run, and leaves nothing behind however it ends.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use slotcast_wire::frame::{Frame, FrameDecoder};
+
+use crate::nodes::LIMIT;
+
+/// Set in the run inside.
+const INSIDE: &str = "SLOTCAST_TEST_LAB";
+const UNSHARE: [&str; 7] =
+    ["--user", "--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child"];
+/// Whether this machine lets a user do all that a lab does.
+const PROBE: &str = "mount -t tmpfs lab /run && ip netns add a && ip link add lan type bridge && ip link add near type veth peer far netns a \
+    && nsenter --net=/run/netns/a true";
+/// Where the test itself is, for the machines on the bridge. It forwards nothing.
+pub const HOST: &str = "10.9.0.1";
+
+/// A network and the nodes that run in it, by the names of their machines.
+pub struct Lab {
+    dir: PathBuf,
+    nodes: BTreeMap<String, Child>,
+    links: usize,
+}
+
+/// Runs the calling test's body in a lab.
+pub fn in_lab(body: fn(&mut Lab)) {
+    if std::env::var_os(INSIDE).is_some() {
+        return body(&mut Lab::new());
+    }
+    let test = thread::current().name().expect("a test's thread has its name").to_owned();
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(UNSHARE).env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap()));
+        command
+    };
+    let refused = match unshare().args(["sh", "-c", PROBE]).output() {
+        Ok(probe) if probe.status.success() => None,
+        Ok(probe) => Some(String::from_utf8_lossy(&probe.stderr).trim().to_owned()),
+        Err(error) => Some(format!("unshare: {error}")),
+    };
+    if let Some(why) = refused {
+        // Not `eprintln!`, which a test that passes keeps to itself.
+        return writeln!(io::stderr(), "SKIPPED {test}: no network namespaces can be made here ({why})")
+            .unwrap();
+    }
+    let mut inside = unshare();
+    inside.arg(std::env::current_exe().unwrap()).args([&test, "--exact", "--nocapture"]).env(INSIDE, "1");
+    let ran = inside.output().unwrap();
+    let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
+    assert!(ran.status.success() && said.contains(" 1 passed"), "{said}");
+}
+
+fn sh(line: &str) {
+    assert!(Command::new("sh").args(["-ec", line]).status().unwrap().success(), "{line}");
+}
+
+impl Lab {
+    fn new() -> Lab {
+        sh(&format!(
+            "mount -t tmpfs lab /run; touch /run/hosts; mount --bind /run/hosts /etc/hosts
+             echo 'hosts: files' > /run/nsswitch; [ ! -e /etc/nsswitch.conf ] || mount --bind /run/nsswitch /etc/nsswitch.conf
+             ip link set lo up; ip link add lan address 02:00:00:00:00:01 type bridge; ip address add {HOST}/24 dev lan; ip link set lan up"
+        ));
+        Lab { dir: "/run/nodes".into(), nodes: BTreeMap::new(), links: 0 }
+    }
+
+    /// A machine on the bridge, in place of the one that had this name. Its node's directory stays.
+    pub fn machine(&mut self, name: &str, address: &str) {
+        let link = self.wire(name, address);
+        sh(&format!("ip link set {link} master lan up"));
+    }
+
+    /// A machine that reaches [`HOST`] and no other machine. Returns its address.
+    pub fn container(&mut self, name: &str) -> String {
+        let (address, gateway) = (format!("172.17.{}.2", self.links), format!("172.17.{}.1", self.links));
+        let link = self.wire(name, &address);
+        sh(&format!(
+            "ip address add {gateway}/24 dev {link}; ip link set {link} up
+             nsenter --net=/run/netns/{name} ip route add {HOST} via {gateway}"
+        ));
+        address
+    }
+
+    fn wire(&mut self, name: &str, address: &str) -> String {
+        let link = format!("link{}", self.links);
+        self.links += 1;
+        let there = format!("nsenter --net=/run/netns/{name} ip");
+        sh(&format!(
+            "if [ -e /run/netns/{name} ]; then {there} link delete eth0; ip netns delete {name}; fi
+             ip netns add {name}; ip link add {link} type veth peer eth0 netns {name}
+             {there} link set lo up; {there} address add {address}/24 dev eth0; {there} link set eth0 up"
+        ));
+        link
+    }
+
+    /// Carries the connections to a port of [`HOST`] to another address, as Docker's proxy does.
+    pub fn publish(&self, port: u16, to: String) {
+        let listener = TcpListener::bind((HOST, port)).unwrap();
+        thread::spawn(move || {
+            for near in listener.incoming().flatten() {
+                let Ok(far) = TcpStream::connect(&to) else { continue };
+                for (mut from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)]
+                {
+                    let _ = to.set_nodelay(true);
+                    thread::spawn(move || drop((io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both))));
+                }
+            }
+        });
+    }
+
+    /// From now on these names resolve, and no others.
+    pub fn names(&self, names: &[(&str, &str)]) {
+        let lines: String = names.iter().map(|(name, address)| format!("{address} {name}\n")).collect();
+        fs::write("/run/hosts", lines).unwrap();
+    }
+
+    /// Starts the node of a machine; `machine/2` is a further node there. A comma in `flags` is a blank within one argument.
+    pub fn run(&mut self, node: &str, flags: &str) {
+        let dir = self.dir.join(node.replace('/', "-"));
+        fs::create_dir_all(&dir).unwrap();
+        let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("log")).unwrap();
+        let child = Command::new("nsenter")
+            .arg(format!("--net=/run/netns/{}", node.split('/').next().unwrap()))
+            .arg(std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into()))
+            .args(["--cluster-enabled", "yes", "--protected-mode", "no", "--io-threads", "1", "--dir"])
+            .arg(dir)
+            .args(flags.split_whitespace().map(|word| word.replace(',', " ")))
+            .stdout(log)
+            .spawn();
+        self.nodes.insert(node.to_owned(), child.unwrap());
+    }
+
+    pub fn kill(&mut self, node: &str) {
+        let mut child = self.nodes.remove(node).unwrap();
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+
+    pub fn log(&self, node: &str) -> String {
+        fs::read_to_string(self.dir.join(node.replace('/', "-")).join("log")).unwrap()
+    }
+}
+
+impl Drop for Lab {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            self.nodes.keys().for_each(|node| eprintln!("{node}:\n{}", self.log(node)));
+        }
+    }
+}
+
+/// The reply to an inline request as words with a blank before and after each; `?` and the reason if there is none.
+pub fn ask(address: &str, request: &str) -> String {
+    let reply = || -> io::Result<Frame> {
+        let mut stream = TcpStream::connect(address)?;
+        stream.set_read_timeout(Some(LIMIT))?;
+        stream.write_all(format!("{request}\r\n").as_bytes())?;
+        let (mut unread, mut chunk) = (Vec::new(), [0; 4096]);
+        loop {
+            match stream.read(&mut chunk)? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                count => unread.extend_from_slice(&chunk[..count]),
+            }
+            if let (_, Some(frame)) = FrameDecoder::default().decode(&unread).unwrap() {
+                return Ok(frame);
+            }
+        }
+    };
+    reply().map_or_else(|error| format!("? {error}"), |frame| words(&frame) + " ")
+}
+
+fn words(frame: &Frame) -> String {
+    match frame {
+        Frame::Array(frames) => frames.iter().map(words).collect(),
+        Frame::Simple(text) | Frame::Error(text) => format!(" {text}"),
+        Frame::Integer(number) => format!(" {number}"),
+        Frame::Bulk(bytes) => format!(" {}", String::from_utf8_lossy(bytes)),
+        Frame::Null => " (nil)".to_owned(),
+        other => panic!("{other:?} is not RESP2"),
+    }
+}
+
+/// Asks until the reply is as wanted, and returns that.
+#[track_caller]
+pub fn until(address: &str, request: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    let begun = Instant::now();
+    loop {
+        let reply = ask(address, request);
+        if is_wanted(&reply) {
+            return reply;
+        }
+        assert!(begun.elapsed() < LIMIT, "{address} answers {request} with {reply}");
+        sleep(Duration::from_millis(20));
+    }
+}
+
+/// Asks until the reply has all these parts, and returns it.
+#[track_caller]
+pub fn tells(address: &str, request: &str, parts: &[impl AsRef<str>]) -> String {
+    until(address, request, |reply| parts.iter().all(|part| reply.contains(part.as_ref())))
+}
+
+/// Asks as a cluster client does, until the reply is this one.
+#[track_caller]
+pub fn served(address: &str, request: &str, wanted: &str) {
+    until(address, request, |reply| match reply.split_whitespace().collect::<Vec<_>>()[..] {
+        ["MOVED", _, there] => ask(there, request).trim() == wanted,
+        _ => reply.trim() == wanted,
+    });
+}
