@@ -9,6 +9,6 @@ export default [
     linterOptions: { reportUnusedDisableDirectives: "error" },
     rules: { eqeqeq: "error", "max-lines-per-function": ["error", 70], "no-var": "error", "prefer-const": "error" },
   },
-  // The simulator's page runs in a browser, as do the functions that its tests send there.
+  // The pages of the simulator and the console run in a browser, as do the functions that their tests send there.
   { files: ["**/page/**"], languageOptions: { globals: globals.browser } },
 ];

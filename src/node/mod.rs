@@ -58,6 +58,7 @@ use crate::server::admin::examining::Examiner;
 use crate::server::admin::scraping;
 use crate::server::connection::handshakes::Handshakes;
 use crate::server::connection::{listener, unix};
+use crate::server::console::Console;
 use crate::server::push::invalidation::Invalidation;
 use crate::server::push::notifications::Notifications;
 use crate::server::push::observed::Observed;
@@ -160,6 +161,7 @@ impl Node {
         }
         info!(port = config.startup.port, tls_port = config.startup.tls_port, "ready to accept connections");
         tokio::spawn(housekeeping::keep(server.clone()));
+        tokio::spawn(server.console.keep());
         tokio::spawn(saving::save_when_asked(server.clone()));
         if cluster.is_none() {
             server.context.saves.cover(saved);
@@ -303,6 +305,7 @@ impl Rooms {
             me,
             clock,
             started: clock.now(),
+            samples: Default::default(),
             run_id: NodeId::random(&mut rand::rng()),
             config: self.config.clone(),
             users,
@@ -333,6 +336,7 @@ impl Rooms {
         let journal = single::first(&hosted.keyspaces).ok().map(|first| first.journal.clone());
         Server {
             census: Census::begin(context.clone(), None),
+            console: Console::begin(context.clone(), None),
             context,
             shards: hosted.shards.clone(),
             journal: journal.unwrap_or_default(),
@@ -389,6 +393,7 @@ fn server(
         examiner,
         all_nodes: Some(AllNodes::begin(context.clone(), bus.clone())),
         census: Census::begin(context.clone(), Some(bus.clone())),
+        console: Console::begin(context.clone(), Some(bus.clone())),
         workers: script_workers(),
         ..rooms.server(context, hosted)
     }

@@ -7,6 +7,7 @@
 
 pub(crate) mod admin;
 pub mod connection;
+pub(crate) mod console;
 pub mod dispatch;
 pub mod forwarded;
 pub(crate) mod memory;
@@ -38,6 +39,7 @@ use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::connection::handshakes::Handshakes;
+use crate::server::console::Console;
 use crate::server::memory::budget::Budget;
 use crate::server::push::invalidation::Invalidation;
 use crate::server::push::monitoring::Monitors;
@@ -71,6 +73,8 @@ pub struct Server {
     pub examiner: Option<Arc<Examiner>>,
     /// Asks all nodes which near caches follow them.
     pub census: Census,
+    /// Asks all nodes for what the console shows.
+    pub console: Console,
     /// Takes requests of the standalone port to the other nodes; `None` in single-node mode.
     pub all_nodes: Option<AllNodes>,
     /// The node is shutting down: load balancers are to send it no more clients.

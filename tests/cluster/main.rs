@@ -32,6 +32,7 @@ mod restart;
 mod safety_nets;
 mod scripts;
 mod scripts_once;
+mod slot_stats;
 mod standalone;
 mod strangers;
 mod tls;

@@ -6,6 +6,7 @@
 mod appendonly;
 mod blocking;
 mod configuration;
+mod console;
 mod databases;
 mod figures;
 mod full_cache;

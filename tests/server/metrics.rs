@@ -10,14 +10,14 @@ use slotcast_testkit::ports::next_port;
 use crate::node::Node;
 
 /// A node with /metrics, and the port of that.
-fn scraped(flags: &[&str]) -> (Node, u16) {
+pub fn scraped(flags: &[&str]) -> (Node, u16) {
     let port = next_port();
     let flag = port.to_string();
     (Node::start(&[&["--metrics-port", &flag], flags].concat()), port)
 }
 
 /// Status and body of what an HTTP request is answered.
-fn request(port: u16, method: &str, path: &str, headers: &str) -> (u16, String) {
+pub fn request(port: u16, method: &str, path: &str, headers: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
     stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").expect("sent");
@@ -85,7 +85,7 @@ fn only_who_may_use_info_reads_the_figures() {
 #[test]
 fn nothing_else_is_served_there() {
     let (node, port) = scraped(&[]);
-    assert_eq!(request(port, "GET", "/", "").0, 404);
+    assert_eq!(request(port, "GET", "/console/../Cargo.toml", "").0, 404);
     assert_eq!(request(port, "POST", "/metrics", "Content-Length: 0\r\n").0, 405);
     let mut client = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
     client.write_all(b"*1\r\n$4\r\nPING\r\n").expect("sent");

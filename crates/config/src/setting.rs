@@ -140,6 +140,8 @@ pub struct Live {
     pub cluster_park_timeout: Duration,
     pub cluster_node_timeout: Duration,
     pub cluster_require_full_coverage: bool,
+    /// CLUSTER SLOT-STATS tells more than the number of keys.
+    pub cluster_slot_stats_enabled: bool,
     /// `Duration::MAX`: nothing is slow.
     pub slowlog_log_slower_than: Duration,
     pub slowlog_max_len: usize,

@@ -21,6 +21,8 @@ use slotcast_tracking::table::Table;
 use tokio::sync::mpsc;
 
 use crate::pubsub::registry::Registry;
+use crate::sampling::Samples;
+use crate::sampling::large::{Keyspaces, Survey};
 use crate::shared::clients::{Client, Clients};
 use crate::shared::proposed::{Proposed, Takeover};
 use crate::shared::saves::Saves;
@@ -44,6 +46,8 @@ pub struct Context {
     pub clients: Clients,
     /// Counters.
     pub metrics: Arc<Metrics>,
+    /// Busy slots, and busy and large keys.
+    pub samples: Samples,
     /// Who subscribes to what.
     pub subscribers: Arc<Registry>,
     /// The keys that caching clients may hold.
@@ -115,6 +119,20 @@ impl Context {
         let keyspaces = self.keyspaces.load();
         let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
         databases.map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum()
+    }
+
+    /// All databases of the shards that this node leads.
+    pub fn led_keyspaces(&self) -> Keyspaces {
+        let mut led = Keyspaces::new();
+        for (shard, first) in self.keyspaces.load().iter().filter(|(shard, _)| self.leads(**shard)) {
+            led.extend(first.databases().map(|keyspace| ((*shard, keyspace.number), keyspace.clone())));
+        }
+        led
+    }
+
+    /// The largest keys that have been found in them.
+    pub fn large_keys(&self) -> Survey {
+        self.samples.large.survey(&self.led_keyspaces(), |slot| self.time_of(slot))
     }
 
     /// A single node's append-only log, if `appendonly` asks for one.

@@ -16,6 +16,7 @@ pub mod pubsub;
 pub mod renames;
 pub mod rights;
 mod row;
+pub mod sampling;
 pub mod secrets;
 pub mod sentinel;
 pub mod shared;

@@ -13,8 +13,8 @@ use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::reply::Reply;
 
 use crate::commands::{
-    acl, client, config, connection, debug, invalidations, latency, log_stream, multi, persistence, pubsub,
-    server, slowlog,
+    acl, client, config, connection, debug, invalidations, keystats, latency, log_stream, multi, persistence,
+    pubsub, server, slowlog,
 };
 use crate::context::Context;
 use crate::entry::Entry;
@@ -36,6 +36,7 @@ const FAMILIES: &[&[Row]] = &[
     cluster::ROWS,
     info::ROWS,
     invalidations::ROWS,
+    keystats::ROWS,
     latency::ROWS,
     COMMAND,
     config::ROWS,

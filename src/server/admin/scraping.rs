@@ -1,26 +1,29 @@
-//! The port of /metrics, /ready and /live: HTTP, one answer a connection, in clear.
+//! The port of /metrics, /ready, /live and the console: HTTP, one answer a connection, in clear.
 //!
 //! /metrics tells what INFO tells, to those who may use INFO: a scrape says a user and a password (HTTP's Basic), or is the
-//! default user, as a new connection of a client is. The other two are for load balancers and probes, which have no password.
+//! default user, as a new connection of a client is. The console has the same login. /ready and /live are for load balancers and
+//! probes, which have no password.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+use hyper::header::{
+    AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderMap, HeaderValue,
+    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::http::uri::Authority;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use slotcast_session::context::Context;
 use slotcast_session::info::exposition::page;
-use slotcast_session::table::find;
-use slotcast_session::users::admission::admit;
 use slotcast_session::users::login::Login;
-use slotcast_wire::args::OwnedArgs;
+use slotcast_session::users::sight::Sight;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -28,6 +31,9 @@ use tracing::warn;
 
 use crate::server::Server;
 use crate::server::admin::readiness;
+use crate::server::console::history::Span;
+use crate::server::console::viewer::{Viewer, may_send};
+use crate::server::console::{files, state};
 
 /// Connections at once: Prometheus has one a scrape. Further ones wait to be accepted.
 const AT_ONCE: usize = 8;
@@ -37,6 +43,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const SILENCE: Duration = Duration::from_millis(500);
 /// After accepting has failed (no file descriptors left, most likely).
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// What the console's page asks for.
+const STATE: &str = "/console/state.json";
 
 /// Prometheus's text format.
 const FORMAT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
@@ -58,8 +67,8 @@ pub async fn answer(listener: TcpListener, server: Arc<Server>) {
         tokio::spawn(async move {
             let _turn = turn;
             let service = service_fn(|request: Request<Incoming>| {
-                let response = respond(&server, from, &request);
-                async { Ok::<_, Infallible>(response) }
+                let server = server.clone();
+                async move { Ok::<_, Infallible>(respond(&server, from, &request.map(drop)).await) }
             });
             let mut http = hyper::server::conn::http1::Builder::new();
             http.keep_alive(false).timer(TokioTimer::new()).header_read_timeout(SILENCE);
@@ -69,34 +78,84 @@ pub async fn answer(listener: TcpListener, server: Arc<Server>) {
     }
 }
 
-fn respond(server: &Server, from: SocketAddr, request: &Request<Incoming>) -> Response<String> {
-    let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
-    match request.uri().path() {
-        "/metrics" | "/ready" | "/live" if !is_read => {
-            refusal(StatusCode::METHOD_NOT_ALLOWED, "GET reads the figures.\n")
-        }
-        "/metrics" => metrics(&server.context, from, request),
+async fn respond(server: &Server, from: SocketAddr, request: &Request<()>) -> Response<String> {
+    let (path, context) = (request.uri().path(), &*server.context);
+    let file = files::find(path);
+    if file.is_none() && !["/metrics", "/ready", "/live", STATE].contains(&path) {
+        return refusal(StatusCode::NOT_FOUND, "The console is at /, and the figures are at /metrics.\n");
+    }
+    if request.method() != Method::GET && request.method() != Method::HEAD {
+        return refusal(StatusCode::METHOD_NOT_ALLOWED, "GET reads the figures.\n");
+    }
+    match path {
         "/ready" => match readiness::obstacle(server) {
             Some(why) => refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}\n")),
             None => Response::new("ready\n".to_owned()),
         },
         "/live" => Response::new("live\n".to_owned()),
-        _ => refusal(StatusCode::NOT_FOUND, "The figures are at /metrics.\n"),
+        _ => match (login(context, from, request).filter(Login::is_authenticated), file) {
+            (None, _) => challenge(),
+            (Some(login), _) if !may_send(login.user(), &["info"]) => {
+                // Only a challenge makes a browser ask for another user.
+                if path == "/" {
+                    challenge()
+                } else {
+                    refusal(StatusCode::FORBIDDEN, "This user may not use INFO.\n")
+                }
+            }
+            (Some(_), Some((kind, text))) => for_browser(kind, text.to_owned()),
+            (Some(login), None) if path == STATE => console_state(server, &login, request).await,
+            (Some(_), None) => {
+                let mut response = Response::new(page(context));
+                response.headers_mut().insert(CONTENT_TYPE, FORMAT);
+                response
+            }
+        },
     }
 }
 
-fn metrics(context: &Context, from: SocketAddr, request: &Request<Incoming>) -> Response<String> {
-    let Some(login) = login(context, from, request.headers()).filter(Login::is_authenticated) else {
-        let mut response =
-            refusal(StatusCode::UNAUTHORIZED, "A user and its password are needed (basic_auth).\n");
-        response.headers_mut().insert(WWW_AUTHENTICATE, CHALLENGE);
-        return response;
+async fn console_state(server: &Server, login: &Login, request: &Request<()>) -> Response<String> {
+    let Some(_turn) = server.console.turn() else {
+        return refusal(StatusCode::SERVICE_UNAVAILABLE, "Too many consoles ask at once.\n");
     };
-    if !may_ask(&login) {
-        return refusal(StatusCode::FORBIDDEN, "This user may not use INFO.\n");
+    let span = if request.uri().query() == Some("history=recent") { Span::Recent } else { Span::Hour };
+    let is_trusted = !login.user().is_open() || names_this_node(&server.context, request.headers());
+    let sight = if is_trusted { Sight::of(login.user()) } else { Sight::default() };
+    let mut state =
+        state::gather(server, &Viewer { name: login.name(), user: login.user(), sight }, span).await;
+    state["foreignHost"] = (!is_trusted).into();
+    for_browser("application/json", state.to_string())
+}
+
+/// Any web site can point a name of its own at this port and have its visitors' browsers read from it (DNS rebinding). So a
+/// user without a password is shown keys only if the request is addressed to an IP address, `localhost` or the node's own name.
+fn names_this_node(context: &Context, headers: &HeaderMap) -> bool {
+    let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    authority.is_some_and(|authority| {
+        let host = authority.host();
+        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || host.eq_ignore_ascii_case("localhost")
+            || host.eq_ignore_ascii_case(&context.config.startup.announce_host())
+    })
+}
+
+fn for_browser(kind: &'static str, body: String) -> Response<String> {
+    let mut response = Response::new(body);
+    for (name, value) in [
+        (CONTENT_TYPE, kind),
+        (CONTENT_SECURITY_POLICY, files::POLICY),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (CACHE_CONTROL, "no-store"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
-    let mut response = Response::new(page(context));
-    response.headers_mut().insert(CONTENT_TYPE, FORMAT);
+    response
+}
+
+fn challenge() -> Response<String> {
+    let mut response =
+        refusal(StatusCode::UNAUTHORIZED, "A user and its password are needed (basic_auth).\n");
+    response.headers_mut().insert(WWW_AUTHENTICATE, CHALLENGE);
     response
 }
 
@@ -107,20 +166,23 @@ fn refusal(status: StatusCode, why: &str) -> Response<String> {
 }
 
 /// Who asks; none: somebody whose name or password is wrong, which ACL LOG shows.
-fn login(context: &Context, from: SocketAddr, headers: &HeaderMap) -> Option<Login> {
-    let Some(credentials) = headers.get(AUTHORIZATION) else { return Some(Login::begin(&context.users)) };
+fn login(context: &Context, from: SocketAddr, request: &Request<()>) -> Option<Login> {
+    let Some(credentials) = request.headers().get(AUTHORIZATION) else {
+        return Some(Login::begin(&context.users));
+    };
     let (scheme, encoded) = credentials.to_str().ok()?.split_once(' ')?;
     let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;
     let (name, password) = (&decoded[..colon], &decoded[colon + 1..]);
     let login = Login::with_password(&context.users, name, password);
     if login.is_none() {
-        context.note_denial("toplevel", "auth", b"/metrics", name, format!("addr={from}"));
+        context.note_denial(
+            "toplevel",
+            "auth",
+            request.uri().path().as_bytes(),
+            name,
+            format!("addr={from}"),
+        );
     }
     login
-}
-
-fn may_ask(login: &Login) -> bool {
-    let request: OwnedArgs = ["info"].iter().collect();
-    find(b"info").is_some_and(|info| admit(login.user(), "info", info.command, request.as_args()).is_ok())
 }

@@ -14,12 +14,14 @@ use slotcast_command::spec::Flags;
 use slotcast_session::Session;
 use slotcast_session::context::Context;
 use slotcast_session::entry::Entry;
+use slotcast_session::sampling::pace;
 use slotcast_session::secrets::redacted;
 use slotcast_session::table::{entry_of, find, find_full};
 use slotcast_wire::args::Args;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 
 use crate::server::connection::Connection;
+use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::{Dispatch, Step};
 use crate::server::wait::frames::{first_reply, replies};
 use crate::server::wait::pending::{Deferred, Pending, Run};
@@ -41,27 +43,38 @@ const REJECTIONS: [&str; 13] = [
     "ERR Transaction is too large",
 ];
 
+/// A request that is timed, sampled or both.
+#[derive(Clone, Copy)]
+pub(super) struct Begun {
+    at: Instant,
+    /// For its command's figures.
+    is_timed: bool,
+    /// If it is sampled, the requests that it stands for.
+    weight: Option<u32>,
+}
+
 impl Dispatch<'_> {
-    /// A request begins: counts it unless [`Self::end`] does, and looks at the clock if it is to be timed.
+    /// A request begins: counts it unless [`Self::end`] does, and looks at the clock if it is to be timed or sampled.
     #[inline]
-    pub(super) fn begin(&self, entry: &Entry) -> Option<Instant> {
+    pub(super) fn begin(&self, entry: &Entry) -> Option<Begun> {
         let is_timed = entry.may_be_slow
             || Calls::of(self.calls, entry.number).call().is_multiple_of(SAMPLED)
             || self.times_all;
-        is_timed.then(Instant::now)
+        let weight = pace::pick();
+        (is_timed || weight.is_some()).then(|| Begun { at: Instant::now(), is_timed, weight })
     }
 
-    /// It has come as far as `step`, and was timed or answered with an error at `mark`.
+    /// It has come as far as `step`, and was timed, sampled or answered with an error at `mark`.
     #[cold]
     pub(super) fn end(
         &mut self,
         entry: &Entry,
         args: Args<'_>,
-        begun: Option<Instant>,
+        begun: Option<Begun>,
         mark: usize,
         step: &mut Step,
     ) {
-        let (took, figures) = (begun.map(|begun| begun.elapsed()), Calls::of(self.calls, entry.number));
+        let (took, figures) = (begun.map(|begun| begun.at.elapsed()), Calls::of(self.calls, entry.number));
         if entry.may_be_slow {
             figures.call();
         }
@@ -73,7 +86,13 @@ impl Dispatch<'_> {
         }
         let is_rejected = count_error(&self.server.context, Some(figures), self.written(mark));
         let is_queued = self.session.transaction.is_open() && !entry.at_once;
-        let Some(took) = took.filter(|_| !is_rejected && !is_queued) else { return };
+        let Some((begun, took)) = begun.zip(took).filter(|_| !is_rejected) else { return };
+        if let (Some(weight), Step::Done, None) = (begun.weight, &*step, entry.session) {
+            self.sample(entry, args, mark, took, weight);
+        }
+        if is_queued || !begun.is_timed {
+            return;
+        }
         match step {
             Step::Park(_) | Step::AwaitMove | Step::AwaitRoom | Step::AwaitScript | Step::Confirm(_) => {}
             Step::Queue(place) => {
@@ -194,11 +213,15 @@ impl Connection {
                     note_slow(context, &self.session, entry, args, took);
                 }
             }
+            Pending::Run(Run { sampled: Some(sampled), .. }) => self.sample_replicated(*sampled),
             _ => {}
         }
         let written = self.output.get(mark..).unwrap_or_default();
-        if answered > 0 {
+        if answered > 0 && matches!(pending, Pending::Step(Step::Afar(Afar::Split), _)) {
+            // Its parts have been sampled.
             self.count_errors(0..answered, written);
+        } else if answered > 0 {
+            self.count_answered(0..answered, written);
         } else if written.contains(&b'-') {
             // Its request has left the input.
             let entry = find_full(self.session.last_command.as_bytes());
@@ -213,8 +236,14 @@ impl Connection {
         }
     }
 
+    /// A part of the input has these replies.
+    pub(crate) fn count_answered(&self, requests: Range<usize>, written: &[u8]) {
+        self.sample_answered(self.input.get(requests.clone()).unwrap_or_default(), written);
+        self.count_errors(requests, written);
+    }
+
     /// Counts the errors among the replies to a part of the input.
-    pub(crate) fn count_errors(&self, requests: Range<usize>, written: &[u8]) {
+    fn count_errors(&self, requests: Range<usize>, written: &[u8]) {
         let context = &*self.server.context;
         if written.contains(&b'-') && replies(written).any(|reply| reply.starts_with(b"-")) {
             for (entry, reply) in entries(self.input.get(requests).unwrap_or_default()).zip(replies(written))

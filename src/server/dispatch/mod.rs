@@ -11,6 +11,7 @@ mod databases;
 pub mod moving;
 pub(crate) mod piece;
 mod reads;
+mod sampling;
 pub(crate) mod scripts;
 pub(crate) mod standalone;
 mod subscribing;
@@ -37,6 +38,7 @@ use slotcast_keyspace::locked::{Lookups, Needs};
 use slotcast_session::cluster::naming::Naming;
 use slotcast_session::entry::Entry;
 use slotcast_session::rights::NO_AUTH;
+use slotcast_session::sampling::pace;
 use slotcast_session::state::migration::Migration;
 use slotcast_session::state::reading::Reading;
 use slotcast_session::state::transaction::{Queued, Watched};
@@ -208,6 +210,7 @@ impl<'a> Dispatch<'a> {
         let single = single.map(|first| first.database(session.database));
         let seed = shards.values().next().map_or(0, |shard| shard.stamp.seed());
         let now = server.context.clock.now();
+        pace::follow_load(now);
         let live = server.context.config.live();
         let (slower_than, notes_from) = (live.slowlog_log_slower_than, live.latency_monitor_threshold);
         // Time goes back for nobody, whichever thread asks.

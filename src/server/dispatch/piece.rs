@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::needs::needs;
@@ -14,6 +15,7 @@ use slotcast_command::spec::{Command, Flags};
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
 use slotcast_session::entry::Entry;
+use slotcast_session::sampling::pace;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::mailbox::ReturnAddress;
@@ -99,6 +101,7 @@ impl<'d> Gather<'_, 'd> {
                 next = 0;
             }
         }
+        run.sampled = pace::pick().map(|weight| (Instant::now(), weight));
         let session = &*self.dispatch.session;
         let submit = |Draft { shard, steps, units, .. }| (shard.id, propose(session, &shard, steps, units));
         run.pieces.extend(drafts.pieces.into_iter().map(submit));

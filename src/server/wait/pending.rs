@@ -26,6 +26,8 @@ pub struct Run {
     pub requests: SmallVec<[(Option<u16>, usize); 1]>,
     /// The bytes of all.
     pub consumed: usize,
+    /// If its latency is sampled: when it was proposed, and the runs that it stands for.
+    pub sampled: Option<(std::time::Instant, u32)>,
 }
 
 /// Until when the request at hand waits.

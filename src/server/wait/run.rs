@@ -107,7 +107,7 @@ impl Connection {
         self.count_run(count - run.requests.len());
         let gap = executed.first().map_or(run.consumed, |first| first.requests.start);
         let first = (gap == 0).then(|| executed.remove(0));
-        executed.iter().for_each(|early| self.count_errors(early.requests.clone(), &early.replies));
+        executed.iter().for_each(|early| self.count_answered(early.requests.clone(), &early.replies));
         self.input.keep(executed);
         match (first, aside) {
             (Some(first), _) => self.answered(first.replies, first.requests.end),

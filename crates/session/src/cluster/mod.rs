@@ -18,6 +18,7 @@ mod migrations;
 pub mod naming;
 mod promotion;
 mod skipping;
+mod slot_stats;
 mod status;
 
 use slotcast_base::id::NodeId;
@@ -78,6 +79,8 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("cluster", "3.0.0", "O(1)", "Returns how many keys of a slot this node has a copy of."),
     Row::new("getkeysinslot", 4, keys::some).flags(PUBLIC).tips(VARIES)
         .docs("cluster", "3.0.0", "O(N) where N is the number of requested keys", "Returns some keys of a slot this node has a copy of."),
+    Row::new("slot-stats", -4, slot_stats::slot_stats).flags(PUBLIC.or(Flags::LOADING)).tips(&["nondeterministic_output", "request_policy:all_shards"])
+        .docs("cluster", "8.0.0", "O(N) where N is the number of slots", "Returns the keys of this node's slots, and what their requests have cost."),
     Row::new("count-failure-reports", 3, failure_reports).flags(ADMIN).tips(VARIES)
         .docs("cluster", "3.0.0", "O(1)", "Returns 1 if this node cannot reach the node, else 0."),
     Row::new("failover", -2, failover).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))

@@ -90,6 +90,7 @@ fn reset_statistics(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     context.metrics.reset();
+    context.samples.traffic.reset();
     reply.ok();
     Ok(Verdict::Replied)
 }

@@ -7,6 +7,7 @@ pub mod config;
 pub mod connection;
 pub(crate) mod debug;
 pub(crate) mod invalidations;
+pub(crate) mod keystats;
 pub(crate) mod latency;
 pub mod log_stream;
 pub(crate) mod multi;

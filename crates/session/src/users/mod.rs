@@ -19,7 +19,8 @@ mod line;
 pub mod login;
 mod rule;
 pub(crate) mod selector;
-pub(crate) mod user;
+pub mod sight;
+pub mod user;
 pub(crate) mod vocabulary;
 pub mod wish;
 

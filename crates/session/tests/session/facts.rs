@@ -38,6 +38,10 @@ const OWN: &[&str] = &[
     "invalidations|status",
     "invalidations|subscribe",
     "invalidations|unsubscribe",
+    "keystats",
+    "keystats|help",
+    "keystats|hot",
+    "keystats|large",
     "version",
 ];
 

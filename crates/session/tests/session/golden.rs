@@ -118,6 +118,7 @@ impl Runner {
             // A clock that begins to run only after the test stands still.
             clock: Clock::Simulated { base: START, start: tokio::time::Instant::now() + A_DAY },
             started: START,
+            samples: Default::default(),
             run_id: NodeId::from_bytes([0xff; 20]),
             users: Users::new(&config, vocabulary(), Rules::new()),
             config,

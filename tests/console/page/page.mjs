@@ -1,0 +1,177 @@
+// usage: node page.mjs     (SLOTCAST_BINARY: the server; CHROMIUM: the browser, default `chromium` on PATH)
+// The console of three real nodes in a browser, behind a password: through a move of slots, a kill and a restart.
+import assert from "node:assert/strict";
+import { execFile, spawn } from "node:child_process";
+import { createSocket } from "node:dgram";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { connect } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
+import { launch } from "./browser.mjs";
+
+const PATIENCE_MS = 60_000;
+const PASSWORD = "console-test";
+const MARKUP = "<img src=x onerror=alert(1)>";
+
+/** Ten ports and their bus ports, claimed as in crates/testkit/src/ports.rs. Gives the first. */
+async function claimPorts() {
+  const holds = (port) => new Promise((answer) => {
+    const socket = createSocket("udp4").once("error", () => answer(false)).unref();
+    socket.bind(port, "127.0.0.1", () => answer(true));
+  });
+  const isUnused = (port) => new Promise((answer) => {
+    const socket = connect(port, "127.0.0.1", () => answer(!socket.destroy())).once("error", () => answer(true));
+  });
+  for (let first = 11_000; first < 20_000; first += 10) {
+    if (!(await holds(first)) || !(await holds(first + 10_000))) continue;
+    const ports = [first, first + 10_000].flatMap((base) => Array.from({ length: 10 }, (_, n) => base + n));
+    if ((await Promise.all(ports.map(isUnused))).every(Boolean)) return first;
+  }
+  throw new Error("no free ports");
+}
+
+const first = await claimPorts();
+const folder = mkdtempSync(join(tmpdir(), "slotcast-console-"));
+const address = (node) => `127.0.0.1:${first + node}`;
+const nodes = [0, 1, 2].map(start);
+let passed = 0;
+
+function start(node) {
+  const flags = {
+    port: first + node, "metrics-port": first + 3 + node, dir: join(folder, String(node)), requirepass: PASSWORD,
+    "cluster-enabled": "yes", "cluster-seeds": [0, 1, 2].map(address), "cluster-replace-after": 3600, loglevel: "warning",
+  };
+  const words = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, ...[value].flat().map(String)]);
+  const child = spawn(process.env.SLOTCAST_BINARY ?? "slotcast", words, { stdio: ["ignore", "ignore", "inherit"] });
+  return { child, ended: once(child, "exit") };
+}
+
+async function kill(node) {
+  nodes[node].child.kill("SIGKILL");
+  await nodes[node].ended;
+}
+
+async function ask(node, ...words) {
+  const env = { ...process.env, REDISCLI_AUTH: PASSWORD };
+  const { stdout } = await promisify(execFile)("redis-cli", ["-c", "-p", String(first + node), ...words], { env, timeout: PATIENCE_MS });
+  return stdout.trim();
+}
+
+/** Tries again while it throws or gives something false. */
+async function until(what, attempt) {
+  const deadline = Date.now() + PATIENCE_MS;
+  for (let failure; ; await sleep(100)) {
+    try {
+      if (await attempt()) return;
+    } catch (error) {
+      failure = error;
+    }
+    if (Date.now() > deadline) throw new Error(`never: ${what}`, { cause: failure });
+  }
+}
+
+function ok(what) {
+  console.log(`ok - ${what}`);
+  passed += 1;
+}
+
+async function showsTraffic(page) {
+  await until("a near cache connects", async () => {
+    const cache = connect(first + 1, "127.0.0.1").on("error", () => {}).unref();
+    cache.write(`AUTH ${PASSWORD}\r\nINVALIDATIONS IDENTIFY 1 <b>shop</b> node\r\n`);
+    return once(cache, "data");
+  });
+  await ask(0, "CONFIG", "SET", "slowlog-log-slower-than", "0");
+  await ask(0, "KEYS", MARKUP);
+  await ask(0, "CONFIG", "SET", "slowlog-log-slower-than", "-1");
+  await until("the key is hot", async () => {
+    await ask(0, "SET", MARKUP, "value");
+    return page.locator("#hot code", { hasText: MARKUP }).count();
+  });
+  for (const table of ["#large", "#slow"]) await page.locator(`${table} code`, { hasText: MARKUP }).waitFor();
+  await page.locator("#caches code", { hasText: "<b>shop</b>" }).waitFor();
+  assert.equal(await page.locator("main img, td b").count(), 0);
+  ok("hot keys, large keys, the slow log and near caches show what clients sent, as text");
+
+  const slot = await ask(0, "CLUSTER", "KEYSLOT", MARKUP);
+  await page.locator("#keys .note b", { hasText: slot }).waitFor();
+  await until("the slot is busy", async () => (await ask(0, "GET", MARKUP)) && page.locator("#load .note b", { hasText: slot }).count());
+  ok("the maps name its slot");
+}
+
+async function followsCluster(page) {
+  const card = (node) => page.locator(".node", { hasText: address(node) });
+  // Whichever node leads slot 0 gives it to the next.
+  const moved = page.locator(".node .leader .standing", { hasText: /^slots 0, / });
+  await until("slot 0 has moved", async () => {
+    const leader = await page.locator(".node", { has: page.locator(".standing", { hasText: /^slots 0–/ }) }).locator(".address").allTextContents();
+    const from = [0, 1, 2].find((node) => leader.includes(address(node)));
+    if (from !== undefined) await ask(from, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "0", "0", "NODE", await ask((from + 1) % 3, "CLUSTER", "MYID"));
+    await moved.waitFor({ timeout: 3000 });
+    return true;
+  });
+  ok("a slot that moves is shown at its new shard");
+
+  await card(2).locator(".leader").first().waitFor();
+  await kill(2);
+  await page.locator("#health.degraded li", { hasText: `${address(2)} has not answered` }).waitFor();
+  await card(2).getByText("does not answer").waitFor();
+  await until("the others lead", async () => (await page.locator(".node:not(.lost) .leader").count()) === 3);
+  ok("after a kill it says what to do, and the other nodes lead all shards");
+
+  nodes[2] = start(2);
+  await page.locator("#health.good").waitFor();
+  await card(2).locator(".follower .standing", { hasText: "lag 0" }).first().waitFor();
+  ok("after the restart all is good again");
+}
+
+async function looksRight(page) {
+  await until("a chart has figures", async () => (await ask(0, "GET", MARKUP)) && /[1-9]/.test(await page.locator("#memory .figures").textContent()));
+  assert.equal(await page.locator("#charts canvas").count(), 6);
+  ok("the charts have the nodes' history");
+
+  const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  const light = await background();
+  await page.emulateMedia({ colorScheme: "dark" });
+  await until("it is dark", async () => (await background()) !== light);
+  await page.setViewportSize({ width: 360, height: 740 });
+  await until("it fits", () => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  ok("it follows the dark theme, and fits a phone");
+
+  await kill(0);
+  await page.locator("#trouble", { hasText: "does not answer" }).waitFor();
+  ok("when its own node dies it says that the figures are old");
+}
+
+let browser;
+try {
+  browser = await launch();
+  const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, httpCredentials: { username: "default", password: PASSWORD } });
+  page.setDefaultTimeout(PATIENCE_MS);
+  const [origin, faults] = [`http://127.0.0.1:${first + 3}/`, []];
+  await until("the nodes serve", async () => (await ask(0, "CLUSTER", "HEALTH")).startsWith("good"));
+  page.on("request", (request) => request.url().startsWith(origin) || faults.push(`it asks for ${request.url()}`));
+  page.on("console", (message) => /Content Security Policy|Trusted/.test(message.text()) && faults.push(message.text()));
+  // The port closes a connection whose request is half a second late, which a starved browser's may be.
+  await until("the page has loaded", async () => {
+    await page.goto(origin);
+    await page.locator("#charts canvas").first().waitFor({ timeout: PATIENCE_MS / 4 });
+    return page.evaluate(() => [...document.styleSheets].filter((sheet) => sheet.cssRules.length > 0).length === 2);
+  });
+  page.on("pageerror", (error) => faults.push(error.message));
+  await page.locator("#health.good", { hasText: "3 of 3 nodes up" }).waitFor();
+  await until("each shard has a leader", async () => (await page.locator(".node .leader").count()) === 3);
+  ok("it shows a good cluster of three nodes");
+  await showsTraffic(page);
+  await followsCluster(page);
+  await looksRight(page);
+  assert.deepEqual(faults, []);
+  console.log(`${passed} passed, 0 failed`);
+} finally {
+  await browser?.close();
+  await Promise.all([0, 1, 2].map(kill));
+  rmSync(folder, { recursive: true, force: true });
+}
