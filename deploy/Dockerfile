@@ -1,0 +1,30 @@
+# From the repository's root: docker build --file deploy/Dockerfile --tag slotcast:0.1.0 .
+
+FROM rust:1.95-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    --mount=type=cache,target=/source/target \
+    cargo build --locked --release --bin slotcast \
+    && strip -o /slotcast target/release/slotcast
+
+FROM debian:bookworm-slim
+# redis-cli, in which the manual gives an operator's commands.
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends redis-tools \
+    && rm -rf /var/lib/apt/lists/*
+RUN groupadd --gid 10001 slotcast \
+    && useradd --uid 10001 --gid 10001 --no-log-init --no-create-home --home-dir /data --shell /usr/sbin/nologin slotcast \
+    && install -d -o 10001 -g 10001 /data
+COPY --from=build /slotcast /usr/local/bin/slotcast
+COPY --chmod=755 deploy/container/entrypoint /usr/local/bin/slotcast-entrypoint
+COPY --chmod=755 deploy/container/healthcheck /usr/local/bin/slotcast-healthcheck
+COPY LICENSE /usr/share/doc/slotcast/LICENSE
+ENV SLOTCAST_METRICS_PORT=9121
+# By number, so that Kubernetes can tell that it is not root.
+USER 10001:10001
+WORKDIR /data
+VOLUME /data
+EXPOSE 6379 9121
+HEALTHCHECK --interval=5s --timeout=3s --start-period=5m --retries=3 CMD ["slotcast-healthcheck"]
+ENTRYPOINT ["slotcast-entrypoint"]

@@ -1,0 +1,151 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "slotcast.name" . }}
+  labels:
+    {{- include "slotcast.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ include "slotcast.name" . }}-nodes
+  replicas: {{ int .Values.nodes }}
+  # No node becomes ready alone. Updates still go one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      {{- include "slotcast.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "slotcast.selector" . | nindent 8 }}
+      annotations:
+        # A node reads its file only when it starts.
+        checksum/configuration: {{ include "slotcast.configuration" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      securityContext:
+        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.antiAffinity.mode "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: {{ .Values.antiAffinity.topologyKey | quote }}
+              labelSelector:
+                matchLabels:
+                  {{- include "slotcast.selector" . | nindent 18 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: {{ .Values.antiAffinity.topologyKey | quote }}
+                labelSelector:
+                  matchLabels:
+                    {{- include "slotcast.selector" . | nindent 20 }}
+          {{- end }}
+      {{- range $field := list "priorityClassName" "nodeSelector" "tolerations" "topologySpreadConstraints" }}
+      {{- with get $.Values $field }}
+      {{ $field }}:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ . | quote }}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: slotcast
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          # Nodes are told the pod's address, because DNS may still have its former one. Clients are told its name, which lasts.
+          args:
+            - --bind
+            - $(POD_IP)
+            - 127.0.0.1
+            - --cluster-announce-hostname
+            - $(POD_NAME).{{ include "slotcast.domain" . }}
+          env:
+            - name: POD_IP
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: SLOTCAST_PASSWORD_FILE
+              value: /run/secrets/slotcast/password
+            - name: SLOTCAST_CLUSTER_SECRET_FILE
+              value: /run/secrets/slotcast/cluster-secret
+          ports:
+            - { name: standalone, containerPort: 6379 }
+            - { name: cluster, containerPort: 7000 }
+            - { name: bus, containerPort: 17000 }
+            - { name: metrics, containerPort: 9121 }
+          startupProbe:
+            httpGet: { path: /live, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: {{ div (int .Values.startupSeconds) 2 }}
+          # Not /ready: a restart does not help a node that misses the others.
+          livenessProbe:
+            httpGet: { path: /live, port: metrics }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /ready, port: metrics }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 2
+          lifecycle:
+            # The Service goes on sending new connections for a moment after the pod is told to stop.
+            preStop:
+              exec: { command: [sleep, "5"] }
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: configuration, mountPath: /etc/slotcast, readOnly: true }
+            - { name: secrets, mountPath: /run/secrets/slotcast, readOnly: true }
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: configuration
+          configMap:
+            name: {{ include "slotcast.name" . }}
+        - name: secrets
+          secret:
+            secretName: {{ include "slotcast.secret" . | quote }}
+            defaultMode: 288 # 0440
+            items:
+              - { key: password, path: password }
+              - { key: cluster-secret, path: cluster-secret }
+        {{- if not .Values.persistence.enabled }}
+        - name: data
+          emptyDir: {}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  {{- if .Values.persistence.enabled }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size | quote }}
+  {{- end }}
