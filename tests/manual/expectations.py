@@ -15,7 +15,7 @@ class Check(NamedTuple):
 NOT_RUN = {
     "README.md": {
         "scripts/test": "would run this test again",
-        "cargo install --path .": "would install into the user's home; $SLOTCAST_BINARY stands in",
+        "cargo install --locked --path .": "would install into the user's home; $SLOTCAST_BINARY stands in",
     },
 }
 
