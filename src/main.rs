@@ -1,4 +1,4 @@
-//! The `slotcast` binary: command line, log, and a node that runs until a signal.
+//! The `slotcast` binary: command line, log, and a node that runs until a signal; or one of the operator's [`tools`].
 //!
 //! Exit codes: 0 after SIGTERM or SIGINT, or when only asked for help; 1 when the configuration is refused or the
 //! node cannot start. Errors of the start go to standard error, the log to standard output or to `logfile`.
@@ -6,31 +6,55 @@
 mod allocator;
 mod log;
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::Path;
 use std::process::ExitCode;
 
+use slotcast::client::target::{Credentials, Target};
 use slotcast::import::Import;
+use slotcast::import::source::Source;
+use slotcast::tools;
 use slotcast_config::Config;
 use slotcast_config::flags::{self, Invocation};
 
 fn main() -> ExitCode {
-    match flags::parse(std::env::args_os(), &mut std::io::stdin()) {
+    let arguments: Vec<OsString> = std::env::args_os().collect();
+    if let Some(code) = tools::run(&arguments) {
+        return code;
+    }
+    match flags::parse(&arguments, &mut std::io::stdin()) {
         Ok(Invocation::Run(config)) => run(*config),
-        Ok(Invocation::Import { file, to, replace, config }) => {
+        Ok(Invocation::Import { file, to, user, replace, config }) => {
             log::start(&config);
-            let password = config.live().requirepass.clone();
-            ended(Import { file, to, password, replace }.run())
+            ended(import(&file, &to, user, replace, &config))
         }
         Ok(Invocation::Salvage(folder)) => match slotcast::node::salvage::run(&folder) {
             Ok(report) => print(&report),
             Err(error) => ended(Err(error)),
         },
         Ok(Invocation::Checked(config)) => check(&config),
+        Ok(Invocation::Print(text)) if text.contains("Usage:") => print(&(text + &tools::summary())),
         Ok(Invocation::Print(text)) => print(&text),
         Err(error) => {
             eprintln!("slotcast: {error}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// `--load` with `--to`, which logs in with the password and the certificates of a node's configuration.
+fn import(
+    file: &Path,
+    to: &str,
+    user: Option<OsString>,
+    replace: bool,
+    config: &Config,
+) -> Result<(), String> {
+    let live = config.live();
+    let password = Some(live.requirepass.as_bytes().to_vec()).filter(|password| !password.is_empty());
+    let credentials = Credentials { user: user.map(OsString::into_vec), password, tls: live.tls.clone() };
+    Import { target: Target::new(to, credentials)?, sources: Source::all_at(file)?, replace }.run().map(drop)
 }
 
 /// Unlike `print!`, survives a closed pipe (`slotcast --help | head`).

@@ -15,9 +15,13 @@ const LOWER_FOLDERS: &[&str] = &[
     "crates/net/src/tls/",
     "crates/raft/src/wal/",
     "crates/session/src/pubsub/",
+    "src/client/",
     "src/import/",
     "src/server/",
 ];
+
+/// The lowest of them, which the others may use.
+const CLIENT: &str = "src/client/";
 
 /// The only circles of imports. A table lists every command, and these commands look others up in it.
 const CIRCLES: &[&[&str]] = &[
@@ -201,7 +205,8 @@ fn upward_imports(sources: &[Source]) -> Vec<String> {
     let mut findings = Vec::new();
     for (file, imported) in imports(sources) {
         let Some(folder) = LOWER_FOLDERS.iter().find(|folder| file.starts_with(**folder)) else { continue };
-        let outside = imported.iter().filter(|other| !other.starts_with(folder));
+        let outside =
+            imported.iter().filter(|other| !other.starts_with(folder) && !other.starts_with(CLIENT));
         findings.extend(outside.map(|other| format!("{file} imports {other}: imports point downward only")));
     }
     findings

@@ -1,100 +1,135 @@
-//! Bringing the keys of an RDB file into servers that run (`slotcast --load FILE --to HOST:PORT`): a client that sends
+//! Reading Redis's files ([`source`], [`load`]), and bringing their keys into servers that run ([`Import`]): a client that sends
 //! RESTORE, to each node the keys of its slots.
 //!
-//! The file is read twice: first as a whole, so that a damaged one changes nothing, then a round at a time. A round is bounded in
-//! bytes and goes to all nodes at once. What a node didn't take because slots have moved, or because it is gone, is sent again
-//! for a while; keys that are there already stay as they are unless they are to be replaced.
+//! All files are checked before the first key is sent. Keys then go a round at a time; a round is bounded in bytes and goes to all nodes
+//! at once. What a node didn't take because slots have moved, or because it is gone, is sent again for a while; keys that are there
+//! already stay as they are unless they are to be replaced.
 
-mod node;
-mod round;
+mod aof;
+pub mod checked;
+pub mod load;
+pub mod progress;
+pub mod round;
+pub mod source;
 
-use std::fs::File;
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use slotcast_base::time::{Clock, Millis};
-use slotcast_keyspace::rdb::file::{Item, Key, Reader};
+use slotcast_base::time::Clock;
+use slotcast_keyspace::rdb::payload::dump_libraries;
 use tracing::info;
 
-use crate::import::node::Nodes;
-use crate::import::round::{Round, Tally};
+use crate::client::nodes::Nodes;
+use crate::client::target::Target;
+use crate::import::checked::Checked;
+use crate::import::round::{Outgoing, Round, Tally};
+use crate::import::source::Source;
 
-/// Between two lines of the log.
+/// Between two lines of the log, where no progress bar is shown.
 const PROGRESS: Duration = Duration::from_secs(2);
 
 /// What to bring where.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
-    /// The file.
-    pub file: PathBuf,
-    /// Any node of a cluster, or a single one: `host:port`.
-    pub to: String,
-    /// The default user's password; empty: none is asked for.
-    pub password: String,
-    /// Keys that are there already get the file's value.
+    /// The files.
+    pub sources: Vec<Source>,
+    /// Any node of a cluster, or a single one. If it names a database, the keys of database 0 go there.
+    pub target: Target,
+    /// Keys and libraries that are there already get the files' values.
     pub replace: bool,
 }
 
 impl Import {
-    /// Does it. An error is for people.
-    pub fn run(&self) -> Result<(), String> {
-        let now = Clock::System.machine();
-        let (mut keys, mut last, mut libraries) = (0u64, 0, Vec::new());
-        self.each(now, |item| {
-            match item {
-                Item::Key(key) => (keys, last) = (keys + 1, key.database.max(last)),
-                Item::Functions(text) => libraries.push(text),
-            }
-            Ok(())
-        })?;
-        let mut nodes = Nodes::ask(&self.to, &self.password)?;
-        if nodes.is_cluster() && last > 0 {
+    /// Does it; returns what became of the keys, and of the libraries of functions. An error is for people.
+    pub fn run(&self) -> Result<(Tally, Tally), String> {
+        let checked = self.check()?;
+        let mut nodes = Nodes::ask(self.target.clone())?;
+        if nodes.is_cluster() && self.target.database > 0 {
             return Err(format!(
-                "{} has keys in database {last}, but a cluster has database 0 only",
-                self.file.display()
+                "the URL names database {}, but a cluster has database 0 only",
+                self.target.database
             ));
         }
-        info!(keys, "{} is whole; its keys go to {}", self.file.display(), self.to);
-        libraries.iter().try_for_each(|text| nodes.load_functions(text, self.replace))?;
-        let (mut round, mut tally) = (Round::default(), Tally::default());
-        let (begun, mut told) = (Instant::now(), Instant::now());
-        self.each(now, |item| {
-            let Item::Key(key) = item else { return Ok(()) };
-            if !round.takes(&key) {
-                round.send(&mut nodes, &mut tally)?;
+        for Checked { path, keys, last_database, .. } in &checked {
+            let further = format!("{} has keys in database {last_database}", path.display());
+            match last_database {
+                0 => {}
+                _ if nodes.is_cluster() => {
+                    return Err(format!("{further}, but a cluster has database 0 only"));
+                }
+                _ if self.target.database > 0 => return Err(format!("{further}, so the URL can name none")),
+                _ => {}
             }
-            round.add(&key, self.replace);
-            if told.elapsed() >= PROGRESS {
-                told = Instant::now();
-                info!("{} % done", tally.total() * 100 / keys.max(1));
+            // Before anything changes: a server may have fewer databases, and a standalone port only one.
+            if !nodes.is_cluster() {
+                let selected =
+                    nodes.node(&self.target.address)?.select(self.target.database.max(*last_database));
+                selected.map_err(|error| format!("{}: {error}", self.target.address))?;
             }
-            Ok(())
-        })?;
-        round.send(&mut nodes, &mut tally)?;
-        let Tally { restored, kept } = tally;
-        info!(
-            restored,
-            kept,
-            seconds = begun.elapsed().as_secs_f32(),
-            "done; kept are keys that were there already"
-        );
-        Ok(())
+            info!(keys, "{} is whole; its keys go to {}", path.display(), self.target.address);
+        }
+        let begun = Instant::now();
+        let libraries = self.send_libraries(&checked, &mut nodes)?;
+        let keys = self.send_keys(&checked, &mut nodes)?;
+        let (Tally { restored, kept }, seconds) = (keys, begun.elapsed().as_secs_f32());
+        info!(restored, kept, seconds, "done; kept are keys that were there already");
+        Ok((keys, libraries))
     }
 
-    /// Reads the file; calls `f` for each thing that is to be there.
-    fn each(&self, now: Millis, mut f: impl FnMut(Item) -> Result<(), String>) -> Result<(), String> {
-        let refused = |why: &dyn std::fmt::Display| format!("{}: {why}", self.file.display());
-        let file = File::open(&self.file).map_err(|error| refused(&error))?;
-        let is_there =
-            |key: &Key| key.deadline.is_none_or(|deadline| deadline > now) && !key.value.is_spent();
-        let mut reader = Reader::new(file).map_err(|why| refused(&why))?;
-        loop {
-            match reader.item() {
-                Ok(None) => return Ok(()),
-                Ok(Some(Item::Key(key))) if !is_there(&key) => {}
-                Ok(Some(item)) => f(item)?,
-                Err(why) => return Err(refused(&format!("byte {}: {why}", reader.position()))),
+    fn check(&self) -> Result<Vec<Checked>, String> {
+        let (now, bar) = (
+            Clock::System.machine(),
+            progress::bytes("checking", self.sources.iter().map(Source::bytes).sum()),
+        );
+        let check = |source| {
+            let before = bar.position();
+            Checked::read(source, now, &|bytes| bar.set_position(before + bytes))
+        };
+        self.sources.iter().map(check).collect()
+    }
+
+    /// Each master needs each library, and each file of a cluster's backup has them all.
+    fn send_libraries(&self, checked: &[Checked], nodes: &mut Nodes) -> Result<Tally, String> {
+        let mut tally = Tally::default();
+        for text in BTreeSet::from_iter(checked.iter().flat_map(|checked| &checked.libraries)) {
+            // FUNCTION LOAD refuses some libraries that an earlier release has accepted, and written to a backup.
+            let dump = dump_libraries([&text[..]].into_iter());
+            let words: [&[u8]; 4] =
+                [b"FUNCTION", b"RESTORE", &dump, if self.replace { b"REPLACE" } else { b"APPEND" }];
+            let (masters, mut is_new) = (nodes.masters(), false);
+            if masters.is_empty() {
+                return Err(format!("{}: its cluster serves no slots yet", self.target.address));
             }
+            for master in masters {
+                match nodes.node(&master).and_then(|node| node.command(&words)) {
+                    Ok(_) => is_new = true,
+                    Err(error) if error.contains("already exists") => {}
+                    Err(error) => return Err(format!("{master}: {error}")),
+                }
+            }
+            *(if is_new { &mut tally.restored } else { &mut tally.kept }) += 1;
         }
+        Ok(tally)
+    }
+
+    fn send_keys(&self, checked: &[Checked], nodes: &mut Nodes) -> Result<Tally, String> {
+        let total = checked.iter().map(|checked| checked.keys).sum();
+        let (bar, mut told) = (progress::keys("sending", total), Instant::now());
+        let (mut round, mut tally) = (Round::default(), Tally::default());
+        let take = &mut |mut key: Outgoing<'_>| {
+            key.database += self.target.database;
+            if !round.takes(&key) {
+                round.send(nodes, &mut tally)?;
+                bar.set_position(tally.total());
+                if bar.is_hidden() && told.elapsed() >= PROGRESS {
+                    told = Instant::now();
+                    info!("{} % done", tally.total() * 100 / total.max(1));
+                }
+            }
+            round.add(key, self.replace);
+            Ok(())
+        };
+        checked.iter().try_for_each(|checked| checked.each(take))?;
+        round.send(nodes, &mut tally)?;
+        Ok(tally)
     }
 }

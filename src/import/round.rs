@@ -1,17 +1,18 @@
 //! Keys on their way: a bounded number at a time, each node's in one go.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use slotcast_keyspace::rdb::file::Key;
+use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_base::time::Millis;
 use slotcast_keyspace::rdb::payload::dump;
 use slotcast_keyspace::reclaim::uses::Past;
+use slotcast_keyspace::types::value::ValueRef;
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::frame::Frame;
-use slotcast_wire::slot::slot_of;
 
-use crate::import::node::Nodes;
+use crate::client::nodes::{Nodes, slot_of};
+use crate::client::reply::printable;
+use crate::client::target::Address;
 
 /// Bytes and keys of a round; one long value may be more.
 const BYTES: usize = 4 << 20;
@@ -23,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const AGAIN: [&str; 7] = ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "UNCERTAIN", "MASTERDOWN"];
 
 /// What has become of keys.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     /// They have the file's value.
     pub restored: u64,
@@ -36,6 +37,20 @@ impl Tally {
     pub fn total(&self) -> u64 {
         self.restored + self.kept
     }
+}
+
+/// A key that is to be sent.
+pub struct Outgoing<'a> {
+    /// The database it goes to.
+    pub database: u64,
+    /// Its name.
+    pub name: &'a [u8],
+    /// What it holds.
+    pub value: ValueRef<'a>,
+    /// When it expires.
+    pub deadline: Option<Millis>,
+    /// What was remembered of its uses.
+    pub past: Past,
 }
 
 struct Request {
@@ -54,18 +69,18 @@ pub struct Round {
 
 impl Round {
     /// Whether a key can still come along.
-    pub fn takes(&self, key: &Key) -> bool {
+    pub fn takes(&self, key: &Outgoing<'_>) -> bool {
         self.requests.is_empty()
             || (self.bytes < BYTES && self.requests.len() < KEYS && self.database == key.database)
     }
 
     /// Takes a key along.
-    pub fn add(&mut self, key: &Key, replace: bool) {
+    pub fn add(&mut self, key: Outgoing<'_>, replace: bool) {
         let deadline = key.deadline.unwrap_or(0).to_string();
         let Past { idle, frequency } = key.past;
         let (idle, frequency) = (idle.map(|idle| idle.to_string()), frequency.map(|often| often.to_string()));
-        let payload = dump(key.value.as_ref());
-        let mut words: Vec<&[u8]> = vec![b"RESTORE", &key.name, deadline.as_bytes(), &payload, b"ABSTTL"];
+        let payload = dump(key.value);
+        let mut words: Vec<&[u8]> = vec![b"RESTORE", key.name, deadline.as_bytes(), &payload, b"ABSTTL"];
         match (&idle, &frequency) {
             (Some(idle), _) => words.extend([&b"IDLETIME"[..], idle.as_bytes()]),
             (None, Some(frequency)) => words.extend([&b"FREQ"[..], frequency.as_bytes()]),
@@ -75,7 +90,7 @@ impl Round {
         let bytes = words.iter().collect::<OwnedArgs>().into_parts().0;
         self.bytes += bytes.len();
         self.database = key.database;
-        self.requests.push(Request { slot: slot_of(&key.name), name: key.name.clone(), bytes });
+        self.requests.push(Request { slot: slot_of(key.name), name: key.name.to_vec(), bytes });
     }
 
     /// Sends all, until all are there.
@@ -105,35 +120,42 @@ impl Round {
         tally: &mut Tally,
         why: &mut String,
     ) -> Result<Vec<Request>, String> {
-        let (mut parts, mut again) = (BTreeMap::<SocketAddr, Vec<Request>>::new(), Vec::new());
+        let (mut parts, mut again) = (BTreeMap::<Address, Vec<Request>>::new(), Vec::new());
         for request in requests {
             match nodes.of(request.slot) {
-                Some(address) => parts.entry(address).or_default().push(request),
+                Some(address) => parts.entry(address.clone()).or_default().push(request),
                 None => again.push(request),
             }
         }
-        let sent: Vec<_> =
-            parts.keys().map(|address| (*address, self.give(nodes, *address, &parts[address]))).collect();
+        let sent: Vec<_> = parts
+            .keys()
+            .map(|address| (address.clone(), self.give(nodes, address, &parts[address])))
+            .collect();
         for (address, sent) in sent {
             let requests = parts.remove(&address).unwrap_or_default();
             let mut lost = sent.err();
             for request in requests {
                 let reply = match &lost {
-                    None => nodes.node(address).and_then(|node| node.reply()),
+                    None => nodes.node(&address).and_then(|node| node.reply()),
                     Some(why) => Err(why.clone()),
                 };
                 match reply {
-                    Ok(Frame::Simple(_)) => tally.restored += 1,
-                    Ok(Frame::Error(error)) if error.starts_with("BUSYKEY") => tally.kept += 1,
-                    Ok(Frame::Error(error)) if AGAIN.contains(&error.split(' ').next().unwrap_or("")) => {
-                        *why = error;
+                    Ok(OwnedFrame::SimpleString(_)) => tally.restored += 1,
+                    Ok(OwnedFrame::Error(error)) if error.starts_with("BUSYKEY") => tally.kept += 1,
+                    Ok(OwnedFrame::Error(error))
+                        if AGAIN.contains(&error.split(' ').next().unwrap_or("")) =>
+                    {
+                        *why = printable(error.as_bytes());
                         again.push(request);
                     }
                     Ok(other) => {
-                        return Err(format!("{address}: the key {}: {other}", request.name.escape_ascii()));
+                        let error =
+                            if let OwnedFrame::Error(error) = &other { error } else { "an unknown reply" };
+                        let error = printable(error.as_bytes());
+                        return Err(format!("{address}: the key {}: {error}", request.name.escape_ascii()));
                     }
                     Err(error) => {
-                        nodes.forget(address);
+                        nodes.forget(&address);
                         *why = format!("{address}: {error}");
                         lost = Some(error);
                         again.push(request);
@@ -144,12 +166,9 @@ impl Round {
         Ok(again)
     }
 
-    fn give(&self, nodes: &mut Nodes, address: SocketAddr, requests: &[Request]) -> Result<(), String> {
+    fn give(&self, nodes: &mut Nodes, address: &Address, requests: &[Request]) -> Result<(), String> {
         let node = nodes.node(address)?;
-        if node.database != self.database {
-            node.command(&["SELECT", &self.database.to_string()])?;
-            node.database = self.database;
-        }
+        node.select(self.database)?;
         node.send(&requests.iter().flat_map(|request| &request.bytes).copied().collect::<Vec<u8>>())
     }
 }

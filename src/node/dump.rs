@@ -3,28 +3,30 @@
 //!
 //! When to save is the caller's concern.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use slotcast_base::time::Millis;
+use slotcast_base::time::{Clock, Millis};
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::journal::queue::Stage;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::rdb::checksum::Sum;
-use slotcast_keyspace::rdb::file::{Item, Key, LAST, RECORDS, Reader, put_database, put_head, put_record};
+use slotcast_keyspace::rdb::file::{LAST, RECORDS, put_database, put_head, put_record};
 use slotcast_keyspace::rdb::payload::put_library;
-use slotcast_keyspace::rdb::unfit::Unfit;
 use slotcast_keyspace::snapshot::cut::cut_as;
-use slotcast_wire::slot::{SLOTS, slot_of};
-use tracing::{info, warn};
+use slotcast_wire::slot::SLOTS;
+use tracing::info;
 
+use crate::import::load::Loader;
+use crate::import::source::Source;
 use crate::node::journal::folder::Folder;
 
 /// Between two lines of the log about a file that is being read.
@@ -181,58 +183,31 @@ fn write(
     written.map_err(|why: String| format!("{}: {why}", path.display()))
 }
 
-/// Fills up to `count` databases, which are empty, with a file's keys. An error says where the file is damaged; then the databases
-/// are of no use.
-pub fn load(first: &Arc<Keyspace>, count: u32, path: &Path, now: Millis) -> Result<(), String> {
-    let refused = |why: &dyn std::fmt::Display| format!("{} cannot be loaded: {why}", path.display());
-    let file = File::open(path).map_err(|error| refused(&error))?;
-    let size = file.metadata().map_err(|error| refused(&error))?.len().max(1);
-    info!(bytes = size, "loading {}", path.display());
-    let (begun, mut told) = (Instant::now(), Instant::now());
-    let (mut keys, mut expired) = (0u64, 0u64);
-    let mut reader = Reader::new(file).map_err(|why| refused(&why))?;
-    loop {
-        match reader.item() {
-            Ok(None) => break,
-            Ok(Some(Item::Functions(text))) => {
-                if let Err(error) = first.libraries.load(&text, true) {
-                    warn!(error, "a library of functions is left out");
-                }
-            }
-            Ok(Some(Item::Key(key))) if key.deadline.is_some_and(|deadline| deadline <= now) => expired += 1,
-            Ok(Some(Item::Key(key))) => {
-                put(first, count, key, now).map_err(|why| refused(&why))?;
-                keys += 1;
-            }
-            Err(why) => return Err(refused(&format!("byte {}: {why}", reader.position()))),
+/// Fills the databases, which are empty, with a source's keys. An error says where a file is damaged; then the databases are of no
+/// use.
+pub fn load(config: &Config, first: &Arc<Keyspace>, source: &Source, is_dump: bool) -> Result<(), String> {
+    let (name, size) = (source.path.display(), source.bytes());
+    info!(bytes = size, "loading {name}");
+    let keys = || first.databases().map(|keyspace| keyspace.usage().keys).sum::<i64>();
+    let (begun, told) = (Instant::now(), Cell::new(Instant::now()));
+    let progress = &|bytes: u64| {
+        if told.get().elapsed() >= PROGRESS {
+            told.set(Instant::now());
+            info!(keys = keys(), "{} % loaded", bytes * 100 / size.max(bytes).max(1));
         }
-        if told.elapsed() >= PROGRESS {
-            told = Instant::now();
-            info!(keys, "{} % loaded", reader.position() * 100 / size);
-        }
-    }
-    info!(keys, expired, seconds = begun.elapsed().as_secs_f32(), "{} is loaded", path.display());
+    };
+    let strictness = config.matching(&["aof-load-truncated"]);
+    let allows_truncation = !strictness.iter().any(|(_, value)| value.eq_ignore_ascii_case("no"));
+    let (databases, now) = (config.startup.databases, Clock::System.machine());
+    let expired = Loader { first, databases, now, is_dump, allows_truncation, progress }.load(source)?;
+    info!(keys = keys(), expired, seconds = begun.elapsed().as_secs_f32(), "{name} is loaded");
     Ok(())
 }
 
-fn put(first: &Arc<Keyspace>, count: u32, key: Key, now: Millis) -> Result<(), Unfit> {
-    let Key { database, name, value, deadline, past } = key;
-    let keyspace = match u32::try_from(database).ok().filter(|number| *number < count) {
-        Some(0) => first,
-        Some(number) => first.database(number),
-        None => {
-            let why =
-                format!("it has keys in database {database}, but there are only {count}: see databases");
-            return Err(Unfit::new(why));
-        }
-    };
-    if value.is_spent() {
-        return Ok(());
-    }
-    let mut locked = Locked::new(keyspace, &Needs::Slot(slot_of(&name)), now, 0, &Nobody);
-    if !locked.is_absent(&name) {
-        return Err(Unfit::new(format!("the key {} is there twice", name.escape_ascii())));
-    }
-    locked.restore(&name, value, deadline, past);
-    Ok(())
+/// Whether slotcast has written an RDB file: it names itself at the very beginning.
+pub fn is_ours(path: &Path) -> bool {
+    const MARK: &[u8] = b"slotcast-ver";
+    let mut head = Vec::new();
+    File::open(path).and_then(|file| file.take(32).read_to_end(&mut head)).is_ok()
+        && head.windows(MARK.len()).any(|bytes| bytes == MARK)
 }

@@ -7,10 +7,12 @@
 pub mod comparison;
 mod descriptors;
 mod dump;
+mod first_keys;
 pub mod forwarding;
 pub mod hosted;
 pub mod housekeeping;
 mod journal;
+mod leftovers;
 mod listening;
 pub mod memory;
 pub mod migration;
@@ -122,6 +124,7 @@ impl Node {
             Some(Traffic { outgoing, incoming, inlet }) => {
                 let carrier = Carrier { outgoing, inlet, metrics: rooms.metrics.clone() };
                 let cluster = ClusterThread::start(&config, &hosted, carrier, certificates.clone()).await?;
+                leftovers::name(&config, &[]);
                 rooms.notifications.follow(cluster.view.clone());
                 tokio::spawn(relay::deliver(incoming, rooms.publisher.clone()));
                 Some(cluster)

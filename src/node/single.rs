@@ -18,12 +18,14 @@ use slotcast_session::shared::saves::Saves;
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
-use crate::node::dump::{load, path, save, save_for_good};
+use crate::node::dump::{path, save, save_for_good};
+use crate::node::first_keys::{self, Loaded};
 use crate::node::hosted::Keyspaces;
 use crate::node::journal::folder::{Folder, Standing};
 use crate::node::journal::replay::replay;
 use crate::node::journal::rewrite::rewrite;
 use crate::node::journal::writer;
+use crate::node::leftovers;
 use crate::node::signals::Signals;
 use crate::server::{SINGLE, Server};
 
@@ -81,21 +83,25 @@ pub async fn begin(
 ) -> Result<u64, String> {
     let (config, first) = (config.clone(), first(keyspaces)?);
     tokio::select! {
-        restored = apart(move || restore(&config, &first)) => restored?,
+        restored = apart(move || {
+            let loaded = restore(&config, &first)?;
+            leftovers::name(&config, &loaded.named);
+            Ok(loaded.saved)
+        }) => restored?,
         () = signals.any() => Err("stopped before all keys were loaded".into()),
     }
 }
 
-/// From the journal if that counts, whatever `appendonly` says now; otherwise from `dump.rdb`.
-fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<u64, String> {
+/// From the journal if that counts, whatever `appendonly` says now; otherwise from [another file](first_keys).
+fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<Loaded, String> {
     let (folder, dump, is_wanted) = (Folder::of(&config.startup.dir), path(config), config.live().appendonly);
     if !is_wanted && !folder.path().is_dir() {
-        return load_dump(config, first);
+        return first_keys::load(config, first, folder.path().is_dir());
     }
     match own_directory(config) {
         // The journal is a running node's, and this one may never write.
         Err(error) if !is_wanted && error.kind() == ErrorKind::ResourceBusy => {
-            return load_dump(config, first);
+            return first_keys::load(config, first, folder.path().is_dir());
         }
         owned => owned.map_err(|error| error.to_string())?,
     }
@@ -107,10 +113,6 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<u64, String> {
              lacks: move away the one that you do not want"
         )),
         (Some(chain), standing) if standing == Standing::Ahead || standing == Standing::Same && is_wanted => {
-            config
-                .load
-                .iter()
-                .for_each(|wanted| warn!("{} is not loaded, as {name} is there", wanted.display()));
             let (base, log) = replay((first, config.startup.databases), &folder, chain.clone())?;
             folder.adopt();
             if is_wanted {
@@ -123,50 +125,21 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<u64, String> {
                 folder.remove().map_err(failed)?;
                 info!("appendonly is no: {file} has all writes of {name}, which is removed");
             }
-            Ok(if standing == Standing::Same || !is_wanted { first.changes() } else { 0 })
+            let saved = if standing == Standing::Same || !is_wanted { first.changes() } else { 0 };
+            Ok(Loaded { saved, named: Vec::new() })
         }
         (chain, standing) => {
             if chain.is_some() && standing == Standing::Replaced {
                 warn!("{file} was replaced since the last shutdown, and counts instead of {name}");
             }
-            let saved = load_dump(config, first)?;
+            let loaded = first_keys::load(config, first, chain.is_some())?;
             folder.remove().map_err(failed)?;
             if is_wanted {
-                warn_of_redis_files(config);
                 rewrite(config, first)?;
             }
-            Ok(saved)
+            Ok(loaded)
         }
     }
-}
-
-/// A directory that Redis has used may hold later writes than its `dump.rdb`.
-fn warn_of_redis_files(config: &Config) {
-    for (_, name) in config.matching(&["appenddirname", "appendfilename"]) {
-        let path = Path::new(&config.startup.dir).join(&name);
-        if !name.is_empty() && path.exists() {
-            warn!("{} is not read: only what Redis has saved to its RDB file is taken over", path.display());
-        }
-    }
-}
-
-/// Loads `dump.rdb` or, the first time, the file of `--load`. Returns how many changes are saved already.
-fn load_dump(config: &Config, first: &Arc<Keyspace>) -> Result<u64, String> {
-    let kept = path(config);
-    let is_there = kept.try_exists().map_err(|error| format!("{}: {error}", kept.display()))?;
-    let file = match &config.load {
-        Some(wanted) if is_there => {
-            let (wanted, kept) = (wanted.display(), kept.display());
-            warn!("{wanted} is not loaded, as {kept} is there already: remove that to begin with the other");
-            None
-        }
-        wanted => wanted.as_ref(),
-    };
-    if file.is_none() && !is_there {
-        return Ok(0);
-    }
-    load(first, config.startup.databases, file.unwrap_or(&kept), Clock::System.machine())?;
-    Ok(if file.is_none() { first.changes() } else { 0 })
 }
 
 /// Saves once, as SAVE and BGSAVE ask for it.

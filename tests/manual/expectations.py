@@ -64,6 +64,7 @@ README = [
 ]
 
 OPERATE = [
+    Check("slotcast cluster up", "the console is named", printed("console is at: *http://127.0.0.1:7301/")),
     Check("settle() {", "the three machines form one cluster", has_field("-h $N", "cluster_known_nodes:3")),
     Check("settle() {", "one password opens all nodes", "\n".join(has_key(f"-h 127.0.1.{n}") for n in (1, 2, 3))),
     Check("info replication", "health is good", printed("^good$")),
@@ -121,11 +122,14 @@ REGIONS = [
 ]
 
 BACKUP = [
+    Check("slotcast backup", "there is a file per node", prints("ls $BACKUP/monday/*.rdb | wc -l", "3")),
+    Check("slotcast restore", "the user is restored", "redis-cli -p 7001 acl users | grep -x shop"),
     Check("--cluster backup", "there is a file per node", prints("ls $BACKUP/*.rdb | wc -l", "3")),
+    Check("redis/appendonlydir", "the logged key is imported", has_key("-p 7001", "from-log", "3")),
     Check("flushall", "the key is restored", has_key("-p 7001")),
     Check("tar czf", "the cluster takes a later write", prints("redis-cli -c -p 7001 set hello later", "OK")),
     Check("tar xzf", "the archived value is back", has_key("-p 7001")),
-    Check("--load $BACKUP/redis", "the file's key is imported", has_key("-p 7001", "from-file", "1")),
+    Check("--load $BACKUP/redis/dump", "the file's key is imported", has_key("-p 7001", "from-file", "1")),
     Check("--cluster import", "the server's key is imported", has_key("-p 7001", "from-server", "2")),
     Check("--cluster import", "the source keeps it", has_key("-p 7030", "from-server", "2")),
     Check("mkdir $BACKUP/single", "the node starts with the file", has_key("-p 7031", "from-file", "1")),

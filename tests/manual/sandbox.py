@@ -44,7 +44,8 @@ def wrappers(folder: Path, binary: Path, ports: Ports) -> dict[str, str]:
     default_port, base_port = ports.rewrite("6379"), ports.rewrite("7001")
     cluster += ports.rewrite(" --standalone-port 7101 --sentinel-port 7201")
     return {
-        "bin/slotcast": f'case " $* " in *" --port "*) ;; *) set -- "$@" --port {default_port} ;; esac\n'
+        "bin/slotcast": f'case "$1" in status | backup | restore | cluster) exec {server} "$@" ;; esac\n'
+        f'case " $* " in *" --port "*) ;; *) set -- "$@" --port {default_port} ;; esac\n'
         f'exec {server} "$@" {PATIENCE}',
         "bin/redis-cli": f'exec {cli} -e -p {default_port} "$@"',  # A later -p wins.
         "scripts/cluster": f'exec {cluster} --data {data} --base-port {base_port} --binary "$(command -v slotcast)" "$@"',

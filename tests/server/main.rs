@@ -23,6 +23,7 @@ mod notifications;
 #[path = "../cluster/operator_cases.rs"]
 mod operator_cases;
 mod pubsub;
+mod redis_files;
 mod renames;
 mod saving;
 mod script;
@@ -30,6 +31,7 @@ mod scripts;
 mod signals;
 mod supervision;
 mod tls;
+mod tools;
 mod tracking;
 mod transactions;
 mod unix_socket;

@@ -18,11 +18,13 @@ pub enum Invocation {
     Import {
         /// The file.
         file: PathBuf,
-        /// One of the servers.
+        /// One of the servers: `HOST:PORT` or a URL.
         to: String,
+        /// Whom to log in as: the last `--user`.
+        user: Option<OsString>,
         /// Whether keys that are there already get the file's values.
         replace: bool,
-        /// For the log, and the password.
+        /// For the log, the password and the certificates.
         config: Box<Config>,
     },
     /// Write what is intact of the log and the snapshots in this folder to an RDB file (`--salvage`).
@@ -63,7 +65,8 @@ pub fn parse<A: Into<OsString> + Clone>(
         return Ok(Invocation::Checked(config));
     }
     if let (Some(file), Some(to)) = (load.clone(), to) {
-        return Ok(Invocation::Import { file, to, replace: matches.get_flag(REPLACE), config });
+        let user = matches.get_raw("user").and_then(Iterator::last).map(ToOwned::to_owned);
+        return Ok(Invocation::Import { file, to, user, replace: matches.get_flag(REPLACE), config });
     }
     if load.is_some() && config.startup.cluster_enabled {
         let message = "--load fills a single node; to fill a cluster that runs, say --to HOST:PORT as well";
@@ -80,7 +83,8 @@ const SALVAGE: &str = "salvage";
 const TO: &str = "to";
 const REPLACE: &str = "replace";
 
-fn command() -> Command {
+/// All flags, also for the completions of shells.
+pub fn command() -> Command {
     let command = Command::new("slotcast")
         .version(env!("CARGO_PKG_VERSION"))
         .about("A cache cluster that speaks the Redis protocol.")
@@ -92,8 +96,8 @@ fn command() -> Command {
                 .action(ArgAction::SetTrue)
                 .help("Read and check the configuration, start nothing"),
         );
-    let file = Arg::new(LOAD).long(LOAD).value_name("DUMP").value_parser(clap::value_parser!(PathBuf));
-    let to = Arg::new(TO).long(TO).value_name("HOST:PORT").requires(LOAD);
+    let file = Arg::new(LOAD).long(LOAD).value_name("PATH").value_parser(clap::value_parser!(PathBuf));
+    let to = Arg::new(TO).long(TO).value_name("URL").requires(LOAD);
     let replace = Arg::new(REPLACE).long(REPLACE).action(ArgAction::SetTrue).requires(TO);
     let salvage =
         Arg::new(SALVAGE).long(SALVAGE).value_name("FOLDER").value_parser(clap::value_parser!(PathBuf));
@@ -102,9 +106,10 @@ fn command() -> Command {
             salvage
                 .help("Start nothing, write what is intact of a cluster node's files to FOLDER/salvaged.rdb"),
         )
-        .arg(file.help("Begin with the keys of an RDB file (dump.rdb), if there are none yet"))
+        .arg(file.help("Begin with the keys of an RDB file, an append-only file or an appendonlydir, if there are none yet"))
         .arg(to.help(
-            "With --load: start nothing, bring the keys into the cluster or the server that runs there",
+            "With --load: start nothing, bring the keys into the cluster or the server at HOST:PORT or \
+             redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]; --user, REDISCLI_AUTH and --tls-*-file apply",
         ))
         .arg(replace.help("With --to: give keys that are there already the file's values"));
     command.args(DIRECTIVES.iter().map(flag))

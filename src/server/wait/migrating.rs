@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::FutureExt;
+use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::id::NodeId;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::rdb::payload::dump;
 use slotcast_session::state::migration::Migration;
 use slotcast_session::state::transaction::{Queued, Watched};
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::frame::{Frame, FrameDecoder};
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
@@ -20,6 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::client::reply::{first_reply, printable};
 use crate::server::connection::Connection;
 use crate::server::dispatch::{Dispatch, Step};
 
@@ -27,6 +28,9 @@ use crate::server::dispatch::{Dispatch, Step};
 const TRIES: usize = 16;
 /// Bytes that the other server has to take, or to give, before its patience begins anew.
 const CHUNK: usize = 64 << 10;
+
+/// Bytes of a reply: those that MIGRATE asks for are short, and one that is incomplete is decoded again with each read.
+const MAX_REPLY: usize = 64 << 10;
 
 /// A key on its way.
 struct Parcel {
@@ -160,7 +164,6 @@ fn refused_with(why: &str) -> String {
 /// The connection to the other server.
 struct Target {
     stream: TcpStream,
-    decoder: FrameDecoder,
     unread: Vec<u8>,
     patience: Duration,
 }
@@ -172,8 +175,7 @@ impl Target {
         let Ok(Ok(stream)) = connected else {
             return Err("IOERR error or timeout connecting to the client".into());
         };
-        let (decoder, unread) = (FrameDecoder::default(), Vec::new());
-        let mut target = Self { stream, decoder, unread, patience: *patience };
+        let mut target = Self { stream, unread: Vec::new(), patience: *patience };
         let auth = [&b"AUTH"[..]].into_iter().chain(login.iter().map(Vec::as_slice)).collect::<Vec<_>>();
         let database = database.to_string();
         for (words, is_needed) in
@@ -184,7 +186,7 @@ impl Target {
             }
         }
         // By whatever way it was reached: a key moved to where it is would be gone.
-        if let Frame::Bulk(info) = target.exchange(&[b"INFO", b"server"]).await?
+        if let OwnedFrame::BulkString(info) = target.exchange(&[b"INFO", b"server"]).await?
             && String::from_utf8_lossy(&info).contains(&format!("run_id:{here}"))
         {
             return Err("ERR MIGRATE moves keys to another server, and this is the same one".into());
@@ -195,24 +197,26 @@ impl Target {
     /// Sends a request; the error it is answered with, if any.
     async fn ask(&mut self, words: &[&[u8]]) -> Result<Option<String>, String> {
         match self.exchange(words).await? {
-            Frame::Error(why) => Ok(Some(why)),
+            OwnedFrame::Error(why) => Ok(Some(printable(why.as_bytes()))),
             _ => Ok(None),
         }
     }
 
-    async fn exchange(&mut self, words: &[&[u8]]) -> Result<Frame, String> {
+    async fn exchange(&mut self, words: &[&[u8]]) -> Result<OwnedFrame, String> {
         let request: OwnedArgs = words.iter().collect();
         for chunk in request.encoded().chunks(CHUNK) {
             let sent = timeout(self.patience, self.stream.write_all(chunk)).await;
             sent.ok().and_then(Result::ok).ok_or("IOERR error or timeout writing to target instance")?;
         }
         loop {
-            let decoded = self.decoder.decode(&self.unread);
-            let (used, frame) =
-                decoded.map_err(|error| format!("IOERR the target instance answers {error}"))?;
-            self.unread.drain(..used);
-            if let Some(frame) = frame {
-                return Ok(frame);
+            let decoded = first_reply(&self.unread);
+            let decoded = decoded.map_err(|error| format!("IOERR the target instance answers {error}"))?;
+            if let Some((reply, used)) = decoded {
+                self.unread.drain(..used);
+                return Ok(reply);
+            }
+            if self.unread.len() > MAX_REPLY {
+                return Err("IOERR the target instance's reply is too long".into());
             }
             let read = timeout(self.patience, self.stream.read_buf(&mut self.unread)).await;
             let count = read.ok().and_then(Result::ok).filter(|count| *count > 0);

@@ -1,0 +1,169 @@
+//! One blocking connection, plain or with TLS, that has logged in.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis_protocol::resp2::types::OwnedFrame;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use slotcast_wire::args::OwnedArgs;
+
+use crate::client::reply::{first_reply, printable};
+use crate::client::target::{Address, Target};
+
+/// The usual longest wait for a connection, or for further bytes of a reply.
+pub const PATIENCE: Duration = Duration::from_secs(20);
+const READ_BYTES: usize = 64 << 10;
+
+trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
+/// A connection that answers in order. As a [`Read`] it gives the bytes behind the last reply.
+pub struct Connection {
+    stream: Box<dyn Stream>,
+    received: Vec<u8>,
+    /// How many of these bytes were handed out.
+    taken: usize,
+    database: u64,
+}
+
+impl Connection {
+    /// Connects to the target, or to another node of its cluster.
+    pub fn open(address: &Address, target: &Target, patience: Duration) -> Result<Self, String> {
+        let stream: io::Result<Box<dyn Stream>> = match &target.tls {
+            None => connect(address, patience).map(|socket| Box::new(socket) as Box<dyn Stream>),
+            Some(tls) => match secure(address, &target.address.host, tls, patience) {
+                // A cluster's nodes may share a certificate for the name in the URL, or each have one for its own address.
+                Err(error)
+                    if error.kind() == ErrorKind::InvalidData && address.host != target.address.host =>
+                {
+                    secure(address, &address.host, tls, patience)
+                }
+                secured => secured,
+            },
+        };
+        let mut connection =
+            Self { stream: stream.map_err(explain)?, received: Vec::new(), taken: 0, database: 0 };
+        connection.log_in(target)?;
+        Ok(connection)
+    }
+
+    fn log_in(&mut self, Target { user, password, .. }: &Target) -> Result<(), String> {
+        let mut words: Vec<&[u8]> = vec![b"AUTH"];
+        words.extend(user.as_deref());
+        if words.len() == 1 && password.is_none() {
+            return Ok(());
+        }
+        words.push(password.as_deref().unwrap_or_default());
+        match self.command(&words) {
+            // REDISCLI_AUTH may be meant for another server; redis-cli goes on too.
+            Err(error) if error.contains("without any password configured") => Ok(()),
+            reply => reply.map(drop),
+        }
+    }
+
+    /// Sends bytes as they are.
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.stream.write_all(bytes).and_then(|()| self.stream.flush()).map_err(explain)
+    }
+
+    /// The next reply, which may be an error reply.
+    pub fn reply(&mut self) -> Result<OwnedFrame, String> {
+        loop {
+            let decoded =
+                first_reply(&self.received[self.taken..]).map_err(|what| format!("it answers {what}"))?;
+            if let Some((reply, length)) = decoded {
+                self.taken += length;
+                return Ok(reply);
+            }
+            self.received.drain(..std::mem::take(&mut self.taken));
+            let mut chunk = [0; READ_BYTES];
+            match self.stream.read(&mut chunk) {
+                Ok(0) => return Err(explain(ErrorKind::UnexpectedEof.into())),
+                Ok(count) => self.received.extend_from_slice(&chunk[..count]),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(explain(error)),
+            }
+        }
+    }
+
+    /// The next reply, which must be no error.
+    pub fn result(&mut self) -> Result<OwnedFrame, String> {
+        match self.reply()? {
+            OwnedFrame::Error(error) if error.starts_with("NOAUTH") => {
+                Err("NOAUTH: it needs a password; set REDISCLI_AUTH, or put one into the URL".into())
+            }
+            OwnedFrame::Error(error) => Err(printable(error.as_bytes())),
+            reply => Ok(reply),
+        }
+    }
+
+    /// One request, whose reply must be no error.
+    pub fn command<T: AsRef<[u8]>>(&mut self, words: &[T]) -> Result<OwnedFrame, String> {
+        self.send(words.iter().collect::<OwnedArgs>().encoded())?;
+        self.result()
+    }
+
+    /// Selects a database, unless it is selected: a cluster refuses SELECT.
+    pub fn select(&mut self, database: u64) -> Result<(), String> {
+        if self.database != database {
+            self.command(&["SELECT", &database.to_string()])?;
+            self.database = database;
+        }
+        Ok(())
+    }
+}
+
+impl Read for Connection {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.taken == self.received.len() {
+            return self.stream.read(into);
+        }
+        let count = (&self.received[self.taken..]).read(into)?;
+        self.taken += count;
+        Ok(count)
+    }
+}
+
+/// Tries each address that the host has.
+fn connect(address: &Address, patience: Duration) -> io::Result<TcpStream> {
+    let mut connected = Err(io::Error::other("its name has no address"));
+    for resolved in (&*address.host, address.port).to_socket_addrs()? {
+        connected = connected.or_else(|_| TcpStream::connect_timeout(&resolved, patience));
+    }
+    let socket = connected?;
+    socket.set_read_timeout(Some(patience))?;
+    socket.set_write_timeout(Some(patience))?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
+}
+
+fn secure(
+    address: &Address,
+    name: &str,
+    config: &Arc<ClientConfig>,
+    patience: Duration,
+) -> io::Result<Box<dyn Stream>> {
+    let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+    let mut tls = ClientConnection::new(config.clone(), name).map_err(io::Error::other)?;
+    let mut socket = connect(address, patience)?;
+    while tls.is_handshaking() {
+        tls.complete_io(&mut socket).map_err(|error| {
+            let kind = if error.kind() == ErrorKind::InvalidData { error.kind() } else { ErrorKind::Other };
+            io::Error::new(kind, format!("TLS: {}", explain(error)))
+        })?;
+    }
+    Ok(Box::new(StreamOwned::new(tls, socket)))
+}
+
+/// A socket's error in words for people.
+pub fn explain(error: io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer in time".into(),
+        ErrorKind::UnexpectedEof => "it has closed the connection".into(),
+        _ => error.to_string(),
+    }
+}

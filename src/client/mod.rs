@@ -1,0 +1,9 @@
+//! The binary's own blocking client, for imports and the operator's commands. It knows nothing of how a node works.
+//!
+//! Start from [`target::Target`], which is a URL with its login, and [`nodes::Nodes`], which finds the rest of a cluster from there.
+
+pub mod connection;
+pub mod nodes;
+pub mod reply;
+pub mod target;
+mod tls;

@@ -1,0 +1,94 @@
+//! Another server's replies (RESP2), decoded by the `redis-protocol` crate within limits that the crate does not have.
+
+use redis_protocol::resp2::decode::decode;
+use redis_protocol::resp2::types::OwnedFrame;
+
+/// Bytes of a reply, which has a value's DUMP at most; a longer one is an error.
+const MAX_BYTES: usize = 2 << 30;
+/// Arrays inside each other; more are an error. The decoder recurses, and would overflow its stack.
+const MAX_DEPTH: usize = 16;
+
+/// The reply that `bytes` begin with, and its length; `None`: more bytes are needed.
+pub fn first_reply(bytes: &[u8]) -> Result<Option<(OwnedFrame, usize)>, String> {
+    if is_too_deep(bytes) {
+        return Err(format!("more than {MAX_DEPTH} arrays inside each other"));
+    }
+    match decode(bytes) {
+        Ok(None) if bytes.len() > MAX_BYTES => Err("a reply of more than 2 GB".into()),
+        Ok(decoded) => Ok(decoded),
+        Err(_) => Err("something that is not the Redis protocol".into()),
+    }
+}
+
+fn is_too_deep(mut rest: &[u8]) -> bool {
+    // Of each open array, the elements that are still to come.
+    let mut missing: Vec<usize> = Vec::new();
+    while let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") {
+        let (line, after) = (&rest[..end], &rest[end + 2..]);
+        let count = line.get(1..).and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<isize>().ok());
+        rest = after;
+        match (line.first(), count.and_then(|count| usize::try_from(count).ok())) {
+            (Some(b'*'), Some(1..)) if missing.len() == MAX_DEPTH => return true,
+            (Some(b'*'), Some(count @ 1..)) => {
+                missing.push(count);
+                continue;
+            }
+            (Some(b'$'), Some(length)) => rest = after.get(length + 2..).unwrap_or_default(),
+            _ => {}
+        }
+        while missing.pop_if(|count| *count == 1).is_some() {}
+        let Some(count) = missing.last_mut() else { break };
+        *count -= 1;
+    }
+    false
+}
+
+/// A string's bytes; empty for any other reply.
+pub fn bytes(reply: &OwnedFrame) -> &[u8] {
+    match reply {
+        OwnedFrame::SimpleString(bytes) | OwnedFrame::BulkString(bytes) => bytes,
+        _ => &[],
+    }
+}
+
+/// An array's elements; empty for any other reply.
+pub fn elements(reply: &OwnedFrame) -> &[OwnedFrame] {
+    match reply {
+        OwnedFrame::Array(elements) => elements,
+        _ => &[],
+    }
+}
+
+/// Text that is safe to print: a server's words must not steer the terminal.
+pub fn printable(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace(char::is_control, " ")
+}
+
+/// The value of a `name:value` line of INFO or CLUSTER INFO.
+pub fn field(reply: &OwnedFrame, name: &str) -> Option<String> {
+    let text = String::from_utf8_lossy(bytes(reply));
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    Some(printable(value.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nesting_is_limited_and_length_is_not() {
+        for level in
+            ["*1\r\n", "*2\r\n:1\r\n", "*2\r\n$4\r\n\r\n\r\n\r\n", "*+2\r\n$-0\r\nxx", "*2\r\n*1\r\n*0\r\n"]
+        {
+            assert!(
+                first_reply(level.repeat(100_000).as_bytes()).unwrap_err().contains("inside"),
+                "{level:?}"
+            );
+        }
+        let wide = format!("*1000\r\n{}", "*1\r\n$4\r\n*1\r\n\r\n".repeat(1000));
+        let (reply, length) = first_reply(wide.as_bytes()).unwrap().unwrap();
+        assert_eq!((elements(&reply).len(), length), (1000, wide.len()));
+        assert_eq!(first_reply(&wide.as_bytes()[..wide.len() - 1]), Ok(None));
+        assert!(first_reply(b"HTTP/1.1 400 Bad Request\r\n").is_err());
+    }
+}

@@ -1,0 +1,159 @@
+//! Executes the commands of an append-only file on databases that nobody else uses yet.
+//!
+//! A command that is unknown or refused here stops the replay: Redis has executed it, so going on would give other values without a
+//! word. Only errors that Redis would meet as well, and would pass over, are counted instead.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use slotcast_base::time::Millis;
+use slotcast_command::argument::is_word;
+use slotcast_command::execute::execute_across;
+use slotcast_command::keys::databases::{database, named};
+use slotcast_command::needs::needs;
+use slotcast_command::reply_limit::MAX_REPLY;
+use slotcast_command::spec::{Command, Flags, Run};
+use slotcast_command::table;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::{Execution, Locked};
+use slotcast_lua::logged::interpreter::{self, Call};
+use slotcast_lua::program::Program;
+use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::number::parse_i64;
+use slotcast_wire::reply::{Proto, Reply};
+
+use crate::client::reply::printable;
+use crate::import::aof::clock::moment;
+
+/// Commands that may be logged and change no key.
+const WITHOUT_EFFECT: [&str; 4] = ["ping", "publish", "spublish", "replconf"];
+/// Errors that depend on the keys alone, and not on what this server supports.
+const AS_IN_REDIS: [&str; 4] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "ERR no such key"];
+/// Bytes of a command's name, and of its error, that a message quotes.
+const QUOTED_BYTES: usize = 200;
+
+/// The state of one file's replay. Each file begins in database 0.
+pub struct Replay<'k> {
+    first: &'k Arc<Keyspace>,
+    databases: u32,
+    now: Millis,
+    selected: u32,
+    /// The commands since MULTI. A transaction counts whole or not at all.
+    transaction: Option<Vec<OwnedArgs>>,
+    /// How many commands had an error that Redis passes over too.
+    pub failed: u64,
+}
+
+impl<'k> Replay<'k> {
+    /// `first` knows the other databases, of which there are so many in all.
+    pub fn new(first: &'k Arc<Keyspace>, databases: u32, now: Millis) -> Self {
+        Self { first, databases, now, selected: 0, transaction: None, failed: 0 }
+    }
+
+    /// Whether a MULTI waits for its EXEC.
+    pub fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    /// Takes the file's next command. After an error the databases are of no use.
+    pub fn take(&mut self, args: Args<'_>) -> Result<(), String> {
+        match (&mut self.transaction, args.name()) {
+            (None, name) if is_word(name, "multi") => self.transaction = Some(Vec::new()),
+            // Redis passes over these as well.
+            (None, name) if is_word(name, "exec") => self.failed += 1,
+            (Some(_), name) if is_word(name, "multi") => self.failed += 1,
+            (None, _) => self.run(args)?,
+            (Some(_), name) if is_word(name, "discard") => self.transaction = None,
+            (Some(_), name) if is_word(name, "exec") => {
+                let queued = self.transaction.take().unwrap_or_default();
+                queued.iter().try_for_each(|request| self.run(request.as_args()))?;
+            }
+            (Some(queued), _) => queued.push(args.iter().collect()),
+        }
+        Ok(())
+    }
+
+    fn run(&mut self, args: Args<'_>) -> Result<(), String> {
+        let mut reply = Vec::new();
+        let quoted = |bytes: &[u8]| printable(bytes[..bytes.len().min(QUOTED_BYTES)].trim_ascii());
+        let executed = self.execute(args, &mut Reply::new(&mut reply, Proto::Resp2), false);
+        let error = match (executed, &reply[..]) {
+            (Err(why), _) => quoted(why.as_bytes()),
+            (Ok(()), [b'-', error @ ..]) => quoted(error),
+            (Ok(()), _) => return Ok(()),
+        };
+        if AS_IN_REDIS.iter().any(|code| error.starts_with(code)) {
+            self.failed += 1;
+            return Ok(());
+        }
+        Err(format!("the command {} cannot be replayed: {error}", quoted(args.name())))
+    }
+
+    /// `Err`: the command is not supported. Any other error is its reply.
+    fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>, is_in_script: bool) -> Result<(), String> {
+        if is_word(args.name(), "select") {
+            let beyond = |_| format!("there are only {} databases: see databases", self.databases);
+            self.selected = database(args.at(1), self.databases).map_err(beyond)?;
+            reply.ok();
+            return Ok(());
+        }
+        if WITHOUT_EFFECT.iter().any(|name| is_word(args.name(), name)) {
+            reply.integer(0);
+            return Ok(());
+        }
+        let command = table::find(args.name()).ok_or("slotcast has no such command on keys")?;
+        let command = command.for_args(args).map_err(|error| error.0)?;
+        match command.name {
+            "eval" | "evalsha" if !is_in_script => self.run_script(command, args, reply),
+            _ if command.runs_scripts() || is_in_script && command.flags.has(Flags::NOSCRIPT) => {
+                Err("Redis logs no such call".into())
+            }
+            _ => self.on_keys(command, args, reply),
+        }
+    }
+
+    fn on_keys(&self, command: &Command, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), String> {
+        let needs = needs(command, args).map_err(|_| "its keys cannot be told from its arguments")?;
+        let all = || self.first.databases().map(|keyspace| keyspace.number).collect();
+        let mut others = match command.run {
+            Run::Across(beside, _) => {
+                BTreeSet::from_iter(named(beside, args, self.databases).unwrap_or_else(all))
+            }
+            _ => BTreeSet::new(),
+        };
+        others.remove(&self.selected);
+        let lock = |number| Locked::new(self.first.database(number), &needs, 0, 0, &Nobody);
+        let mut held: Vec<_> = [self.selected].into_iter().chain(others).map(lock).collect();
+        let moment = moment(command, args, &held, self.now);
+        for locked in &mut held {
+            locked.execution = Execution::Alone;
+            locked.set_now(moment);
+        }
+        execute_across(command, &mut held, args, reply);
+        Ok(())
+    }
+
+    /// Redis before 5 logs a script itself instead of its writes, and so does 6 with `lua-replicate-commands no`.
+    fn run_script(&mut self, command: &Command, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), String> {
+        let (sha, text) = match command.name {
+            "eval" => (self.first.scripts.add(args.at(1)), args.at(1).into()),
+            _ => self.first.scripts.find(args.at(1), true).ok_or("its script is not in the file")?,
+        };
+        let given: Vec<&[u8]> = args.from(3).iter().collect();
+        let count = parse_i64(args.at(2)).and_then(|count| usize::try_from(count).ok());
+        let (keys, arguments) =
+            count.and_then(|count| given.split_at_checked(count)).ok_or("its number of keys is wrong")?;
+        let call = Call { keys, arguments, seed: 0, now: self.now, limit: MAX_REPLY };
+        let (selected, mut unsupported) = (self.selected, Ok(()));
+        let answer = &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
+            // Noted here, as the script may catch the error.
+            let executed = self.execute(request, &mut Reply::new(out, proto), true);
+            executed.map(|()| 0).inspect_err(|why| unsupported = Err(why.clone()))
+        };
+        let ended =
+            interpreter::run(Program { sha: &sha, text: &text, function: None }, &call, answer, reply);
+        self.selected = selected;
+        unsupported.and(ended)
+    }
+}

@@ -1,0 +1,112 @@
+//! Writes an RDB file of a server that sends none, by SCAN and DUMP: a single node, or a cluster at its standalone port.
+//!
+//! Each key is read with its deadline in one transaction; different keys are from different moments.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io::{BufWriter, Write};
+
+use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_base::time::Clock;
+use slotcast_base::version::NEWEST;
+use slotcast_keyspace::memory::record::Record;
+use slotcast_keyspace::rdb::checksum::Sum;
+use slotcast_keyspace::rdb::file::{LAST, put_database, put_head, put_record};
+use slotcast_keyspace::rdb::payload::{put_library, restore, restore_libraries};
+use slotcast_keyspace::types::value::Value;
+use slotcast_wire::args::encode;
+
+use crate::client::connection::Connection;
+use crate::client::reply::{bytes, elements, printable};
+use crate::import::progress;
+use crate::tools::status::databases;
+
+/// Keys that SCAN is asked for at a time.
+const PAGE: &[u8] = b"256";
+/// Keys whose values are asked for at a time. They wait in the server's output buffer until they are read.
+const PIPELINE: usize = 32;
+
+struct Output {
+    file: BufWriter<File>,
+    sum: Sum,
+}
+
+impl Output {
+    fn put(&mut self, fill: impl FnOnce(&mut Vec<u8>)) -> Result<(), String> {
+        let mut bytes = Vec::new();
+        fill(&mut bytes);
+        self.sum.add(&bytes);
+        self.file.write_all(&bytes).map_err(unwritten)
+    }
+}
+
+fn unwritten(error: std::io::Error) -> String {
+    format!("its backup cannot be written: {error}")
+}
+
+/// Writes all databases and the functions.
+pub fn fetch(node: &mut Connection, file: File) -> Result<(), String> {
+    let mut output = Output { file: BufWriter::new(file), sum: Sum::default() };
+    output.put(|out| put_head(out, Clock::System.machine()))?;
+    let libraries = restore_libraries(bytes(&node.command(&["FUNCTION", "DUMP"])?), NEWEST);
+    let libraries = libraries.map_err(|_| "its functions cannot be read")?;
+    output.put(|out| libraries.iter().for_each(|text| put_library(text, out)))?;
+    let mut databases = databases(bytes(&node.command(&["INFO", "keyspace"])?));
+    // At a standalone port the count of a cluster's keys may be incomplete, and SCAN decides.
+    if databases.iter().all(|(number, _)| *number != 0) {
+        databases.insert(0, (0, 0));
+    }
+    let bar = progress::keys("fetching", databases.iter().map(|(_, keys)| keys).sum());
+    for (number, _) in databases {
+        node.select(number)?;
+        output.put(|out| put_database(out, number, 0, 0))?;
+        // SCAN may return a key twice, which a file must not have.
+        let (mut cursor, mut seen) = (b"0".to_vec(), HashSet::new());
+        loop {
+            let reply = node.command(&[&b"SCAN"[..], &cursor, b"COUNT", PAGE])?;
+            let [next, page] = elements(&reply) else { return Err("its reply to SCAN is not known".into()) };
+            let keys: Vec<&[u8]> =
+                elements(page).iter().map(bytes).filter(|key| seen.insert(key.to_vec())).collect();
+            keys.chunks(PIPELINE).try_for_each(|keys| copy(node, keys, &mut output))?;
+            bar.inc(keys.len() as u64);
+            cursor = bytes(next).to_vec();
+            if cursor == b"0" {
+                break;
+            }
+        }
+    }
+    output.put(|out| out.extend(LAST))?;
+    let sum = output.sum.get().to_le_bytes();
+    output.file.write_all(&sum).and_then(|()| output.file.flush()).map_err(unwritten)
+}
+
+fn copy(node: &mut Connection, keys: &[&[u8]], output: &mut Output) -> Result<(), String> {
+    let mut requests = Vec::new();
+    for key in keys {
+        let transaction: [&[&[u8]]; 4] = [&[b"MULTI"], &[b"DUMP", key], &[b"PEXPIRETIME", key], &[b"EXEC"]];
+        transaction.iter().for_each(|words| encode(words.iter(), &mut requests));
+    }
+    node.send(&requests)?;
+    for key in keys {
+        let refused = |why: &str| format!("the key {}: {}", key.escape_ascii(), printable(why.as_bytes()));
+        (0..3).try_for_each(|_| node.result().map(drop)).map_err(|why| refused(&why))?;
+        let (payload, deadline) = match node.result().map_err(|why| refused(&why))? {
+            OwnedFrame::Array(replies) => match <[OwnedFrame; 2]>::try_from(replies) {
+                // It has gone since SCAN.
+                Ok([OwnedFrame::Null, _]) => continue,
+                Ok([OwnedFrame::BulkString(payload), OwnedFrame::Integer(at)]) => {
+                    (payload, u64::try_from(at).ok())
+                }
+                Ok([OwnedFrame::Error(why), _] | [_, OwnedFrame::Error(why)]) => return Err(refused(&why)),
+                _ => return Err(refused("the reply is not known")),
+            },
+            _ => return Err(refused("the reply is not known")),
+        };
+        let record = match restore(&payload, NEWEST).map_err(|_| refused("its value cannot be read"))? {
+            Value::Bytes(value) => Record::inline(key, &value, deadline),
+            value => Record::of(key, value, deadline),
+        };
+        output.put(|out| put_record(&record, out))?;
+    }
+    Ok(())
+}

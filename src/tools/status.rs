@@ -1,0 +1,145 @@
+//! `slotcast status URL`: the nodes, what each leads, and what CLUSTER HEALTH says.
+
+use tracing::warn;
+
+use crate::client::connection::{Connection, PATIENCE};
+use crate::client::nodes::is_no_cluster;
+use crate::client::reply::{bytes, elements, field, printable};
+use crate::client::target::{Address, Target};
+use crate::tools::output::say;
+
+/// The exit code if all slots are served, but something needs attention.
+pub const DEGRADED: u8 = 1;
+/// The exit code if some are not, or if that cannot be found out.
+pub const DOWN: u8 = 2;
+
+/// What CLUSTER HEALTH says.
+pub struct Health {
+    /// `good`, `degraded` or `down`.
+    pub state: String,
+    /// What is wrong, and what to do.
+    pub sentences: Vec<String>,
+}
+
+impl Health {
+    /// Asks a node.
+    pub fn ask(node: &mut Connection) -> Result<Self, String> {
+        let reply = node.command(&["CLUSTER", "HEALTH"])?;
+        let mut lines = elements(&reply).iter().map(|line| printable(bytes(line)));
+        Ok(Self { state: lines.next().ok_or("it says nothing of its health")?, sentences: lines.collect() })
+    }
+
+    /// The same for programs.
+    pub fn exit_code(&self) -> u8 {
+        match self.state.as_str() {
+            "good" => 0,
+            "degraded" => DEGRADED,
+            _ => DOWN,
+        }
+    }
+}
+
+/// A line of CLUSTER NODES.
+pub struct Member {
+    /// `host:port`.
+    pub address: String,
+    /// As the node that was asked sees it.
+    pub state: &'static str,
+    /// Its ranges of slots, in words.
+    pub leads: String,
+}
+
+/// The masters that a node knows, by address.
+pub fn members(node: &mut Connection) -> Result<Vec<Member>, String> {
+    let member = |line: &[u8]| {
+        let line = printable(line);
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let ([_, address, flags, ..], slots) = words.split_at_checked(8)? else { return None };
+        let slots: Vec<&str> = slots.iter().copied().filter(|word| !word.starts_with('[')).collect();
+        flags.contains("master").then(|| Member {
+            address: address.split('@').next().unwrap_or_default().to_owned(),
+            state: if flags.contains("fail") { "silent" } else { "up" },
+            leads: if slots.is_empty() { "no slots".into() } else { slots.join(" ") },
+        })
+    };
+    let reply = node.command(&["CLUSTER", "NODES"])?;
+    let mut members: Vec<_> = bytes(&reply).split(|byte| *byte == b'\n').filter_map(member).collect();
+    members.sort_by(|one, other| one.address.cmp(&other.address));
+    Ok(members)
+}
+
+/// Prints it; returns the exit code.
+pub fn run(target: &Target) -> Result<u8, String> {
+    show(target).map_err(|error| format!("{}: {error}", target.address))
+}
+
+fn show(target: &Target) -> Result<u8, String> {
+    let mut node = Connection::open(&target.address, target, PATIENCE)?;
+    match cluster(&mut node) {
+        Err(error) if is_no_cluster(&error) => {}
+        shown => return shown,
+    }
+    let beside = own_port(&mut node, target).unwrap_or_else(|error| {
+        warn!("if this is a cluster's standalone port, the cluster's health is not shown: {error}");
+        None
+    });
+    let Some(address) = beside else { return single(&mut node) };
+    match Connection::open(&address, target, PATIENCE).and_then(|mut node| cluster(&mut node)) {
+        Err(error) if is_no_cluster(&error) => single(&mut node),
+        shown => shown.map_err(|error| {
+            format!("a standalone port does not know the cluster's health; {address}: {error}")
+        }),
+    }
+}
+
+fn cluster(node: &mut Connection) -> Result<u8, String> {
+    let (members, health) = (members(node)?, Health::ask(node)?);
+    let width = members.iter().map(|member| member.address.len()).max().unwrap_or(0) + 2;
+    say(format_args!("{:<width$}{:<8}leads", "node", "state"));
+    for Member { address, state, leads } in members {
+        say(format_args!("{address:<width$}{state:<8}{leads}"));
+    }
+    say(format_args!("health: {}", health.state));
+    health.sentences.iter().for_each(say);
+    Ok(health.exit_code())
+}
+
+/// A standalone port poses as a single node. If the node has one, this is the port at which it speaks for its cluster.
+fn own_port(node: &mut Connection, target: &Target) -> Result<Option<Address>, String> {
+    let mut port = |name: &str| {
+        let name = format!("{}{name}", if target.tls.is_some() { "tls-" } else { "" });
+        let reply = node.command(&["CONFIG", "GET", &name])?;
+        let value = elements(&reply).get(1).and_then(|value| printable(bytes(value)).parse().ok());
+        Ok::<Option<u16>, String>(value.filter(|port| *port != 0))
+    };
+    let own = port("standalone-port")?.and(port("port")?).filter(|port| *port != target.address.port);
+    Ok(own.map(|port| Address { port, ..target.address.clone() }))
+}
+
+fn single(node: &mut Connection) -> Result<u8, String> {
+    let report = node.command(&["INFO"])?;
+    let value = |name| field(&report, name).unwrap_or_default();
+    let keys: u64 = databases(bytes(&report)).iter().map(|(_, keys)| keys).sum();
+    let (memory, clients) = (value("used_memory_human"), value("connected_clients"));
+    say(format_args!("a single node with {keys} keys in {memory} of memory, and {clients} clients"));
+    let failures = [
+        ("rdb_last_bgsave_status", "Its last save has failed; its log says why."),
+        (
+            "aof_last_write_status",
+            "It cannot write its append-only log, and refuses writes; its log says why.",
+        ),
+    ];
+    let failures: Vec<_> = failures.iter().filter(|(name, _)| value(name) == "err").collect();
+    say(if failures.is_empty() { "health: good" } else { "health: degraded" });
+    failures.iter().for_each(|(_, sentence)| say(sentence));
+    Ok(if failures.is_empty() { 0 } else { DEGRADED })
+}
+
+/// Each database's number and keys, from INFO's lines such as `db0:keys=5,expires=0`.
+pub fn databases(report: &[u8]) -> Vec<(u64, u64)> {
+    let database = |line: &str| {
+        let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+        Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))
+    };
+    String::from_utf8_lossy(report).lines().filter_map(database).collect()
+}

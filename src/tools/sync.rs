@@ -1,0 +1,90 @@
+//! Fetches an RDB file from a node by SYNC, as `redis-cli --rdb` does.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read, Seek, Write};
+
+use indicatif::ProgressBar;
+use slotcast_wire::args::OwnedArgs;
+
+use crate::client::connection::{Connection, PATIENCE, explain};
+use crate::client::nodes::{SlotMap, slot_map};
+use crate::client::reply::printable;
+use crate::client::target::{Address, Target};
+
+/// Bytes of the line before the file, at most.
+const MAX_LINE: u64 = 4096;
+/// Bytes of the mark that ends a file whose length was not known.
+const MARK_BYTES: usize = 40;
+
+/// Why there is no file.
+pub enum Failure {
+    /// Slots or leaderships have moved, or a node is gone; another attempt may succeed.
+    Passing(String),
+    /// Another attempt would end the same.
+    Lasting(String),
+}
+
+/// Writes the keys that a master serves by `slots`. The bar advances by bytes.
+pub fn fetch(
+    (address, target): (&Address, &Target),
+    slots: &SlotMap,
+    file: &mut File,
+    bar: &ProgressBar,
+) -> Result<(), Failure> {
+    let passing = |why: String| Failure::Passing(format!("{address}: {why}"));
+    let mut node = Connection::open(address, target, PATIENCE).map_err(passing)?;
+    // Otherwise Redis would collect its writes for a replica. One that does not know the option sends the file all the same.
+    let _ = node.command(&["REPLCONF", "rdb-only", "1"]);
+    // In one write, so that the node answers both by the same topology: no slot may be in two files, or in none.
+    let requests = [&["CLUSTER", "SLOTS"][..], &["SYNC"]].map(|words| words.iter().collect::<OwnedArgs>());
+    node.send(&[requests[0].encoded(), requests[1].encoded()].concat()).map_err(passing)?;
+    if slot_map(&node.result().map_err(passing)?, address) != *slots {
+        return Err(passing("slots or leaderships are moving".into()));
+    }
+    let mut from = BufReader::with_capacity(1 << 20, node);
+    let mut line = first_line(&mut from).map_err(passing)?;
+    // Redis takes SYNC only alone.
+    if line.contains("pending output") {
+        line = from
+            .get_mut()
+            .send(requests[1].encoded())
+            .and_then(|()| first_line(&mut from))
+            .map_err(passing)?;
+    }
+    let (mark, mut left) = match (line.strip_prefix("$EOF:"), line.strip_prefix('$').map(str::parse::<u64>)) {
+        (Some(mark), _) if mark.len() == MARK_BYTES => (Some(mark.as_bytes()), u64::MAX),
+        (_, Some(Ok(length))) => (None, length),
+        _ if line.contains("try again") => return Err(passing(line.trim_start_matches('-').into())),
+        _ => return Err(Failure::Lasting(format!("{address}: SYNC: {}", line.trim_start_matches('-')))),
+    };
+    let unwritten = |error| Failure::Lasting(format!("the backup cannot be written: {error}"));
+    let mut tail = Vec::new();
+    while left > 0 && mark.is_none_or(|mark| tail != mark) {
+        let chunk = from.fill_buf().map_err(explain).map_err(passing)?;
+        let chunk = &chunk[..left.min(chunk.len() as u64) as usize];
+        if chunk.is_empty() {
+            return Err(passing("it has broken its file off".into()));
+        }
+        file.write_all(chunk).map_err(unwritten)?;
+        tail.extend_from_slice(&chunk[chunk.len().saturating_sub(MARK_BYTES)..]);
+        tail.drain(..tail.len().saturating_sub(MARK_BYTES));
+        let length = chunk.len();
+        from.consume(length);
+        left -= length as u64;
+        bar.inc(length as u64);
+    }
+    let written = file.stream_position().map_err(unwritten)?;
+    file.set_len(written - mark.map_or(0, <[u8]>::len) as u64).map_err(unwritten)
+}
+
+/// The line that stands before the file, or an error reply. Redis sends empty ones while it saves.
+fn first_line(from: &mut impl BufRead) -> Result<String, String> {
+    let mut line = Vec::new();
+    while line.trim_ascii().is_empty() {
+        line.clear();
+        if from.by_ref().take(MAX_LINE).read_until(b'\n', &mut line).map_err(explain)? == 0 {
+            return Err("it has closed the connection".into());
+        }
+    }
+    Ok(printable(line.trim_ascii()))
+}

@@ -1,0 +1,77 @@
+//! Questions to the nodes of a trial cluster.
+
+use std::time::Duration;
+
+use crate::client::connection::Connection;
+use crate::client::nodes::{slot_map, slot_of};
+use crate::client::reply::{bytes, elements, field, printable};
+use crate::client::target::{Address, Credentials, Target};
+use crate::tools::trial::node::Node;
+use crate::tools::trial::plan::{HOST, Plan};
+
+/// The longest wait for a node on this machine; one that hangs must not hold up the questions to the others.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Knows how to log in.
+pub struct Probe(Target);
+
+impl Probe {
+    /// With the password among the nodes' flags, or else that of `REDISCLI_AUTH`.
+    pub fn new(plan: &Plan) -> Result<Self, String> {
+        let password = plan.flag("requirepass").map(Vec::from);
+        Target::new(HOST, Credentials { password, ..Credentials::default() }).map(Self)
+    }
+
+    fn address(&self, port: u16) -> Address {
+        Address { port, ..self.0.address.clone() }
+    }
+
+    /// Connects to a node.
+    pub fn connect(&self, node: &Node) -> Result<Connection, String> {
+        Connection::open(&self.address(node.port), &self.0, PATIENCE)
+    }
+
+    /// A directive's value in a running node; `None`: it is empty or 0, or the node does not say.
+    pub fn setting(&self, node: &Node, name: &str) -> Option<String> {
+        let reply = self.connect(node).ok()?.command(&["CONFIG", "GET", name]).ok()?;
+        Some(printable(bytes(elements(&reply).get(1)?))).filter(|value| !value.is_empty() && value != "0")
+    }
+
+    /// `Ok`: the node sees a leader for every slot.
+    pub fn serves(&self, node: &Node) -> Result<(), String> {
+        let mut connection = self.connect(node)?;
+        let state = field(&connection.command(&["CLUSTER", "INFO"])?, "cluster_state");
+        let slots = slot_map(&connection.command(&["CLUSTER", "SLOTS"])?, &self.address(node.port));
+        match state.as_deref() == Some("ok") && !slots.contains(&None) {
+            true => Ok(()),
+            false => Err("not all slots are served".into()),
+        }
+    }
+
+    /// `Ok`: keys of different shards can be written where this node sends a client.
+    pub fn takes_writes(&self, node: &Node, keys: usize) -> Result<(), String> {
+        let slots = slot_map(&self.connect(node)?.command(&["CLUSTER", "SLOTS"])?, &self.address(node.port));
+        for key in (0..keys).map(|tag| format!("slotcast:up:{tag}")) {
+            let master =
+                slots[usize::from(slot_of(key.as_bytes()))].as_ref().ok_or("not all slots are served")?;
+            let mut master = Connection::open(&self.address(master.port), &self.0, PATIENCE)?;
+            master.command(&["SET", &key, "1", "EX", "60"])?;
+            master.command(&["DEL", &key])?;
+        }
+        Ok(())
+    }
+
+    /// Whether its Sentinel, if it has one that takes no password, names a master. Nodes publish their ports a moment after they join.
+    pub fn serves_sentinel_clients(&self, node: &Node) -> bool {
+        let port = self.setting(node, "sentinel-port").and_then(|port| port.parse().ok());
+        let Some(port) = port.filter(|_| self.setting(node, "sentinel-password").is_none()) else {
+            return true;
+        };
+        let (name, anybody) =
+            (self.setting(node, "sentinel-name"), Target { password: None, ..self.0.clone() });
+        let master = Connection::open(&self.address(port), &anybody, PATIENCE).and_then(|mut sentinel| {
+            sentinel.command(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &name.unwrap_or_default()])
+        });
+        master.map_or_else(|error| error.starts_with("NOAUTH"), |master| !elements(&master).is_empty())
+    }
+}

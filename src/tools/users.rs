@@ -1,0 +1,84 @@
+//! The ACL users of a backup: the lines of ACL LIST, which hold the hashes of passwords and are a valid `aclfile`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::client::connection::{Connection, PATIENCE};
+use crate::client::nodes::Nodes;
+use crate::client::reply::{bytes, elements, printable};
+use crate::client::target::Target;
+
+const DEFAULT: &[u8] = b"default";
+
+/// Each user's rules, by name.
+pub type Users = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
+
+/// Which users a restore sets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Wanted {
+    /// None at all.
+    None,
+    /// Those that do not exist.
+    Missing,
+    /// All but `default` and the one that logs in: the backup's rules could open the target to everybody, or lock its operator out.
+    Others,
+    /// Those too.
+    All,
+}
+
+/// A line for each user.
+pub fn fetch(nodes: &Nodes) -> Result<Vec<Vec<u8>>, String> {
+    let list =
+        nodes.command(&["ACL", "LIST"]).map_err(|error| format!("{error} (--no-users leaves users out)"))?;
+    Ok(elements(&list).iter().map(|line| bytes(line).to_vec()).collect())
+}
+
+/// Reads a backup's file.
+pub fn read(path: &Path) -> Result<Users, String> {
+    let text = std::fs::read(path).map_err(|error| error.to_string());
+    let users = text.and_then(|text| parse(text.split(|byte| *byte == b'\n')));
+    users.map_err(|why| format!("{}: {why}", path.display()))
+}
+
+fn parse<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Users, String> {
+    let mut users = Users::new();
+    for (number, line) in (1..).zip(lines) {
+        // The server joins the words of a selector again.
+        let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+        match (words.next(), words.next()) {
+            (None, _) => {}
+            (Some(b"user"), Some(name)) => _ = users.insert(name.to_vec(), words.map(Vec::from).collect()),
+            _ => return Err(format!("line {number} does not begin with `user` and a name")),
+        }
+    }
+    Ok(users)
+}
+
+/// Sets users on the target, and so on all nodes of its cluster. Returns how many, and a sentence on each that differs but was kept.
+pub fn restore(target: &Target, users: &Users, wanted: Wanted) -> Result<(usize, Vec<String>), String> {
+    let failed = |why: String| format!("{}: the keys are restored, but not all users: {why}", target.address);
+    let mut node = Connection::open(&target.address, target, PATIENCE).map_err(failed)?;
+    let list = node.command(&["ACL", "LIST"]).map_err(failed)?;
+    let present = parse(elements(&list).iter().map(bytes)).map_err(failed)?;
+    let me = target.user.as_deref().unwrap_or(DEFAULT);
+    let mut differing: Vec<_> =
+        users.iter().filter(|(name, rules)| present.get(*name) != Some(*rules)).collect();
+    differing.sort_by_key(|(name, _)| *name == me);
+    let (mut restored, mut kept) = (0, Vec::new());
+    for (name, rules) in differing {
+        let (shown, is_vital) = (printable(name), name == me || name == DEFAULT);
+        if present.contains_key(name) && wanted != Wanted::All && (is_vital || wanted == Wanted::Missing) {
+            let flag = if is_vital { "--all-users" } else { "--replace" };
+            kept.push(format!(
+                "the user {shown} differs from the backup's, and was kept ({flag} overwrites it)"
+            ));
+            continue;
+        }
+        // `reset` alone grants all channels under `acl-pubsub-default allchannels`.
+        let mut words: Vec<&[u8]> = vec![b"ACL", b"SETUSER", name, b"reset", b"resetchannels"];
+        words.extend(rules.iter().map(Vec::as_slice));
+        node.command(&words).map_err(|why| failed(format!("{shown}: {why}")))?;
+        restored += 1;
+    }
+    Ok((restored, kept))
+}

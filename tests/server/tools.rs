@@ -1,0 +1,215 @@
+//! The operator's commands: `status`, `backup`, `restore`, `cluster` and `completions`, and the logins of `--load --to`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
+
+use slotcast_testkit::authority::{Authority, directory};
+use slotcast_testkit::client::{Client, connect};
+use slotcast_testkit::ports::{next_port, ports};
+use slotcast_wire::args::OwnedArgs;
+
+use crate::node::{Node, binary, until};
+use crate::saving::folder;
+
+/// The exit code, and all that was printed.
+fn run_with(prepare: impl FnOnce(&mut Command) -> &mut Command, words: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new("timeout");
+    command
+        .args(["--foreground", "300", &binary()])
+        .args(words)
+        .env_remove("REDISCLI_AUTH")
+        .stdin(Stdio::null());
+    let ended = prepare(&mut command).output().expect("it runs");
+    (ended.status.code(), String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned())
+}
+
+pub fn run(words: &[&str]) -> (Option<i32>, String) {
+    run_with(|command| command, words)
+}
+
+#[track_caller]
+pub fn succeeds(words: &[&str]) -> String {
+    let (code, said) = run(words);
+    assert_eq!(code, Some(0), "{words:?}: {said}");
+    said
+}
+
+#[track_caller]
+pub fn refused(words: &[&str]) -> String {
+    let (code, said) = run(words);
+    assert_eq!(code, Some(1), "{words:?}: {said}");
+    said
+}
+
+/// A key that expires, a function and a user with a selector.
+fn fill(client: &mut Client) {
+    let library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)";
+    for words in [
+        &["SET", "a", "1", "PXAT", "4102444800000"][..],
+        &["FUNCTION", "LOAD", "REPLACE", library],
+        &["ACL", "SETUSER", "shop", "reset", "on", ">secret", "~cart:*", "+get", "(~log:* +set)"],
+    ] {
+        until("it takes writes", || {
+            client.send(words.iter().collect::<OwnedArgs>().encoded());
+            !client.next().expect("a reply").to_string().contains("(error)")
+        });
+    }
+}
+
+#[track_caller]
+fn assert_filled(client: &mut Client) {
+    assert_eq!(client.ask("PEXPIRETIME a"), "(integer) 4102444800000");
+    assert_eq!(client.ask("FCALL f 1 a"), "(integer) 7");
+    until("the user is there", || client.ask("ACL DRYRUN shop SET log:1 x") == "OK");
+    assert_ne!(client.ask("ACL DRYRUN shop SET cart:1 x"), "OK");
+}
+
+#[test]
+fn a_single_node_is_backed_up_and_restored_with_its_users() {
+    let (from, to) = (Node::start(&[]), Node::start(&["--requirepass", "p@ss"]));
+    let (mut source, mut target, dir) = (from.connect(), to.connect(), folder("backup-single"));
+    fill(&mut source);
+    source.ask("SELECT 5");
+    source.ask("RPUSH list a b");
+    let (from, to) = (format!("127.0.0.1:{}", from.port), format!("redis://:p%40ss@127.0.0.1:{}", to.port));
+    assert!(succeeds(&["status", &from]).contains("a single node with 2 keys"));
+    let said = succeeds(&["backup", &from, &dir]);
+    assert!(
+        said.starts_with("2 keys, 1 function libraries and 2 users") && said.lines().count() == 1,
+        "{said}"
+    );
+    assert_eq!(fs::metadata(format!("{dir}/users.acl")).unwrap().permissions().mode() & 0o077, 0);
+    assert!(refused(&["backup", &from, &dir]).contains("is not empty"));
+
+    target.ask("AUTH p@ss");
+    let file = format!("{dir}/keys-1.rdb");
+    let whole = fs::read(&file).unwrap();
+    fs::write(&file, [&whole[..whole.len() - 8], b"checksum"].concat()).unwrap();
+    assert!(refused(&["restore", &dir, &to]).contains("checksum"));
+    fs::remove_file(&file).unwrap();
+    assert!(refused(&["restore", &dir, &to]).contains("incomplete"));
+    assert_eq!(target.ask("DBSIZE"), "(integer) 0");
+    fs::write(&file, whole).unwrap();
+
+    target.ask("SET a newer");
+    target.ask("ACL SETUSER shop off");
+    assert!(succeeds(&["restore", &dir, &to]).contains("1 keys restored; 1 that exist were kept"));
+    assert_eq!(target.ask("GET a"), "\"newer\"");
+    assert!(target.ask("AUTH shop secret").contains("WRONGPASS"));
+    assert!(succeeds(&["restore", &dir, &to, "--replace"]).contains("the user default differs"));
+    assert_filled(&mut target);
+    target.ask("SELECT 5");
+    assert_eq!(target.ask("LLEN list"), "(integer) 2");
+    assert_eq!(target.ask("AUTH shop secret"), "OK");
+    let anonymous = to.replace(":p%40ss@", "");
+    let (code, said) = run(&["status", &anonymous]);
+    assert!(code == Some(2) && said.contains("REDISCLI_AUTH"), "{said}");
+    succeeds(&["restore", &dir, &to, "--all-users"]);
+    succeeds(&["status", &anonymous]);
+}
+
+#[test]
+fn an_import_logs_in_by_url_user_and_variable_and_checks_certificates() {
+    let (ca, stranger) =
+        (Authority::new(&directory("tools"), "ca"), Authority::new(&directory("tools"), "other"));
+    let (me, port) = (ca.sign("node"), next_port().to_string());
+    let identity = ["--tls-cert-file", &me.certificate, "--tls-key-file", &me.key];
+    let trusting = [&identity[..], &["--tls-ca-cert-file", &ca.file]].concat();
+    let node = Node::start(&[&trusting[..], &["--tls-port", &port, "--requirepass", "secret"]].concat());
+    let mut client = node.connect();
+    client.ask("AUTH secret");
+    client.ask("ACL SETUSER loader on >other ~* +@all");
+    let file = format!("{}/appendonly.aof", folder("logins"));
+    fs::write(&file, ["SET", "a", "1"].iter().collect::<OwnedArgs>().encoded()).unwrap();
+    let (plain, secure) = (format!("127.0.0.1:{}", node.port), format!("rediss://loader@localhost:{port}"));
+    let distrusting = [&identity[..], &["--tls-ca-cert-file", &stranger.file]].concat();
+    for (password, to, flags, outcome) in [
+        ("secret", &plain, &[] as &[&str], "restored=1"),
+        ("other", &plain, &["--user", "loader"], "restored=1"),
+        ("other", &secure, &trusting, "restored=1"),
+        ("other", &plain, &[], "WRONGPASS"),
+        ("other", &secure, &distrusting, "invalid peer certificate"),
+    ] {
+        let words = [&["--load", &file, "--to", to], flags].concat();
+        let (code, said) = run_with(|command| command.env("REDISCLI_AUTH", password), &words);
+        assert!(said.contains(outcome), "{words:?}: {said}");
+        assert_eq!(client.ask("DEL a") == "(integer) 1", code == Some(0), "{words:?}");
+    }
+}
+
+/// The folder of a cluster that is stopped when this is dropped.
+struct Trial(String);
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        run(&["cluster", "down", "--dir", &self.0]);
+    }
+}
+
+#[test]
+fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
+    let in_a_row = || Some(ports(9)).filter(|ports| ports[8] == ports[0] + 8);
+    let base = std::iter::repeat_with(in_a_row).flatten().next().expect("ports")[0];
+    let [first, standalone, console] = [0, 3, 6].map(|offset| (base + offset).to_string());
+    let (trial, backups) = (Trial(folder("trial")), folder("trial-backups"));
+    let cluster = |words: &[&str]| run(&[&["cluster", "--dir", &trial.0], words].concat());
+    let up = ["up", "--base-port", &first, "--sentinel-port", "0", "--standalone-port", &standalone];
+    let (code, said) = cluster(&[&up[..], &["--metrics-port", "0", "--", "--maxmemory", "x"]].concat());
+    assert!(code == Some(1) && said.contains("ended at its start") && said.contains("maxmemory"), "{said}");
+    let patience = ["--", "--cluster-election-timeout", "600", "--cluster-park-timeout", "30000"];
+    let (code, said) = cluster(&[&up[..], &["--metrics-port", &console], &patience].concat());
+    assert_eq!(code, Some(0), "{said}");
+    let is_named =
+        |(code, said): (_, String)| code == Some(0) && said.contains(&format!("http://127.0.0.1:{console}/"));
+    until("the console is named", || is_named(cluster(&["status"])));
+    let [url, plain] = [&first, &standalone].map(|port| format!("redis://127.0.0.1:{port}"));
+    until("a standalone port shows its cluster", || {
+        run(&["status", &plain]).1.contains(&format!(":{first}  up"))
+    });
+
+    let mut client = connect(base + 3);
+    fill(&mut client);
+    for number in 0..20 {
+        until("it is written", || client.ask(&format!("SET key:{number} {number}")) == "OK");
+    }
+    for (name, url) in [("synced", &url), ("scanned", &plain)] {
+        assert!(
+            succeeds(&["backup", url, &format!("{backups}/{name}")])
+                .contains("21 keys, 1 function libraries")
+        );
+    }
+    for request in ["FLUSHALL", "FUNCTION FLUSH", "ACL DELUSER shop"] {
+        until(request, || !client.ask(request).contains("(error)"));
+    }
+    succeeds(&["restore", &format!("{backups}/synced"), &url, "--replace"]);
+    assert_filled(&mut client);
+
+    assert!(cluster(&["down"]).1.starts_with("3 nodes"));
+    assert_eq!((cluster(&["status"]).0, run(&["status", &url]).0), (Some(2), Some(2)));
+    assert_eq!(cluster(&["up", "--quiet"]), (Some(0), String::new()));
+    until("keys and ports are as before", || connect(base + 3).ask("GET key:19") == "\"19\"");
+}
+
+#[test]
+fn completions_know_commands_and_directives() {
+    for shell in ["bash", "zsh", "fish"] {
+        let script = succeeds(&["completions", shell]);
+        assert!(
+            ["restore", "all-users", "maxmemory-policy"].iter().all(|word| script.contains(word)),
+            "{shell}"
+        );
+    }
+    assert!(refused(&["completions", "cmd"]).contains("bash"));
+    assert!(succeeds(&["--help"]).contains("slotcast backup"));
+}
+
+#[test]
+fn a_configuration_file_may_have_the_name_of_a_command() {
+    let dir = folder("named");
+    for name in ["cluster", "status", "backup"] {
+        fs::write(format!("{dir}/{name}"), "port 7000\n").unwrap();
+        let (code, said) = run_with(|command| command.current_dir(&dir), &[name, "--check-config"]);
+        assert_eq!((code, said.as_str()), (Some(0), "the configuration is good\n"));
+    }
+}
