@@ -52,7 +52,7 @@ impl Source {
         match &found[..] {
             [] => Err(refused(&"it holds no RDB file, append-only file or manifest")),
             [one] => Self::all_at(one),
-            _ if found.iter().all(|file| has_extension(file, "rdb")) => {
+            _ if found.iter().all(|file| is_of_a_backup(file)) => {
                 Ok(found.iter().map(|file| Self::file(file)).collect())
             }
             _ => Err(ambiguous(path, found.iter())),
@@ -115,4 +115,11 @@ fn name(path: &Path) -> std::borrow::Cow<'_, str> {
 
 fn has_extension(path: &Path, extension: &str) -> bool {
     path.extension().is_some_and(|found| found == extension)
+}
+
+/// Whether it is named as one of a cluster's files. Any others may hold the same keys at different times.
+fn is_of_a_backup(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    has_extension(file, "rdb")
+        && ["keys-", "redis-node-", "valkey-node-"].iter().any(|start| name.starts_with(start))
 }

@@ -3,7 +3,7 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use slotcast_config::Config;
 use slotcast_config::setting::Startup;
-use slotcast_net::bus::line::MOST_LINES;
+use slotcast_net::bus::call::MOST_LINES;
 use tracing::warn;
 
 use crate::server::connection::listener::HANDOVER;

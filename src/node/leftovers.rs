@@ -39,7 +39,7 @@ pub fn redis_log(config: &Config) -> Option<PathBuf> {
 pub fn command_for(config: &Config, path: &Path) -> String {
     let startup = &config.startup;
     let (scheme, port) = if startup.port == 0 { ("rediss://", startup.tls_port) } else { ("", startup.port) };
-    let address = Address { host: startup.announce_host().into(), port };
+    let address = Address { host: startup.own_host(&config.live().announce).into(), port };
     format!("slotcast --load {} --to {}", quoted(path), shell_word(&format!("{scheme}{address}")))
 }
 

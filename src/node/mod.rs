@@ -138,16 +138,7 @@ impl Node {
         };
         let server = Arc::new(server(users, rooms, &hosted, cluster.as_ref(), certificates));
         if let Some(cluster) = &cluster {
-            server.context.users.replicate(cluster.changes.clone());
-            forwarding::serve(&server, &cluster.bus);
-            if config.startup.serves_standalone() {
-                cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
-            }
-            tokio::spawn(follow_users(
-                server.context.clone(),
-                cluster.changed.clone(),
-                cluster.caught_up.clone(),
-            ));
+            attach(&server, &hosted, cluster);
         }
         let bus = cluster.as_ref().map(|cluster| &cluster.bus).filter(|_| config.startup.serves_standalone());
         let threads =
@@ -240,6 +231,16 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
         }
     });
     Ok(Some(loaded))
+}
+
+/// Ties the server to its cluster: users and forwarded requests.
+fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterThread) {
+    server.context.users.replicate(cluster.changes.clone());
+    forwarding::serve(server, &cluster.bus);
+    if server.context.config.startup.serves_standalone() {
+        cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
+    }
+    tokio::spawn(follow_users(server.context.clone(), cluster.changed.clone(), cluster.caught_up.clone()));
 }
 
 /// Lets the users be those of the metadata group, for ever. Connections look whether theirs is concerned.

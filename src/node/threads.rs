@@ -17,7 +17,7 @@ use slotcast_config::Config;
 use slotcast_keyspace::memory::record::with_pool_spares;
 use slotcast_lua::STACK;
 use slotcast_net::bus::Bus;
-use slotcast_net::bus::line::MOST_LINES;
+use slotcast_net::bus::call::MOST_LINES;
 use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::tls::Tls;
 use slotcast_net::bus::transport::{Tcp, Transport};

@@ -8,6 +8,8 @@ use crate::nodes::Cluster;
 fn a_slots_writes_are_counted_at_its_leader() {
     let cluster = Cluster::start("slot-stats", &["--cluster-slot-stats-enabled", "yes"]);
     cluster.eventually("the leader of slot 15495 has counted its writes", || {
+        // An error in an election would be counted too.
+        cluster.ports.iter().for_each(|port| _ = connect(*port).ask("CONFIG RESETSTAT"));
         cluster.ask(&["SET", "a", "1"]);
         cluster.ports.iter().any(|port| {
             let mut client = connect(*port);

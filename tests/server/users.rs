@@ -263,3 +263,13 @@ fn a_monitor_is_not_shown_the_password_of_migrate() {
         assert!(line.ends_with(shown), "{line}");
     }
 }
+
+#[test]
+fn a_long_request_may_follow_auth_in_one_write() {
+    let node = Node::start(&["--requirepass", "pw"]);
+    let long = "MSET a 1 b 2 c 3 d 4 e 5 f 6";
+    assert_eq!(pipelined(&mut node.connect(), &["AUTH pw", long]), ["OK", "OK"]);
+    assert!(
+        pipelined(&mut node.connect(), &["AUTH other", long])[1].contains("unauthenticated multibulk length")
+    );
+}

@@ -58,6 +58,8 @@ pub fn parse<A: Into<OsString> + Clone>(
         Some(name) => file::read(name, File::open(name))?,
         None => Vec::new(),
     };
+    let user =
+        flags.iter().rfind(|line| line.words[0] == "user").and_then(|line| line.words.get(1)).map(Into::into);
     settings.extend(flags);
     let mut config = Box::new(Config::from_lines(&settings)?);
     let (load, to) = (matches.get_one::<PathBuf>(LOAD).cloned(), matches.get_one::<String>(TO).cloned());
@@ -65,7 +67,6 @@ pub fn parse<A: Into<OsString> + Clone>(
         return Ok(Invocation::Checked(config));
     }
     if let (Some(file), Some(to)) = (load.clone(), to) {
-        let user = matches.get_raw("user").and_then(Iterator::last).map(ToOwned::to_owned);
         return Ok(Invocation::Import { file, to, user, replace: matches.get_flag(REPLACE), config });
     }
     if load.is_some() && config.startup.cluster_enabled {

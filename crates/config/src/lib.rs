@@ -141,7 +141,12 @@ impl Config {
                 "appendonly yes is not followed: in a cluster, durability says what is kept".to_owned(),
             );
         }
-        passed_over.extend(live.unused.keys().map(|name| (*name).to_owned()));
+        passed_over.extend(
+            live.unused
+                .keys()
+                .filter(|name| !unused::FOR_IMPORT.contains(name))
+                .map(|name| (*name).to_owned()),
+        );
         passed_over
             .extend((startup.supervised == Supervisor::Upstart).then(|| "supervised upstart".to_owned()));
         if !passed_over.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -222,6 +222,17 @@ impl Startup {
             }
         }
         addresses
+    }
+
+    /// What the node calls its own host where no topology says it.
+    pub fn own_host(&self, announce: &Announce) -> String {
+        let bound = self
+            .addresses()
+            .into_iter()
+            .map(|(address, _)| address)
+            .find(|address| !address.is_unspecified());
+        let bound = || bound.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string();
+        announce.host().map_or_else(bound, str::to_owned)
     }
 
     /// Whether clients on this machine find it over loopback.

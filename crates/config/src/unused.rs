@@ -91,6 +91,9 @@ const UNUSED: &[(&str, &str)] = &[
     ("list-max-ziplist-value", "64"),
 ];
 
+/// Those of them that say how a Redis's append-only files are found and read, and so are not named in the log.
+pub const FOR_IMPORT: [&str; 3] = ["appendfilename", "appenddirname", "aof-load-truncated"];
+
 const NO_REPLICA: &str = "this node would take writes and have none of its master's keys; slotcast's nodes copy each other as a \
     cluster (cluster-enabled), and --load brings a Redis's keys in";
 const NO_MINIMUM: &str = "writes would be acknowledged with fewer replicas than it asks for; a cluster acknowledges a write when \

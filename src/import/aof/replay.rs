@@ -75,6 +75,8 @@ impl<'k> Replay<'k> {
     }
 
     fn run(&mut self, args: Args<'_>) -> Result<(), String> {
+        let exact = without_limit(args);
+        let args = exact.as_ref().map_or(args, OwnedArgs::as_args);
         let mut reply = Vec::new();
         let quoted = |bytes: &[u8]| printable(bytes[..bytes.len().min(QUOTED_BYTES)].trim_ascii());
         let executed = self.execute(args, &mut Reply::new(&mut reply, Proto::Resp2), false);
@@ -155,5 +157,46 @@ impl<'k> Replay<'k> {
             interpreter::run(Program { sha: &sha, text: &text, function: None }, &call, answer, reply);
         self.selected = selected;
         unsupported.and(ended)
+    }
+}
+
+/// Redis logs the `~` of XADD and XTRIM as `=` with the outcome, and ignores the LIMIT that it leaves behind it.
+fn without_limit(args: Args<'_>) -> Option<OwnedArgs> {
+    if !is_word(args.name(), "xadd") && !is_word(args.name(), "xtrim") {
+        return None;
+    }
+    let mut at = 2;
+    while !is_word(args.get(at)?, "limit") {
+        at += match args.at(at) {
+            word if is_word(word, "maxlen") || is_word(word, "minid") => {
+                2 + usize::from(matches!(args.get(at + 1)?, b"=" | b"~"))
+            }
+            word if word.first().is_some_and(u8::is_ascii_alphabetic) => 1,
+            _ => return None,
+        };
+    }
+    Some(
+        args.iter()
+            .enumerate()
+            .filter(|(place, _)| !(at..at + 2).contains(place))
+            .map(|(_, word)| word)
+            .collect(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_option_limit_is_left_out() {
+        let words = |line: &str| OwnedArgs::from_iter(line.split(' '));
+        let exact = |line| without_limit(words(line).as_args());
+        assert_eq!(
+            exact("XADD s NOMKSTREAM MAXLEN = 5 LIMIT 100 1-0 limit 2"),
+            Some(words("XADD s NOMKSTREAM MAXLEN = 5 1-0 limit 2"))
+        );
+        assert_eq!(exact("xtrim limit minid = 7-0 limit 9"), Some(words("xtrim limit minid = 7-0")));
+        assert_eq!((exact("XADD s 1-0 limit 2"), exact("XTRIM s MAXLEN")), (None, None));
     }
 }

@@ -20,6 +20,7 @@ use hyper::http::uri::Authority;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use slotcast_net::tls::ClientAuth;
 use slotcast_session::context::Context;
 use slotcast_session::info::exposition::page;
 use slotcast_session::users::login::Login;
@@ -119,7 +120,13 @@ async fn console_state(server: &Server, login: &Login, request: &Request<()>) ->
         return refusal(StatusCode::SERVICE_UNAVAILABLE, "Too many consoles ask at once.\n");
     };
     let span = if request.uri().query() == Some("history=recent") { Span::Recent } else { Span::Hour };
-    let is_trusted = !login.user().is_open() || names_this_node(&server.context, request.headers());
+    let startup = &server.context.config.startup;
+    // This port asks for no certificate, which may be all that guards the keys.
+    let needs_certificate = startup.port == 0
+        && startup.uses_tls()
+        && server.context.config.live().tls.auth_clients == ClientAuth::Yes;
+    let is_trusted =
+        !login.user().is_open() || !needs_certificate && names_this_node(&server.context, request.headers());
     let sight = if is_trusted { Sight::of(login.user()) } else { Sight::default() };
     let mut state =
         state::gather(server, &Viewer { name: login.name(), user: login.user(), sight }, span).await;
@@ -132,10 +139,12 @@ async fn console_state(server: &Server, login: &Login, request: &Request<()>) ->
 fn names_this_node(context: &Context, headers: &HeaderMap) -> bool {
     let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     authority.is_some_and(|authority| {
-        let host = authority.host();
+        let (host, startup, live) = (authority.host(), &context.config.startup, context.config.live());
         host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
             || host.eq_ignore_ascii_case("localhost")
-            || host.eq_ignore_ascii_case(&context.config.startup.announce_host())
+            || [&startup.own_host(&live.announce), &live.announce.hostname]
+                .iter()
+                .any(|own| !own.is_empty() && host.eq_ignore_ascii_case(own))
     })
 }
 

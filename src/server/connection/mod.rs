@@ -411,7 +411,7 @@ impl Connection {
 
     /// Executes the whole requests of `buf`; returns how many bytes they took.
     fn serve(&mut self, buf: &[u8], out: &mut Vec<u8>, batch: &mut Batch) -> (usize, Halt) {
-        let limits = self.limits();
+        let (limits, was_logged_in) = (self.limits(), self.session.login.is_authenticated());
         let Self { server, session, outbox, parser, confirmed, deadlines, routed_by, refused, .. } = self;
         let server: &Arc<Server> = server;
         let (shards, stand_ins) =
@@ -422,14 +422,10 @@ impl Connection {
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         let (mut at, mut count) = (0, 0);
         let halt = 'turn: loop {
-            let error =
-                batch.parse(&buf[at..], parser, &limits, |command, slot| dispatch.keyspace_of(command, slot));
+            let keyspace_of = |command: &_, slot| dispatch.keyspace_of(command, slot);
+            let error = batch.parse(&buf[at..], parser, &limits, keyspace_of);
             let tracked = server.invalidation.table();
-            batch.prefetch(
-                &buf[at..],
-                |command, slot| dispatch.keyspace_of(command, slot),
-                |key| tracked.prefetch(key),
-            );
+            batch.prefetch(&buf[at..], keyspace_of, |key| tracked.prefetch(key));
             for (number, prepared) in batch.requests().iter().enumerate() {
                 let rest = &buf[at..];
                 let consumed = prepared.consumed();
@@ -459,6 +455,11 @@ impl Connection {
                 *deadlines = Deadlines::default();
             }
             match error {
+                // It was parsed within a stranger's limits, behind the AUTH that has lifted them.
+                Some(_) if !was_logged_in && dispatch.session.login.is_authenticated() => {
+                    *parser = RequestParser::default();
+                    break Halt::Full;
+                }
                 Some(error) => {
                     *refused = true;
                     break refuse(&mut dispatch, error);

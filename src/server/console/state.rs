@@ -25,12 +25,15 @@ const MAX_CACHES: usize = 50;
 pub async fn gather(server: &Server, viewer: &Viewer<'_>, span: Span) -> Value {
     let context = &*server.context;
     let health = OptionFuture::from(server.examiner.as_ref().map(|examiner| examiner.health()));
-    let caches = may_send(viewer.user, &["invalidations", "caches"]).then(|| server.census.take());
+    let renames = &context.config.startup.renames;
+    let offers =
+        |words: &[&str]| renames.meaning(words[0].as_bytes()).is_none() && may_send(viewer.user, words);
+    let caches = offers(&["invalidations", "caches"]).then(|| server.census.take());
     let (reports, health, caches) =
         join3(server.console.look(span), health, OptionFuture::from(caches)).await;
     let (health, view) = (health.unwrap_or_else(|| of_single_node(context)), context.view());
     let view = view.as_deref();
-    let slow_log = may_send(viewer.user, &["slowlog", "get"]).then(|| {
+    let slow_log = offers(&["slowlog", "get"]).then(|| {
         keys::slow_log(reports.iter().map(|(id, report)| (address(context, view, *id), report)), viewer)
     });
     json!({
@@ -52,11 +55,12 @@ pub async fn gather(server: &Server, viewer: &Viewer<'_>, span: Span) -> Value {
 
 fn address(context: &Context, view: Option<&View>, id: NodeId) -> String {
     let startup = &context.config.startup;
+    let host = startup.own_host(&context.config.live().announce);
     match view.and_then(|view| view.topology.nodes.get(&id)) {
         Some(node) => format!("{}:{}", node.host, node.client_port()),
         None if id != context.me => id.short(),
-        None if startup.port == 0 => format!("{}:{}", startup.announce_host(), startup.tls_port),
-        None => format!("{}:{}", startup.announce_host(), startup.port),
+        None if startup.port == 0 => format!("{}:{}", host, startup.tls_port),
+        None => format!("{}:{}", host, startup.port),
     }
 }
 

@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn arguments_are_withheld_unless_all_keys_in_them_may_be_read() {
         let rules = ["+@all", "~a*", "~*s)"].map(str::as_bytes);
-        let user = User::new(false).with(rules.into_iter(), vocabulary()).expect("good rules");
+        let user = User::new(false).with(rules, vocabulary()).expect("good rules");
         let viewer = Viewer { name: b"u", user: &user, sight: Sight::of(&user) };
         for (request, shown) in [
             ("GET a", 2),

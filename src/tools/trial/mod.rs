@@ -45,6 +45,11 @@ pub fn run(matches: &ArgMatches) -> Result<u8, String> {
             if nodes.is_empty() {
                 let end = base.checked_add(count.unwrap_or(NODES)).ok_or("--base-port is too high")?;
                 nodes = (base..end).map(node).collect();
+            } else if nodes[0].number < 1 {
+                let (folder, port) = (folder.display(), nodes[0].port);
+                return Err(format!(
+                    "{folder} holds a cluster at port {port}: leave --base-port out, or name another folder with --dir"
+                ));
             } else if count.is_some_and(|count| usize::from(count) != nodes.len()) {
                 let (folder, count) = (folder.display(), nodes.len());
                 return Err(format!(

@@ -34,7 +34,7 @@ pub struct Node {
 pub fn known_ports(folder: &Path) -> Vec<u16> {
     let port = |path: PathBuf| {
         let port = path.file_name()?.to_str()?.parse().ok()?;
-        (path.is_dir() && path.with_extension("log").exists()).then_some(port)
+        (path.is_dir() && ["log", "pid"].iter().any(|end| path.with_extension(end).exists())).then_some(port)
     };
     let mut ports: Vec<u16> =
         fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| port(entry.path())).collect();

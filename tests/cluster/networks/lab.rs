@@ -51,8 +51,8 @@ pub fn in_lab(body: fn(&mut Lab)) {
     };
     if let Some(why) = refused {
         // Not `eprintln!`, which a test that passes keeps to itself.
-        return writeln!(io::stderr(), "SKIPPED {test}: no network namespaces can be made here ({why})")
-            .unwrap();
+        let _ = writeln!(io::stderr(), "SKIPPED {test}: no network namespaces can be made here ({why})");
+        return;
     }
     let mut inside = unshare();
     inside.arg(std::env::current_exe().unwrap()).args([&test, "--exact", "--nocapture"]).env(INSIDE, "1");

@@ -91,7 +91,7 @@ async function showsTraffic(page) {
     await ask(0, "SET", MARKUP, "value");
     return page.locator("#hot code", { hasText: MARKUP }).count();
   });
-  for (const table of ["#large", "#slow"]) await page.locator(`${table} code`, { hasText: MARKUP }).waitFor();
+  for (const table of ["#large", "#slow"]) await page.locator(`${table} code`, { hasText: MARKUP }).first().waitFor();
   await page.locator("#caches code", { hasText: "<b>shop</b>" }).waitFor();
   assert.equal(await page.locator("main img, td b").count(), 0);
   ok("hot keys, large keys, the slow log and near caches show what clients sent, as text");

@@ -37,9 +37,9 @@ enum Evidence {
     Loopback,
     /// The route to the address that this node had before begins there.
     Guess,
-    /// A connection to another node comes from it, `bind` has it first, or the node had it before.
+    /// A connection to another node comes from it, or the node had it before.
     Used,
-    /// Another node has connected to it.
+    /// Another node has connected to it, or `bind` has it first.
     Reached,
 }
 
@@ -64,7 +64,7 @@ impl Location {
     pub fn new(listening: Vec<SocketAddr>, announced: Announced) -> Location {
         let addresses = || listening.iter().map(SocketAddr::ip);
         let own = match addresses().find(|address| !address.is_unspecified()) {
-            Some(first) if !first.is_loopback() => (first, Evidence::Used),
+            Some(first) if !first.is_loopback() => (first, Evidence::Reached),
             Some(first) => (first, Evidence::None),
             None if addresses().any(|any| any.is_ipv4()) => (Ipv4Addr::LOCALHOST.into(), Evidence::None),
             None => (Ipv6Addr::LOCALHOST.into(), Evidence::None),

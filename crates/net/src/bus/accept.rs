@@ -17,12 +17,11 @@ use slotcast_base::id::NodeId;
 use slotcast_base::time::Alarm;
 use tokio::time::{sleep, timeout};
 
-use crate::bus::call::Service;
+use crate::bus::call::{MOST_LINES, Service};
 use crate::bus::complaints::Complaints;
 use crate::bus::contact::{Contact, Contacts};
 use crate::bus::frame::Frame;
 use crate::bus::handshake::{Credentials, Refusal};
-use crate::bus::line::MOST_LINES;
 use crate::bus::places::{Place, Places};
 use crate::bus::reach::Reach;
 use crate::bus::roster::{Direction, Roster};

@@ -13,9 +13,6 @@ use crate::bus::call::{Lane, Peer, PendingAnswer};
 use crate::bus::link::Link;
 use crate::bus::links::Links;
 
-/// Threads of a node that may have a line: a node takes only so many connections from another.
-pub const MOST_LINES: usize = 8;
-
 /// See the module's documentation. A connection runs on the runtime that first calls over it.
 pub struct Line {
     bus: Bus,

@@ -14,6 +14,7 @@ use crate::context::Context;
 use crate::introspection::categories::ORDER;
 use crate::row::Row;
 use crate::users::DEFAULT;
+use crate::users::absent;
 use crate::users::admission::admit;
 use crate::users::file::{parse, write};
 use crate::users::selector::Selector;
@@ -224,6 +225,13 @@ fn load(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply
             "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
         CommandError(format!("ERR {errors}{unchanged}").into())
     })?;
+    let startup = &context.config.startup;
+    let is_guarded = startup.protected_mode && startup.bind.iter().any(|bind| bind.is_open());
+    if is_guarded && !rules.contains_key(DEFAULT) && context.config.live().requirepass.is_empty() {
+        return Err(CommandError::text(
+            "ERR The file has no user default, which would then need no password (protected-mode)",
+        ));
+    }
     fulfil(session, context, Wish::Replace(rules), reply)
 }
 
@@ -242,9 +250,26 @@ fn save(_: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) 
     Ok(Verdict::Replied)
 }
 
+fn denies_absent_category(wish: &Wish) -> bool {
+    let denies = |rule: &Vec<u8>| {
+        let rule = String::from_utf8_lossy(rule).to_ascii_lowercase();
+        rule.split([' ', '(', ')']).any(|word| word.starts_with("-@") && absent::knows(&word[1..]))
+    };
+    match wish {
+        Wish::Set { rules, .. } => rules.iter().any(denies),
+        Wish::Replace(users) => users.values().flatten().any(denies),
+        Wish::Delete(_) => false,
+    }
+}
+
 /// Works a change of the users out and applies it; in a cluster the connection waits for that.
 fn fulfil(session: &mut Session, context: &Context, wish: Wish, reply: &mut Reply<'_>) -> Ran {
     if context.users.are_replicated() {
+        if context.view().is_some_and(|view| view.topology.version < absent::SINCE)
+            && denies_absent_category(&wish)
+        {
+            return Err(CommandError::text("ERR This category can be named once all nodes are upgraded"));
+        }
         return Ok(Verdict::ChangeUsers(Box::new(wish)));
     }
     loop {

@@ -1,12 +1,15 @@
 //! The commands and categories of Redis and Valkey that slotcast lacks. Rules and `rename-command` may name them, to no effect, so
 //! that a Redis's users move in as they are while a misspelt name is still refused.
 
+/// Nodes of earlier versions take all commands from a user who is denied a category that they do not know.
+pub const SINCE: u16 = 5;
+
 /// Whole names in lower case.
 #[rustfmt::skip] // by subject
 const NAMES: &[&str] = &[
     "psync", "failover", "trimslots", "clusterscan", "client|import-source",
     "cluster|bumpepoch", "cluster|delslots", "cluster|delslotsrange", "cluster|flushslot", "cluster|flushslots", "cluster|migration",
-    "cluster|saveconfig", "cluster|slot-stats", "cluster|syncslots",
+    "cluster|saveconfig", "cluster|syncslots",
     "hotkeys", "hotkeys|get", "hotkeys|help", "hotkeys|reset", "hotkeys|start", "hotkeys|stop",
     "memory|malloc-stats", "module|load", "module|loadex", "module|unload", "script|debug", "pfdebug", "pfselftest",
     "stralgo", "post", "host:", "xcfgset", "xidmprecord", "xnack",
@@ -22,7 +25,5 @@ const MODULES: &[&str] = &["bf.", "cf.", "cms.", "ft.", "json.", "tdigest.", "to
 /// Whether this whole name in lower case is one of them.
 pub fn knows(name: &str) -> bool {
     let is_word = |rest: &str| !rest.is_empty() && rest.bytes().all(|byte| byte.is_ascii_graphic());
-    // In Redis any word may follow DEBUG.
-    let mut families = MODULES.iter().chain(&["debug|"]);
-    NAMES.contains(&name) || families.any(|family| name.strip_prefix(family).is_some_and(is_word))
+    NAMES.contains(&name) || MODULES.iter().any(|family| name.strip_prefix(family).is_some_and(is_word))
 }

@@ -34,7 +34,7 @@ const keyCell = ({ key, db }, share) => named(key, db > 0 && element("small", ""
 /** @type {(state: State, keys: { rows: unknown[], withheld: boolean }, none: string) => Child} */
 function absent({ foreignHost, user }, { rows, withheld }, none) {
   if (!withheld) return rows.length === 0 && note(none);
-  if (foreignHost) return note("Key names need a user with a password, or the node's IP address in the page's address.");
+  if (foreignHost) return note("Key names need a user with a password here.");
   return note(`Keys that user ${user} may not read are left out.`);
 }
 
