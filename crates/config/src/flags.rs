@@ -267,7 +267,11 @@ mod tests {
     fn every_directive_without_a_meaning_is_a_flag() {
         for (name, default) in unused::all().filter(|(name, _)| table::find(name).is_none()) {
             let config = config(&[&format!("--{name}"), default], "");
-            assert_eq!(config.remarks, [format!("these directives mean nothing here: {name}")]);
+            let remark = format!("these directives mean nothing here: {name}");
+            assert_eq!(
+                config.remarks,
+                Vec::from_iter((!unused::FOR_IMPORT.contains(&name)).then_some(remark))
+            );
         }
     }
 
