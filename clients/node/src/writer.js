@@ -80,12 +80,10 @@ export class Writer {
     const intent = Object.assign(recovery.intend(key, text, now + ttlMs, log, now), { stamp });
     try {
       if (intent.sent.isLate || (log && !log.breaker.admits(now))) throw new Error("the cluster doesn't answer");
-      const canLeave = remote.client.status === "ready" || remote.client.options.enableOfflineQueue;
       const writing = send(intent);
       // The client may still send what nobody waits for any more.
       intent.sent.count++;
-      const answered = (/** @type {unknown} */ reply) => reply !== null && recovery.acknowledged(intent);
-      writing.then(answered, (error) => canLeave && !isRefused(error) && recovery.uncertain(intent)).then(() => intent.sent.count--);
+      this.#noteOutcome(intent, writing).then(() => intent.sent.count--);
       await remote.ask(writing, log?.breaker);
       recovery.end(key, intent);
       return "now";
@@ -100,6 +98,19 @@ export class Writer {
     } finally {
       written(key);
     }
+  }
+
+  /**
+   * Notes what becomes of a write that was just handed to the client, whether or not anybody still waits for it then.
+   * @param {Intent} intent @param {Promise<unknown>} writing Gives null if nothing was changed.
+   */
+  #noteOutcome(intent, writing) {
+    const { remote, recovery } = this.#parts;
+    const canLeave = remote.client.status === "ready" || remote.client.options.enableOfflineQueue;
+    return writing.then(
+      (reply) => reply !== null && recovery.acknowledged(intent),
+      (error) => canLeave && !isRefused(error) && recovery.uncertain(intent),
+    );
   }
 
   /**
@@ -182,12 +193,14 @@ export class Writer {
       if (recovery.isOwn(intent, there)) verdict = "write";
     }
     if (verdict === "write") {
-      const written = await ask(["set", name, text ?? "", "PX", timeLeft(until), "IFVERSION", version]).catch((error) => {
+      const set = ["set", name, text ?? "", "PX", timeLeft(until), "IFVERSION", version];
+      const writing = transact(remote.client, ["exists", name], set).then(([, reply]) => reply);
+      this.#noteOutcome(intent, writing);
+      const written = await remote.ask(writing, breaker).catch((error) => {
         if (!isRefused(error)) throw error;
         report(error, "a deferred write was refused, so its key is removed");
       });
-      if (written?.[1]) recovery.acknowledged(intent);
-      if (written) return written[1] === null ? undefined : "recovered";
+      if (written !== undefined) return written === null ? undefined : "recovered";
       how = "dropped"; // what is there is older, and would stay
     }
     const [, , isThere] = await ask(["call", "delex", name, "IFVERSION", version], ["exists", name]);

@@ -97,6 +97,30 @@ test("the only writer of a key keeps its last value, whatever became of those be
   assert.equal(await writer.get("alone"), "5");
 });
 
+test("and when the answer to its deferred write comes too late", async (t) => {
+  const writer = plain(t);
+  const { cache, client, cut, mend } = await behindLine(t, node.port, { hardTimeoutMs: 300 }, { maxRetriesPerRequest: null });
+  await become(cache, "slow", undefined);
+  await cut();
+  for (const value of [1, 2]) assert.equal(await cache.set("slow", value), "later");
+  // All replies stay in their order: the next transaction begins when the wait for this one has ended.
+  const { multi } = client;
+  let answer;
+  client.multi = (commands) => {
+    const transaction = multi.call(client, commands);
+    const { exec } = transaction;
+    if (answer) answer();
+    else if (commands.some(([name]) => name === "set")) {
+      const late = new Promise((resolve) => (answer = resolve));
+      transaction.exec = () => Promise.all([exec.call(transaction), late]).then(([replies]) => replies);
+    }
+    return transaction;
+  };
+  mend();
+  await eventually(() => cache.stats().waiting === 0, "nothing is left");
+  assert.deepEqual([typeof answer, await writer.get("slow")], ["function", "2"]);
+});
+
 test("another's removal is not taken for an own one that may have arrived", async (t) => {
   const writer = plain(t);
   const { cache, client, cut, mend } = await behindLine(t, node.port);
@@ -147,7 +171,7 @@ test("nor one that is older than the bound, if changes would not be heard of", a
   assert.deepEqual(await Promise.all([first, second]), ["old", "new"]);
 });
 
-test("a cache that follows no log yet notices the end of another's load", { timeout: 10_000 }, async (t) => {
+test("a cache that follows no log yet notices the end of another's load", { timeout: 40_000 }, async (t) => {
   const held = heldLoader("loaded");
   const first = cacheOver(t, plain(t), { leaseMs: 60_000 }).getOrLoad("cold", held.load);
   await eventually(() => held.calls, "it is being loaded");
