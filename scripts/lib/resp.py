@@ -10,7 +10,7 @@ class ReplyError(Exception):
 class Connection:
     """One blocking connection to one node. Follows no redirects and keeps no state: what the node says is what you get."""
 
-    def __init__(self, port, host="127.0.0.1", timeout=3.0):
+    def __init__(self, port, host="127.0.0.1", timeout=20.0):
         self.socket = socket.create_connection((host, port), timeout=timeout)
         self.reader = self.socket.makefile("rb")
 

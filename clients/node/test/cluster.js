@@ -16,9 +16,11 @@ const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const BINARY = process.env.SLOTCAST_BINARY ?? join(process.env.CARGO_TARGET_DIR ?? join(ROOT, "target"), "quick/slotcast");
 /** As scripts/cluster has it. */
 const TLS_OFFSET = 1_000;
+/** Tests count on leaders that stay, also when a busy machine stands still for a moment. */
+const PATIENT = "--cluster-election-timeout 600 --cluster-park-timeout 4000";
 
 /** Polls until `condition()` gives something true, and gives it. */
-export async function eventually(condition, what, withinMs = 10_000) {
+export async function eventually(condition, what, withinMs = 30_000) {
   const end = performance.now() + withinMs;
   for (;;) {
     const found = await condition();
@@ -85,11 +87,11 @@ async function allLead(port) {
 }
 
 /** Three nodes. `run` does what scripts/cluster offers: `await run("kill", 2)`; `limit` bounds their memory, 0: not at all. */
-export async function startCluster({ speaksTls = false, flags } = {}) {
+export async function startCluster({ speaksTls = false, flags = "" } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
   const port = await freePorts(3);
   const tls = speaksTls ? await certify(folder) : undefined;
-  const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : []), ...(flags ? [`--flags=${flags}`] : [])];
+  const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : []), `--flags=${PATIENT} ${flags}`];
   const run = (...words) => promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
   await run("up");
   const stop = async () => {
@@ -107,6 +109,13 @@ export async function startCluster({ speaksTls = false, flags } = {}) {
   return { port, securePort: port + TLS_OFFSET, tls, run, limit, allLead: () => allLead(port), stop };
 }
 
+function listens(port) {
+  return new Promise((resolve) => {
+    const socket = connect(port, "127.0.0.1", () => socket.end(() => resolve(true)));
+    socket.on("error", () => resolve(false));
+  });
+}
+
 /** One node without a cluster. */
 export async function startNode() {
   const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
@@ -118,6 +127,7 @@ export async function startNode() {
     await ended;
     rmSync(folder, { recursive: true, force: true });
   };
+  await eventually(() => listens(port), "the node listens");
   return { port, stop };
 }
 

@@ -62,7 +62,7 @@ test("who listens is told what has changed, when the cache knows it", async () =
 });
 
 test("when its client is closed the cache serves what it has, and promises nothing", async () => {
-  const { cache, client } = start();
+  const { cache, client } = start({ maxStalenessMs: 300_000 });
   await cache.set("closed", 1);
   await warm(cache, "closed");
   client.disconnect();
@@ -211,7 +211,7 @@ test("what can't be written is written later, or left to the source", async () =
   assert.equal(told[0], true, "a shard doesn't answer");
   for (const key of ["kept", "gone", "both", false]) assert.ok(told.includes(key), `${key} is told`);
   for (const each of [cache, other]) {
-    await eventually(async () => (await each.get("gone")) === undefined, "it is removed");
+    await eventually(() => each.get("gone").then((value) => value === undefined, unlessLate), "it is removed");
     // The first write may have arrived after all: then only the source knows.
     await eventually(async () => (await each.getOrLoad("kept", async () => "second")) === "second", "the last value is read");
     assert.equal(await each.getOrLoad("both", async () => "newest"), "newest");

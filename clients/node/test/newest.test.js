@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Clock, SCRIPT, recordOf } from "../src/newest.js";
 import { eventually, startNode } from "./cluster.js";
 import { numbers } from "./numbers.js";
-import { become, behindLine, clientAt } from "./setup.js";
+import { become, behindLine, clientAt, heard } from "./setup.js";
 
 /** Between two writes whose order counts: more than a process can be wrong about the cluster's clock on a busy machine. */
 const APART_MS = 150;
@@ -15,11 +15,18 @@ let node;
 before(async () => (node = await startNode()));
 after(() => node.stop());
 
+/** A process is wrong about the clock by no more than its fastest write took. */
+async function hearsClockSoon(cache) {
+  const began = performance.now();
+  return (await cache.set("clock", 0)) === "now" && performance.now() - began < APART_MS / 2;
+}
+
 /** So many processes, which have all read the key. */
 function processes(t, count, key) {
   return Promise.all(Array.from({ length: count }, async () => {
     const process = await behindLine(t, node.port, { newestWins: true }, { enableOfflineQueue: false });
     await become(process.cache, key, undefined);
+    await eventually(() => hearsClockSoon(process.cache), "it knows the cluster's clock");
     return process;
   }));
 }
@@ -85,7 +92,9 @@ test("a first attempt that the client sends again after its call has ended is a 
   await become(cache, "resent", undefined);
   await cache.set("resent:clock", 0);
   await eventually(() => cache.stats().waiting === 0, "the clock is known");
+  const changed = heard(cache, "changed");
   await plain.set("resent:alone", 0);
+  await eventually(() => changed.includes("resent:alone"), "the change is heard of");
   await become(cache, "resent:alone", 0);
   line.hush();
   assert.deepEqual(await Promise.all([cache.set("resent", 1), cache.set("resent:alone", 1)]), ["later", "later"]);

@@ -4,7 +4,7 @@ import { NearCache } from "../src/cache.js";
 import { eventually, startLine } from "./cluster.js";
 
 /** For those who count reads: a slow machine is to send none past the cache. */
-export const PATIENT = { maxStalenessMs: 300_000, softTimeoutMs: 5_000 };
+export const PATIENT = { maxStalenessMs: 300_000, softTimeoutMs: 5_000, leaseMs: 30_000 };
 
 export function during(t, client) {
   t.after(() => client.disconnect());

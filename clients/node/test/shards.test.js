@@ -22,7 +22,7 @@ async function follows(t, cache, keys, prefix = "") {
   for (const value of [1, 2]) {
     await Promise.all(keys.map((key) => writer.set(prefix ? prefix + key : key, value)));
     const isNear = (read) => read.value === value && read.source === "near";
-    await eventually(async () => (await Promise.all(keys.map((key) => cache.read(key)))).every(isNear), `all are ${value}`, 30_000);
+    await eventually(() => Promise.all(keys.map((key) => cache.read(key))).then((reads) => reads.every(isNear), () => false), `all are ${value}`);
   }
 }
 

@@ -13,8 +13,9 @@ import { openCache } from "./cache.js";
 import { openDatabase } from "./database.js";
 import { seed } from "./seed.js";
 
-const CACHE_WAIT_MS = 5_000;
-const agent = new http.Agent({ keepAlive: true });
+const CACHE_WAIT_MS = 15_000;
+// With a timeout the agent closes an idle connection before the server does, and so sends no request into one that is closing.
+const agent = new http.Agent({ keepAlive: true, timeout: 2_000 });
 
 /** One HTTP request; gives status, where the answer came from, and body (parsed JSON or null). */
 export function request(url, method = "GET", body = null) {

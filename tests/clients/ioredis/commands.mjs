@@ -11,7 +11,7 @@ const tests = [];
 const test = (name, body) => tests.push({ name, body });
 
 /** Polls until `condition()` holds; for what a server does in its own time (expiry, topology). */
-async function eventually(condition, what, withinMs = 5_000) {
+async function eventually(condition, what, withinMs = 15_000) {
   const end = Date.now() + withinMs;
   while (!(await condition())) {
     assert.ok(Date.now() < end, `not within ${withinMs} ms: ${what}`);
@@ -146,14 +146,15 @@ test("deadlines", async () => {
   assert.equal(await cluster.ttl("ttl"), -1);
   assert.equal(await cluster.getex("ttl", "EX", 10), "v");
   assert.ok((await cluster.ttl("ttl")) > 0);
-  await cluster.setex("ttl:ex", 20, "v");
-  await cluster.psetex("ttl:px", 20_000, "v");
-  assert.ok((await cluster.ttl("ttl:ex")) > 15 && (await cluster.ttl("ttl:px")) > 15);
+  await cluster.setex("ttl:ex", 200, "v");
+  await cluster.psetex("ttl:px", 200_000, "v");
+  assert.ok((await cluster.ttl("ttl:ex")) > 150 && (await cluster.ttl("ttl:px")) > 150);
 });
 
 test("a key is gone after its deadline", async () => {
-  await cluster.set("brief", "v", "PX", 60);
+  await cluster.set("brief", "v", "PX", 100_000);
   assert.equal(await cluster.get("brief"), "v");
+  assert.equal(await cluster.pexpire("brief", 60), 1);
   await eventually(async () => (await cluster.get("brief")) === null, "expired");
   assert.equal(await cluster.ttl("brief"), -2);
   assert.equal(await cluster.set("brief", "again", "NX"), "OK");

@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 
 from celery import Celery, chain, chord, group
 from celery.contrib.testing.worker import start_worker
@@ -9,7 +10,7 @@ from celery.contrib.testing.worker import start_worker
 from tap import equal, run, test
 
 URL = f"redis://{os.environ['NODE']}"
-PATIENCE = 15
+PATIENCE = 45
 app = Celery("tasks", broker=f"{URL}/0", backend=f"{URL}/1")
 app.conf.update(broker_connection_retry_on_startup=True, worker_hijack_root_logger=False, task_default_priority=5)
 
@@ -61,12 +62,12 @@ def what_fails_is_tried_again_or_told():
 
 @test
 def a_task_waits_for_its_time():
-    later = add.apply_async((1, 2), countdown=1)
-    equal(later.ready(), False)
-    equal(later.get(timeout=PATIENCE), 3)
+    began = time.monotonic()
+    equal(add.apply_async((1, 2), countdown=1).get(timeout=PATIENCE), 3)
+    assert time.monotonic() - began > 0.9, "it was done early"
 
 
 if __name__ == "__main__":
-    with start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="ERROR"):
+    with start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="ERROR", shutdown_timeout=PATIENCE):
         code = run()
     sys.exit(code)

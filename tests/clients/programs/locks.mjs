@@ -24,10 +24,10 @@ test("one at a time", async () => {
 });
 
 test("a lock excludes others until it is released, extended or over", async () => {
-  const lock = await hasty.acquire(["{two}a", "{two}b"], 1_500);
+  const lock = await hasty.acquire(["{two}a", "{two}b"], 4_000);
   await assert.rejects(hasty.acquire(["{two}b"], 300));
-  const longer = await lock.extend(10_000);
-  await sleep(1_600);
+  const longer = await lock.extend(60_000);
+  await sleep(4_100);
   await assert.rejects(hasty.acquire(["{two}a"], 300));
   await longer.release();
   await hasty.acquire(["{two}b"], 50);

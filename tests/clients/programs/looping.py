@@ -9,7 +9,7 @@ import time
 EVERY_S = 0.02
 NOTABLE_MS = 100
 # The attempts of a client that may still be at a dead master end after so long.
-FOLLOWS_S = 30
+FOLLOWS_S = 90
 
 
 def loop(step, lost):

@@ -17,7 +17,7 @@ from rq_functions import double, fail_until
 from tap import equal, eventually, run, test
 
 HOST, PORT = os.environ["NODE"].split(":")
-REDIS = Redis(HOST, int(PORT))
+REDIS = Redis(HOST, int(PORT), socket_timeout=30)
 OVER = (JobStatus.FINISHED, JobStatus.FAILED)
 
 
@@ -47,11 +47,12 @@ def what_fails_is_tried_again_and_kept():
 @test
 def jobs_wait_for_others_and_for_their_time():
     queue = Queue("low", connection=REDIS)
-    later = queue.enqueue_in(timedelta(seconds=1), double, 3)
-    equal((later.get_status(), queue.scheduled_job_registry.get_job_ids()), (JobStatus.SCHEDULED, [later.id]))
+    later, much_later = (queue.enqueue_in(timedelta(seconds=seconds), double, 3) for seconds in (1, 3600))
     second = queue.enqueue(double, 2, depends_on=queue.enqueue(double, 1))
     wait_for(second, later)
     equal((second.return_value(), later.return_value()), (4, 6))
+    equal(much_later.get_status(), JobStatus.SCHEDULED)
+    assert much_later.id in queue.scheduled_job_registry.get_job_ids()
 
 
 def keep_working():

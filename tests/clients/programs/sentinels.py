@@ -18,7 +18,7 @@ def step(turn):
 
 
 def lost():
-    at_last(lambda: step(-1), redis.ConnectionError)
+    at_last(lambda: step(-1), (redis.ConnectionError, redis.TimeoutError))
     return [f"{turn} is gone" for turn in set(acknowledged) - set(map(int, master.smembers(KEY)))]
 
 

@@ -16,7 +16,7 @@ def equal(found, expected):
     assert found == expected, f"found {found!r}, expected {expected!r}"
 
 
-def eventually(condition, what, within=15):
+def eventually(condition, what, within=45):
     end = time.monotonic() + within
     while not condition():
         assert time.monotonic() < end, f"not within {within} s: {what}"

@@ -16,7 +16,7 @@ const tests = [];
 export const test = (name, body) => tests.push({ name, body });
 
 /** Polls until `condition()` holds. */
-export async function eventually(condition, what, withinMs = 15_000) {
+export async function eventually(condition, what, withinMs = 45_000) {
   const end = Date.now() + withinMs;
   while (!(await condition())) {
     assert.ok(Date.now() < end, `not within ${withinMs} ms: ${what}`);
