@@ -12,7 +12,7 @@ x-node: &node
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  mem_limit: ${SLOTCAST_MEMORY:-1g} # maxmemory is 75 % of it
+  mem_limit: ${SLOTCAST_MEMORY:-1g}
   stop_grace_period: 1m
   ulimits:
     nofile: 65536
@@ -27,7 +27,8 @@ services:
       dockerfile: deploy/Dockerfile
     command: >-
       --cluster-announce-ip node1 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
-      --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379 --maxmemory-policy allkeys-adaptive
+      --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
+      --maxmemory ${SLOTCAST_MAXMEMORY:-40%} --maxmemory-policy allkeys-adaptive
     ports: ["127.0.0.1:7101:6379", "127.0.0.1:9121:9121"]
     volumes: ["node1:/data"]
 
@@ -35,7 +36,8 @@ services:
     <<: *node
     command: >-
       --cluster-announce-ip node2 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
-      --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379 --maxmemory-policy allkeys-adaptive
+      --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
+      --maxmemory ${SLOTCAST_MAXMEMORY:-40%} --maxmemory-policy allkeys-adaptive
     ports: ["127.0.0.1:7102:6379", "127.0.0.1:9122:9121"]
     volumes: ["node2:/data"]
 
@@ -43,7 +45,8 @@ services:
     <<: *node
     command: >-
       --cluster-announce-ip node3 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
-      --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379 --maxmemory-policy allkeys-adaptive
+      --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
+      --maxmemory ${SLOTCAST_MAXMEMORY:-40%} --maxmemory-policy allkeys-adaptive
     ports: ["127.0.0.1:7103:6379", "127.0.0.1:9123:9121"]
     volumes: ["node3:/data"]
 

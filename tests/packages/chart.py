@@ -58,6 +58,9 @@ def rendering(folder: Path) -> None:
     for values, reason in REFUSED.items():
         expect_refusal(attempt(*template("--set", values)), reason)
     three, four = (objects("--set", f"nodes={nodes}")["StatefulSet", "cache-slotcast"]["spec"]["template"] for nodes in (3, 4))
+    for values, percent in {"shards=1": 40, "shards=12": 60, "shards=1,maxmemoryPercent=50": 50}.items():
+        text = objects("--set", values)["ConfigMap", "cache-slotcast"]["data"]["slotcast.conf"]
+        expect(f"\nmaxmemory {percent}%\n" in text, f"{values} gives maxmemory {percent}%")
     expect(three == four, "a further pod restarts no other")
     expect(three["spec"]["containers"][0]["image"] == f"slotcast:{version()}", "the chart has the server's version")
     expect(all(len(name) <= 63 for _, name in objects(release="x" * 53)), "the longest release gives valid names")
@@ -154,7 +157,7 @@ def pods(network: Network) -> None:
     settle()
     expect(paste_on("on() {").startswith("OK\nworld\n"), "the page's write is read")
     limit = client.ask(nodes[0], client.cluster_port, "config get maxmemory")
-    expect(limit[1:] == [str(stateful.memory // 100 * 75)], f"maxmemory follows the pod's limit: {limit}")
+    expect(limit[1:] == [str(stateful.memory // 100 * 60)], f"maxmemory follows the pod's limit: {limit}")
     expect(stateful.host(1) in client.ask(nodes[0], client.cluster_port, "cluster slots"), "clients are told the pods' names")
 
     for pod in nodes:

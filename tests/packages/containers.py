@@ -111,6 +111,14 @@ def image(network: Network) -> None:
     container.terminate()
     expect(container.path("/data/dump.rdb").is_file(), "the keys are saved in the volume")
 
+    container.write("/etc/redis.conf", "protected-mode no\nhz 40\n")
+    container.spawn(container.command(["slotcast", "/etc/redis.conf"]))
+    wait_until("a container with a file of its own is healthy", container.is_healthy)
+    settings = client.ask(container, 6379, "config get hz", "config get timeout")
+    expect(settings[1::2] == ["40", "0"], f"that file applies instead: {settings}")
+    expect("NOAUTH" in run(*container.inside(), "redis-cli", "get", "hello"), "the password still holds")
+    container.terminate()
+
 
 def compose(network: Network) -> None:
     expect_refusal(attempt(*COMPOSE, env=os.environ | {"SLOTCAST_PASSWORD": ""}), "SLOTCAST_PASSWORD")

@@ -24,6 +24,15 @@ def crates(folder: Path) -> None:
             expect(crate.extractfile(f"{stem}/LICENSE").read() == (ROOT / "LICENSE").read_bytes(), f"{stem} has the licence")
 
 
+def install(folder: Path) -> None:
+    """From the last commit, and from the checkout; without optimisation, which takes minutes."""
+    environment = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_TARGET_DIR": str(folder / "target")}
+    for name, source in {"git": ["--git", ROOT.as_uri(), "slotcast"], "path": ["--path", ROOT]}.items():
+        run("cargo", "install", "--locked", "--debug", "--root", folder / name, *source, env=environment, timeout=BUILD_TIMEOUT_S)
+        expect(os.listdir(folder / name / "bin") == ["slotcast"], f"--{name} installs the server alone")
+        expect(version() in run(folder / name / "bin/slotcast", "--version"), "it runs")
+
+
 def npm(folder: Path) -> None:
     file = run("npm", "pack", "--silent", "--pack-destination", folder, "./clients/node", cwd=ROOT).strip()
     (folder / "package.json").write_text("{}")

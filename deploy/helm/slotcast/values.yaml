@@ -29,8 +29,9 @@ resources:
   limits:
     memory: 1Gi
 
-# The part of resources.limits.memory that keys and values may take.
-maxmemoryPercent: 75
+# The part of resources.limits.memory that keys and values may take. A pod that was away holds a shard twice while it catches up.
+# 0: what leaves room for that, which is 60, or 40 with one or two shards.
+maxmemoryPercent: 0
 maxmemoryPolicy: allkeys-adaptive
 
 # Further lines of the configuration file. They end up in a ConfigMap, so put no passwords here.

@@ -38,7 +38,7 @@ cluster-seeds
 cluster-shards {{ int .Values.shards }}
 cluster-copies {{ int .Values.copies }}
 cluster-preferred-endpoint-type hostname
-maxmemory {{ int .Values.maxmemoryPercent }}%
+maxmemory {{ int .Values.maxmemoryPercent | default (ternary 40 60 (has (int .Values.shards) (list 1 2))) }}%
 maxmemory-policy {{ .Values.maxmemoryPolicy }}
 {{ .Values.config }}
 {{- end }}

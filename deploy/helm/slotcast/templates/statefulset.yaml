@@ -7,11 +7,10 @@ metadata:
 spec:
   serviceName: {{ include "slotcast.name" . }}-nodes
   replicas: {{ int .Values.nodes }}
-  # No node becomes ready alone. Updates still go one pod at a time.
+  # No node becomes ready alone. Updates still go one pod at a time, but Kubernetes may not look at the pods that are yet to come.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  minReadySeconds: 10
   selector:
     matchLabels:
       {{- include "slotcast.selector" . | nindent 6 }}
@@ -20,7 +19,7 @@ spec:
       labels:
         {{- include "slotcast.selector" . | nindent 8 }}
       annotations:
-        # A node reads its file only when it starts.
+        # A node reads its files only when it starts.
         checksum/configuration: {{ include "slotcast.configuration" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
@@ -100,6 +99,8 @@ spec:
             httpGet: { path: /ready, port: metrics }
             periodSeconds: 2
             timeoutSeconds: 2
+            # The next pod of an update goes only when this one has been ready for a while.
+            successThreshold: 5
             failureThreshold: 2
           lifecycle:
             # The Service goes on sending new connections for a moment after the pod is told to stop.
