@@ -7,6 +7,12 @@ use crate::nodes::Cluster;
 #[test]
 fn a_slots_writes_are_counted_at_its_leader() {
     let cluster = Cluster::start("slot-stats", &["--cluster-slot-stats-enabled", "yes"]);
+    cluster.eventually("without LIMIT each slot is listed by its leader", || {
+        let listed = |port: &u16| {
+            connect(*port).ask("CLUSTER SLOT-STATS ORDERBY key-count").matches("key-count").count()
+        };
+        cluster.ports.iter().map(listed).sum::<usize>() == 16384
+    });
     cluster.eventually("the leader of slot 15495 has counted its writes", || {
         // An error in an election would be counted too.
         cluster.ports.iter().for_each(|port| _ = connect(*port).ask("CONFIG RESETSTAT"));

@@ -19,8 +19,6 @@ use crate::sampling::traffic::SlotCost;
 use crate::verdict::Verdict;
 
 const METRICS: [&str; 4] = ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out"];
-/// Slots that ORDERBY returns without LIMIT.
-const FEW: usize = 16;
 
 enum Selection {
     Range(u16, u16),
@@ -102,7 +100,7 @@ fn selection(args: Args<'_>, metrics: &[&str]) -> Result<Selection, CommandError
             return Err(CommandError::text("ERR Multiple filters of the same type are disallowed."));
         }
     }
-    Ok(Selection::Order { metric, limit: limit.unwrap_or(FEW), ascending: ascending.unwrap_or(false) })
+    Ok(Selection::Order { metric, limit: limit.unwrap_or(SLOTS), ascending: ascending.unwrap_or(false) })
 }
 
 fn slot(word: &[u8]) -> Result<u16, CommandError> {
