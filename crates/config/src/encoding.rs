@@ -18,6 +18,24 @@ pub fn lines(file: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     Ok(text.split(|byte| *byte == end).map(line).collect())
 }
 
+/// For the error on a line that looks right: what a web page or a word processor has left in it.
+pub fn lookalike(line: &[u8]) -> Option<String> {
+    let text = match std::str::from_utf8(line) {
+        Ok(text) => Cow::Borrowed(text),
+        Err(_) => line.iter().copied().map(char::from).collect(), // as Latin-1
+    };
+    text.chars().find_map(|character| {
+        let what = match character {
+            '\u{a0}' | '\u{2000}'..='\u{200a}' | '\u{202f}' | '\u{3000}' => "a space that separates no words",
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => "an invisible character",
+            '\u{2018}'..='\u{201f}' => "a typographic quote",
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => "a dash that is no hyphen",
+            _ => return None,
+        };
+        Some(format!("the line has {what}, U+{:04X}", u32::from(character)))
+    })
+}
+
 /// Without a mark UTF-16 shows by its first letter, which is ASCII in both kinds of file.
 fn narrowed(file: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
     let unit: fn([u8; 2]) -> u16 = match file {

@@ -71,6 +71,15 @@ pub struct ConfigError {
     pub message: String,
 }
 
+impl ConfigError {
+    fn with_lookalike_in(mut self, line: &Line) -> Self {
+        if let Some(lookalike) = encoding::lookalike(line.words.concat().as_bytes()) {
+            self.message += &format!(" ({lookalike})");
+        }
+        self
+    }
+}
+
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
@@ -128,7 +137,8 @@ impl Config {
         }
         let mut save = Vec::new();
         for line in &file::with_included(lines.to_vec())? {
-            read_line(&with_those_before(line, &mut save), &mut startup, &mut live, &mut notes)?;
+            read_line(&with_those_before(line, &mut save), &mut startup, &mut live, &mut notes)
+                .map_err(|error| error.with_lookalike_in(line))?;
         }
         let Notes { mut remarks, mut passed_over } = notes;
         find_in_dir(&mut startup, &mut live);

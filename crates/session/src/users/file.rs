@@ -65,17 +65,24 @@ pub fn parse(config: &Config, text: &[u8], vocabulary: &Vocabulary) -> Result<Ru
                 "{file}:{number} is not UTF-8: clients have to send its name, passwords and keys in the same encoding"
             );
         }
+        let cause = encoding::lookalike(&line).map_or_else(String::new, |cause| format!(" ({cause})"));
         match reader.file_line(&line) {
             None => {
-                errors +=
-                    &format!("{file}:{number} should start with user keyword followed by the username. ")
+                errors += &format!(
+                    "{file}:{number} should start with user keyword followed by the username{cause}. "
+                )
             }
             Some((name, _)) if users.contains_key(&name) => {
                 let name = String::from_utf8_lossy(&name);
                 errors += &format!("WARNING: Duplicate user '{name}' found on line {number}. ");
             }
-            Some((name, Ok(rules))) => drop(users.insert(name, rules)),
-            Some((_, Err(why))) => errors += &format!("{file}:{number}: {why}. "),
+            Some((name, Ok(rules))) => {
+                if !cause.is_empty() {
+                    warn!("{file}:{number} may not mean what it seems to{cause}");
+                }
+                users.insert(name, rules);
+            }
+            Some((_, Err(why))) => errors += &format!("{file}:{number}: {why}{cause}. "),
         }
     }
     if errors.is_empty() { Ok(users) } else { Err(errors) }
@@ -224,6 +231,7 @@ mod tests {
             "alldbs +@all -@array -@json -psync -JSON.SET -module|load +debug|jmap -cluster|bumpepoch";
         let user = user(&format!("user a on {rules}"), "a");
         assert!(user.words().contains(&b"-psync".to_vec()));
+        assert!(refused("user a on +@all -debug|sleep").contains("Unknown command"), "it would deny nothing");
         assert!(
             user.selectors().all(|selector| ["get", "cluster|nodes"]
                 .iter()
@@ -249,6 +257,24 @@ mod tests {
         assert!(file(b"user a on \">a b\"").unwrap_err().contains("no quotes"));
         let with_tab = file(b"user a on >two\twords").expect("good");
         assert!(User::recall(&with_tab[&b"a"[..]], vocabulary()).expect("taken").accepts(b"two\twords"));
+    }
+
+    #[test]
+    fn what_only_looks_right_is_named_in_both_kinds_of_file() {
+        let configuration =
+            |text: &str| Config::from_text("x.conf", text).err().expect("refused").to_string();
+        let users = |text: &str| file(text.as_bytes()).expect_err("refused");
+        for (error, cause) in [
+            (users("user\u{a0}a on"), "separates no words, U+00A0"),
+            (file(b"user a on\xa0~*").expect_err("refused"), "separates no words, U+00A0"),
+            (users("user a on \u{2013}@all"), "no hyphen, U+2013"),
+            (users("user a on +get\u{200b}"), "invisible character, U+200B"),
+            (configuration("port 7000\u{200b}"), "invisible character, U+200B"),
+            (configuration("maxmemory \u{201c}1gb\u{201d}"), "typographic quote, U+201C"),
+        ] {
+            assert!(error.contains(cause), "{error}");
+        }
+        assert!(!users("user a on +gét").contains("U+"));
     }
 
     #[test]
