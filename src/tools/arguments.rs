@@ -113,8 +113,15 @@ pub fn target(matches: &ArgMatches) -> Result<Target, String> {
 }
 
 /// The folder of a backup.
-pub fn folder(matches: &ArgMatches) -> &Path {
-    matches.get_one::<PathBuf>("DIR").map_or(Path::new(""), PathBuf::as_path)
+pub fn folder(matches: &ArgMatches) -> Result<&Path, String> {
+    let folder = matches.get_one::<PathBuf>("DIR").map_or(Path::new(""), PathBuf::as_path);
+    // An error that names the folder would show the URL's password.
+    match folder.to_string_lossy().contains("://") {
+        true => {
+            Err("a URL stands where the folder belongs: it is `backup URL DIR` and `restore DIR URL`".into())
+        }
+        false => Ok(folder),
+    }
 }
 
 /// Which users `restore` is to set.

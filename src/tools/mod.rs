@@ -58,10 +58,13 @@ fn execute(name: &str, matches: &ArgMatches) -> Result<u8, String> {
     output::log_warnings();
     match name {
         "status" => status::run(&target(matches)?),
-        "backup" => backup::run(target(matches)?, folder(matches), !matches.get_flag("no-users")).map(|()| 0),
+        "backup" => {
+            let folder = folder(matches)?;
+            backup::run(target(matches)?, folder, !matches.get_flag("no-users")).map(|()| 0)
+        }
         "restore" => {
             let (replace, users) = (matches.get_flag("replace"), arguments::users_wanted(matches));
-            restore::run(folder(matches), target(matches)?, replace, users).map(|()| 0)
+            restore::run(folder(matches)?, target(matches)?, replace, users).map(|()| 0)
         }
         "cluster" => trial::run(matches),
         _ => {

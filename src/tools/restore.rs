@@ -11,10 +11,6 @@ use crate::tools::{archive, users};
 
 /// Does it, and prints what was restored and what was kept.
 pub fn run(folder: &Path, target: Target, replace: bool, wanted: Wanted) -> Result<(), String> {
-    // An error that names the folder would show the URL's password.
-    if folder.to_string_lossy().contains("://") {
-        return Err("the folder comes first: slotcast restore DIR URL".into());
-    }
     let (sources, file) = archive::open(folder)?;
     let users = file.filter(|_| wanted != Wanted::None).map(|file| users::read(&file)).transpose()?;
     let import = Import { sources, target, replace };

@@ -1,11 +1,9 @@
 //! `slotcast status URL`: the nodes, what each leads, and what CLUSTER HEALTH says.
 
-use tracing::warn;
-
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::is_no_cluster;
 use crate::client::reply::{bytes, elements, field, printable};
-use crate::client::target::{Address, Target};
+use crate::client::target::Target;
 use crate::tools::output::say;
 
 /// The exit code if all slots are served, but something needs attention.
@@ -75,45 +73,27 @@ pub fn run(target: &Target) -> Result<u8, String> {
 
 fn show(target: &Target) -> Result<u8, String> {
     let mut node = Connection::open(&target.address, target, PATIENCE)?;
-    match cluster(&mut node) {
-        Err(error) if is_no_cluster(&error) => {}
-        shown => return shown,
-    }
-    let beside = own_port(&mut node, target).unwrap_or_else(|error| {
-        warn!("if this is a cluster's standalone port, the cluster's health is not shown: {error}");
-        None
-    });
-    let Some(address) = beside else { return single(&mut node) };
-    match Connection::open(&address, target, PATIENCE).and_then(|mut node| cluster(&mut node)) {
-        Err(error) if is_no_cluster(&error) => single(&mut node),
-        shown => shown.map_err(|error| {
-            format!("a standalone port does not know the cluster's health; {address}: {error}")
-        }),
-    }
-}
-
-fn cluster(node: &mut Connection) -> Result<u8, String> {
-    let (members, health) = (members(node)?, Health::ask(node)?);
-    let width = members.iter().map(|member| member.address.len()).max().unwrap_or(0) + 2;
-    say(format_args!("{:<width$}{:<8}leads", "node", "state"));
-    for Member { address, state, leads } in members {
-        say(format_args!("{address:<width$}{state:<8}{leads}"));
+    let health = match Health::ask(&mut node) {
+        Err(error) if is_no_cluster(&error) => return single(&mut node),
+        health => health?,
+    };
+    match members(&mut node) {
+        Err(error) if is_no_cluster(&error) => {
+            say("a cluster's standalone port; ask a node's own port for the list of nodes")
+        }
+        members => list(members?),
     }
     say(format_args!("health: {}", health.state));
     health.sentences.iter().for_each(say);
     Ok(health.exit_code())
 }
 
-/// A standalone port poses as a single node. If the node has one, this is the port at which it speaks for its cluster.
-fn own_port(node: &mut Connection, target: &Target) -> Result<Option<Address>, String> {
-    let mut port = |name: &str| {
-        let name = format!("{}{name}", if target.tls.is_some() { "tls-" } else { "" });
-        let reply = node.command(&["CONFIG", "GET", &name])?;
-        let value = elements(&reply).get(1).and_then(|value| printable(bytes(value)).parse().ok());
-        Ok::<Option<u16>, String>(value.filter(|port| *port != 0))
-    };
-    let own = port("standalone-port")?.and(port("port")?).filter(|port| *port != target.address.port);
-    Ok(own.map(|port| Address { port, ..target.address.clone() }))
+fn list(members: Vec<Member>) {
+    let width = members.iter().map(|member| member.address.len()).max().unwrap_or(0) + 2;
+    say(format_args!("{:<width$}{:<8}leads", "node", "state"));
+    for Member { address, state, leads } in members {
+        say(format_args!("{address:<width$}{state:<8}{leads}"));
+    }
 }
 
 fn single(node: &mut Connection) -> Result<u8, String> {

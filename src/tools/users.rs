@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use slotcast_config::encoding;
+
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, printable};
@@ -36,7 +38,7 @@ pub fn fetch(nodes: &Nodes) -> Result<Vec<Vec<u8>>, String> {
 /// Reads a backup's file.
 pub fn read(path: &Path) -> Result<Users, String> {
     let text = std::fs::read(path).map_err(|error| error.to_string());
-    let users = text.and_then(|text| parse(text.split(|byte| *byte == b'\n')));
+    let users = text.and_then(|text| parse(encoding::lines(&text)?.iter().map(Vec::as_slice)));
     users.map_err(|why| format!("{}: {why}", path.display()))
 }
 

@@ -90,15 +90,22 @@ fn key_names_are_shown_only_to_users_who_may_read_them() {
 
 #[test]
 fn a_foreign_host_name_gets_no_key_names_without_a_password() {
-    let (node, port) = scraped(&[]);
+    let (node, port) = scraped(&["--cluster-announce-hostname", "cache.test"]);
     node.connect().ask("SET payroll:ann 2");
-    for host in ["127.0.0.1", "[::1]", "localhost"] {
+    for host in ["127.0.0.1", "[::1]", "localhost", "cache.test"] {
         until(host, || addressed_to(host, port, STATE).contains("payroll:ann"));
     }
     let answer = addressed_to("rebound.example", port, STATE);
     assert!(answer.contains("\"foreignHost\":true") && !answer.contains("payroll"), "{answer}");
     let page = addressed_to("localhost", port, "/");
     assert!(page.contains("content-security-policy: default-src 'none'; script-src 'self';"), "{page}");
+}
+
+#[test]
+fn what_rename_command_hides_is_not_shown() {
+    let (_node, port) = scraped(&["--rename-command", "SLOWLOG", ""]);
+    let state = state(port, "default:any");
+    assert!(state["slowLog"].is_null() && !state["caches"].is_null(), "{state}");
 }
 
 #[test]

@@ -207,6 +207,34 @@ fn append_only_files_go_to_a_running_server() {
 }
 
 #[test]
+fn a_capped_stream_is_replayed_as_redis_has_logged_it() {
+    let dir = folder("redis-capped");
+    let adds = [
+        "XADD s 1-0 f v",
+        "XADD s 2-0 f v",
+        "XADD s MAXLEN = 2 LIMIT 1 3-0 f v",
+        "XTRIM s MINID = 3-0 LIMIT 9",
+    ];
+    put(&dir, "appendonly.aof", &log(&adds));
+    answers(&start(&dir, &[]).0, &["XLEN s = 1"]);
+}
+
+#[test]
+fn of_several_dumps_only_those_of_a_backup_are_loaded_together() {
+    let node = Node::start(&[]);
+    let to = format!("127.0.0.1:{}", node.port);
+    let (mixed, backup) = (folder("redis-dumps"), folder("redis-backup"));
+    for (key, of_a_node, of_a_backup) in [("a", "dump.rdb", "keys-1.rdb"), ("b", "older.rdb", "keys-2.rdb")] {
+        put(&mixed, of_a_node, &rdb(&[(key, "1", 0)]));
+        put(&backup, of_a_backup, &rdb(&[(key, "1", 0)]));
+    }
+    assert!(refused(&["--load", &mixed, "--to", &to]).contains("older.rdb"));
+    answers(&node, &["DBSIZE = 0"]);
+    succeeds(&["--load", &backup, "--to", &to]);
+    answers(&node, &["DBSIZE = 2"]);
+}
+
+#[test]
 fn a_cluster_node_names_the_command_that_brings_a_dump_in() {
     let (dir, port) = (folder("redis-cluster"), next_port().to_string());
     put(&dir, "dump.rdb", &rdb(&[("a", "1", 0)]));

@@ -1,6 +1,7 @@
 //! The operator's commands: `status`, `backup`, `restore`, `cluster` and `completions`, and the logins of `--load --to`.
 
 use std::fs;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
@@ -91,6 +92,14 @@ fn a_single_node_is_backed_up_and_restored_with_its_users() {
     assert!(refused(&["restore", &dir, &to]).contains("incomplete"));
     assert_eq!(target.ask("DBSIZE"), "(integer) 0");
     fs::write(&file, whole).unwrap();
+    for swapped in [["restore", &to, &dir], ["backup", &dir, &to]] {
+        let said = refused(&swapped);
+        assert!(said.contains("where the folder belongs") && !said.contains("p%40ss"), "{said}");
+    }
+    // As an editor on Windows saves it.
+    let users = format!("{dir}/users.acl");
+    fs::write(&users, format!("\u{feff}{}", fs::read_to_string(&users).unwrap().replace('\n', "\r\n")))
+        .unwrap();
 
     target.ask("SET a newer");
     target.ask("ACL SETUSER shop off");
@@ -147,6 +156,22 @@ impl Drop for Trial {
     }
 }
 
+/// Another port that leads there, as a container's published one does.
+fn port_mapped_to(port: u16) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let mapped = listener.local_addr().expect("its address").port();
+    std::thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let Ok(far) = TcpStream::connect(("127.0.0.1", port)) else { continue };
+            let copy = |socket: &TcpStream| socket.try_clone().expect("a descriptor");
+            for (mut from, mut to) in [(copy(&near), copy(&far)), (far, near)] {
+                std::thread::spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
+            }
+        }
+    });
+    mapped
+}
+
 #[test]
 fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     let in_a_row = || Some(ports(9)).filter(|ports| ports[8] == ports[0] + 8);
@@ -164,9 +189,15 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
         |(code, said): (_, String)| code == Some(0) && said.contains(&format!("http://127.0.0.1:{console}/"));
     until("the console is named", || is_named(cluster(&["status"])));
     let [url, plain] = [&first, &standalone].map(|port| format!("redis://127.0.0.1:{port}"));
-    until("a standalone port shows its cluster", || {
-        run(&["status", &plain]).1.contains(&format!(":{first}  up"))
+    until("the nodes are listed", || run(&["status", &url]).1.contains(&format!(":{first}  up")));
+    let mapped = format!("127.0.0.1:{}", port_mapped_to(base + 3));
+    until("a standalone port tells its cluster's health", || {
+        let (code, said) = run(&["status", &mapped]);
+        code == Some(0) && said.contains("standalone port") && said.contains("health: good")
     });
+    let other_port = (base + 1).to_string();
+    let (code, said) = cluster(&["up", "--base-port", &other_port]);
+    assert!(code == Some(1) && said.contains(&first), "{said}");
 
     let mut client = connect(base + 3);
     fill(&mut client);
@@ -189,6 +220,10 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     assert_eq!((cluster(&["status"]).0, run(&["status", &url]).0), (Some(2), Some(2)));
     assert_eq!(cluster(&["up", "--quiet"]), (Some(0), String::new()));
     until("keys and ports are as before", || connect(base + 3).ask("GET key:19") == "\"19\"");
+    cluster(&["down"]);
+    let full = [&["up", "--quiet"][..], &patience, &["--maxmemory", "1"]].concat();
+    assert_eq!(cluster(&full), (Some(0), String::new()), "a full cluster serves too");
+    until("it is full", || connect(base + 3).ask("SET key:19 other").contains("OOM"));
 }
 
 #[test]

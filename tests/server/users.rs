@@ -156,6 +156,18 @@ fn a_file_of_users_is_read_at_the_start_and_when_asked_and_written() {
 }
 
 #[test]
+fn no_file_of_users_opens_a_protected_node() {
+    let file = format!("{}/users.acl", crate::saving::folder("users-protected"));
+    std::fs::write(&file, "user default on >secret ~* +@all").expect("written");
+    let node = Node::start(&["--aclfile", &file, "--bind", "0.0.0.0"]);
+    let mut admin = node.connect();
+    admin.ask("AUTH secret");
+    std::fs::write(&file, "user bob on >pw").expect("written");
+    assert!(admin.ask("ACL LOAD").contains("would then need no password"));
+    assert!(node.connect().ask("PING").contains("NOAUTH"));
+}
+
+#[test]
 fn users_of_the_configuration_are_there() {
     let node = Node::start(&["--user", "bob on >pw ~a* +get", "--requirepass", "secret"]);
     let mut user = node.connect();

@@ -49,7 +49,9 @@ impl Entry {
     /// Its function for a connection at this port.
     pub fn session_at(&self, port: PortKind) -> Option<SessionFn> {
         let refused: SessionFn = |_, _, _, _| Err(CLUSTER_DISABLED);
-        let is_hidden = port.standalone && self.name.starts_with("cluster|") && self.name != "cluster|help";
+        // No client finds a cluster by HEALTH, and this port may be the only one that an operator reaches.
+        let is_hidden = port.standalone
+            && self.name.strip_prefix("cluster|").is_some_and(|name| !matches!(name, "help" | "health"));
         self.session.map(|run| if is_hidden { refused } else { run })
     }
 

@@ -107,7 +107,15 @@ impl AllNodes {
         let _turn = self.turns.acquire().await;
         let Some(view) = self.context.view() else { return Ok(Vec::new()) };
         let mut body = Vec::new();
-        request.encode(&mut body);
+        if is_config_set(request) {
+            let shared = without_addresses(request);
+            if shared.as_args().get(2).is_none() {
+                return Ok(Vec::new());
+            }
+            shared.as_args().encode(&mut body);
+        } else {
+            request.encode(&mut body);
+        }
         let body = Bytes::from(body);
         let others =
             view.topology.nodes.iter().filter(|(id, _)| **id != view.me && self.bus.is_reachable(**id));
@@ -129,6 +137,10 @@ impl AllNodes {
     }
 }
 
+fn is_config_set(request: Args<'_>) -> bool {
+    is_word(request.name(), "config") && is_word(request.at(1), "set")
+}
+
 /// A CONFIG SET without what is true of the asked node alone: where it is.
 fn without_addresses(request: Args<'_>) -> OwnedArgs {
     let words: Vec<&[u8]> = request.iter().collect();
@@ -146,8 +158,8 @@ fn execute(context: &Context, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Comm
         return Err(CommandError::SYNTAX);
     };
     let request = request.args(body);
-    if is_word(request.name(), "config") && is_word(request.at(1), "set") {
-        config::change(context, without_addresses(request).as_args())?;
+    if is_config_set(request) {
+        config::change(context, request)?;
     } else {
         Tally::of(&context.subscribers, request).ok_or(CommandError::SYNTAX)?.put(&mut answer);
     }

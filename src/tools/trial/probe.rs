@@ -55,7 +55,10 @@ impl Probe {
             let master =
                 slots[usize::from(slot_of(key.as_bytes()))].as_ref().ok_or("not all slots are served")?;
             let mut master = Connection::open(&self.address(master.port), &self.0, PATIENCE)?;
-            master.command(&["SET", &key, "1", "EX", "60"])?;
+            match master.command(&["SET", &key, "1", "EX", "60"]) {
+                Err(error) if error.starts_with("OOM") => {} // it serves, and somebody may want to make room
+                written => drop(written?),
+            }
             master.command(&["DEL", &key])?;
         }
         Ok(())

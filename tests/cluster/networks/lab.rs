@@ -81,6 +81,14 @@ impl Lab {
         sh(&format!("ip link set {link} master lan up"));
     }
 
+    /// Gives machines on the bridge IPv6 addresses in `fd00::/64` too.
+    pub fn ipv6(&self, addresses: &[(&str, &str)]) {
+        sh("ip address add fd00::1/64 dev lan nodad");
+        for (name, address) in addresses {
+            sh(&format!("nsenter --net=/run/netns/{name} ip address add {address}/64 dev eth0 nodad"));
+        }
+    }
+
     /// A machine that reaches [`HOST`] and no other machine. Returns its address.
     pub fn container(&mut self, name: &str) -> String {
         let (address, gateway) = (format!("172.17.{}.2", self.links), format!("172.17.{}.1", self.links));
@@ -215,7 +223,15 @@ pub fn tells(address: &str, request: &str, parts: &[impl AsRef<str>]) -> String 
 #[track_caller]
 pub fn served(address: &str, request: &str, wanted: &str) {
     until(address, request, |reply| match reply.split_whitespace().collect::<Vec<_>>()[..] {
-        ["MOVED", _, there] => ask(there, request).trim() == wanted,
+        ["MOVED", _, there] => ask(&with_brackets(there), request).trim() == wanted,
         _ => reply.trim() == wanted,
     });
+}
+
+/// A redirect has none around an IPv6 address, as in Redis.
+fn with_brackets(address: &str) -> String {
+    match address.rsplit_once(':') {
+        Some((host, port)) if host.contains(':') => format!("[{host}]:{port}"),
+        _ => address.to_owned(),
+    }
 }

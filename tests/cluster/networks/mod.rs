@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use slotcast_near_cache::cache::NearCache;
 use slotcast_near_cache::options::Options;
+use slotcast_testkit::authority::{Authority, directory};
 
 use self::lab::{HOST, Lab, ask, in_lab, served, tells, until};
 use crate::nodes::{self, Cluster, LIMIT};
@@ -213,6 +214,32 @@ fn nodes_that_have_met_over_loopback_send_nobody_from_elsewhere_there() {
         lab.run("two", "--bind * --cluster-seeds 10.9.0.10:7000");
         tells("10.9.0.11:6379", "CLUSTER NODES", &each(|n| format!(" 10.9.0.10:700{n}@1700{n} ")));
         read("10.9.0.11:6379");
+    });
+}
+
+#[test]
+fn nodes_meet_over_ipv6_and_announce_their_ports_for_tls() {
+    in_lab(|lab| {
+        place(lab, 10);
+        let addresses = each(|n| format!("fd00::1{n}"));
+        lab.ipv6(&[0, 1, 2].map(|n| (MACHINES[n], addresses[n].as_str())));
+        let ca = Authority::new(&directory("ipv6"), "ca");
+        let (me, seeds) = (ca.sign("node"), each(|n| format!("[{}]:6379", addresses[n])).join(" "));
+        let tls = format!(
+            "--tls-cert-file {} --tls-key-file {} --tls-ca-cert-file {}",
+            me.certificate, me.key, ca.file
+        );
+        for (n, bind) in ["* -::*", "::", "fd00::12"].iter().enumerate() {
+            let ports = format!("--tls-port 6390 --cluster-announce-tls-port 750{n}");
+            lab.run(MACHINES[n], &format!("--bind {bind} --cluster-seeds {seeds} {ports} {tls}"));
+        }
+        let first = "[fd00::10]:6379";
+        write(first);
+        redirects(first, "fd00::1");
+        tells(first, "CLUSTER SHARDS", &each(|n| format!(" port 6379 tls-port 750{n} ip fd00::1{n} ")));
+        a_near_cache_reads(first);
+        lab.kill("cache-2");
+        read(first);
     });
 }
 
