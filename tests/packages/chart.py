@@ -58,7 +58,7 @@ def rendering(folder: Path) -> None:
     for values, reason in REFUSED.items():
         expect_refusal(attempt(*template("--set", values)), reason)
     three, four = (objects("--set", f"nodes={nodes}")["StatefulSet", "cache-slotcast"]["spec"]["template"] for nodes in (3, 4))
-    for values, percent in {"shards=1": 40, "shards=12": 60, "shards=1,maxmemoryPercent=50": 50}.items():
+    for values, percent in {"shards=1": 40, "copies=2": 40, "shards=3,nodes=6": 40, "shards=12": 60, "shards=1,maxmemoryPercent=50": 50}.items():
         text = objects("--set", values)["ConfigMap", "cache-slotcast"]["data"]["slotcast.conf"]
         expect(f"\nmaxmemory {percent}%\n" in text, f"{values} gives maxmemory {percent}%")
     expect(three == four, "a further pod restarts no other")

@@ -112,6 +112,7 @@ def image(network: Network) -> None:
     expect(container.path("/data/dump.rdb").is_file(), "the keys are saved in the volume")
 
     container.write("/etc/redis.conf", "protected-mode no\nhz 40\n")
+    expect("is good" in run(*container.command(["slotcast", "--check-config", "/etc/redis.conf"])), "the program checks a file")
     container.spawn(container.command(["slotcast", "/etc/redis.conf"]))
     wait_until("a container with a file of its own is healthy", container.is_healthy)
     settings = client.ask(container, 6379, "config get hz", "config get timeout")

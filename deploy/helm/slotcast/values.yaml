@@ -30,7 +30,7 @@ resources:
     memory: 1Gi
 
 # The part of resources.limits.memory that keys and values may take. A pod that was away holds a shard twice while it catches up.
-# 0: what leaves room for that, which is 60, or 40 with one or two shards.
+# 0: what leaves room for that, which is 60, or 40 if a pod holds replicas of fewer than three shards.
 maxmemoryPercent: 0
 maxmemoryPolicy: allkeys-adaptive
 

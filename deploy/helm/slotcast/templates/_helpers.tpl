@@ -30,6 +30,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- if lt (int .Values.nodes) (int .Values.copies) -}}
 {{- fail (printf "%d copies of each shard need as many nodes, and nodes is %d" (int .Values.copies) (int .Values.nodes)) -}}
 {{- end -}}
+{{- $replicas := div (mul (int .Values.shards | default (int .Values.nodes)) (int .Values.copies)) (int .Values.nodes) -}}
 port 7000
 standalone-port 6379
 cluster-enabled yes
@@ -38,7 +39,7 @@ cluster-seeds
 cluster-shards {{ int .Values.shards }}
 cluster-copies {{ int .Values.copies }}
 cluster-preferred-endpoint-type hostname
-maxmemory {{ int .Values.maxmemoryPercent | default (ternary 40 60 (has (int .Values.shards) (list 1 2))) }}%
+maxmemory {{ int .Values.maxmemoryPercent | default (ternary 40 60 (lt (int $replicas) 3)) }}%
 maxmemory-policy {{ .Values.maxmemoryPolicy }}
 {{ .Values.config }}
 {{- end }}
