@@ -301,16 +301,20 @@ impl Server {
         (frame, locked.effects().to_vec())
     }
 
+    /// Only a leader looks for lapsed keys: a replica's index would name some a tick earlier or later.
+    fn sweep(&self, replica: &Server) {
+        for key in lapsed(&self.keyspace, self.now, usize::MAX).keys {
+            let needs = Needs::Slot(slot_of(&key));
+            for copy in [self, replica] {
+                Locked::new(&copy.keyspace, &needs, copy.now, 0, &Everybody).expire(&key);
+            }
+        }
+    }
+
     fn step(&mut self, step: &Step) -> (Answer, Vec<Effect>) {
         match step {
             Step::Wait(millis) => self.now += millis,
-            Step::Sweep => {
-                for key in lapsed(&self.keyspace, self.now, usize::MAX).keys {
-                    let needs = Needs::Slot(slot_of(&key));
-                    Locked::new(&self.keyspace, &needs, self.now, 0, &Everybody).expire(&key);
-                }
-            }
-            Step::Snapshot => {}
+            Step::Sweep | Step::Snapshot => {}
             _ => {
                 let (frame, effects) = self.ask(&request(step).expect("a request"));
                 return (answer(&frame), effects);
@@ -423,8 +427,10 @@ proptest! {
                 prop_assert!(names(&effects, &key) || matches!(step, Step::Wait(_)), "{:?} hides {}", step, key);
             }
             replica.step(step);
-            if matches!(step, Step::Snapshot) {
-                replica = server.snapshot();
+            match step {
+                Step::Sweep => server.sweep(&replica),
+                Step::Snapshot => replica = server.snapshot(),
+                _ => {}
             }
         }
         prop_assert_eq!(contents(&server), model.keys.clone());
@@ -435,7 +441,7 @@ proptest! {
         // Deadlines are collected by whole ticks.
         let rest_of_the_tick = Step::Wait(TICK - server.now % TICK);
         prop_assert_eq!(model.step(&rest_of_the_tick), Ok(server.step(&rest_of_the_tick).0));
-        server.step(&Step::Sweep);
+        server.sweep(&replica);
         let usage = server.keyspace.usage();
         prop_assert_eq!(usage.keys as usize, model.keys.len());
         let dated = model.keys.values().filter(|(_, deadline)| deadline.is_some());
