@@ -39,6 +39,12 @@ pub fn redis_log(config: &Config) -> Option<PathBuf> {
 pub fn command_for(config: &Config, path: &Path) -> String {
     let startup = &config.startup;
     let (scheme, port) = if startup.port == 0 { ("rediss://", startup.tls_port) } else { ("", startup.port) };
+    if port == 0 || startup.bind.is_empty() {
+        return format!(
+            "slotcast --load {} --to HOST:PORT (this node needs a TCP port for that)",
+            quoted(path)
+        );
+    }
     let address = Address { host: startup.own_host(&config.live().announce).into(), port };
     format!("slotcast --load {} --to {}", quoted(path), shell_word(&format!("{scheme}{address}")))
 }

@@ -81,7 +81,7 @@ pub fn run(mut config: Config) -> Result<(), String> {
         tokio::select! {
             biased;
             named = await_names(&mut config.startup) => named?,
-            () = signals.any() => return Ok(()),
+            _ = signals.any() => return Ok(()),
         }
         Node::start(Arc::new(config), signals).await
     })
@@ -170,13 +170,14 @@ impl Node {
 
     /// Stops in order when it is told to. A single node that cannot save its keys goes on, as Redis does.
     async fn until_stopped(&self, mut signals: Signals) {
+        let context = &self.server.context;
         loop {
             tokio::select! {
-                () = signals.any() => {}
+                stop = signals.any() => context.saves.at_end(stop.options(&context.config)),
                 () = self.server.shutdown.notified() => info!("SHUTDOWN: stopping"),
             }
             self.server.is_stopping.store(true, Relaxed);
-            let startup = &self.server.context.config.startup;
+            let startup = &context.config.startup;
             match &self.cluster {
                 Some(cluster) => {
                     tell_stopping(startup);

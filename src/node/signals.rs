@@ -1,5 +1,7 @@
 //! The signals that stop a node, and the one that must not.
 
+use slotcast_config::Config;
+use slotcast_config::shutdown::AtEnd;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::info;
 
@@ -24,10 +26,31 @@ impl Signals {
     }
 
     /// Waits for one.
-    pub async fn any(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => info!("SIGTERM: stopping"),
-            _ = self.interrupt.recv() => info!("SIGINT: stopping"),
+    pub async fn any(&mut self) -> Stop {
+        let (stop, name) = tokio::select! {
+            _ = self.terminate.recv() => (Stop::Terminate, "SIGTERM"),
+            _ = self.interrupt.recv() => (Stop::Interrupt, "SIGINT"),
+        };
+        info!("{name}: stopping");
+        stop
+    }
+}
+
+/// Which of them has come.
+#[derive(Clone, Copy)]
+pub enum Stop {
+    /// SIGTERM.
+    Terminate,
+    /// SIGINT.
+    Interrupt,
+}
+
+impl Stop {
+    /// The options that the configuration has for it.
+    pub fn options(self, config: &Config) -> AtEnd {
+        match self {
+            Stop::Terminate => config.live().shutdown_on_sigterm.at_end,
+            Stop::Interrupt => config.live().shutdown_on_sigint.at_end,
         }
     }
 }

@@ -88,7 +88,7 @@ pub async fn begin(
             leftovers::name(&config, &loaded.named);
             Ok(loaded.saved)
         }) => restored?,
-        () = signals.any() => Err("stopped before all keys were loaded".into()),
+        _ = signals.any() => Err("stopped before all keys were loaded".into()),
     }
 }
 

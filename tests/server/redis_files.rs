@@ -249,3 +249,31 @@ fn a_cluster_node_names_the_command_that_brings_a_dump_in() {
     succeeds(&line.split(' ').collect::<Vec<_>>());
     answers(&node, &["GET a = 1"]);
 }
+
+#[test]
+fn a_log_of_the_other_mode_is_named_with_commands_that_bring_its_keys_in() {
+    let (dir, port) = (folder("other-mode"), next_port().to_string());
+    let (single, _) = start(&dir, &ON);
+    answers(&single, &["SET single 1 = OK"]);
+    drop(single);
+    let (log, seed) = (format!("{dir}/log"), format!("127.0.0.1:{port}"));
+    let mut command = Command::new(binary());
+    command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
+    let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
+    let member = Node { child, port: port.parse().unwrap() };
+    until("it serves", || run(&["status", &seed]).0 == Some(0));
+    let said = fs::read_to_string(&log).unwrap();
+    assert!(said.contains("slotcast-aof is not loaded: it is a single node's log"), "{said}");
+    until("it is written", || member.connect().ask("SET clustered 2") == "OK");
+    stop(member);
+
+    let (single, said) = start(&dir, &ON);
+    let line = said.lines().find(|line| line.contains("it is a cluster node's log")).expect(&said);
+    let salvage = line.split('`').nth(1).unwrap();
+    stop(single);
+    succeeds(&Vec::from_iter(salvage.split(' ').skip(1)));
+    let (single, _) = start(&dir, &ON);
+    let file = line.split_once("--load ").unwrap().1.split(' ').next().unwrap();
+    succeeds(&["--load", file, "--to", &format!("127.0.0.1:{}", single.port)]);
+    answers(&single, &["GET single = 1", "GET clustered = 2"]);
+}

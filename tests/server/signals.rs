@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use crate::node::Node;
+use crate::saving::folder;
 
 #[test]
 fn sigterm_ends_the_node_with_exit_code_zero() {
@@ -28,4 +29,27 @@ fn sighup_leaves_the_node_running() {
     assert_eq!(client.ask("DBSIZE"), node.connect().ask("DBSIZE"));
     client.send(b"SHUTDOWN NOSAVE\r\n");
     assert_eq!(node.child.wait().expect("it ends").code(), Some(0));
+}
+
+#[test]
+fn a_signal_saves_as_its_directive_says() {
+    for (signal, directive, options, rules, kept) in [
+        ("-TERM", "--shutdown-on-sigterm", "save", "", 1),
+        ("-TERM", "--shutdown-on-sigterm", "nosave now", "3600 1", 0),
+        ("-TERM", "--shutdown-on-sigint", "nosave", "3600 1", 1),
+        ("-INT", "--shutdown-on-sigint", "SAVE force", "", 1),
+        ("-INT", "--shutdown-on-sigterm", "save", "", 0),
+    ] {
+        let dir = folder("signal");
+        let flags = ["--dir", &dir, "--save", rules, directive, options];
+        let mut node = Node::start(&flags);
+        assert_eq!(node.connect().ask("SET k v"), "OK");
+        assert!(
+            Command::new("kill").args([signal, &node.child.id().to_string()]).status().unwrap().success()
+        );
+        assert_eq!(node.child.wait().unwrap().code(), Some(0));
+        let node = Node::start(&flags);
+        let keys = node.connect().ask("DBSIZE");
+        assert_eq!(keys, format!("(integer) {kept}"), "{signal} with {directive} {options}");
+    }
 }

@@ -68,3 +68,18 @@ fn with_port_0_there_is_no_other_way_in_and_no_other_node_takes_the_socket() {
     }
     assert!(ask(&folder.path("s"), "PING").is_ok() && folder.read("file") == "kept");
 }
+
+#[test]
+fn with_an_empty_bind_the_log_says_that_an_import_needs_a_port() {
+    let folder = Folder::new("no-bind");
+    folder.write("other.rdb", "REDIS0009");
+    let mut command = Command::new(binary());
+    command.args(["--bind", "", "--dir", &folder.path(""), "--unixsocket", "s", "--logfile", "log"]);
+    let _node = Node { child: command.spawn().expect("it starts"), port: 0 };
+    until("it listens", || ask(&folder.path("s"), "PING").is_ok());
+    assert!(
+        folder.read("log").contains("other.rdb --to HOST:PORT (this node needs"),
+        "{}",
+        folder.read("log")
+    );
+}

@@ -17,6 +17,7 @@ use crate::setting::{
     Address, Choice, DebugAccess, Durability, EvictionPolicy, Fsync, LogLevel, NotifyScope, OutputLimit,
     OutputLimits, Portion, PubsubDefault, SavePoint, Supervisor,
 };
+use crate::shutdown::OnSignal;
 
 /// The way to a field of type `T` in the settings `S`.
 pub type Lens<S, T> = fn(&mut S) -> &mut T;
@@ -65,6 +66,7 @@ pub enum Field<S> {
     OutputLimits(Lens<S, OutputLimits>),
     /// Seconds and changes in turn.
     SavePoints(Lens<S, Vec<SavePoint>>),
+    OnSignal(Lens<S, OnSignal>),
     /// One secret, or two while it is being changed. Never printed.
     Secrets(Lens<S, Vec<String>>),
 }
@@ -81,6 +83,7 @@ impl<S> Field<S> {
                 | Field::PortMappings(_)
                 | Field::OutputLimits(_)
                 | Field::SavePoints(_)
+                | Field::OnSignal(_)
                 | Field::Secrets(_)
         )
     }
@@ -147,6 +150,7 @@ impl<S> Field<S> {
             Field::Mode(lens) => *lens(settings) = mode(word)?,
             Field::Supervisor(lens) => *lens(settings) = choice(word)?,
             Field::SavePoints(lens) => *lens(settings) = save_points(words)?,
+            Field::OnSignal(lens) => *lens(settings) = OnSignal::read(words)?,
             Field::OutputLimits(_) => {}
         }
         Ok(())
@@ -194,6 +198,7 @@ impl<S> Field<S> {
                 let point = |point: &SavePoint| format!("{} {}", point.seconds, point.changes);
                 lens(settings).iter().map(point).collect::<Vec<_>>().join(" ")
             }
+            Field::OnSignal(lens) => lens(settings).words.clone(),
             Field::Secrets(lens) if lens(settings).is_empty() => String::new(),
             Field::Secrets(_) => "(hidden)".to_owned(),
         }
@@ -252,6 +257,7 @@ impl<S> Field<S> {
                 "class hard-limit soft-limit soft-seconds, for classes normal, replica, pubsub".to_owned()
             }
             Field::SavePoints(_) => "seconds and changes, or nothing in quotes".to_owned(),
+            Field::OnSignal(_) => "default, or some of save, nosave, now and force".to_owned(),
             Field::Secrets(_) => "a secret and, while it is being changed, the one before".to_owned(),
         }
     }

@@ -13,6 +13,7 @@ use slotcast_net::tls::ClientAuth;
 use crate::network::{Announce, Bind, EndpointType};
 use crate::notify::NotifyEvents;
 use crate::renames::Renames;
+use crate::shutdown::OnSignal;
 
 /// What is fixed when a node starts. One field a directive, of the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -159,6 +160,10 @@ pub struct Live {
     pub busy_reply_threshold: Duration,
     /// How long a node that is told to stop waits for copies that lag.
     pub shutdown_timeout: Duration,
+    /// SHUTDOWN's options for SIGTERM.
+    pub shutdown_on_sigterm: OnSignal,
+    /// The same for SIGINT.
+    pub shutdown_on_sigint: OnSignal,
     /// What was given for directives that mean nothing here (see `config::unused`).
     pub unused: BTreeMap<&'static str, String>,
 }

@@ -15,6 +15,8 @@ const ONCE_IGNORED: &[(&str, &str)] = &[
     ("logfile", ""),
     ("pidfile", ""),
     ("supervised", "auto"),
+    ("shutdown-on-sigterm", "save"),
+    ("shutdown-on-sigint", "save"),
 ];
 
 /// Numbers that Redis or Valkey allow in a wider range, each with the least that they take.
@@ -34,10 +36,17 @@ const WIDER: &[(&str, u64)] = &[
 /// Classes of events that Redis 8 has, and that never happen here.
 const OTHER_EVENTS: [char; 7] = ['o', 'c', 'a', 'S', 'T', 'I', 'V'];
 
+/// What Redis 8.8 can count by slot, each by itself.
+const SLOT_STATS: [&str; 3] = ["cpu", "net", "mem"];
+
 /// What stands in for the words that a directive has refused; `None`: the node does not start.
 pub fn substitute(row: &Directive, words: &[&str]) -> Option<String> {
     if let Some((_, value)) = ONCE_IGNORED.iter().find(|(name, _)| *name == row.name) {
         return Some((*value).to_owned());
+    }
+    if row.name == "cluster-slot-stats-enabled" {
+        let kinds = words.join(" ").to_ascii_lowercase();
+        return kinds.split(' ').all(|kind| SLOT_STATS.contains(&kind)).then(|| "yes".to_owned());
     }
     let [word] = words else { return None };
     match row.name {

@@ -334,6 +334,11 @@ pub static DIRECTIVES: &[Directive] = &[
     live("shutdown-timeout", "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
         "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other copies lack some of the \
          log, so that nobody notices its end. Nodes that don't answer are not waited for."),
+    live("shutdown-on-sigterm", "default", Field::OnSignal(|s| &mut s.shutdown_on_sigterm),
+        "SHUTDOWN's options for a single node that gets SIGTERM. save: write dump.rdb even without save rules. nosave: do not \
+         write it. force: stop even if that fails."),
+    live("shutdown-on-sigint", "default", Field::OnSignal(|s| &mut s.shutdown_on_sigint),
+        "The same as shutdown-on-sigterm, for SIGINT."),
 ];
 
 /// The row of a name, in either case.

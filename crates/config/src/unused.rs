@@ -39,8 +39,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("zset-max-ziplist-entries", "128"), ("zset-max-ziplist-value", "64"), ("hll-sparse-max-bytes", "3000"),
     ("stream-node-max-bytes", "4096"), ("stream-node-max-entries", "100"),
     ("propagation-error-behavior", "ignore"), ("ignore-warnings", ""),
-    ("latency-tracking", "yes"), ("latency-tracking-info-percentiles", "50 99 99.9"), ("shutdown-on-sigint", "default"),
-    ("shutdown-on-sigterm", "default"),
+    ("latency-tracking", "yes"), ("latency-tracking-info-percentiles", "50 99 99.9"),
     ("tls-session-caching", "yes"), ("tls-session-cache-size", "20480"), ("tls-session-cache-timeout", "300"),
     ("maxmemory-eviction-tenacity", "10"), ("min-replicas-max-lag", "10"), ("replica-ignore-disk-write-errors", "no"),
     ("server-cpulist", ""), ("bio-cpulist", ""), ("aof-rewrite-cpulist", ""), ("bgsave-cpulist", ""),
@@ -68,6 +67,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("tls-key-file-pass", ""), ("tls-client-cert-file", ""), ("tls-client-key-file", ""), ("tls-client-key-file-pass", ""),
     ("tls-dh-params-file", ""), ("tls-auto-reload-interval", "0"),
     // Redis 8's.
+    ("aof-load-broken", "no"), ("aof-load-broken-max-size", "4194304"),
     ("aof-load-corrupt-tail-max-size", "0"), ("array-slice-size", "4096"), ("array-sparse-kmax", "10"), ("array-sparse-kmin", "5"),
     ("cluster-compatibility-sample-ratio", "0"), ("cluster-slot-migration-handoff-max-lag-bytes", "1048576"),
     ("cluster-slot-migration-max-archived-tasks", "32"), ("cluster-slot-migration-sync-buffer-drain-timeout", "60000"),
@@ -118,7 +118,7 @@ const MODULE_PREFIXES: &[&str] = &["bf-", "bf.", "cf-", "json-", "json.", "searc
 #[rustfmt::skip] // by subject
 const MANY: &[&str] = &[
     "replicaof", "slaveof", "loadmodule", "sentinel", "oom-score-adj-values", "latency-tracking-info-percentiles",
-    "shutdown-on-sigint", "shutdown-on-sigterm", "ignore-warnings", "rdma-bind",
+    "ignore-warnings", "rdma-bind",
 ];
 
 /// Those that Redis reads only when it starts: CONFIG SET refuses them, whatever the value.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::{Find, Flags, KeySpec};
 use slotcast_config::setting::Durability;
+use slotcast_config::shutdown::AtEnd;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
@@ -14,7 +15,6 @@ use crate::context::Context;
 use crate::info::statistics::memory_statistics;
 use crate::row::{Refused, Row};
 use crate::shared::copies::Followed;
-use crate::shared::saves::AtEnd;
 use crate::state::migration::Migration;
 use crate::verdict::{Copies, Verdict};
 use crate::{Session, VERSION};
@@ -274,8 +274,6 @@ fn monitor(
     Ok(Verdict::Monitor)
 }
 
-/// SAVE, NOSAVE and FORCE are for a single node; in a cluster the log holds what was acknowledged. NOW is accepted: there is no
-/// reason to wait.
 fn migrate(_: &mut Session, _: &Context, args: Args<'_>, _: &mut Reply<'_>) -> Result<Verdict, CommandError> {
     Migration::parse(args).map(|migration| Verdict::Migrate(Box::new(migration)))
 }
@@ -288,14 +286,10 @@ fn shutdown(
 ) -> Result<Verdict, CommandError> {
     let mut wish = AtEnd::default();
     for option in args.from(1) {
-        match option.to_ascii_lowercase().as_slice() {
-            b"nosave" if wish.save != Some(true) => wish.save = Some(false),
-            b"save" if wish.save != Some(false) => wish.save = Some(true),
-            b"force" => wish.force = true,
-            b"now" => {}
-            b"abort" => return Err(CommandError::text("ERR No shutdown in progress.")),
-            _ => return Err(CommandError::SYNTAX),
+        if option.eq_ignore_ascii_case(b"abort") {
+            return Err(CommandError::text("ERR No shutdown in progress."));
         }
+        wish = wish.with(option).ok_or(CommandError::SYNTAX)?;
     }
     context.saves.at_end(wish);
     Ok(Verdict::Shutdown)

@@ -3,6 +3,7 @@
 
 use slotcast_base::time::{Clock, Millis};
 use slotcast_config::setting::SavePoint;
+use slotcast_config::shutdown::AtEnd;
 use tokio::sync::watch;
 
 /// After a save that failed the next one is not asked for earlier than this many milliseconds (by `save`, not by a client).
@@ -10,15 +11,6 @@ const RETRY: Millis = 5_000;
 
 /// See the module's documentation.
 pub struct Saves(watch::Sender<Status>);
-
-/// What SHUTDOWN says about the save before the end.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AtEnd {
-    /// SAVE, NOSAVE.
-    pub save: Option<bool>,
-    /// FORCE: end even if it fails.
-    pub force: bool,
-}
 
 /// How saving stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +29,7 @@ pub struct Status {
     pub seen: u64,
     /// How many of them are saved.
     pub saved: u64,
-    /// What SHUTDOWN has said.
+    /// The options of the last SHUTDOWN or signal.
     pub at_end: AtEnd,
 }
 
@@ -97,7 +89,7 @@ impl Saves {
         self.note(|status| status.saved = changes);
     }
 
-    /// Notes what SHUTDOWN says.
+    /// Notes the options of a SHUTDOWN or a signal.
     pub fn at_end(&self, wish: AtEnd) {
         self.note(|status| status.at_end = wish);
     }
