@@ -73,11 +73,13 @@ pub fn run(target: &Target) -> Result<u8, String> {
 
 fn show(target: &Target) -> Result<u8, String> {
     let mut node = Connection::open(&target.address, target, PATIENCE)?;
-    let health = match Health::ask(&mut node) {
-        Err(error) if is_no_cluster(&error) => return single(&mut node),
-        health => health?,
-    };
-    match members(&mut node) {
+    let (health, members) = (Health::ask(&mut node), members(&mut node));
+    // A single Redis does not know the subcommand HEALTH, and says only that.
+    if health.is_err() && members.as_ref().is_err_and(|error| is_no_cluster(error)) {
+        return single(&mut node);
+    }
+    let health = health?;
+    match members {
         Err(error) if is_no_cluster(&error) => {
             say("a cluster's standalone port; ask a node's own port for the list of nodes")
         }

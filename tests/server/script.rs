@@ -181,14 +181,14 @@ fn assert_same(is: &str, should: &str, whose: &str) {
 }
 
 /// A redis-server, killed when dropped.
-struct Redis {
+pub struct Redis {
     child: Child,
-    port: u16,
+    pub port: u16,
 }
 
 impl Redis {
     /// None: it is not installed.
-    fn start() -> Option<Redis> {
+    pub fn start() -> Option<Redis> {
         let port = next_port();
         let child = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])

@@ -12,6 +12,7 @@ use slotcast_wire::args::OwnedArgs;
 
 use crate::node::{Node, binary, until};
 use crate::saving::folder;
+use crate::script::Redis;
 
 /// The exit code, and all that was printed.
 fn run_with(prepare: impl FnOnce(&mut Command) -> &mut Command, words: &[&str]) -> (Option<i32>, String) {
@@ -116,6 +117,15 @@ fn a_single_node_is_backed_up_and_restored_with_its_users() {
     assert!(code == Some(2) && said.contains("REDISCLI_AUTH"), "{said}");
     succeeds(&["restore", &dir, &to, "--all-users"]);
     succeeds(&["status", &anonymous]);
+}
+
+#[test]
+fn status_reads_a_single_redis_too() {
+    let Some(redis) = Redis::start() else { return println!("redis-server is not installed") };
+    connect(redis.port).ask("SET k v");
+    assert!(
+        succeeds(&["status", &format!("127.0.0.1:{}", redis.port)]).contains("a single node with 1 keys")
+    );
 }
 
 #[test]
