@@ -73,3 +73,15 @@ fn each_test_that_security_md_names_is_there() {
         assert!(sources.contains(&format!("fn {name}(")), "docs/security.md names {name}, which is no test");
     }
 }
+
+#[test]
+fn no_documented_import_empties_its_source() {
+    for page in ["README.md", "docs/backup.md"] {
+        let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect(page);
+        let imports = Vec::from_iter(text.lines().filter(|line| line.contains("--cluster-from")));
+        assert!(
+            !imports.is_empty() && imports.iter().all(|line| line.contains("--cluster-copy")),
+            "{imports:?}"
+        );
+    }
+}

@@ -12,6 +12,8 @@ use slotcast_testkit::ports::ports;
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// For clusters whose clients may see no error: a slow disk's elections take longer than requests are usually parked.
 pub const PATIENT: [&str; 2] = ["--cluster-park-timeout", "4000"];
+/// For tests that count on leaders that stay: a busy machine stands still for longer than the default election timeout.
+pub const STEADY: [&str; 2] = ["--cluster-election-timeout", "1000"];
 pub const NODES: usize = 3;
 
 /// Nodes below a directory of their own, killed when dropped.

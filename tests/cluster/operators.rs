@@ -2,7 +2,7 @@
 
 use slotcast_testkit::client::connect;
 
-use crate::nodes::{Cluster, NODES};
+use crate::nodes::{Cluster, NODES, STEADY};
 use crate::operator_cases::{self, ask, elements, field};
 
 /// From a node's port to its `replica-port`.
@@ -10,8 +10,7 @@ const OFFSET: u16 = 5000;
 
 #[test]
 fn a_leader_shows_what_a_single_node_shows_and_each_address_its_own_clients() {
-    // No election may come between, on a busy machine.
-    let flags = ["--durability", "memory", "--cluster-election-timeout", "1000"];
+    let flags = [["--durability", "memory"], STEADY].concat();
     let cluster = Cluster::start_each("operators", &flags, |port| {
         vec!["--replica-port".into(), (port + OFFSET).to_string()]
     });

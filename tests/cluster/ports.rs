@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use slotcast_testkit::ports::ports;
 
-use crate::nodes::{Cluster, Connection, ask};
+use crate::nodes::{Cluster, Connection, STEADY, ask};
 
 /// Nodes, and the further ports of each.
 struct Nodes {
@@ -24,7 +24,7 @@ impl Nodes {
                 format!("--standalone-port {data} --sentinel-port {sentinel} --metrics-port {metrics}");
             flags.split(' ').map(str::to_owned).collect()
         };
-        let cluster = Cluster::start_differing(name, flags, &[own(0), own(1), own(2)]);
+        let cluster = Cluster::start_differing(name, &[&STEADY, flags].concat(), &[own(0), own(1), own(2)]);
         for port in &sentinel {
             cluster.eventually("all nodes have named their ports", || {
                 said(*port, "AUTH default secret\r\nSENTINEL SENTINELS mymaster").matches("runid").count()
@@ -120,6 +120,13 @@ fn it_does_not_matter_which_node_a_connection_reaches() {
     let Nodes { cluster, standalone, .. } = Nodes::start("balanced", &["--cluster-copies", "2"]);
     assert!(said(standalone[0], "CLIENT TRACKING ON").contains("needs a replica of every shard"));
     assert_eq!(said(standalone[0], "CONFIG SET notify-keyspace-events E$"), "+OK");
+    assert_eq!(said(standalone[0], "CONFIG SET cluster-announce-hostname localhost hz 12"), "+OK");
+    let got = [0, 1].map(|n| said(standalone[n], "CONFIG GET cluster-announce-hostname\r\nCONFIG GET hz"));
+    assert!(
+        got[0].contains("localhost") && !got[1].contains("localhost"),
+        "an address is one node's: {got:?}"
+    );
+    assert!(got[1].ends_with("hz 12"), "{got:?}");
     assert!(said(standalone[0], "CONFIG SET hz never").starts_with("-ERR CONFIG SET failed"));
     assert_eq!(said(standalone[1], "MULTI\r\nCONFIG SET hz 11\r\nEXEC"), "+OK +QUEUED *1 +OK");
     cluster

@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[2]
 BLOCK_TIMEOUT_S = 90
 SHOWN_CHARACTERS = 600
 # A busy machine stalls for longer than the default election timeout, and redis-cli --cluster aborts when a leader changes.
-PATIENCE = "--cluster-election-timeout 600 --cluster-node-timeout 5000 --cluster-park-timeout 10000"
+PATIENCE = "--cluster-election-timeout 1000 --cluster-node-timeout 5000 --cluster-park-timeout 10000"
 # What -e misses: redis-cli --cluster prints a node's error reply and may still exit with 0.
 ERROR_REPLY = re.compile(r"(^|: |\[)(ERR|CLUSTERDOWN|MOVED|NOAUTH|NOPERM|WRONGPASS|UNCERTAIN)\b.*", re.MULTILINE)
 PRELUDE = """

@@ -61,7 +61,7 @@ test("every instance knows every visitor", async () => {
 
 test("a session ends when its time is over, and each visit prolongs it", async () => {
   const visitor = new Visitor();
-  for (let visit = 1; visit <= 2; visit++) {
+  for (let visit = 1; visit <= 3; visit++) {
     assert.equal(await visitor.ask(`${instances[0]}/visit?seconds=6`), visit);
     await sleep(3100);
   }

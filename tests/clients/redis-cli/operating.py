@@ -22,7 +22,7 @@ KEYS = [f"key:{n}" for n in range(500)]
 NODES = (1, 2, 3)
 LIMIT_S = 60
 # Tools stop when a master changes under their hands, as it would whenever a busy machine stands still for a moment.
-cluster = SlotcastCluster("--cluster-election-timeout 600 --cluster-node-timeout 5000 --cluster-park-timeout 4000")
+cluster = SlotcastCluster("--cluster-election-timeout 1000 --cluster-node-timeout 5000 --cluster-park-timeout 4000")
 
 
 def test(body):

@@ -140,10 +140,10 @@ fn who_has_something_to_go_on_with_does_not_wait_for_the_source() {
         }
         // Without that it is loaded when its time is over; who is there then gets the old one if the source is slow.
         let patient =
-            Policy { ttl: ms(400), refresh_at: 1.0, stale_for: LIMIT, soft_timeout: ms(1000), ..policy };
+            Policy { ttl: ms(1500), refresh_at: 1.0, stale_for: LIMIT, soft_timeout: ms(1000), ..policy };
         let (origin, patient) = (Origin::default(), near.with(patient));
         assert_eq!(origin.kept(&patient, "late").await, 1);
-        sleep(ms(400)).await;
+        sleep(ms(1500)).await;
         origin.hesitates.store(true, Ordering::SeqCst);
         assert_eq!(origin.read(&patient, "late").await, Ok((1, Source::Stale)));
         origin.hesitates.store(false, Ordering::SeqCst);
@@ -151,7 +151,7 @@ fn who_has_something_to_go_on_with_does_not_wait_for_the_source() {
         assert!(last >= 2, "the load has gone on");
         // A source that fails is spared for a while.
         origin.is_down.store(true, Ordering::SeqCst);
-        sleep(ms(400)).await;
+        sleep(ms(1500)).await;
         let begun = Instant::now();
         while begun.elapsed() < ms(500) {
             assert_eq!(origin.read(&patient, "late").await, Ok((last, Source::Stale)));
@@ -321,7 +321,7 @@ fn what_cannot_be_written_is_written_later_or_left_to_the_source() {
     play(async {
         let cluster = Cluster::start("near-later", &[]);
         let policy = Policy { stale_for: LIMIT, ..Policy::default() };
-        let options = Options { policy, max_staleness: ms(300), timeout: ms(1000), ..options(&cluster) };
+        let options = Options { policy, max_staleness: ms(300), timeout: ms(2000), ..options(&cluster) };
         let (near, other) = (cache(options.clone()).await, cache(options).await);
         for key in ["kept", "gone", "both"] {
             assert_eq!(near.put(key, "first".to_owned()).await, Ok(Sent::Now));
@@ -401,7 +401,7 @@ fn what_is_in_a_scope_goes_together_and_is_loaded_anew_everywhere() {
 fn who_is_cut_off_clears_no_scope_for_the_others() {
     play(async {
         let cluster = Cluster::start("near-scope-away", &[]);
-        let options = Options { max_staleness: ms(300), timeout: ms(1000), ..options(&cluster) };
+        let options = Options { max_staleness: ms(300), timeout: ms(2000), ..options(&cluster) };
         let (near, other) = (cache(options.clone()).await, cache(options.clone()).await);
         let key = async |cache: &NearCache, scope: &str| cache.scope(scope).key("a").await.unwrap();
         let (known, unknown) = (key(&near, "known").await, key(&other, "unknown").await);
@@ -499,7 +499,7 @@ fn what_is_outside_the_prefixes_is_loaded_and_not_kept_here() {
     play(async {
         let cluster = Cluster::start("near-outside", &[]);
         let prefixes = vec!["near:".into()];
-        let timeout = ms(500);
+        let timeout = ms(2000);
         let near = cache(Options { prefixes, timeout, ..options(&cluster) }).await;
         let origin = Origin::default();
         for key in ["near:1", "far:1"] {

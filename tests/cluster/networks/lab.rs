@@ -50,15 +50,19 @@ pub fn in_lab(body: fn(&mut Lab)) {
         Err(error) => Some(format!("unshare: {error}")),
     };
     if let Some(why) = refused {
-        // Not `eprintln!`, which a test that passes keeps to itself.
-        let _ = writeln!(io::stderr(), "SKIPPED {test}: no network namespaces can be made here ({why})");
-        return;
+        return skip(&format!("no network namespaces can be made here ({why})"));
     }
     let mut inside = unshare();
     inside.arg(std::env::current_exe().unwrap()).args([&test, "--exact", "--nocapture"]).env(INSIDE, "1");
     let ran = inside.output().unwrap();
     let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.success() && said.contains(" 1 passed"), "{said}");
+}
+
+/// Says that the calling test cannot run on this machine.
+pub fn skip(why: &str) {
+    // Not `eprintln!`, which a test that passes keeps to itself.
+    let _ = writeln!(io::stderr(), "SKIPPED {}: {why}", thread::current().name().unwrap_or_default());
 }
 
 fn sh(line: &str) {

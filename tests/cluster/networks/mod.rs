@@ -219,6 +219,9 @@ fn nodes_that_have_met_over_loopback_send_nobody_from_elsewhere_there() {
 
 #[test]
 fn nodes_meet_over_ipv6_and_announce_their_ports_for_tls() {
+    if !std::path::Path::new("/proc/net/if_inet6").exists() {
+        return lab::skip("this kernel has no IPv6");
+    }
     in_lab(|lab| {
         place(lab, 10);
         let addresses = each(|n| format!("fd00::1{n}"));

@@ -1,14 +1,16 @@
 //! With one shard, a follower's port is all of Redis.
 
 use super::{Plain, leader, serves_one_slot, start};
-use crate::nodes::ask;
+use crate::nodes::{STEADY, ask};
 
 const ONE: [&str; 2] = ["--cluster-shards", "1"];
 
 #[test]
 fn any_keys_go_together_and_a_long_script_can_be_killed_from_another_node() {
-    let cluster =
-        start("undivided", &[&ONE[..], &["--durability", "memory", "--busy-reply-threshold", "50"]].concat());
+    let cluster = start(
+        "undivided",
+        &[&ONE[..], &STEADY, &["--durability", "memory", "--busy-reply-threshold", "50"]].concat(),
+    );
     let leads = leader(&cluster, "a");
     serves_one_slot(&cluster, (leads + 1, leads + 2), "{t}");
     let (mut client, mut other) = (Plain::at(&cluster, leads + 1), Plain::at(&cluster, leads + 2));
@@ -73,7 +75,9 @@ fn databases_are_replicated_expire_and_come_back_from_snapshots() {
     let each = |database| client.ask(&format!("SELECT {database}; MGET k m n")).replace("(nil)", "-");
     let expected = ["zero - -", "- - -", "- - -", "one - -", "four - -", "- v! -", "one - 1", "seven - -"];
     assert_eq!(Vec::from_iter((0..8).map(each)), expected.map(|values| format!("OK; [{values}]")));
-    assert_eq!(ask(cluster.ports[leader(&cluster, "a")], &["FLUSHALL"]).unwrap(), "+OK");
+    let is_flushed =
+        || ask(cluster.ports[leader(&cluster, "a")], &["FLUSHALL"]).is_ok_and(|said| said == "+OK");
+    cluster.eventually("the leader flushes", is_flushed);
     client.says("DBSIZE; SELECT 3; DBSIZE", "0; OK; 0");
     cluster.has_equal_copies();
 }
