@@ -68,3 +68,14 @@ fn nodes_without_seeds_wait_to_be_brought_together() {
     cluster.serves();
     cluster.has(0..20);
 }
+
+#[test]
+fn a_new_shard_is_first_led_at_home_also_with_a_long_election_timeout() {
+    let flags = ["--cluster-shards", "1", "--cluster-election-timeout", "2000", "--durability", "memory"];
+    let mut cluster = Cluster::planned(3, "home-first", &flags);
+    (0..3).for_each(|n| cluster.run(n));
+    let leader =
+        || cluster.ports.iter().position(|port| ask(*port, &["EXISTS", "a"]).is_ok_and(|said| said == ":0"));
+    until("it has a leader", || leader().is_some());
+    assert_eq!(leader(), Some(0));
+}

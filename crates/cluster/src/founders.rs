@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use slotcast_base::id::MemberId;
 use slotcast_raft::group::Group;
-use slotcast_raft::state::{GroupError, Member};
+use slotcast_raft::state::{GroupError, Member, Timing};
 use slotcast_topology::Shard;
 use tokio::time::sleep;
 
@@ -17,14 +17,15 @@ use tokio::time::sleep;
 const HOME_FIRST: Duration = Duration::from_secs(1);
 
 /// Initialises a group that `group`'s member is a founder of, unless others have.
-pub async fn found(group: Group, shard: Shard) {
+pub async fn found(group: Group, shard: Shard, timing: Timing) {
     if !shard.founders.contains_key(&group.member()) {
         return;
     }
     if shard.copies.get(&shard.home) != Some(&group.member()) {
         let mut state = group.state();
         let begun = state.wait_for(|state| !state.voters.is_empty());
-        if tokio::time::timeout(HOME_FIRST, begun).await.is_ok() {
+        // The home's first election fails if the others have not opened the group yet, so it gets the time for a second.
+        if tokio::time::timeout(HOME_FIRST.max(2 * timing.election_max), begun).await.is_ok() {
             return;
         }
     }

@@ -317,7 +317,7 @@ impl Shards {
         async move {
             let group = groups.start(options, factory(group)).await?;
             let mut tasks = JoinSet::new();
-            tasks.spawn(found(group.clone(), shard));
+            tasks.spawn(found(group.clone(), shard, identity.site.timing));
             tasks.spawn(observe(group.clone(), view_publisher, identity.site.timing));
             tasks.spawn(keep_members(group.clone(), identity.clone()));
             tasks.spawn(announce(group.clone(), identity));
