@@ -73,13 +73,13 @@ pub fn run(target: &Target) -> Result<u8, String> {
 
 fn show(target: &Target) -> Result<u8, String> {
     let mut node = Connection::open(&target.address, target, PATIENCE)?;
-    let (health, members) = (Health::ask(&mut node), members(&mut node));
-    // A single Redis does not know the subcommand HEALTH, and says only that.
-    if health.is_err() && members.as_ref().is_err_and(|error| is_no_cluster(error)) {
-        return single(&mut node);
-    }
-    let health = health?;
-    match members {
+    let health = match Health::ask(&mut node) {
+        Err(error) if is_no_cluster(&error) || is_single_redis(&error, &mut node) => {
+            return single(&mut node);
+        }
+        health => health?,
+    };
+    match members(&mut node) {
         Err(error) if is_no_cluster(&error) => {
             say("a cluster's standalone port; ask a node's own port for the list of nodes")
         }
@@ -88,6 +88,12 @@ fn show(target: &Target) -> Result<u8, String> {
     say(format_args!("health: {}", health.state));
     health.sentences.iter().for_each(say);
     Ok(health.exit_code())
+}
+
+/// Redis refuses the subcommand HEALTH before it says that it is no cluster.
+fn is_single_redis(refusal: &str, node: &mut Connection) -> bool {
+    refusal.to_lowercase().contains("unknown subcommand")
+        && members(node).is_err_and(|error| is_no_cluster(&error))
 }
 
 fn list(members: Vec<Member>) {
