@@ -4,7 +4,8 @@ use crate::setting::{BUS_PORT_OFFSET, Live, Startup};
 
 /// What no single line can get wrong.
 pub fn check(startup: &Startup, live: &Live) -> Result<(), String> {
-    if startup.bind.is_empty() && (startup.cluster_enabled || startup.unixsocket.is_empty()) {
+    let needs_tcp = startup.cluster_enabled || startup.metrics_port != 0 || startup.unixsocket.is_empty();
+    if startup.bind.is_empty() && needs_tcp {
         return Err("bind: no address to listen on".to_owned());
     }
     let open = startup.bind.iter().find(|bind| bind.is_open());

@@ -39,7 +39,7 @@ impl OnSignal {
     /// `Err` is the reason, in Redis's words.
     pub fn read(words: &[&str]) -> Result<Self, String> {
         let words = words.join(" ").to_ascii_lowercase();
-        let mut options = words.split(' ').filter(|word| !Self::WITHOUT_EFFECT.contains(word));
+        let mut options = words.split_whitespace().filter(|word| !Self::WITHOUT_EFFECT.contains(word));
         let Some(at_end) = options.try_fold(AtEnd::default(), |at_end, word| at_end.with(word.as_bytes()))
         else {
             let has = |option| words.split(' ').any(|word| word == option);

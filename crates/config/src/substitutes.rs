@@ -15,8 +15,8 @@ const ONCE_IGNORED: &[(&str, &str)] = &[
     ("logfile", ""),
     ("pidfile", ""),
     ("supervised", "auto"),
-    ("shutdown-on-sigterm", "save"),
-    ("shutdown-on-sigint", "save"),
+    ("shutdown-on-sigterm", "default"),
+    ("shutdown-on-sigint", "default"),
 ];
 
 /// Numbers that Redis or Valkey allow in a wider range, each with the least that they take.
