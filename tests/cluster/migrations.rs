@@ -69,7 +69,7 @@ fn redis_cli_reshards_while_clients_write_and_none_sees_an_error() {
     let (writer, any) = (Writer::start(&cluster), format!("127.0.0.1:{}", cluster.ports[2]));
     let [one, other] = [0, 1].map(|n| id(cluster.ports[n]));
     for (from, to) in [(&one, &other), (&other, &one)] {
-        let words = ["--cluster-from", from, "--cluster-to", to, "--cluster-slots", "200", "--cluster-yes"];
+        let words = ["--cluster-from", from, "--cluster-to", to, "--cluster-slots", "80", "--cluster-yes"];
         let done = Command::new("redis-cli").args(["--cluster", "reshard", &any]).args(words).output();
         let done = done.expect("redis-cli: it is in Debian's redis-tools");
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));

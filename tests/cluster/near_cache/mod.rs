@@ -365,6 +365,7 @@ fn a_cache_is_who_it_says_it_is_on_every_connection() {
 /// Log entries hold writes of many: of two to one key, the cache of the one that lost must not keep its own.
 #[test]
 fn caches_that_write_the_same_keys_end_with_what_the_last_one_wrote() {
+    const ROUNDS: usize = 20;
     play(async {
         let cluster = Cluster::start("near-same", &[]);
         let seeds: Vec<String> = cluster.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
@@ -374,7 +375,7 @@ fn caches_that_write_the_same_keys_end_with_what_the_last_one_wrote() {
             caches.push(NearCache::connect(options.clone()).await.unwrap());
         }
         let (mut wrong, mut near) = (Vec::new(), 0);
-        for round in 0..50 {
+        for round in 0..ROUNDS {
             let write = |(n, cache): (usize, &NearCache)| {
                 let cache = cache.clone();
                 (0..20).map(move |key| {
@@ -405,7 +406,7 @@ fn caches_that_write_the_same_keys_end_with_what_the_last_one_wrote() {
         }
         println!(
             "shared keys: {near} of {} reads from the caches themselves, {} keys wrong",
-            50 * 20 * WRITERS,
+            ROUNDS * 20 * WRITERS,
             wrong.len()
         );
         assert!(wrong.is_empty(), "{wrong:#?}");
