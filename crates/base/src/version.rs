@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 /// What a node understands that says nothing of versions.
 pub const FIRST: u16 = 1;
 /// What this one understands. The first change after a release that adds something new raises it by one.
-pub const NEWEST: u16 = 5;
+pub const NEWEST: u16 = 6;
 
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
 const LIMIT: &str = "SLOTCAST_VERSION";
