@@ -147,10 +147,22 @@ pub async fn save_now(server: &Server) -> Result<(), String> {
     let context = &server.context;
     let (first, path, now) = (first(&context.keyspaces)?, path(&context.config), context.clock.machine());
     own_directory(&context.config).map_err(|error| error.to_string())?;
-    let saved = first.changes();
-    apart(move || save(&first, &path, now)).await??;
+    let saved = apart(move || {
+        let saved = first.changes();
+        save(&first, &path, now).map(|_| saved)
+    });
+    let saved = saved.await??;
     context.saves.cover(saved);
     Ok(())
+}
+
+/// [`Keyspace::changes`]. If a slow write holds a slot, another thread waits for it: this one accepts the connections.
+async fn changes(keyspaces: &Keyspaces) -> Result<u64, String> {
+    let first = first(keyspaces)?;
+    match first.changes_within(Duration::ZERO) {
+        Some(changes) => Ok(changes),
+        None => apart(move || first.changes()).await,
+    }
 }
 
 /// Asks for a save whenever `save` says so, for ever.
@@ -158,8 +170,8 @@ pub async fn save_when_due(server: Arc<Server>) {
     let context = &server.context;
     loop {
         tokio::time::sleep(LOOK).await;
-        if let Ok(first) = first(&context.keyspaces) {
-            context.saves.look(first.changes());
+        if let Ok(changes) = changes(&context.keyspaces).await {
+            context.saves.look(changes);
         }
         let (live, now) = (context.config.live(), context.clock.now());
         if context.saves.is_due(&live.save, now) {

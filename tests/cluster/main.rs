@@ -33,6 +33,7 @@ mod safety_nets;
 mod scripts;
 mod scripts_once;
 mod slot_stats;
+mod slow_write;
 mod standalone;
 mod strangers;
 mod tls;

@@ -351,6 +351,7 @@ impl Locked<'_> {
         let replaced = slot.insert(hash, record, |key| keyspace.hash(key));
         let table = slot.table_memory() as i64 - before;
         keyspace.follow(at, slot, table);
+        keyspace.absences.note_write(at, hash);
         let old = replaced.as_ref().map_or(Usage::default(), Record::usage);
         keyspace.totals.add(added - old + Usage::of_bytes(table));
         keyspace.deadlines.note((at, hash), replaced.as_ref().and_then(Record::lasts_until), lasts, now);

@@ -11,7 +11,9 @@
 //!
 //! A part of the slotcast server, without a stable API.
 
+pub mod absence;
 mod across;
+pub mod brief_wait;
 mod containers;
 pub mod databases;
 mod edit;
@@ -44,6 +46,7 @@ use slotcast_lua::sources::Sources;
 use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
+use crate::absence::Absences;
 use crate::databases::Databases;
 use crate::journal::queue::Journal;
 use crate::memory::discard::discard;
@@ -79,6 +82,7 @@ pub struct Keyspace {
     pub uses: Uses,
     /// Which records expire soon.
     pub deadlines: Deadlines,
+    absences: Absences,
     /// By how many runs the tables have grown and shrunk so far; see `sample`.
     resized: AtomicU64,
     /// How many cuts were made; see `cut`.
@@ -153,6 +157,7 @@ impl Keyspace {
             hasher,
             uses: Uses::default(),
             deadlines: Deadlines::default(),
+            absences: Absences::default(),
             resized: AtomicU64::new(0),
             cuts: AtomicU32::new(0),
             cut: Mutex::default(),
@@ -183,7 +188,9 @@ impl Keyspace {
             let (ours, theirs) = (self.database(number), successor.database(number));
             ours.exchange(theirs, |exchange| {
                 for (number, (here, there)) in (0..).zip(ours.slots.iter().zip(&theirs.slots)) {
-                    exchange(number, &mut here.slot.lock(), &mut there.slot.lock());
+                    let mut here = here.slot.lock();
+                    exchange(number, &mut here, &mut there.slot.lock());
+                    ours.absences.lose_track(number);
                 }
             });
         }
@@ -199,6 +206,8 @@ impl Keyspace {
             std::mem::swap(here, there);
             self.occupancy.set(number, !here.is_empty());
             other.occupancy.set(number, !there.is_empty());
+            self.absences.note_swap(self, number, here);
+            other.absences.note_swap(other, number, there);
             let number = number as usize % SLOTS;
             self.slots[number].hint.swap(&other.slots[number].hint);
         });
@@ -231,9 +240,9 @@ impl Keyspace {
         })
     }
 
-    /// How many keys a slot holds (those past their deadline but not yet removed included, as in Redis).
+    /// How many keys a slot holds (those past their deadline but not yet removed included, as in Redis). It takes no lock.
     pub fn slot_len(&self, slot: u16) -> usize {
-        self.lock(slot).len()
+        self.slots[slot as usize % SLOTS].hint.keys()
     }
 
     /// Puts a record of a snapshot into its slot as it is, version included.
@@ -259,11 +268,12 @@ impl Keyspace {
     /// `table`.
     #[inline]
     pub(crate) fn follow(&self, number: u16, slot: &Slot, table: i64) {
+        let hint = &self.slots[number as usize % SLOTS].hint;
+        hint.count_keys(slot);
         if table != 0 || slot.len() == 1 {
             self.occupancy.set(number, !slot.is_empty());
         }
         if table != 0 {
-            let hint = &self.slots[number as usize % SLOTS].hint;
             let before = runs(hint.buckets());
             hint.follow(slot);
             self.resized.fetch_add(runs(hint.buckets()).abs_diff(before) as u64, Relaxed);

@@ -17,6 +17,7 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 use smallvec::SmallVec;
 
 use crate::Keyspace;
+use crate::brief_wait::BriefWait;
 use crate::effect::{Audience, Effect, Effects};
 use crate::event::Events;
 use crate::memory::record::{Record, prefetch_record_at};
@@ -231,6 +232,21 @@ impl<'k> Locked<'k> {
             return self.reach(&Needs::Everything);
         }
         held.insert(held.partition_point(|(other, _)| *other < slot), (slot, self.keyspace.lock(slot)));
+        true
+    }
+
+    /// For background work that holds nothing yet ([`Needs::Nothing`]): locks a slot; false if it is busy.
+    pub fn hold_unless_busy(&mut self, slot: u16, wait: &mut BriefWait) -> bool {
+        wait.lock(self.keyspace, slot).map(|guard| self.held = Held::One(slot, guard)).is_some()
+    }
+
+    /// The same for all slots, or none.
+    pub fn hold_all_unless_busy(&mut self) -> bool {
+        let (keyspace, mut wait) = (self.keyspace, BriefWait::default());
+        let Some(gate) = keyspace.gate.try_read() else { return false };
+        let all = (0..SLOTS as u16).map(|slot| Some((slot, wait.lock(keyspace, slot)?)));
+        let Some(all) = all.collect::<Option<Vec<_>>>() else { return false };
+        (self.held, self.gate) = (Held::Many(all), Gate::Shared { _guard: gate });
         true
     }
 

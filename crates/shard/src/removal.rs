@@ -3,11 +3,13 @@
 //! The decision is the leader's (or the single node's). The removal is a write like any other, so every replica lets the same
 //! keys go, and whoever caches them hears of it.
 
+use slotcast_keyspace::brief_wait::BriefWait;
 use slotcast_keyspace::effect::Change;
 use slotcast_keyspace::journal::entry::Entry;
 use slotcast_keyspace::journal::unit::note;
-use slotcast_keyspace::locked::{Execution, Needs};
+use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::reclaim::eviction::{Cause, Victim};
+use slotcast_keyspace::reclaim::expiry::retry_later;
 use slotcast_keyspace::{FETCHED_AT_ONCE, prefetch_keys};
 use slotcast_wire::slot::slot_of;
 use smallvec::SmallVec;
@@ -62,7 +64,8 @@ impl Shard {
         )
     }
 
-    /// Removes keys here. `changed` is told of each that may be different afterwards.
+    /// Removes keys here. `changed` is told of each that may be different afterwards. What does not come out of the log leaves the
+    /// keys of busy slots for later.
     pub(super) fn remove<'k>(
         &self,
         mut keys: impl Iterator<Item = (&'k [u8], Cause)>,
@@ -70,6 +73,7 @@ impl Shard {
         mut changed: impl FnMut(&'k [u8], Cause),
     ) {
         let (keyspace, mut expired, mut evicted) = (&*self.keyspace, 0, 0);
+        let mut wait = BriefWait::default();
         loop {
             let next: SmallVec<[_; FETCHED_AT_ONCE]> = keys.by_ref().take(FETCHED_AT_ONCE).collect();
             if next.is_empty() {
@@ -79,11 +83,16 @@ impl Shard {
                 next.iter().map(|(key, _)| (keyspace, slot_of(key), keyspace.hash(key))).collect();
             places.iter().for_each(|(_, slot, _)| keyspace.prefetch_slot(*slot));
             prefetch_keys(&places);
-            for ((key, cause), (_, slot, _)) in next.into_iter().zip(places) {
+            for ((key, cause), (_, slot, hash)) in next.into_iter().zip(places) {
                 if occasion.repeated.is_none() && !self.ownership.serves(slot) {
                     continue; // Its next owner will see to it.
                 }
-                let mut locked = self.lock_for(&Needs::Slot(slot), occasion);
+                let Some(mut locked) = self.lock_to_remove(slot, occasion, &mut wait) else {
+                    if matches!(cause, Cause::Expiry) {
+                        retry_later(keyspace, (slot, hash), occasion.now);
+                    }
+                    continue;
+                };
                 // A single node's script may have had the lock, and let go of it half done.
                 if occasion.index.is_none() && keyspace.reserved.is_any() && keyspace.reserved.spares(slot) {
                     continue;
@@ -112,5 +121,21 @@ impl Shard {
             self.observer.removed(Change::Expired, expired);
             self.observer.removed(Change::Evicted, evicted);
         }
+    }
+
+    fn lock_to_remove<'a>(
+        &'a self,
+        slot: u16,
+        occasion: Occasion<'a>,
+        wait: &mut BriefWait,
+    ) -> Option<Locked<'a>> {
+        if occasion.index.is_some() {
+            return Some(self.lock_for(&Needs::Slot(slot), occasion));
+        }
+        let mut locked = self.lock_for(&Needs::Nothing, occasion);
+        locked.hold_unless_busy(slot, wait).then(|| {
+            self.take_time_again(&mut locked);
+            locked
+        })
     }
 }

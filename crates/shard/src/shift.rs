@@ -35,20 +35,31 @@ impl Shard {
         let clock = &self.stamp.clock;
         clock.agree(clock.own());
         if let Some((time, shift)) = clock.now().zip(clock.wanted_shift()) {
-            self.shift(time, shift);
+            // This is the thread that accepts connections. It looks again in a moment.
+            self.shift_if_locked(time, shift, false);
         }
     }
 
     /// Shifts the log's time, which is `time`, and all deadlines; whether it has.
     pub(crate) fn shift(self: &Arc<Self>, time: LogTime, shift: Shift) -> bool {
+        self.shift_if_locked(time, shift, true)
+    }
+
+    fn shift_if_locked(self: &Arc<Self>, time: LogTime, shift: Shift, may_wait: bool) -> bool {
         // Frozen slots may be the target's already. It is proposed again when that is settled.
         let Some(shifted) = time.shifted(shift).filter(|_| self.ownership.giving().is_none()) else {
             return false;
         };
         // What is staged has the source's times.
         self.ownership.taking().into_iter().for_each(|id| self.refuse_transfer(id));
-        let lock = |keyspace| Locked::new(keyspace, &Needs::Everything, time.millis(), 0, &Nobody);
-        let mut held: Vec<Locked<'_>> = self.keyspace.databases().map(|keyspace| lock(&**keyspace)).collect();
+        let needs = if may_wait { Needs::Everything } else { Needs::Nothing };
+        let lock = |keyspace| {
+            let mut locked = Locked::new(keyspace, &needs, time.millis(), 0, &Nobody);
+            (may_wait || locked.hold_all_unless_busy()).then_some(locked)
+        };
+        let held: Option<Vec<Locked<'_>>> =
+            self.keyspace.databases().map(|keyspace| lock(&**keyspace)).collect();
+        let Some(mut held) = held else { return false };
         if self.keyspace.journal.is_on() {
             // A long script's writes so far would be replayed behind the shift. It is made when that has ended.
             if held.iter().any(|locked| locked.keyspace().reserved.is_any()) {

@@ -64,7 +64,7 @@ struct Reporter {
 }
 
 impl Reporter {
-    /// On a thread of its own, since it locks slots.
+    /// On a thread of its own, since it looks at all slots.
     async fn report(self: Arc<Self>, span: Span) -> Option<Report> {
         let made = async {
             let turn = self.turn.clone().acquire_owned().await.ok()?;

@@ -74,7 +74,7 @@ pub struct SlowRequest {
 }
 
 impl Report {
-    /// Locks each slot that has keys, one after the other.
+    /// Counts the keys of each slot, and takes a step in the search for large keys.
     pub fn of(context: &Context, history: Vec<Point>) -> Self {
         let (now, traffic) = (context.clock.now(), &context.samples.traffic);
         let (mut hot, mut large) = (traffic.hot_keys(now), context.large_keys());

@@ -7,10 +7,11 @@
 //! so they follow hashbrown's layout (control byte `i` at `control + i`, bucket `i` ending at
 //! `control - i * size`) without depending on it. Sampling reads the number of buckets too.
 //!
-//! The third number is the last cut the slot was written for (see `keyspace::snapshot::cut`); it changes under the lock only, and
-//! stands here because here it has room in a line that is being looked at anyway.
+//! Beside them stand the number of the slot's keys, for statistics that must not wait for a write, and the last cut the slot was
+//! written for (see `keyspace::snapshot::cut`). Both change under the lock only, and have room here in a line that is being
+//! looked at anyway.
 
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 use slotcast_base::prefetch::prefetch;
 
@@ -20,6 +21,10 @@ use crate::memory::slot::Slot;
 /// Buckets of a table that are sampled together (`keyspace::reclaim::sample`).
 pub const RUN: usize = 16;
 
+/// The low bits of [`Hint::table`], which hold the address.
+const ADDRESS_BITS: u32 = 56;
+const ADDRESS: u64 = (1 << ADDRESS_BITS) - 1;
+
 /// Runs of a table of so many buckets.
 pub fn runs(buckets: usize) -> usize {
     buckets.div_ceil(RUN)
@@ -28,8 +33,9 @@ pub fn runs(buckets: usize) -> usize {
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Hint {
-    control: AtomicUsize,
-    buckets: AtomicU32,
+    /// The control bytes' address, and above it the bit length of the number of buckets, which is 0 or a power of two.
+    table: AtomicU64,
+    keys: AtomicU32,
     pub(crate) cut: AtomicU32,
 }
 
@@ -37,25 +43,44 @@ impl Hint {
     /// Follows the slot's table. To be called when it has been resized.
     pub fn follow(&self, slot: &Slot) {
         let (first, address) = slot.first_bucket().unwrap_or((0, 0));
-        self.control.store(address + (first + 1) * size_of::<Record>(), Relaxed);
-        self.buckets.store(if slot.table_memory() == 0 { 0 } else { slot.buckets() as u32 }, Relaxed);
+        let control = (address + (first + 1) * size_of::<Record>()) as u64;
+        let length = if slot.table_memory() == 0 { 0 } else { slot.buckets().trailing_zeros() + 1 };
+        self.table.store(u64::from(length) << ADDRESS_BITS | control & ADDRESS, Relaxed);
+    }
+
+    /// To be called when a key has come or gone.
+    #[inline]
+    pub fn count_keys(&self, slot: &Slot) {
+        self.keys.store(slot.len() as u32, Relaxed);
+    }
+
+    /// Keys of the slot.
+    pub fn keys(&self) -> usize {
+        self.keys.load(Relaxed) as usize
+    }
+
+    /// The control bytes' address, and the number of buckets.
+    #[inline]
+    fn table(&self) -> (usize, usize) {
+        let table = self.table.load(Relaxed);
+        ((table & ADDRESS) as usize, (1u64 << (table >> ADDRESS_BITS) >> 1) as usize)
     }
 
     /// Buckets of the slot's table; 0: it has none.
     pub fn buckets(&self) -> usize {
-        self.buckets.load(Relaxed) as usize
+        self.table().1
     }
 
     /// Takes over where another slot's table lies, and gives where this one's did.
     pub fn swap(&self, other: &Hint) {
-        other.control.store(self.control.swap(other.control.load(Relaxed), Relaxed), Relaxed);
-        other.buckets.store(self.buckets.swap(other.buckets.load(Relaxed), Relaxed), Relaxed);
+        other.table.store(self.table.swap(other.table.load(Relaxed), Relaxed), Relaxed);
+        other.keys.store(self.keys.swap(other.keys.load(Relaxed), Relaxed), Relaxed);
     }
 
     /// Starts fetching what a lookup of `hash` looks at first.
     #[inline]
     pub fn prefetch(&self, hash: u64) {
-        let (control, buckets) = (self.control.load(Relaxed), self.buckets.load(Relaxed) as usize);
+        let (control, buckets) = self.table();
         let position = hash as usize & buckets.wrapping_sub(1);
         prefetch(control.wrapping_add(position) as *const u8);
         let bucket = position.wrapping_add(1).wrapping_mul(size_of::<Record>());

@@ -36,6 +36,8 @@ pub struct Position {
     pub(crate) bucket: usize,
     /// Buckets that the slot's table had when `bucket` was reached.
     pub(crate) buckets: usize,
+    /// Steps that have found the slot busy.
+    pub(crate) busy_steps: u32,
 }
 
 /// What a key's state was: equal stamps, unchanged key.

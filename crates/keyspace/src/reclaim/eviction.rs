@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::time::Millis;
 
 use crate::Keyspace;
+use crate::brief_wait::BriefWait;
 use crate::memory::record::Record;
 use crate::memory::totals::Usage;
 use crate::reclaim::expiry::NAME_BYTES;
@@ -132,11 +133,12 @@ impl Choice<'_> {
         }
         candidates.sort_unstable_by_key(|candidate| Reverse(candidate.score));
         let (mut victims, mut freed, mut names) = (Vec::new(), 0, 0);
+        let mut wait = BriefWait::default();
         for Candidate { place, version, .. } in candidates {
             if freed >= bytes || names >= NAME_BYTES {
                 break;
             }
-            let slot = self.keyspace.lock(place.slot);
+            let Some(slot) = wait.lock(self.keyspace, place.slot) else { continue };
             let found = slot.in_buckets(place.bucket..place.bucket + 1).next();
             if let Some((_, record)) = found.filter(|(_, record)| record.version() == version) {
                 (freed, names) = (freed + record.memory() as u64, names + record.key().len());

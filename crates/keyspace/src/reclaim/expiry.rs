@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use slotcast_base::time::Millis;
 use smallvec::SmallVec;
 
+use crate::brief_wait::BriefWait;
 use crate::memory::record::Record;
 use crate::memory::slot::Position;
 use crate::reclaim::deadlines::{Entry, Index};
@@ -33,6 +34,9 @@ const SWEPT_PER_MILLI: u64 = 200;
 const HURRY: Millis = 2_000;
 /// Records that it looks at in one call, at most: about a millisecond's work.
 const SWEPT_AT_ONCE: usize = 1 << 15;
+
+/// A key whose slot was busy is looked at again after so long.
+const BUSY_RETRY: Millis = 100;
 
 /// Keys past their deadline.
 #[derive(Debug, Default)]
@@ -68,7 +72,8 @@ fn sweep(index: &mut Index, keyspace: &Keyspace, now: Millis) -> bool {
         true => index.complete = uncollected.end,
         false => index.sweep = Some((position, now)),
     }
-    hurries && index.sweep.is_some()
+    // With budget left it has stopped at a busy slot, and hurrying would only hold its thread up.
+    hurries && index.sweep.is_some() && budget == 0
 }
 
 fn expiring(keyspace: &Keyspace) -> usize {
@@ -83,15 +88,28 @@ pub fn lapsed(keyspace: &Keyspace, now: Millis, most: usize) -> Lapsed {
     let is_searching = sweep(&mut index, keyspace, now);
     let due = index.take(now, most);
     drop(index);
-    let (keys, looked_at) = name(keyspace, &due, now, most);
+    let mut wait = BriefWait::default();
+    let (keys, looked_at) = name(keyspace, &due, (now, most), &mut wait);
     if looked_at < due.len() {
         keyspace.deadlines.index(keyspace.usage()).due.extend(&due[looked_at..]);
     }
-    Lapsed { keys, has_more: due.len() == most || looked_at < due.len(), is_searching }
+    // Keys that cannot be reached are no backlog: eviction would wait for the room that they are to make.
+    let is_held_up = keys.is_empty() && wait.has_timed_out();
+    Lapsed { keys, has_more: !is_held_up && (due.len() == most || looked_at < due.len()), is_searching }
+}
+
+/// Has [`lapsed`] name a key again, whose slot is busy now.
+pub fn retry_later(keyspace: &Keyspace, (slot, hash): (u16, u64), now: Millis) {
+    keyspace.deadlines.note((slot, hash), None, Some(now.saturating_add(BUSY_RETRY)), now);
 }
 
 /// The keys that entries stand for, as far as their time has come; and how many entries that took.
-fn name(keyspace: &Keyspace, due: &[Entry], now: Millis, most: usize) -> (Vec<Box<[u8]>>, usize) {
+fn name(
+    keyspace: &Keyspace,
+    due: &[Entry],
+    (now, most): (Millis, usize),
+    wait: &mut BriefWait,
+) -> (Vec<Box<[u8]>>, usize) {
     let (mut keys, mut bytes) = (Vec::new(), 0);
     for (at, entry) in due.iter().enumerate() {
         if keys.len() >= most || bytes >= NAME_BYTES {
@@ -102,7 +120,10 @@ fn name(keyspace: &Keyspace, due: &[Entry], now: Millis, most: usize) -> (Vec<Bo
             let places = next.map(|entry| (keyspace, entry.slot(), entry.hash()));
             prefetch_keys(&places.collect::<SmallVec<[_; FETCHED_AT_ONCE]>>());
         }
-        let slot = keyspace.lock(entry.slot());
+        let Some(slot) = wait.lock(keyspace, entry.slot()) else {
+            retry_later(keyspace, (entry.slot(), entry.hash()), now);
+            continue;
+        };
         let is_meant = |record: &Record| Entry::new(entry.slot(), keyspace.hash(record.key())) == *entry;
         let Some(record) = slot.find_by(entry.hash(), is_meant) else { continue };
         let is_gone = record.expires_at().is_some_and(|deadline| deadline <= now);

@@ -11,11 +11,14 @@ use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
 use crate::Keyspace;
+use crate::brief_wait::BriefWait;
 use crate::memory::hint::{RUN, runs};
 use crate::memory::record::Record;
 
 /// Runs whose memory is fetched together.
 const RUNS_AT_ONCE: usize = 16;
+/// A draw ends when it has found the slots of so many runs busy: one write may hold them all.
+const MAX_BUSY_RUNS: usize = 1024;
 /// The runs are counted anew when this part of them has come or gone.
 const OUTDATED_PART: u64 = 16;
 /// Or when any has, after so many were drawn or all: then counting costs little beside drawing.
@@ -47,27 +50,31 @@ pub struct Sampler {
 
 impl Sampler {
     /// Shows records until `is_enough` says so, or all have been shown; whether they have. It may be told of a few more than
-    /// it wants.
+    /// it wants. The records of busy slots are left out.
     pub fn draw(&mut self, keyspace: &Keyspace, mut is_enough: impl FnMut(Place, &Record) -> bool) -> bool {
         self.follow(keyspace);
         let (mut left, mut is_done) = (self.runs() as usize, false);
-        while left > 0 && !is_done {
+        let (mut wait, mut busy) = (BriefWait::default(), 0);
+        while left > 0 && !is_done && busy < MAX_BUSY_RUNS {
             let drawn: SmallVec<[Place; RUNS_AT_ONCE]> =
                 (0..left.min(RUNS_AT_ONCE)).filter_map(|_| self.next_run()).collect();
             left = left.saturating_sub(RUNS_AT_ONCE);
             drawn.iter().for_each(|run| keyspace.prefetch_slot(run.slot));
             drawn.iter().for_each(|run| keyspace.prefetch_position(run.slot, run.bucket));
-            let each = |show: &mut dyn FnMut(Place, &Record)| {
+            let mut each = |show: &mut dyn FnMut(Place, &Record)| {
+                let mut shown = 0;
                 for Place { slot, bucket } in drawn.iter().copied() {
-                    let locked = keyspace.lock(slot);
+                    let Some(locked) = wait.lock(keyspace, slot) else { continue };
                     let records = locked.in_buckets(bucket..bucket + RUN);
                     records.for_each(|(bucket, record)| show(Place { slot, bucket }, record));
+                    shown += 1;
                 }
+                shown
             };
             each(&mut |_, record| prefetch(record.address()));
-            each(&mut |place, record| is_done |= is_enough(place, record));
+            busy += drawn.len() - each(&mut |place, record| is_done |= is_enough(place, record));
         }
-        left == 0
+        left == 0 && busy == 0
     }
 
     fn runs(&self) -> u64 {

@@ -14,6 +14,7 @@ use slotcast_base::time::Millis;
 use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
+use crate::brief_wait::BriefWait;
 use crate::memory::record::Record;
 use crate::reclaim::last_use::LastUse;
 use crate::{FETCHED_AT_ONCE, Keyspace, prefetch_keys};
@@ -32,8 +33,9 @@ pub fn put(slot: u16, record: &Record, now: Millis, out: &mut Vec<u8>) {
     record.touch(used.shared());
 }
 
-/// Takes in another replica's uses: of each key the later use and the higher count stay.
+/// Takes in another replica's uses: of each key the later use and the higher count stay. Those of busy slots are dropped.
 pub fn merge(keyspace: &Keyspace, mut bytes: &[u8], now: Millis) -> Result<(), Malformed> {
+    let mut wait = BriefWait::default();
     while !bytes.is_empty() {
         let mut uses = SmallVec::<[_; FETCHED_AT_ONCE]>::new();
         let mut places = SmallVec::<[_; FETCHED_AT_ONCE]>::new();
@@ -47,7 +49,7 @@ pub fn merge(keyspace: &Keyspace, mut bytes: &[u8], now: Millis) -> Result<(), M
         prefetch_keys(&places);
         let counting = keyspace.uses.counting();
         for ((_, slot, hash), (key, idle, count)) in places.into_iter().zip(uses) {
-            let slot = keyspace.lock(slot);
+            let Some(slot) = wait.lock(keyspace, slot) else { continue };
             let Some(record) = slot.find(hash, key) else { continue };
             let (own, other) = (record.last_use(), LastUse::before(now, idle, count, false));
             let idle = own.idle(now).map_or(idle, |own| own.min(idle));

@@ -1,11 +1,13 @@
 //! A pass over all records of a keyspace in the background, in steps that hold no lock for long, however large a slot is.
 //!
-//! A record that stays in place is met once. A table that changes its size in the middle of a pass is begun again.
+//! A record that stays in place is met once. A table that changes its size in the middle of a pass is begun again. A step ends
+//! at a busy slot, and the next one begins there.
 
 use slotcast_base::prefetch::prefetch;
 use slotcast_wire::slot::SLOTS;
 
 use crate::Keyspace;
+use crate::brief_wait::BriefWait;
 use crate::memory::record::Record;
 use crate::memory::slot::Position;
 
@@ -13,6 +15,8 @@ use crate::memory::slot::Position;
 const BUCKETS_AT_ONCE: usize = 256;
 /// The table of the slot so far ahead is fetched meanwhile.
 const SLOTS_AHEAD: usize = 4;
+/// A slot that so many steps have found busy is left to the next pass, or it would keep this one from all slots behind it.
+const MAX_BUSY_STEPS: u32 = 100;
 
 impl Keyspace {
     /// Shows the next records with their slots, and takes one from `budget` for each of them and for each lock. Whether the
@@ -20,7 +24,13 @@ impl Keyspace {
     pub fn sweep(&self, at: &mut Position, budget: &mut usize, mut show: impl FnMut(u16, &Record)) -> bool {
         while at.slot < SLOTS && *budget > 0 {
             self.prefetch_position(((at.slot + SLOTS_AHEAD) % SLOTS) as u16, 0);
-            let slot = self.lock(at.slot as u16);
+            let Some(slot) = BriefWait::default().lock(self, at.slot as u16) else {
+                at.busy_steps += 1;
+                if at.busy_steps >= MAX_BUSY_STEPS {
+                    *at = Position { slot: at.slot + 1, ..Position::default() };
+                }
+                return false;
+            };
             if slot.buckets() != at.buckets {
                 (at.bucket, at.buckets) = (0, slot.buckets());
             }
@@ -31,7 +41,7 @@ impl Keyspace {
             *budget = budget.saturating_sub(shown + 1);
             at.bucket += BUCKETS_AT_ONCE;
             if at.bucket >= at.buckets {
-                (at.slot, at.bucket) = (at.slot + 1, 0);
+                (at.slot, at.bucket, at.busy_steps) = (at.slot + 1, 0, 0);
             }
         }
         at.slot == SLOTS

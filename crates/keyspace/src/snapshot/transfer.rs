@@ -41,6 +41,7 @@ impl Keyspace {
         let (mut gone, mut rubbish) = (Usage::default(), Vec::new());
         for number in slots {
             let mut slot = self.lock(number);
+            self.absences.lose_track(number);
             gone = gone - Usage::of_bytes(slot.table_memory() as i64);
             gone = slot.iter_fetching().fold(gone, |gone, record| gone - record.usage());
             let (versions, table) = (slot.versions(), slot.clear());

@@ -1,7 +1,7 @@
 //! Finds the largest keys by walking all of them in short steps. A large key need not be a busy one, so requests cannot tell.
 //!
 //! Nothing is walked until somebody asks. A question begins a pass unless one is under way, and gets what is known so far;
-//! the node then finishes that pass with [`LargeKeys::step`].
+//! the node then finishes that pass with [`LargeKeys::step`]. Nobody waits for a slot that a slow write holds: the pass pauses there.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::brief_wait::BriefWait;
+use slotcast_keyspace::memory::slot::Slot;
 use slotcast_wire::slot::SLOTS;
 use tokio::sync::Notify;
 
@@ -87,6 +89,8 @@ struct Found {
     /// Finds the record again, though its name may be cut.
     hash: u64,
     bytes: usize,
+    /// As it was last measured.
+    described: Option<LargeKey>,
 }
 
 impl LargeKeys {
@@ -128,7 +132,10 @@ impl Walk {
             let cursor =
                 if *at == cursor.keyspace { cursor } else { Cursor { keyspace: *at, slot: 0, bucket: 0 } };
             self.cursor = Some(match next_occupied(keyspace, cursor.slot) {
-                Some(slot) if slot == cursor.slot => self.read(keyspace, cursor),
+                Some(slot) if slot == cursor.slot => match BriefWait::default().lock(keyspace, slot as u16) {
+                    Some(slot) => self.read(keyspace, &slot, cursor),
+                    None => return,
+                },
                 Some(slot) => Cursor { slot, bucket: 0, ..cursor },
                 None => Cursor { keyspace: (at.0, at.1 + 1), slot: 0, bucket: 0 },
             });
@@ -139,9 +146,8 @@ impl Walk {
     }
 
     /// Looks at some buckets; returns where to go on.
-    fn read(&mut self, keyspace: &Keyspace, cursor: Cursor) -> Cursor {
+    fn read(&mut self, keyspace: &Keyspace, slot: &Slot, cursor: Cursor) -> Cursor {
         let Cursor { keyspace: (shard, database), slot: number, bucket } = cursor;
-        let slot = keyspace.lock(number as u16);
         for (_, record) in slot.in_buckets(bucket..bucket + BUCKETS) {
             self.seen += 1;
             let bytes = record.memory();
@@ -152,7 +158,7 @@ impl Walk {
                 (KeyName::new(record.key(), number as u16, database), keyspace.hash(record.key()));
             self.found.retain(|found| found.hash != hash || found.name != name);
             let place = self.found.partition_point(|found| found.bytes >= bytes);
-            self.found.insert(place, Found { shard, name, hash, bytes });
+            self.found.insert(place, Found { shard, name, hash, bytes, described: None });
             self.found.truncate(MAX_KEYS);
         }
         match bucket + BUCKETS < slot.buckets() {
@@ -163,13 +169,15 @@ impl Walk {
 
     /// Forgets the keys that are gone, and describes the others.
     fn measure(&mut self, keyspaces: &Keyspaces, time_of: &impl Fn(u16) -> Millis) -> Vec<LargeKey> {
-        let mut keys = Vec::new();
+        let mut wait = BriefWait::default();
         self.found.retain_mut(|found| {
-            let Some(key) = found.describe(keyspaces, time_of(found.name.slot)) else { return false };
-            found.bytes = key.bytes;
-            keys.push(key);
+            let Some(keyspace) = keyspaces.get(&(found.shard, found.name.database)) else { return false };
+            let Some(slot) = wait.lock(keyspace, found.name.slot) else { return true };
+            let Some(key) = found.describe(&slot, time_of(found.name.slot)) else { return false };
+            (found.bytes, found.described) = (key.bytes, Some(key));
             true
         });
+        let mut keys = Vec::from_iter(self.found.iter().filter_map(|found| found.described.clone()));
         self.found.sort_by_key(|found| Reverse(found.bytes));
         sort_largest_first(&mut keys);
         keys
@@ -177,8 +185,7 @@ impl Walk {
 }
 
 impl Found {
-    fn describe(&self, keyspaces: &Keyspaces, now: Millis) -> Option<LargeKey> {
-        let slot = keyspaces.get(&(self.shard, self.name.database))?.lock(self.name.slot);
+    fn describe(&self, slot: &Slot, now: Millis) -> Option<LargeKey> {
         let record = slot.find_by(self.hash, |record| self.name.fits(record.key()))?;
         let value = record.value();
         let length = record.string().map_or_else(|| value.len(), <[u8]>::len);

@@ -1,0 +1,33 @@
+//! A slow write holds up its own shard, and nothing else on its node.
+
+use slotcast_testkit::client::connect;
+use slotcast_wire::slot::slot_of;
+
+use crate::nodes::{Cluster, ask};
+
+#[test]
+fn a_node_accepts_expires_and_reports_while_a_write_holds_a_slot() {
+    let flags = "--cluster-shards 2 --cluster-copies 1 --durability memory --maxmemory 1gb --maxmemory-policy allkeys-lru";
+    let cluster = Cluster::of(1, "slow-write", &Vec::from_iter(flags.split(' ')));
+    let (port, slot) = (cluster.ports[0], slot_of(b"a").to_string());
+    let (mut writer, members) = (connect(port), Vec::from_iter((0..50_000).map(|n| format!("{n} {n}"))));
+    assert_eq!(writer.ask(&format!("ZADD {{a}}set {}", members.join(" "))), "(integer) 50000");
+    assert_eq!(writer.ask("SET {a}volatile v EX 3600"), "OK");
+    cluster.eventually("the large key is found", || connect(port).ask("KEYSTATS LARGE").contains("{a}set"));
+    // It would take many minutes, and ends with the node. The slot has four keys from its first union until its end.
+    let unions = "ZUNIONSTORE {a}union 2 {a}set {a}set\r\n".repeat(30_000);
+    writer.send(format!("MULTI\r\nSET {{a}}begun v\r\n{unions}SET {{a}}ended v\r\nEXEC\r\n").as_bytes());
+    (0..30_003).for_each(|_| assert!(writer.next().is_some()));
+    let is_under_way = || ask(port, &["CLUSTER", "COUNTKEYSINSLOT", &slot]).is_ok_and(|keys| keys == ":4");
+    cluster.eventually("the write is under way", is_under_way);
+
+    // In the other shard. It outlasts several rounds of sampling for eviction, which the same task does.
+    assert_eq!(connect(port).ask("SET b v PX 1200"), "OK");
+    cluster.eventually("it has expired", || connect(port).ask("INFO").contains("expired_keys:1"));
+    assert!(connect(port).ask("KEYSTATS LARGE").contains("{a}set"));
+    assert!(
+        connect(port).ask(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}")).contains("(integer) 4")
+    );
+    assert!(connect(port).ask("MEMORY STATS").contains("dataset.bytes"));
+    assert!(is_under_way());
+}
