@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -36,6 +37,7 @@ use slotcast_topology::change::Change;
 use slotcast_topology::migrations::{Migration, Ranges, State, each};
 use slotcast_topology::view::View;
 use slotcast_tracking::slots::Slots;
+use slotcast_wire::slot::SLOTS;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::hosted::Hosted;
@@ -73,7 +75,8 @@ const STOPPING: &str = "this node is stopping";
 
 /// Carries migrations out whose giver this node leads, and takes what others bring; for ever.
 pub async fn migrate(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
-    let taker = Arc::new(Taker { hosted: hosted.clone(), config, coming: Mutex::default() });
+    let taker =
+        Arc::new(Taker { hosted: hosted.clone(), view: cluster.view(), config, coming: Mutex::default() });
     let desk = taker.clone();
     let answer = move |from: NodeId, body: Bytes| {
         let desk = desk.clone();
@@ -201,6 +204,9 @@ impl Giver<'_> {
         let (mut departure, _puller) = Departure::new(id);
         let topology = self.cluster.topology().borrow().clone();
         departure.lends_functions = !topology.slots.ranges().iter().any(|range| range.shard == migration.to);
+        let is_own =
+            |slot: &u16| topology.slots.owner(*slot) == Some(migration.from) && giver.ownership.serves(*slot);
+        departure.may_empty_the_shard((0..SLOTS as u16).filter(is_own).count(), topology.version);
         let (hosted, shard) = (self.hosted, giver.clone());
         let workers = &hosted.workers;
         workers.call(move || *shard.departure.lock() = Some(departure)).await.ok_or(STOPPING)?;
@@ -441,6 +447,7 @@ impl Giver<'_> {
 /// The node that leads the shard which is to have the slots.
 struct Taker {
     hosted: Hosted,
+    view: Arc<ArcSwap<View>>,
     config: Arc<Config>,
     /// Steps whose beginning is here, by who brings them, and for which shard.
     coming: Mutex<BTreeMap<(NodeId, GroupId), Vec<u8>>>,
@@ -456,7 +463,7 @@ impl Taker {
         if shard.due_shift().is_some() && !matches!(step, TransferStep::Refuse) {
             return Err(format!("the time of {} is about to be put right", shard.id));
         }
-        if !self.has_room(units.len()) {
+        if !self.has_room(units.len()) && !self.stays_on_its_nodes(id) {
             return Err(format!("{} has no room for them (maxmemory)", shard.id));
         }
         let limit = ANSWER + time_for(units.len());
@@ -473,6 +480,16 @@ impl Taker {
             || live.maxmemory == 0
             || live.maxmemory_policy != EvictionPolicy::NoEviction
             || used <= live.maxmemory
+    }
+
+    /// Whether a transfer is part of an arrangement, and only to nodes that have its keys already. Those hold them twice for a moment,
+    /// [`AT_ONCE`] bytes at a time, and full nodes could otherwise never merge their shards.
+    fn stays_on_its_nodes(&self, id: TransferId) -> bool {
+        let view = self.view.load();
+        let Topology { migrations, shards, .. } = &*view.topology;
+        let migration = migrations.open.iter().find(|open| open.id == id.migration && open.is_arranged);
+        let both = migration.and_then(|migration| shards.get(&migration.from).zip(shards.get(&migration.to)));
+        both.is_some_and(|(source, target)| target.copies.keys().all(|node| source.copies.contains_key(node)))
     }
 
     #[allow(clippy::type_complexity)]

@@ -60,6 +60,8 @@ pub struct Departure {
     lost: Option<&'static str>,
     /// Whether the taker is still to get the functions: it is new.
     pub lends_functions: bool,
+    /// See [`Departure::may_empty_the_shard`]: the shard's slots that are not copied yet, and the cluster's version.
+    slots_left: Option<(usize, u16)>,
 }
 
 impl Departure {
@@ -77,8 +79,14 @@ impl Departure {
             lent: BTreeSet::new(),
             lost: None,
             lends_functions: false,
+            slots_left: None,
         };
         (departure, puller)
+    }
+
+    /// The shard has so many `slots`. If all of them are copied it may end, so its scripts and functions go with the last one.
+    pub fn may_empty_the_shard(&mut self, slots: usize, version: u16) {
+        self.slots_left = Some((slots, version));
     }
 
     /// Whether anybody still pulls.
@@ -99,8 +107,8 @@ impl Departure {
     pub fn copy_large(&mut self, keyspace: &Arc<Keyspace>, slot: u16) -> Option<LargeCopy> {
         let (cut, mut versions) = (cut_slot(keyspace, slot)?, Vec::new());
         keyspace.write_versions(slot, &mut versions);
-        self.begin_slot(keyspace, slot, &versions);
         self.max_backlog = MAX_WAITING.max(keyspace.usage().bytes.max(0) as usize / 4);
+        self.begin_slot(keyspace, slot, &versions);
         Some(LargeCopy { slot, cut })
     }
 
@@ -108,7 +116,24 @@ impl Departure {
         Piece::Slot(slot, items).put(&mut self.pieces);
         self.slots.insert(slot);
         if std::mem::take(&mut self.lends_functions) {
-            self.lend_functions(keyspace, slot);
+            self.lend_functions(keyspace, slot, true);
+        }
+        self.slots_left = self.slots_left.map(|(slots, version)| (slots.saturating_sub(1), version));
+        if let Some((_, version)) = self.slots_left.take_if(|(slots, _)| *slots == 0) {
+            self.lend_functions(keyspace, slot, false);
+            for text in keyspace.scripts.all() {
+                self.lend(keyspace, slot, version, &[b"SCRIPT", b"LOAD", &text]);
+            }
+        }
+    }
+
+    /// Has the target shard execute a request that is about no key. It does not count against the backlog's limit.
+    fn lend(&mut self, keyspace: &Keyspace, slot: u16, rules: u16, words: &[&[u8]]) {
+        let (request, before) = (OwnedArgs::from_iter(words.iter().copied()), self.waiting());
+        if self.make_room() {
+            let executed = Occasion { rules, ..Occasion::local(0, 0, Asker::default()) };
+            self.put(keyspace, (slot, 0), &Unit::Request(request.encoded()), executed);
+            self.max_backlog += self.waiting() - before;
         }
     }
 
@@ -117,18 +142,19 @@ impl Departure {
         self.lost.map_or(Ok(()), Err)
     }
 
-    /// A library of the same name is one that an earlier attempt has brought.
-    fn lend_functions(&mut self, keyspace: &Keyspace, slot: u16) {
+    /// `replaces`: the target shard is new, so a library of the same name is one that an earlier attempt has brought. Otherwise the
+    /// target's own stays.
+    fn lend_functions(&mut self, keyspace: &Keyspace, slot: u16, replaces: bool) {
         for library in keyspace.libraries.all() {
             // What the older rules refuse was accepted by newer ones, so all nodes know those.
             let dump = dump_libraries([&*library.text].into_iter());
-            let (rules, words) = match library.logged() {
-                [] => (LIBRARIES_SINCE, [&b"FUNCTION"[..], b"RESTORE", &dump, b"REPLACE"]),
-                _ => (SINCE, [&b"FUNCTION"[..], b"LOAD", b"REPLACE", &library.text]),
+            let (rules, words): (u16, &[&[u8]]) = match (library.logged(), replaces) {
+                ([], true) => (LIBRARIES_SINCE, &[b"FUNCTION", b"RESTORE", &dump, b"REPLACE"]),
+                ([], false) => (LIBRARIES_SINCE, &[b"FUNCTION", b"RESTORE", &dump]),
+                (_, true) => (SINCE, &[b"FUNCTION", b"LOAD", b"REPLACE", &library.text]),
+                (_, false) => (SINCE, &[b"FUNCTION", b"LOAD", &library.text]),
             };
-            let request: OwnedArgs = words.into_iter().collect();
-            let executed = Occasion { rules, ..Occasion::local(0, 0, Asker::default()) };
-            self.put(keyspace, (slot, 0), &Unit::Request(request.encoded()), executed);
+            self.lend(keyspace, slot, rules, words);
         }
     }
 
