@@ -49,9 +49,12 @@ impl Entry {
     /// Its function for a connection at this port.
     pub fn session_at(&self, port: PortKind) -> Option<SessionFn> {
         let refused: SessionFn = |_, _, _, _| Err(CLUSTER_DISABLED);
-        // No client finds a cluster by HEALTH, and this port may be the only one that an operator reaches.
+        // No client finds a cluster by these, and this port may be the only one that an operator reaches.
         let is_hidden = port.standalone
-            && self.name.strip_prefix("cluster|").is_some_and(|name| !matches!(name, "help" | "health"));
+            && self
+                .name
+                .strip_prefix("cluster|")
+                .is_some_and(|name| !matches!(name, "help" | "health" | "arrange"));
         self.session.map(|run| if is_hidden { refused } else { run })
     }
 

@@ -13,6 +13,7 @@ pub mod entry;
 pub mod info;
 pub mod introspection;
 pub mod pubsub;
+pub mod remedy;
 pub mod renames;
 pub mod rights;
 mod row;

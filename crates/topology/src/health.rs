@@ -42,6 +42,10 @@ pub struct Report {
     pub standing: Option<Standing>,
     /// Its `durability`.
     pub durability: Option<String>,
+    /// Since version 6: its `maxmemory`; 0: it has none.
+    pub maxmemory: u64,
+    /// Since version 6: what the keys of each of its replicas take.
+    pub replica_bytes: BTreeMap<GroupId, u64>,
 }
 
 /// A node's part in its cluster.

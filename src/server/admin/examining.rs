@@ -84,8 +84,10 @@ impl Examiner {
     async fn report(&self) -> Report {
         let context = &self.context;
         let keyspaces = context.keyspaces.load_full();
-        let taken = keyspaces.values().map(|keyspace| keyspace.usage().bytes.max(0) as u64);
-        let largest = taken.max().unwrap_or(0);
+        let replica_bytes = BTreeMap::from_iter(keyspaces.iter().map(|(shard, first)| {
+            (*shard, first.databases().map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum())
+        }));
+        let largest: u64 = replica_bytes.values().copied().max().unwrap_or(0);
         let limit = context.config.live().maxmemory;
         let refuses = limit > 0 && context.config.live().maxmemory_policy == EvictionPolicy::NoEviction;
         let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
@@ -109,6 +111,8 @@ impl Examiner {
             led: context.led(),
             standing,
             durability: context.config.matching(&["durability"]).pop().map(|(_, setting)| setting),
+            maxmemory: limit,
+            replica_bytes,
         }
     }
 

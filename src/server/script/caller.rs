@@ -12,6 +12,7 @@ use slotcast_session::Session;
 use slotcast_session::entry::Entry;
 use slotcast_session::pubsub::message::Message;
 use slotcast_session::pubsub::registry::Kind;
+use slotcast_session::remedy::with_remedy;
 use slotcast_session::renames::unrenamed;
 use slotcast_session::table::{entry_of, find};
 use slotcast_session::verdict::Verdict;
@@ -75,6 +76,10 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
 
     fn unrenamed(&self, args: Args<'_>) -> Option<OwnedArgs> {
         unrenamed(&self.server.borrow().context.config.startup.renames, args)
+    }
+
+    fn with_remedy(&self, error: CommandError) -> CommandError {
+        with_remedy(error, &self.server.borrow().context, self.session.borrow().port)
     }
 
     fn user(&self) -> &[u8] {

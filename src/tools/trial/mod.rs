@@ -12,6 +12,7 @@ use clap::ArgMatches;
 use nix::sys::signal::Signal;
 use tracing::warn;
 
+use crate::client::reply::field;
 use crate::tools::output::say;
 use crate::tools::status::{DOWN, Health, members};
 use crate::tools::trial::node::{Node, known_ports};
@@ -57,7 +58,7 @@ pub fn run(matches: &ArgMatches) -> Result<u8, String> {
                 ));
             } else if matches.contains_id("shards") {
                 warn!(
-                    "the cluster in {} keeps the shards that it has; --shards counts for a new one",
+                    "the cluster in {} keeps the shards that it has; --shards counts for a new one, and CLUSTER ARRANGE SHARDS changes a running one",
                     folder.display()
                 );
             }
@@ -195,7 +196,29 @@ fn status(nodes: &[Node], probe: &Probe) -> u8 {
     if let Some(port) = probe.setting(node, "metrics-port") {
         say(format_args!("the console is at:                         http://{HOST}:{port}/"));
     }
+    explain_layout(node, probe);
     health.exit_code()
+}
+
+/// Says whom the number of shards suits. `scripts/cluster` prints the same.
+fn explain_layout(node: &Node, probe: &Probe) {
+    let info = probe.connect(node).and_then(|mut connection| connection.command(&["CLUSTER", "INFO"]));
+    let Some(shards) = info.ok().and_then(|info| field(&info, "cluster_shards")) else { return };
+    let Some(port) = probe.setting(node, "standalone-port") else { return };
+    if shards == "1" {
+        return say(
+            "1 shard: plain clients can use any keys together, and SELECT. All keys must fit into one node.",
+        );
+    }
+    say(format_args!(
+        "{shards} shards suit cluster clients, and plain ones that use one key at a time in database 0."
+    ));
+    say(
+        "MULTI over any keys (redis-py's pipeline(), Django, Celery, RQ, BullMQ) and SELECT (a URL ending in /1) need one shard.",
+    );
+    say(format_args!(
+        "to merge them and keep the keys:           redis-cli -p {port} CLUSTER ARRANGE SHARDS 1"
+    ));
 }
 
 /// Stops all nodes, and kills those that do not stop; returns how many were running.

@@ -117,6 +117,10 @@ pub trait Caller {
     fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome;
     /// A call is over.
     fn count(&self, number: u16, has_failed: bool);
+    /// Adds to a refusal that is due to the number of shards what the caller's user can do about it.
+    fn with_remedy(&self, error: CommandError) -> CommandError {
+        error
+    }
     /// The user's name.
     fn user(&self) -> &[u8] {
         b"default"
@@ -344,7 +348,9 @@ impl Running<'_, '_> {
         let script = Script::of(command, args, self.stage)?;
         match script.flags {
             Some(flags) if flags.no_cluster && self.setting.database.is_none() => {
-                Err(CommandError::text("ERR Can not run script on cluster, 'no-cluster' flag is set."))
+                let error =
+                    CommandError::text("ERR Can not run script on cluster, 'no-cluster' flag is set.");
+                Err(self.setting.caller.with_remedy(error))
             }
             Some(_) if self.setting.memory.is_full && !script.allows_oom() => {
                 Err(CommandError::OUT_OF_MEMORY)
@@ -408,7 +414,8 @@ impl Running<'_, '_> {
         }
         let needs = needs(command, args).map_err(|_| refusal(command, args))?;
         if self.setting.database.is_none() {
-            self.check_slots(script, (command, args), &needs)?;
+            let caller = self.setting.caller;
+            self.check_slots(script, (command, args), &needs).map_err(|error| caller.with_remedy(error))?;
         }
         let Memory { is_full, most } = self.setting.memory;
         let grows = command.flags.has(Flags::DENYOOM);
@@ -478,7 +485,7 @@ impl Running<'_, '_> {
                 if self.setting.database.is_none()
                     && parse_i64(args.at(1)).is_some_and(|number| number != 0) =>
             {
-                return Err(CommandError::not_in_cluster("select").into());
+                return Err(caller.with_remedy(CommandError::not_in_cluster("select")).into());
             }
             "select" => {
                 self.progress.selected = Some(database(args.at(1), caller.databases())?);

@@ -15,6 +15,8 @@ pub struct Status {
     pub nodes: usize,
     /// Nodes that lead slots.
     pub masters: usize,
+    /// Shards; a node may lead several.
+    pub shards: usize,
     /// The topology's.
     pub epoch: u64,
     /// What all nodes understand (see [`slotcast_base::version`]).
@@ -35,6 +37,7 @@ impl Status {
             served: served.map(|range| usize::from(range.last - range.first) + 1).sum(),
             nodes: masters.len().max(1),
             masters: masters.iter().filter(|master| !master.ranges.is_empty()).count(),
+            shards: view.topology.shards.len(),
             epoch: view.topology.epoch,
             version: view.topology.version,
             waits: view.waits.clone(),
@@ -57,7 +60,9 @@ impl Status {
             ("total_cluster_links_buffer_limit_exceeded", 0),
         ];
         let waits = self.waits.iter().map(|waits| format!("cluster_waits_for:{waits}\r\n"));
-        let own = format!("cluster_version:{}\r\n{}", self.version, waits.collect::<String>());
+        let (shards, version) = (self.shards, self.version);
+        let own =
+            format!("cluster_shards:{shards}\r\ncluster_version:{version}\r\n{}", waits.collect::<String>());
         let state = if self.served == SLOTS { "ok" } else { "fail" };
         let lines = lines.map(|(name, value)| format!("{name}:{value}\r\n")).concat();
         format!("cluster_state:{state}\r\n{lines}{own}")

@@ -9,6 +9,7 @@ use slotcast_wire::reply::{Proto, Reply};
 
 use crate::commands::{client, pubsub};
 use crate::context::Context;
+use crate::remedy::with_remedy;
 use crate::row::Row;
 use crate::state::tracking::Tracking;
 use crate::state::transaction::Transaction;
@@ -213,7 +214,7 @@ pub fn selected(
     let is_other = parse_i64(args.at(1)).is_some_and(|number| number != 0);
     match context.view().filter(|view| !port.standalone || view.topology.shards.len() > 1) {
         None => database(args.at(1), context.config.startup.databases),
-        Some(_) if is_other => Err(CommandError::not_in_cluster("select")),
+        Some(_) if is_other => Err(with_remedy(CommandError::not_in_cluster("select"), context, port)),
         Some(_) => database(args.at(1), 1),
     }
 }

@@ -1,0 +1,21 @@
+//! What the standalone port adds to a refusal that is due to the number of shards. Its clients take it for one Redis, so Redis
+//! Cluster's words alone tell their users nothing. Those words stay in front: clients recognise errors by them.
+
+use slotcast_command::error::CommandError;
+use slotcast_topology::PortKind;
+
+use crate::context::Context;
+
+const MERGE: &str =
+    "This needs a cluster of one shard: CLUSTER ARRANGE SHARDS 1 merges the shards and keeps the keys";
+const MERGING: &str = "CLUSTER ARRANGE SHARDS 1 is still merging the shards: try again when CLUSTER ARRANGE lists no more steps";
+
+/// `error` refuses something that works with one shard. At other ports, and with one shard, it stays as it is.
+pub fn with_remedy(error: CommandError, context: &Context, port: PortKind) -> CommandError {
+    let Some(view) = context.view().filter(|view| port.standalone && view.topology.shards.len() > 1) else {
+        return error;
+    };
+    let is_merging = view.topology.shape.is_some_and(|shape| shape.shards == 1);
+    let (words, remedy) = (error.0.trim_end_matches('.'), if is_merging { MERGING } else { MERGE });
+    CommandError(format!("{words}. {remedy}").into())
+}
