@@ -183,6 +183,11 @@ Sentinel ports."""
         self.script("up")
         self.wait_serving()
 
+    def wait_all_home(self, shards: int = MASTERS) -> None:
+        """Until each shard's preferred node leads it. Another may have won the first election, and would hand over under a test."""
+        for node in range(1, shards + 1):
+            self.wait_home(node)
+
     def kill(self, node):
         self.script("kill", node)
 

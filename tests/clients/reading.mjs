@@ -19,4 +19,5 @@ export async function writeAndRead({ set, get }) {
       }
     }
   }
+  console.log("ok - reads what it has written");
 }

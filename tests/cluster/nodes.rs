@@ -12,8 +12,6 @@ use slotcast_testkit::ports::ports;
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// For clusters whose clients may see no error: a slow disk's elections take longer than requests are usually parked.
 pub const PATIENT: [&str; 2] = ["--cluster-park-timeout", "4000"];
-/// For tests that count on leaders that stay: a busy machine stands still for longer than the default election timeout.
-pub const STEADY: [&str; 2] = ["--cluster-election-timeout", "1000"];
 pub const NODES: usize = 3;
 
 /// Nodes below a directory of their own, killed when dropped.
@@ -259,6 +257,18 @@ impl Cluster {
             }
         }
         self.ask(&["SET", "probe", "1"]);
+    }
+
+    /// For tests that count on leaders that stay: waits until the shards' preferred nodes lead. Another node may have won the first
+    /// election, and would hand over a moment later.
+    pub fn is_led_at_home(&self) {
+        let shards = self.flags.iter().skip_while(|flag| *flag != "--cluster-shards").nth(1);
+        let has_slots = |port: &u16| {
+            let nodes = ask(*port, &["CLUSTER", "NODES"]).unwrap_or_default();
+            nodes.lines().any(|line| line.contains("myself") && !line.ends_with("connected"))
+        };
+        let homes = self.ports.iter().take(shards.map_or(NODES, |shards| shards.parse().unwrap()));
+        self.eventually("every shard is led at home", || homes.clone().all(has_slots));
     }
 
     pub fn write(&self, keys: std::ops::Range<usize>) {

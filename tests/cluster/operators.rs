@@ -2,7 +2,7 @@
 
 use slotcast_testkit::client::connect;
 
-use crate::nodes::{Cluster, NODES, STEADY};
+use crate::nodes::{Cluster, NODES};
 use crate::operator_cases::{self, ask, elements, field};
 
 /// From a node's port to its `replica-port`.
@@ -10,15 +10,10 @@ const OFFSET: u16 = 5000;
 
 #[test]
 fn a_leader_shows_what_a_single_node_shows_and_each_address_its_own_clients() {
-    let flags = [["--durability", "memory"], STEADY].concat();
-    let cluster = Cluster::start_each("operators", &flags, |port| {
+    let cluster = Cluster::start_each("operators", &["--durability", "memory"], |port| {
         vec!["--replica-port".into(), (port + OFFSET).to_string()]
     });
-    let has_slots = |port: &u16| {
-        let nodes = ask(&mut connect(*port), &["CLUSTER", "NODES"]);
-        nodes.lines().any(|line| line.contains("myself") && !line.ends_with("connected"))
-    };
-    cluster.eventually("every node leads its shard", || cluster.ports.iter().all(has_slots));
+    cluster.is_led_at_home();
     let leads = |port: &&u16| connect(**port).ask("LLEN {a}") == "(integer) 0";
     let port = *cluster.ports.iter().find(leads).expect("a leader");
     operator_cases::all(port);

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use slotcast_testkit::ports::ports;
 
-use crate::nodes::{Cluster, Connection, STEADY, ask};
+use crate::nodes::{Cluster, Connection, ask};
 
 /// Nodes, and the further ports of each.
 struct Nodes {
@@ -24,7 +24,8 @@ impl Nodes {
                 format!("--standalone-port {data} --sentinel-port {sentinel} --metrics-port {metrics}");
             flags.split(' ').map(str::to_owned).collect()
         };
-        let cluster = Cluster::start_differing(name, &[&STEADY, flags].concat(), &[own(0), own(1), own(2)]);
+        let cluster = Cluster::start_differing(name, flags, &[own(0), own(1), own(2)]);
+        cluster.is_led_at_home();
         for port in &sentinel {
             cluster.eventually("all nodes have named their ports", || {
                 said(*port, "AUTH default secret\r\nSENTINEL SENTINELS mymaster").matches("runid").count()

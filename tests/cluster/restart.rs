@@ -147,13 +147,14 @@ fn append_set(wal: &Wal, key: Key, (term, index): (u64, u64)) {
     wal.append([record, Record::new(Kind::Committed, key, term, index)], Box::new(drop));
 }
 
+/// It measures time, so scripts/test runs it alone.
 /// With a million entries, and the times that are meant for them, after `cargo build --release`:
 /// `RESTART_FIGURES=1 SLOTCAST_BINARY=target/release/slotcast cargo test --profile ci --test cluster long_logs -- --nocapture`
 #[test]
 fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any() {
     let (entries, all_back, one_gone) = match std::env::var_os("RESTART_FIGURES") {
         Some(_) => (1_000_000, Duration::from_secs(3), Duration::from_secs(2)),
-        None => (30_000, LIMIT, LIMIT),
+        None => (30_000, Duration::from_secs(9), Duration::from_secs(4)),
     };
     let mut cluster = Cluster::start("long_logs", &[]);
     (0..NODES).for_each(|n| cluster.stop(n));

@@ -1,6 +1,6 @@
 //! A replica that differs is rebuilt, and an entry that panics stops only its shard's replicas.
 
-use crate::nodes::{Cluster, Connection, NODES, PATIENT, STEADY, ask};
+use crate::nodes::{Cluster, Connection, NODES, PATIENT, ask};
 
 /// What a node says of the cluster's health, as one text.
 fn health(port: u16) -> String {
@@ -30,7 +30,7 @@ fn advised(log: &str) -> Vec<&str> {
 
 #[test]
 fn a_leader_that_differs_from_its_followers_is_rebuilt_from_them() {
-    let cluster = Cluster::start("differs", &STEADY);
+    let cluster = Cluster::start("differs", &[]);
     assert_eq!(cluster.ask(&["SET", "kept", "1"]), "+OK");
     let odd = leader(&cluster, "kept");
     assert_eq!(ask(cluster.ports[odd], &["DEBUG", "DIVERGE", "kept"]).unwrap(), ":1");
@@ -76,7 +76,7 @@ fn an_entry_that_panics_everywhere_stops_its_shard_until_it_is_skipped() {
 
 #[test]
 fn an_entry_that_other_replicas_have_applied_is_not_skipped() {
-    let mut cluster = Cluster::planned(NODES, "skip-refused", &[PATIENT, STEADY].concat());
+    let mut cluster = Cluster::planned(NODES, "skip-refused", &PATIENT);
     poison(&mut cluster, 0..1);
     (0..NODES).for_each(|n| cluster.run(n));
     cluster.serves();
@@ -89,7 +89,7 @@ fn an_entry_that_other_replicas_have_applied_is_not_skipped() {
 
 #[test]
 fn a_replica_that_panics_alone_is_rebuilt_when_the_others_have_gone_on() {
-    let mut cluster = Cluster::planned(NODES, "panics-alone", &STEADY);
+    let mut cluster = Cluster::planned(NODES, "panics-alone", &[]);
     poison(&mut cluster, 0..1);
     (0..NODES).for_each(|n| cluster.run(n));
     cluster.serves();

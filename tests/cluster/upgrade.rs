@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use slotcast_base::version::NEWEST;
+
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, PATIENT, ask};
 use crate::scripts::as_limited_user;
 
@@ -95,7 +97,8 @@ fn a_full_cache_goes_on_evicting_through_an_upgrade_from_version_4() {
             cluster.serves();
         }
     }
-    assert!(ask(cluster.ports[0], &["CLUSTER", "INFO"]).unwrap().contains("cluster_version:5"));
+    let newest = format!("cluster_version:{NEWEST}");
+    eventually(&cluster, &newest, || ask(cluster.ports[0], &["CLUSTER", "INFO"]).unwrap().contains(&newest));
     assert!((0..NODES).all(|n| !cluster.log(n).contains("a newer version")));
     assert_eq!(cluster.ask(&["EXISTS", "0:0"]), ":0");
 }

@@ -4,7 +4,6 @@ It differs from a reader's shell in these ways only:
 
 - ports are replaced (ports.py), the default port 6379 included;
 - `slotcast` is $SLOTCAST_BINARY, and `scripts/cluster` runs it on the folder's own data/ instead of building;
-- nodes get longer timeouts (PATIENCE);
 - redis-cli gets -e, so that an error reply fails the command.
 """
 
@@ -22,8 +21,6 @@ from ports import Ports
 ROOT = Path(__file__).resolve().parents[2]
 BLOCK_TIMEOUT_S = 90
 SHOWN_CHARACTERS = 600
-# A busy machine stalls for longer than the default election timeout, and redis-cli --cluster aborts when a leader changes.
-PATIENCE = "--cluster-election-timeout 1000 --cluster-node-timeout 5000 --cluster-park-timeout 10000"
 # What -e misses: redis-cli --cluster prints a node's error reply and may still exit with 0.
 ERROR_REPLY = re.compile(r"(^|: |\[)(ERR|CLUSTERDOWN|MOVED|NOAUTH|NOPERM|WRONGPASS|UNCERTAIN)\b.*", re.MULTILINE)
 PRELUDE = """
@@ -46,7 +43,7 @@ def wrappers(folder: Path, binary: Path, ports: Ports) -> dict[str, str]:
     return {
         "bin/slotcast": f'case "$1" in status | backup | restore | cluster) exec {server} "$@" ;; esac\n'
         f'case " $* " in *" --port "*) ;; *) set -- "$@" --port {default_port} ;; esac\n'
-        f'exec {server} "$@" {PATIENCE}',
+        f'exec {server} "$@"',
         "bin/redis-cli": f'exec {cli} -e -p {default_port} "$@"',  # A later -p wins.
         "scripts/cluster": f'exec {cluster} --data {data} --base-port {base_port} --binary "$(command -v slotcast)" "$@"',
     }

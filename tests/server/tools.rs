@@ -192,8 +192,7 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     let up = ["up", "--base-port", &first, "--sentinel-port", "0", "--standalone-port", &standalone];
     let (code, said) = cluster(&[&up[..], &["--metrics-port", "0", "--", "--maxmemory", "x"]].concat());
     assert!(code == Some(1) && said.contains("ended at its start") && said.contains("maxmemory"), "{said}");
-    let patience = ["--", "--cluster-election-timeout", "600", "--cluster-park-timeout", "30000"];
-    let (code, said) = cluster(&[&up[..], &["--metrics-port", &console], &patience].concat());
+    let (code, said) = cluster(&[&up[..], &["--metrics-port", &console]].concat());
     assert_eq!(code, Some(0), "{said}");
     let is_named =
         |(code, said): (_, String)| code == Some(0) && said.contains(&format!("http://127.0.0.1:{console}/"));
@@ -231,7 +230,7 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     assert_eq!(cluster(&["up", "--quiet"]), (Some(0), String::new()));
     until("keys and ports are as before", || connect(base + 3).ask("GET key:19") == "\"19\"");
     cluster(&["down"]);
-    let full = [&["up", "--quiet"][..], &patience, &["--maxmemory", "1"]].concat();
+    let full = ["up", "--quiet", "--", "--maxmemory", "1"];
     assert_eq!(cluster(&full), (Some(0), String::new()), "a full cluster serves too");
     until("it is full", || connect(base + 3).ask("SET key:19 other").contains("OOM"));
 }

@@ -16,8 +16,6 @@ const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const BINARY = process.env.SLOTCAST_BINARY ?? join(process.env.CARGO_TARGET_DIR ?? join(ROOT, "target"), "quick/slotcast");
 /** As scripts/cluster has it. */
 const TLS_OFFSET = 1_000;
-/** Tests count on leaders that stay, also when a busy machine stands still for a moment. */
-const PATIENT = "--cluster-election-timeout 600 --cluster-park-timeout 4000";
 
 /** Polls until `condition()` gives something true, and gives it. */
 export async function eventually(condition, what, withinMs = 30_000) {
@@ -91,9 +89,10 @@ export async function startCluster({ speaksTls = false, flags = "" } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
   const port = await freePorts(3);
   const tls = speaksTls ? await certify(folder) : undefined;
-  const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : []), `--flags=${PATIENT} ${flags}`];
+  const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : []), `--flags=${flags}`];
   const run = (...words) => promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
   await run("up");
+  await allLead(port);
   const stop = async () => {
     await run("down");
     rmSync(folder, { recursive: true, force: true });

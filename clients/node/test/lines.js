@@ -4,7 +4,8 @@
 export default async function* lines(events) {
   for await (const { type, data } of events) {
     if (data?.details?.type === "suite") continue;
-    if (type === "test:pass") yield `ok - ${data.name}\n`;
+    if (type === "test:pass" && (data.skip || data.todo)) yield `SKIPPED ${data.name}\n`;
+    else if (type === "test:pass") yield `ok - ${data.name}\n`;
     if (type === "test:fail") yield `not ok - ${data.name}: ${String(data.details.error.cause ?? data.details.error).replaceAll("\n", " ")}\n`;
   }
 }

@@ -21,8 +21,7 @@ SLOTCAST = os.environ.get("SLOTCAST_BINARY", Path(os.environ.get("CARGO_TARGET_D
 KEYS = [f"key:{n}" for n in range(500)]
 NODES = (1, 2, 3)
 LIMIT_S = 60
-# Tools stop when a master changes under their hands, as it would whenever a busy machine stands still for a moment.
-cluster = SlotcastCluster("--cluster-election-timeout 1000 --cluster-node-timeout 5000 --cluster-park-timeout 4000")
+cluster = SlotcastCluster()
 
 
 def test(body):
@@ -220,6 +219,7 @@ if cli("--version").startswith("valkey-cli"):  # redis-cli knows none
     test(rebalance_by_atomic_migrations)
 
 with cluster:
+    cluster.wait_all_home()
     await_arranged()
     equal(each_key("set {key} {key}"), ["OK"] * len(KEYS))
     sys.exit(tap.run())

@@ -21,3 +21,4 @@ for address in (f"{HOST}:{PORT}", *replicas):
     assert "[OK] All nodes agree about slots configuration." in checked, checked
     assert "[OK] All 16384 slots covered." in checked, checked
     assert checked.count("1 additional replica(s)") == 3 and "WARNING" not in checked, checked
+print("ok - --cluster check finds nothing wrong, at a master and at each replica")

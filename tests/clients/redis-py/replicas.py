@@ -21,3 +21,4 @@ for options in ({"read_from_replicas": True}, {"load_balancing_strategy": LoadBa
                 time.sleep(0.001)
     assert len(client.get_primaries()) == 3 and len(client.get_replicas()) == 3, client.get_nodes()
     client.close()
+    print(f"ok - reads what it has written, with {next(iter(options))}")

@@ -1,16 +1,15 @@
 //! With one shard, a follower's port is all of Redis.
 
 use super::{Plain, leader, serves_one_slot, start};
-use crate::nodes::{STEADY, ask};
+use crate::nodes::ask;
 
 const ONE: [&str; 2] = ["--cluster-shards", "1"];
 
 #[test]
 fn any_keys_go_together_and_a_long_script_can_be_killed_from_another_node() {
-    let cluster = start(
-        "undivided",
-        &[&ONE[..], &STEADY, &["--durability", "memory", "--busy-reply-threshold", "50"]].concat(),
-    );
+    let cluster =
+        start("undivided", &[&ONE[..], &["--durability", "memory", "--busy-reply-threshold", "50"]].concat());
+    cluster.is_led_at_home();
     let leads = leader(&cluster, "a");
     serves_one_slot(&cluster, (leads + 1, leads + 2), "{t}");
     let (mut client, mut other) = (Plain::at(&cluster, leads + 1), Plain::at(&cluster, leads + 2));

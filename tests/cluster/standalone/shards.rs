@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Plain, leader, serves_one_slot, start};
-use crate::nodes::{STEADY, ask, is_arranged};
+use crate::nodes::{ask, is_arranged};
 
 const KEYS: usize = 40;
 
@@ -14,7 +14,8 @@ fn each(text: impl Fn(usize) -> String, between: &str) -> String {
 #[test]
 fn requests_go_wherever_they_belong_and_some_span_all_shards() {
     // Each node lacks one of the three shards.
-    let cluster = start("relayed", &[["--cluster-copies", "2"], ["--durability", "memory"], STEADY].concat());
+    let cluster = start("relayed", &["--cluster-copies", "2", "--durability", "memory"]);
+    cluster.is_led_at_home();
     cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
     let tags = ["{a}", "{b}", "{c}"];
     assert_eq!(BTreeSet::from(tags.map(|tag| leader(&cluster, tag))).len(), 3);

@@ -24,5 +24,6 @@ pub async fn run() -> Result<(), Box<dyn Error>> {
             }
         }
     }
+    println!("ok - reads what it has written");
     Ok(())
 }
