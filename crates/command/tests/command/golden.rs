@@ -15,7 +15,7 @@
 //! @differs why                   Redis answers the next request otherwise, for this reason
 //! @unordered                     ... with the same elements in another order
 //! @random                        the next reply is another one each time, everywhere but here
-//! @near                          ... with a number that may be off by a second
+//! @near                          the next reply is an idle time, which on a server may be off by a second
 //! @alone                         the whole script is of what each server answers otherwise: only this test plays it
 //! @valkey                        the whole script is of commands that redis-server 7 lacks: its peer is Valkey 9.1
 //! @redis8                        ... that Valkey lacks too: its peer is Redis 8.8
