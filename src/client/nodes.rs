@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use redis_protocol::resp2::types::OwnedFrame;
-use slotcast_wire::slot::{SLOTS, hash_tag};
+use slotcast_wire::slot::SLOTS;
 
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::reply::{bytes, elements, printable};
@@ -12,11 +12,6 @@ use crate::client::target::{Address, Target};
 
 /// The master of each slot, by number.
 pub type SlotMap = Vec<Option<Address>>;
-
-/// A key's slot.
-pub fn slot_of(key: &[u8]) -> u16 {
-    crc16::State::<crc16::XMODEM>::calculate(hash_tag(key)) % SLOTS as u16
-}
 
 /// Reads the reply of `asked` to CLUSTER SLOTS: `[first, last, [host, port, ...], ...]` for each range.
 pub fn slot_map(reply: &OwnedFrame, asked: &Address) -> SlotMap {
@@ -127,8 +122,6 @@ impl Nodes {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
     use crate::client::reply::first_reply;
 
@@ -141,12 +134,5 @@ mod tests {
         let (reply, _) = first_reply(format!("*4\r\n{}", ranges.concat()).as_bytes()).unwrap().unwrap();
         let map = slot_map(&reply, &Address { host: "near".into(), port: 1 });
         assert_eq!(Vec::from_iter(map.iter().flatten().map(Address::to_string)), ["far:7", "near:7"]);
-    }
-
-    proptest! {
-        #[test]
-        fn slots_are_those_of_the_server(key in "[a-c{}]{0,12}") {
-            prop_assert_eq!(slot_of(key.as_bytes()), slotcast_wire::slot::slot_of(key.as_bytes()));
-        }
     }
 }

@@ -9,8 +9,9 @@ use slotcast_keyspace::rdb::payload::dump;
 use slotcast_keyspace::reclaim::uses::Past;
 use slotcast_keyspace::types::value::ValueRef;
 use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::slot::slot_of;
 
-use crate::client::nodes::{Nodes, slot_of};
+use crate::client::nodes::Nodes;
 use crate::client::reply::printable;
 use crate::client::target::Address;
 

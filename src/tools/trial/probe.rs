@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use slotcast_wire::slot::slot_of;
+
 use crate::client::connection::Connection;
-use crate::client::nodes::{slot_map, slot_of};
+use crate::client::nodes::slot_map;
 use crate::client::reply::{bytes, elements, field, printable};
 use crate::client::target::{Address, Credentials, Target};
 use crate::tools::trial::node::Node;
