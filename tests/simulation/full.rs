@@ -34,8 +34,9 @@ pub fn is_full(seed: u64) -> bool {
 
 /// What it adds to a node's configuration.
 pub fn configuration(seed: u64, node: usize) -> String {
-    // Not the adaptive one: which evicted keys it remembers depends on a hash that no seed fixes, so a run would not replay.
-    let policy = ["volatile-lfu", "volatile-lru", "volatile-ttl"][seed as usize / 15 % 3];
+    // Which evicted keys the adaptive one remembers depends on a hash that no seed fixes, so its runs do not replay exactly.
+    let policy =
+        ["volatile-lfu", "volatile-lru", "volatile-ttl", "volatile-adaptive"][seed as usize / 15 % 4];
     if is_full(seed) {
         // A share of so little would not hold one connection.
         format!("maxmemory {}\nmaxmemory-policy {policy}\nmaxmemory-clients 0", LIMITS[node])
