@@ -46,7 +46,7 @@ def canonical(words, reply):
 def answer(nodes, words, setup=(), address=None):
     if words[0] == "KEYS":
         # A client port lists the shards that the node leads, and so none whose leader is changing; a replica port the others.
-        ports = [*nodes.addresses, *((host, port) for (host, _), port in nodes.replica_ports.items())]
+        ports = [*nodes.addresses, *((host, port) for (host, _), port in nodes.replica_ports.items() if not setup)]
         return sorted({key for port in ports for key in nodes.ask(port, *words, setup=setup)})
     return canonical(words, nodes.route(words, setup, address)[1])
 

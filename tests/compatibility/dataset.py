@@ -84,7 +84,32 @@ WRITES = {
         BITOP DIFF {@}:difference {@}:renamed {@}:one
         EVAL "return redis.call('BLPOP', KEYS[1], 0)" 1 {@}:list
     """,
+    # A script is in the log as its writes.
+    5: """
+        EVAL "redis.call('SADD', KEYS[1], 'a', 'b', 'c'); redis.call('SET', KEYS[2], redis.call('SPOP', KEYS[1]))" 2 {@}:drawn {@}:won
+        EVAL "redis.call('SET', KEYS[1], redis.call('GET', KEYS[2]), 'EX', 3000000000)" 2 {@}:copied:by:script {@}:one
+    """,
 }
+
+# From version 5, sent to each node's standalone port, so that most are forwarded. `@` stands for the round and the node.
+FORWARDED = [
+    ["HINCRBY", "forwarded:counts", "writes", 1],
+    ["RPUSH", "forwarded:list", "@", "popped"],
+    ["RPOP", "forwarded:list"],
+    ["MSET", "forwarded:@:one", 1, "forwarded:@:two", 2],
+    ["EVAL", "return redis.call('APPEND', KEYS[1], '@')", 1, "forwarded:scripted"],
+    ["SET", "forwarded:@:large", LARGE],
+]
+
+# From version 5, for what has several databases: (database, request). `@` stands for the round's name.
+DATABASES = ("0", "5", "6")
+ACROSS_DATABASES = [
+    ("5", ["SET", "@:five", "five", "PXAT", YEAR_2200_MS]),
+    ("5", ["RPUSH", "@:moved", "a", "b"]),
+    ("5", ["MOVE", "@:moved", 6]),
+    ("0", ["COPY", "@:hash", "@:copied", "DB", 5]),
+    ("0", ["SWAPDB", 5, 6]),
+]
 
 # More elements than the compact encodings hold.
 MANY = range(600)
@@ -126,7 +151,11 @@ def writes(name, version):
     requests = []
     for since in range(1, version + 1):
         requests += [shlex.split(line) for line in WRITES.get(since, "").strip().splitlines()] + LONG_WRITES.get(since, [])
-    return [[str(word).replace("@", name) for word in words] for words in requests]
+    return [named(words, name) for words in requests]
+
+
+def named(words: list, name: str) -> list[str]:
+    return [str(word).replace("@", name) for word in words]
 
 
 def script(name):

@@ -16,6 +16,7 @@ from resp import encode, fields
 PATIENCE_S = 60
 REDIRECTS = 5
 REPLICA_PORT_OFFSET = 2000  # free_base_port sees to it that these are free too
+STANDALONE_PORT_OFFSET = 3000
 
 
 def free_addresses(host, count):
@@ -63,11 +64,12 @@ def error_of(reply):
 class Nodes:
     """A cluster, or one single node, in a temporary `folder`: node N, counted from 1, has N/ as its `dir` and logs to N.log."""
 
-    def __init__(self, binary, addresses, flags=(), is_cluster=True, has_replica_ports=False):
+    def __init__(self, binary, addresses, flags=(), is_cluster=True, has_replica_ports=False, has_standalone_ports=False):
         self.binary, self.addresses, self.is_cluster = binary, addresses, is_cluster
         seeds = [f"{host}:{port}" for host, port in addresses]
         self.flags = [*map(str, flags), *(["--cluster-enabled", "yes", "--cluster-seeds", *seeds] if is_cluster else [])]
         self.replica_ports = {(host, port): port + REPLICA_PORT_OFFSET for host, port in addresses if has_replica_ports}
+        self.standalone_ports = {(host, port): port + STANDALONE_PORT_OFFSET for host, port in addresses if has_standalone_ports}
         self.processes, self.connections = [], {}
 
     def __enter__(self):
@@ -85,6 +87,7 @@ class Nodes:
         for number, (host, port) in enumerate(self.addresses, 1):
             own = ["--bind", host, "--port", str(port), "--dir", self.folder / str(number)]
             own += ["--replica-port", str(self.replica_ports[host, port])] if self.replica_ports else []
+            own += ["--standalone-port", str(self.standalone_ports[host, port])] if self.standalone_ports else []
             with (self.folder / f"{number}.log").open("wb") as log:
                 self.processes.append(subprocess.Popen([self.binary, *own, *self.flags], stdin=subprocess.DEVNULL, stdout=log, stderr=log))
         self.wait("every node serves all slots", lambda: all(map(self.serves, self.addresses)))
@@ -135,7 +138,11 @@ class Nodes:
         return next((line for level in (" ERROR ", " WARN ") for line in lines if level in line), "".join(lines[-1:]))
 
     def ask(self, address, *words, setup=()):
-        """The reply of one node, on a connection that has begun with the request `setup` (AUTH, SELECT, READONLY)."""
+        """The reply of one node, on a connection that has begun with the request `setup` (AUTH, SELECT, READONLY).
+
+        In a cluster, one that begins with SELECT goes to the node's standalone port."""
+        if "SELECT" in setup and self.is_cluster:
+            address = (address[0], self.standalone_ports[address])
         name = (address, tuple(setup))
         if name not in self.connections:
             self.connections[name] = Connection(address)
