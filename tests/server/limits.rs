@@ -1,14 +1,16 @@
 //! Named limits, met.
 
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::time::{Duration, Instant};
 
 use slotcast_wire::args::OwnedArgs;
 
+use crate::configuration::Folder;
 use crate::figures::figure;
 use slotcast_testkit::client::{Client, LIMIT};
 
 use crate::node::{Node, until};
+use crate::pipeline_cases;
 
 #[test]
 fn a_client_beyond_maxclients_is_told_so() {
@@ -53,12 +55,34 @@ fn a_client_that_never_reads_costs_little_and_the_others_nothing() {
     let before = node.resident();
     let mut greedy = node.connect();
     greedy.stream.set_write_timeout(Some(Duration::from_millis(500))).expect("a timeout");
-    // 100,000 replies of 1 MiB are asked for and none is read; the node stops taking requests.
+    // 100,000 replies of 1 MiB are asked for and none is read; the node stops executing requests.
     let request = b"GET large\r\n".repeat(1000);
     let taken = (0..100).take_while(|_| greedy.stream.write_all(&request).is_ok()).count();
     assert_eq!(other.ask("PING"), "PONG");
     let grown = node.resident().saturating_sub(before);
     assert!(grown < 32 << 20, "{grown} bytes for {taken} thousand requests");
+}
+
+#[test]
+fn pipelines_are_answered_also_where_commands_are_renamed() {
+    for flags in [&[][..], &["--rename-command FLUSHALL ''"]] {
+        let node = Node::start(flags);
+        pipeline_cases::a_long_pipeline_is_answered(node.port);
+        pipeline_cases::replies_leave_before_a_blocked_request_waits(node.port);
+    }
+}
+
+#[test]
+fn a_pipeline_beyond_the_query_buffer_limit_closes_the_connection_and_the_log_says_why() {
+    let folder = Folder::new("query-buffer");
+    let node = Node::start(&["--client-query-buffer-limit", "2mb", "--logfile", &folder.path("log")]);
+    let mut client = node.connect();
+    client.stream.set_write_timeout(Some(LIMIT)).expect("a timeout");
+    let echo = OwnedArgs::from_iter(["ECHO", &"x".repeat(10_000)]);
+    let error = (0..100_000).find_map(|_| client.stream.write_all(echo.encoded()).err()).expect("an end");
+    assert!(matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{error}");
+    let log = || std::fs::read_to_string(folder.path("log")).expect("a log");
+    until("the log does not say why", || log().contains("exceed client-query-buffer-limit"));
 }
 
 #[test]

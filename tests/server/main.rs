@@ -22,6 +22,8 @@ mod node;
 mod notifications;
 #[path = "../cluster/operator_cases.rs"]
 mod operator_cases;
+#[path = "../cluster/pipeline_cases.rs"]
+mod pipeline_cases;
 mod pubsub;
 mod redis_files;
 mod renames;

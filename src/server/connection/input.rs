@@ -15,6 +15,8 @@ const ROOM: usize = 64 << 10;
 #[derive(Default)]
 pub struct Input {
     bytes: Vec<u8>,
+    /// So many of them are executed. Moving the rest forward after each turn would make a long pipeline quadratic.
+    start: usize,
     /// The last first. They belong to one run, which bounds them.
     early: Vec<Early>,
 }
@@ -31,7 +33,7 @@ impl Deref for Input {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.bytes
+        &self.bytes[self.start..]
     }
 }
 
@@ -40,7 +42,7 @@ impl Input {
     pub fn append(&mut self, bytes: &[u8], whole: usize) {
         let needed = self.bytes.len() + bytes.len();
         if needed > self.bytes.capacity() {
-            let most = if whole > 0 { whole + ROOM } else { usize::MAX };
+            let most = if whole > 0 { self.start + whole + ROOM } else { usize::MAX };
             let wanted = (self.bytes.capacity() * 2).min(most).max(needed);
             self.bytes.reserve_exact(wanted - self.bytes.len());
         }
@@ -52,11 +54,15 @@ impl Input {
         for Early { requests, .. } in &mut self.early {
             *requests = requests.start.saturating_sub(count)..requests.end.saturating_sub(count);
         }
-        if count >= self.bytes.len() {
-            self.bytes = Vec::new();
+        if count >= self.len() {
+            (self.bytes, self.start) = (Vec::new(), 0);
             return;
         }
-        self.bytes.drain(..count);
+        self.start += count;
+        if self.start < self.len() {
+            return;
+        }
+        self.bytes.drain(..std::mem::take(&mut self.start));
         if self.bytes.capacity() > ROOM.max(self.bytes.len() * 4) {
             self.bytes.shrink_to_fit();
         }
@@ -78,7 +84,7 @@ impl Input {
             out.extend_from_slice(&early.replies);
             at = early.requests.end;
         }
-        at..self.early.last().map_or(self.bytes.len(), |early| early.requests.start)
+        at..self.early.last().map_or(self.len(), |early| early.requests.start)
     }
 
     /// The parts of `range` that are not executed.
@@ -86,7 +92,7 @@ impl Input {
         let early = self.early.iter().rev().map(|early| early.requests.clone());
         let early = early.take_while(move |requests| requests.start < range.end);
         early.chain(std::iter::once(range.end..range.end)).scan(range.start, |from, requests| {
-            self.bytes.get(std::mem::replace(from, requests.end)..requests.start)
+            self.get(std::mem::replace(from, requests.end)..requests.start)
         })
     }
 
@@ -97,7 +103,7 @@ impl Input {
 
     /// Memory beyond the bytes.
     pub fn free(&self) -> usize {
-        self.bytes.capacity() - self.bytes.len()
+        self.bytes.capacity() - self.len()
     }
 }
 

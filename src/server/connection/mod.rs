@@ -5,8 +5,9 @@
 //! from its thread's scratch buffers, and only a rest (half a request, a full socket) is kept. What a request has to
 //! wait for is a [`Pending`]; the requests behind it wait in the input.
 //!
-//! A client that does not read its replies is not served either: while its socket takes nothing, nothing more of it
-//! is executed; after [`STALL_LIMIT`], or beyond `client-output-buffer-limit`, it is closed.
+//! While a client's socket takes no replies, nothing more of it is executed. Its requests are still read, since many
+//! clients write a whole pipeline before they read. It is closed beyond `client-query-buffer-limit` or
+//! `client-output-buffer-limit`, or after [`STALL_LIMIT`].
 
 pub(crate) mod batch;
 pub(crate) mod handshakes;
@@ -19,7 +20,7 @@ pub mod unix;
 
 use std::cell::RefCell;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context as TaskContext, Poll, ready};
@@ -33,7 +34,8 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
 use tokio::io::ReadBuf;
 use tokio::task::yield_now;
-use tracing::debug;
+use tokio::time::{Sleep, sleep};
+use tracing::{debug, info};
 
 use crate::server::Server;
 use crate::server::connection::batch::Batch;
@@ -53,8 +55,12 @@ use crate::server::wait::written::Written;
 const READ_BYTES: usize = 64 << 10;
 /// Reply bytes after which a turn writes before it executes more.
 const WRITE_BYTES: usize = 256 << 10;
-/// A client that takes none of its unsent replies for so long is closed.
+/// A client that takes none of its unsent replies for so long is closed, unless it is still writing its pipeline.
 pub const STALL_LIMIT: Duration = Duration::from_secs(60);
+/// Its requests are read ahead after so long. Until then a client that does read is slowed down to the node's pace.
+const READ_AHEAD_AFTER: Duration = Duration::from_millis(20);
+/// Bytes that such a client has to send in that time. A subscriber that only pings is not writing a pipeline.
+const PIPELINE_PROGRESS: usize = 1 << 20;
 /// A scratch buffer that has grown beyond this is given back.
 const KEEP_BYTES: usize = 1 << 20;
 
@@ -89,6 +95,8 @@ pub(crate) struct Connection {
     /// To be sent, from `sent` on.
     pub(super) output: Vec<u8>,
     pub(super) sent: usize,
+    /// While its socket takes nothing: ends when its requests are to be read ahead.
+    stall: Option<Pin<Box<Sleep>>>,
     /// What the others know of its memory.
     holdings: Holdings,
     /// There may be whole requests in `input`.
@@ -145,6 +153,7 @@ impl Connection {
             input: Input::default(),
             output: Vec::new(),
             sent: 0,
+            stall: None,
             holdings: Holdings::default(),
             runnable: false,
             closing: false,
@@ -204,7 +213,10 @@ impl Connection {
     }
 
     fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
-        let turn = self.poll_requests(task);
+        let mut turn = self.poll_requests(task);
+        if turn.is_pending() && self.stall.as_mut().is_some_and(|stall| stall.as_mut().poll(task).is_ready()) {
+            turn = self.poll_read_ahead(task).map(|closing| closing.map(|()| Turn::Close));
+        }
         let pending = match &turn {
             Poll::Ready(Ok(Turn::Wait(pending))) => Some(pending),
             _ => self.interrupted.as_ref(),
@@ -213,12 +225,71 @@ impl Connection {
         turn
     }
 
+    /// Takes requests in while their predecessors' replies wait. Ready: the connection is to close.
+    #[cold]
+    fn poll_read_ahead(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        SCRATCH.with_borrow_mut(|scratch| {
+            // A client that has not logged in gets no memory this way.
+            while self.session.login.is_authenticated() {
+                let (before, count) = (self.received(), ready!(self.poll_read(task, scratch))?);
+                // It may have shut only its sending half, and read all replies later.
+                if count == 0 {
+                    break;
+                }
+                match &mut self.renaming {
+                    Some(renaming) => renaming.received.append(&scratch.input[..count], 0),
+                    None => self.input.append(&scratch.input[..count], 0),
+                }
+                self.renaming.iter_mut().for_each(|renaming| renaming.is_due = true);
+                self.runnable = true;
+                if self.received() / PIPELINE_PROGRESS > before / PIPELINE_PROGRESS {
+                    self.session.client.stalled_since.store(self.server.context.clock.now(), Relaxed);
+                }
+                if self.exceeds_input_limit() {
+                    return Poll::Ready(Ok(()));
+                }
+            }
+            Poll::Pending
+        })
+    }
+
+    /// Reads into the scratch buffer; how many bytes.
+    #[inline]
+    fn poll_read(&mut self, task: &mut TaskContext<'_>, scratch: &mut Scratch) -> Poll<io::Result<usize>> {
+        let mut buffer = ReadBuf::new(&mut scratch.input);
+        ready!(self.socket.poll_read(task, &mut buffer))?;
+        self.server.context.metrics.input_bytes.add(buffer.filled().len() as u64);
+        // Who had to ask a leader last time probably has to again. Its answer does not cover these requests.
+        scratch.batch.probes = !self.confirmed.is_empty();
+        self.confirmed.clear();
+        Poll::Ready(Ok(buffer.filled().len()))
+    }
+
+    /// Bytes that were received and not yet executed.
+    fn received(&self) -> usize {
+        self.input.len() + self.renaming.as_ref().map_or(0, |renaming| renaming.received.len())
+    }
+
+    /// Whether the connection has to close for them; the log is told.
+    fn exceeds_input_limit(&self) -> bool {
+        let exceeds = self.received() as u64 > self.server.context.config.live().client_query_buffer_limit;
+        if exceeds {
+            self.log_closing("its waiting requests exceed client-query-buffer-limit");
+        }
+        exceeds
+    }
+
+    #[cold]
+    fn log_closing(&self, why: &str) {
+        info!(client = self.session.client.id, addr = %self.session.client.addr, "client closed: {why}");
+    }
+
     /// Lets the others know what it holds, if that has changed.
     fn count_memory(&mut self, waiter: usize) {
         let received = self.renaming.as_ref().map(|renaming| &renaming.received);
         let holdings = Holdings {
             own: size_of::<Self>() + self.socket.bytes(),
-            input: self.input.len() + received.map_or(0, |received| received.len()),
+            input: self.received(),
             input_free: self.input.free() + received.map_or(0, Input::free),
             output: self.output.capacity() + self.input.replies_len(),
             transaction: self.session.transaction.bytes(),
@@ -275,7 +346,7 @@ impl Connection {
                 self.session.journaled.is_writing = false;
                 let halt = match std::mem::take(&mut self.runnable) {
                     true => self.serve_kept(scratch),
-                    false if self.renaming.as_ref().is_some_and(|renaming| renaming.is_stuck) => {
+                    false if self.renaming.as_ref().is_some_and(|renaming| renaming.is_due) => {
                         self.serve_renamed(scratch)
                     }
                     false => ready!(self.poll_receive(task, scratch))?,
@@ -289,6 +360,10 @@ impl Connection {
                     Halt::Starved => {}
                     Halt::Full => self.runnable = true,
                     Halt::Close => self.closing = true,
+                    // It may wait for ever, so the replies before it leave first.
+                    Halt::Wait(pending) if !self.output.is_empty() && pending.is_blocking() => {
+                        self.interrupted = Some(pending);
+                    }
                     Halt::Wait(pending) => return Poll::Ready(Ok(Turn::Wait(pending))),
                 }
             }
@@ -324,17 +399,10 @@ impl Connection {
 
     /// Takes what has arrived and executes what is whole.
     fn poll_receive(&mut self, task: &mut TaskContext<'_>, scratch: &mut Scratch) -> Poll<io::Result<Halt>> {
-        let mut buffer = ReadBuf::new(&mut scratch.input);
-        ready!(self.socket.poll_read(task, &mut buffer))?;
-        let count = buffer.filled().len();
+        let count = ready!(self.poll_read(task, scratch))?;
         if count == 0 {
             return Poll::Ready(Ok(Halt::Close));
         }
-        let metrics = &self.server.context.metrics;
-        metrics.input_bytes.add(count as u64);
-        // Who had to ask a leader last time probably has to again.
-        scratch.batch.probes = !self.confirmed.is_empty();
-        self.confirmed.clear();
         if self.gathering {
             // What a change has queued that was acknowledged before this was sent goes before the answer.
             self.outbox.drain(self.session.push_form(), &mut scratch.output);
@@ -357,19 +425,12 @@ impl Connection {
     #[cold]
     fn serve_renamed(&mut self, scratch: &mut Scratch) -> Halt {
         let (limits, config) = (self.limits(), &self.server.context.config);
-        if let Some(renaming) = &mut self.renaming {
-            if let Err(error) = renaming.pass_on(&config.startup.renames, &limits, &mut self.input) {
-                Reply::new(&mut scratch.output, self.session.proto).error(&format!("ERR {error}"));
-                self.refused = true;
-                return Halt::Close;
-            }
-            if renaming.received.len() as u64 > config.live().client_query_buffer_limit {
-                debug!(
-                    client = self.session.client.id,
-                    "closed: its request exceeds client-query-buffer-limit"
-                );
-                return Halt::Close;
-            }
+        if let Some(renaming) = &mut self.renaming
+            && let Err(error) = renaming.pass_on(&config.startup.renames, &limits, &mut self.input)
+        {
+            Reply::new(&mut scratch.output, self.session.proto).error(&format!("ERR {error}"));
+            self.refused = true;
+            return Halt::Close;
         }
         self.serve_kept(scratch)
     }
@@ -402,11 +463,8 @@ impl Connection {
             self.deadlines.leader = leader;
         }
         self.input = input;
-        if self.input.len() as u64 > self.server.context.config.live().client_query_buffer_limit {
-            debug!(client = self.session.client.id, "closed: its request exceeds client-query-buffer-limit");
-            return Halt::Close;
-        }
-        halt
+        // Not while a request waits: what it has submitted is answered first.
+        if matches!(halt, Halt::Starved) && self.exceeds_input_limit() { Halt::Close } else { halt }
     }
 
     /// Executes the whole requests of `buf`; returns how many bytes they took.
@@ -567,7 +625,8 @@ impl Connection {
         let limit = self.server.output_limit(&self.session);
         if limit > 0 && (self.output.len() - self.sent) as u64 > limit {
             self.server.context.metrics.output_limit_disconnections.add(1);
-            return Err(io::Error::other("its replies exceed client-output-buffer-limit"));
+            self.log_closing("its replies exceed client-output-buffer-limit");
+            return Err(io::ErrorKind::QuotaExceeded.into());
         }
         self.server.context.metrics.output_bytes.add(out.len() as u64);
         Ok(())
@@ -594,6 +653,7 @@ impl Connection {
                 Poll::Ready(written) => {
                     self.sent += written?;
                     client.stalled_since.store(0, Relaxed);
+                    self.stall = None;
                     if self.sent > KEEP_SENT && self.sent > self.output.len() / 2 {
                         self.output.drain(..self.sent);
                         self.output.shrink_to_fit();
@@ -604,6 +664,7 @@ impl Connection {
                     client.unsent.store((self.output.len() - self.sent) as u64, Relaxed);
                     let now = self.server.context.clock.now();
                     let _ = client.stalled_since.compare_exchange(0, now, Relaxed, Relaxed);
+                    self.stall.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_AFTER)));
                     return Poll::Pending;
                 }
             }

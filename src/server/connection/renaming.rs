@@ -15,8 +15,9 @@ pub struct Renaming {
     /// As the client has sent it. Bounded like the input.
     pub received: Input,
     parser: RequestParser,
-    /// It begins with bytes that were no request while others were before them. Those may have changed the limits (AUTH).
-    pub is_stuck: bool,
+    /// It has to be looked at without further bytes arriving: it was read ahead, or it begins with bytes that were no request
+    /// while others were before them. Those may have changed the limits (AUTH).
+    pub is_due: bool,
 }
 
 impl Renaming {
@@ -33,7 +34,7 @@ impl Renaming {
         input: &mut Input,
     ) -> Result<(), ProtocolError> {
         let (mut request, mut at) = (Request::default(), 0);
-        self.is_stuck = false;
+        self.is_due = false;
         loop {
             let rest = &self.received[at..];
             match self.parser.parse(rest, limits, &mut request) {
@@ -46,7 +47,7 @@ impl Renaming {
                 Ok(Parsed::Incomplete) => break,
                 Err(error) if at == 0 => return Err(error),
                 Err(_) => {
-                    (self.parser, self.is_stuck) = (RequestParser::default(), true);
+                    (self.parser, self.is_due) = (RequestParser::default(), true);
                     break;
                 }
             }
