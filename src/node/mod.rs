@@ -181,13 +181,16 @@ impl Node {
             match &self.cluster {
                 Some(cluster) => {
                     tell_stopping(startup);
-                    return cluster.stop().await;
+                    let server = self.server.clone();
+                    let drain = async move { server.drain.run(&server.context.clients).await };
+                    return cluster.stop(Box::pin(drain)).await;
                 }
                 None => match single::end(&self.server).await {
                     Ok(()) => return tell_stopping(startup),
                     Err(why) => error!("not stopped, since the keys cannot be saved: {why}"),
                 },
             }
+            self.server.drain.cancel(&context.clients);
             self.server.is_stopping.store(false, Relaxed);
         }
     }
@@ -355,6 +358,7 @@ impl Rooms {
             examiner: None,
             all_nodes: None,
             is_stopping: Default::default(),
+            drain: Default::default(),
             budget: Default::default(),
             scripts: Arc::default(),
             workers: Workers::default(),

@@ -188,7 +188,16 @@ pub async fn end(server: &Server) -> Result<(), String> {
     let wish = context.saves.status().at_end;
     let is_due = wish.save.unwrap_or(!context.config.live().save.is_empty());
     let mut is_saved = false;
-    if wish.save.unwrap_or(is_due || journal.is_on() || context.config.live().appendonly) {
+    let saves = wish.save.unwrap_or(is_due || journal.is_on() || context.config.live().appendonly);
+    if saves {
+        // That may take minutes, in which clients are still served.
+        wait_for_older(&context.saves).await;
+    }
+    // SHUTDOWN NOSAVE is the way to end a script that never would.
+    if !server.scripts.are_any() {
+        server.drain.run(&context.clients).await;
+    }
+    if saves {
         wait_for_older(&context.saves).await;
         info!("saving all keys before the end");
         let (first, path) = (first(&context.keyspaces)?, path(&context.config));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures::future::{join, join3, join4};
+use futures::future::{BoxFuture, join, join3, join4};
 use rand::RngCore;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
@@ -127,8 +127,11 @@ pub struct ClusterThread {
     pub takeovers: mpsc::Sender<Takeover>,
     /// Runs further tasks there.
     pub runtime: Handle,
-    stop: mpsc::Sender<oneshot::Sender<()>>,
+    stop: mpsc::Sender<Stop>,
 }
+
+/// What has to end before the node leaves its cluster, and whom to tell when it has left.
+type Stop = (BoxFuture<'static, ()>, oneshot::Sender<()>);
 
 impl ClusterThread {
     /// Starts the thread and, on it, the node's part of the cluster and its messages' carrier.
@@ -174,10 +177,10 @@ impl ClusterThread {
         })
     }
 
-    /// Hands leaderships over and leaves in order.
-    pub async fn stop(&self) {
+    /// Hands leaderships over and leaves in order. Its clients `drain` in between, while requests can still be forwarded.
+    pub async fn stop(&self, drain: BoxFuture<'static, ()>) {
         let (done, stopped) = oneshot::channel();
-        if self.stop.send(done).await.is_ok() {
+        if self.stop.send((drain, done)).await.is_ok() {
             let _ = stopped.await;
         }
     }
@@ -207,7 +210,7 @@ struct Wanted {
     wishes: mpsc::Receiver<GroupId>,
     proposals: mpsc::Receiver<Proposed>,
     partings: mpsc::Receiver<Takeover>,
-    stopping: mpsc::Receiver<oneshot::Sender<()>>,
+    stopping: mpsc::Receiver<Stop>,
 }
 
 /// What nodes speak with each other.
@@ -275,16 +278,23 @@ async fn live(
         _ = join4(hosted.follow(cluster.opened(), cluster.view()), go_home, change, arrange) => stopping.recv().await,
         stop = stopping.recv() => stop,
     };
-    let until = Instant::now() + config.live().shutdown_timeout;
+    let (drain, done) = stop.unzip();
+    leave(&cluster, Instant::now() + config.live().shutdown_timeout, drain).await;
+    if let Some(done) = done {
+        let _ = done.send(());
+    }
+}
+
+async fn leave(cluster: &Cluster, until: Instant, drain: Option<BoxFuture<'static, ()>>) {
     cluster.wait_until_spared(until).await;
     cluster.hand_over().await;
     tokio::time::sleep(LINGER).await;
     // The new leaders have found out by now whether the others follow them.
     cluster.wait_until_spared(until).await;
-    cluster.stop().await;
-    if let Some(done) = stop {
-        let _ = done.send(());
+    if let Some(drain) = drain {
+        drain.await;
     }
+    cluster.stop().await;
 }
 
 /// Between two looks whether this node has caught up with the metadata group.

@@ -9,9 +9,11 @@ pub(crate) mod admin;
 pub mod connection;
 pub(crate) mod console;
 pub mod dispatch;
+pub mod drain;
 pub mod forwarded;
 pub(crate) mod memory;
 pub mod push;
+pub(crate) mod recorder;
 pub(crate) mod script;
 pub(crate) mod wait;
 
@@ -40,6 +42,7 @@ use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::connection::handshakes::Handshakes;
 use crate::server::console::Console;
+use crate::server::drain::Drain;
 use crate::server::memory::budget::Budget;
 use crate::server::push::invalidation::Invalidation;
 use crate::server::push::monitoring::Monitors;
@@ -79,6 +82,8 @@ pub struct Server {
     pub all_nodes: Option<AllNodes>,
     /// The node is shutting down: load balancers are to send it no more clients.
     pub is_stopping: AtomicBool,
+    /// Its connections answer what they have begun, before it stops.
+    pub drain: Drain,
     /// How writes stand to `maxmemory`.
     pub budget: Budget,
     /// The scripts that run on threads of their own.
@@ -97,6 +102,7 @@ pub fn asker(session: &Session) -> Asker {
         stamped: session.stamped,
         no_touch: session.no_touch,
         is_forwarded: session.port.standalone,
+        is_quick: false,
     }
 }
 

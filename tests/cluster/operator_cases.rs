@@ -8,19 +8,31 @@ use slotcast_testkit::client::{Client, LIMIT, connect};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
-/// Runs all cases, each on an empty node with fresh statistics.
+/// Runs all cases, on a node that leads its keys.
 pub fn all(port: u16) {
-    for case in [
+    on_every_way(port);
+    run(
+        port,
+        &[a_pause_blocks_writers_and_expiry, a_lower_tracking_limit_holds_at_once, memory_figures_agree],
+    );
+}
+
+/// Runs those that also hold at the standalone port of a follower, and of a node without a replica.
+pub fn on_every_way(port: u16) {
+    let cases = [
         a_waiter_passes_its_turn_on,
         errors_are_counted_wherever_they_arise,
         transactions_are_counted_when_they_execute,
         the_slow_log_keeps_every_command_and_no_password,
         pipelined_writes_are_all_monitored,
-        a_pause_blocks_writers_and_expiry,
         closed_connections_are_not_listed,
-        a_lower_tracking_limit_holds_at_once,
-        memory_figures_agree,
-    ] {
+    ];
+    run(port, &cases);
+}
+
+/// Each case gets an empty node with fresh statistics.
+pub fn run(port: u16, cases: &[fn(u16, &mut Client)]) {
+    for case in cases {
         let mut admin = connect(port);
         assert_eq!([admin.ask("FLUSHALL"), admin.ask("CONFIG RESETSTAT")], ["OK", "OK"]);
         case(port, &mut admin);
@@ -37,7 +49,7 @@ fn send(client: &mut Client, words: &[&str]) {
     client.send(words.iter().collect::<OwnedArgs>().encoded());
 }
 
-fn next(client: &mut Client) -> String {
+pub fn next(client: &mut Client) -> String {
     plain(&client.next().expect("a reply"))
 }
 
@@ -60,7 +72,7 @@ pub fn field(client: &mut Client, name: &str) -> String {
 }
 
 /// A command's calls, rejected calls and failed calls.
-fn calls(client: &mut Client, command: &str) -> [u64; 3] {
+pub fn calls(client: &mut Client, command: &str) -> [u64; 3] {
     let line = field(client, &format!("cmdstat_{command}"));
     ["calls=", "rejected_calls=", "failed_calls="].map(|name| {
         line.split(',')
@@ -141,7 +153,7 @@ fn transactions_are_counted_when_they_execute(_: u16, admin: &mut Client) {
 }
 
 /// The requests in the slow log, the oldest first, but for those that look at the node.
-fn slow_log(admin: &mut Client) -> Vec<String> {
+pub fn slow_log(admin: &mut Client) -> Vec<String> {
     send(admin, &["SLOWLOG", "GET", "-1"]);
     let words = |entry| elements(elements(entry).remove(3)).iter().map(plain).collect::<Vec<_>>().join(" ");
     let requests = elements(admin.next().expect("a reply")).into_iter().rev().map(words);

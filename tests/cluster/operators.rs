@@ -17,6 +17,8 @@ fn a_leader_shows_what_a_single_node_shows_and_each_address_its_own_clients() {
     let leads = |port: &&u16| connect(**port).ask("LLEN {a}") == "(integer) 0";
     let port = *cluster.ports.iter().find(leads).expect("a leader");
     operator_cases::all(port);
+    crate::request_cases::all(port);
+    crate::request_cases::reads_in_a_transaction_are_hits_and_misses(port);
     each_address_has_its_own_clients(port);
 
     let mut admin = connect(port);

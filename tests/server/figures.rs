@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use slotcast_testkit::client::{Client, LIMIT};
 
 use crate::node::Node;
-use crate::operator_cases;
+use crate::{operator_cases, request_cases};
 
 /// A figure of INFO.
 pub fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
@@ -15,6 +15,19 @@ pub fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
         line.strip_prefix(name)?.strip_prefix(':')
     });
     line.and_then(|figure| figure.parse().ok()).unwrap_or_else(|| panic!("no {name} in {text}"))
+}
+
+#[test]
+fn requests_begin_and_end_once() {
+    let node = Node::start(&["--maxmemory-policy", "allkeys-lfu"]);
+    request_cases::all(node.port);
+    request_cases::a_monitor_names_the_database_that_a_transaction_has_selected(node.port);
+    request_cases::reads_in_a_transaction_are_hits_and_misses(node.port);
+    let mut client = node.connect();
+    for request in "SET k v,CLIENT NO-TOUCH ON,MULTI,GET k,EXEC,MULTI,SELECT 0,GET k,EXEC".split(',') {
+        client.ask(request);
+    }
+    assert_eq!(client.ask("OBJECT FREQ k"), "(integer) 5", "as a new key has");
 }
 
 #[test]

@@ -27,6 +27,8 @@ mod pipeline_cases;
 mod pubsub;
 mod redis_files;
 mod renames;
+#[path = "../cluster/request_cases.rs"]
+mod request_cases;
 mod saving;
 mod script;
 mod scripts;

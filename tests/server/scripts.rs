@@ -40,6 +40,23 @@ fn a_script_that_has_not_written_can_be_killed_and_one_that_has_cannot() {
 }
 
 #[test]
+fn requests_for_a_database_that_a_script_holds_wait_and_are_then_told_so() {
+    let node = Node::start(&["--busy-reply-threshold", "300"]);
+    let [mut script, mut queued, mut other] = [(); 3].map(|()| node.connect());
+    for request in ["SELECT 3", "SET a 1", "MULTI", "INCR a"] {
+        queued.ask(request);
+    }
+    assert_eq!(script.ask("SELECT 3"), "OK");
+    send(&mut script, "while true do end");
+    until("the node is busy", || other.ask("PING").contains("BUSY"));
+    assert!(queued.ask("EXEC").contains("EXECABORT Transaction discarded because of: BUSY"));
+    assert!(other.ask("FLUSHALL").contains("BUSY") && other.ask("SWAPDB 0 3").contains("BUSY"));
+    assert_eq!(other.ask("SCRIPT KILL"), "OK");
+    assert!(next(&mut script).contains("killed by user"));
+    assert_eq!(queued.ask("GET a"), "\"1\"");
+}
+
+#[test]
 fn a_script_that_changes_its_thread_does_everything_once_and_is_never_seen_half_done() {
     let node = Node::start(&["--io-threads", "2"]);
     let (mut client, mut other) = (node.connect(), node.connect());

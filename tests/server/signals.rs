@@ -1,8 +1,11 @@
 //! How a node ends.
 
 use std::process::Command;
+use std::time::Duration;
 
-use crate::node::Node;
+use slotcast_wire::frame::Frame;
+
+use crate::node::{Node, until};
 use crate::saving::folder;
 
 #[test]
@@ -52,4 +55,21 @@ fn a_signal_saves_as_its_directive_says() {
         let keys = node.connect().ask("DBSIZE");
         assert_eq!(keys, format!("(integer) {kept}"), "{signal} with {directive} {options}");
     }
+}
+
+#[test]
+fn a_node_that_stops_answers_what_it_has_executed_and_saves_the_rest() {
+    let dir = folder("drain");
+    let flags = ["--dir", &dir, "--save", "3600 1"];
+    let (mut node, job) = (Node::start(&flags), "j".repeat(100_000));
+    let (mut worker, mut other) = (node.connect(), node.connect());
+    (0..400).for_each(|_| drop(other.ask(&format!("RPUSH jobs {job}"))));
+    // More than the sockets hold, so some replies are still in the node when it is told to stop.
+    worker.send(b"LPOP jobs 300\r\n");
+    until("they are popped", || other.ask("LLEN jobs") == "(integer) 100");
+    assert_eq!(other.ask("SHUTDOWN"), "closed");
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(matches!(worker.next(), Some(Frame::Array(jobs)) if jobs.len() == 300));
+    assert_eq!(node.child.wait().expect("it ends").code(), Some(0));
+    assert_eq!(Node::start(&flags).connect().ask("LLEN jobs"), "(integer) 100");
 }

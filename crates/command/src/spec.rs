@@ -33,8 +33,8 @@ pub enum Beside {
     Behind(&'static str),
 }
 
-/// Refuses a request that would make a string longer than it may be: its arguments, how long the string is, the limit.
-pub type GrowFn = for<'a> fn(Args<'a>, usize, usize) -> Outcome;
+/// The length that a request may give a string, or its refusal if that is too long: its arguments, how long the string is, the limit.
+pub type GrowFn = for<'a> fn(Args<'a>, usize, usize) -> Result<usize, CommandError>;
 
 /// Who executes a command.
 #[derive(Clone, Copy)]

@@ -23,7 +23,8 @@ use crate::Shard;
 use crate::asker::{Held, Occasion};
 use crate::blocking::waiters::Waiters;
 use crate::migration::ownership::Ownership;
-use crate::unit::{Resolved, seed_of};
+use crate::stopwatch::Stopwatch;
+use crate::unit::{Resolved, begin_lookups, seed_of};
 
 /// A request and the databases that it is about, the selected one first.
 pub struct Placed<'a> {
@@ -123,7 +124,7 @@ impl Shard {
         self: &Arc<Self>,
         watched: &[(u32, &[u8], KeyVersion)],
         requests: &[Placed<'_>],
-        (setting, occasion): (Option<Setting<'_>>, Occasion),
+        (setting, occasion, stopwatch): (Option<Setting<'_>>, Occasion, &mut Stopwatch),
         reply: &mut Reply<'_>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let needed = needed(watched, requests);
@@ -137,7 +138,7 @@ impl Shard {
         if !watched.iter().all(is_same) {
             return Ok(None);
         }
-        let ends = self.execute_held(held, requests, (setting, occasion), reply);
+        let ends = self.execute_held(held, requests, (setting, occasion, stopwatch), reply);
         needed.keys().for_each(|number| self.database(*number).attend_unless_logged(occasion));
         Ok(Some(ends))
     }
@@ -153,7 +154,7 @@ impl Shard {
         self.execute_held(
             self.lock_each(&needed(&[], calls), occasion),
             calls,
-            (Some(setting), occasion),
+            (Some(setting), occasion, &mut Stopwatch::default()),
             reply,
         );
     }
@@ -177,7 +178,7 @@ impl Shard {
         self: &Arc<Self>,
         mut held: BTreeMap<u32, Locked<'_>>,
         requests: &[Placed<'_>],
-        (setting, occasion): (Option<Setting<'_>>, Occasion),
+        (setting, occasion, stopwatch): (Option<Setting<'_>>, Occasion, &mut Stopwatch),
         reply: &mut Reply<'_>,
     ) -> Vec<usize> {
         let start = reply.mark();
@@ -194,12 +195,15 @@ impl Shard {
                 databases.iter().filter_map(|number| held.remove(number)).collect();
             about.iter_mut().for_each(|locked| locked.reseed(seed_of(occasion.seed, nth)));
             let mark = reply.mark();
+            let before = about.first_mut().and_then(|selected| begin_lookups(selected, command, occasion));
             match about.first_mut().zip(setting).filter(|_| command.runs_scripts()) {
                 Some((selected, setting)) => {
                     self.run_across(((command, *args), selected), (setting, occasion), reply)
                 }
                 None => execute_across(command, &mut about, *args, reply),
             }
+            about.first().into_iter().for_each(|selected| self.count_lookups(selected, before));
+            stopwatch.lap();
             share_limit(reply, (start, mark), command.is_write());
             about.first_mut().into_iter().for_each(|selected| note_misses(command, selected, *args));
             held.extend(databases.iter().copied().zip(about));

@@ -3,6 +3,8 @@
 use slotcast_base::time::Millis;
 use slotcast_base::version::NEWEST;
 
+use crate::stopwatch::Times;
+
 /// On whose behalf something executes. By default nobody's: upkeep, or a connection of another node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asker {
@@ -16,6 +18,8 @@ pub struct Asker {
     pub no_touch: bool,
     /// Its writes are [forwarded](crate::forwarding), whoever leads.
     pub is_forwarded: bool,
+    /// Its requests are all quick ones, which are not worth a look at the clock each.
+    pub is_quick: bool,
 }
 
 /// When and for whom a unit executes.
@@ -61,6 +65,8 @@ pub enum PieceReply {
         index: u64,
         /// Requests that were refused since their slots had gone, by their place in the piece. They have no replies.
         refused: Vec<usize>,
+        /// How long its requests, or those of its transaction, took; `None`: they have executed on another node.
+        times: Option<Times>,
     },
     /// The answer to so many of its requests; the others were not executed, and can be sent again at once.
     Partly(usize, Box<PieceReply>),

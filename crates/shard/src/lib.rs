@@ -23,6 +23,7 @@ mod removal;
 pub mod script;
 mod shift;
 pub mod stamp;
+pub mod stopwatch;
 pub mod unit;
 
 use std::sync::Arc;

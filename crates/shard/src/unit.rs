@@ -20,6 +20,7 @@ use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 
 use crate::Shard;
 use crate::asker::{Asker, Held, Occasion};
+use crate::stopwatch::Stopwatch;
 
 /// Since this [version](slotcast_base::version) each request of a transaction has its own random sequence. So its reads change
 /// nothing for its writes, and are executed only where they are answered.
@@ -123,7 +124,7 @@ impl Shard {
         &self,
         watched: &[(&[u8], KeyVersion)],
         requests: &[Resolved<'_>],
-        occasion: Occasion,
+        (occasion, stopwatch): (Occasion, &mut Stopwatch),
         reply: &mut Reply<'_>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let execution = match occasion.index {
@@ -156,7 +157,10 @@ impl Shard {
                 self.remember((command, *args), occasion);
             }
             let mark = reply.mark();
+            let before = begin_lookups(&mut locked, command, occasion);
             execute(command, &mut locked, *args, reply);
+            self.count_lookups(&locked, before);
+            stopwatch.lap();
             share_limit(reply, (start, mark), command.is_write());
             note_misses(command, &mut locked, *args);
             ends.push(reply.mark() - start);
@@ -165,6 +169,13 @@ impl Shard {
         drop(locked);
         self.attend_unless_logged(occasion);
         Ok(Some(ends))
+    }
+
+    /// Counts what a request of a transaction has looked up since [`begin_lookups`].
+    pub(crate) fn count_lookups(&self, locked: &Locked<'_>, before: Option<Lookups>) {
+        if let (Some(before), Lookups { hits, misses }) = (before, locked.lookups()) {
+            self.observer.looked_up(Lookups { hits: hits - before.hits, misses: misses - before.misses });
+        }
     }
 
     /// Asks those who have waited for what was brought just now. In a cluster that waits for the entry's end.
@@ -245,6 +256,18 @@ impl Shard {
             self.observer.remember(author, args.at(position as usize));
         }
     }
+}
+
+/// Lets a read in a transaction use its keys as it would by itself. `None`: its lookups are not counted here.
+pub(crate) fn begin_lookups(
+    locked: &mut Locked<'_>,
+    command: &Command,
+    occasion: Occasion,
+) -> Option<Lookups> {
+    locked.counts_uses = command.is_write() || !occasion.asker.no_touch;
+    // Every replica answers a relayed transaction, as connection 0.
+    let is_asked_here = occasion.asker.author.is_some_and(|author| author > 0 || occasion.here);
+    (is_asked_here && !command.is_write() && !command.runs_scripts()).then(|| locked.lookups())
 }
 
 /// How long a request's keys stay as they are, as PTTL says it: until they or some of their elements expire; of several the

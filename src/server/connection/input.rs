@@ -87,15 +87,6 @@ impl Input {
         at..self.early.last().map_or(self.len(), |early| early.requests.start)
     }
 
-    /// The parts of `range` that are not executed.
-    pub fn unexecuted(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
-        let early = self.early.iter().rev().map(|early| early.requests.clone());
-        let early = early.take_while(move |requests| requests.start < range.end);
-        early.chain(std::iter::once(range.end..range.end)).scan(range.start, |from, requests| {
-            self.get(std::mem::replace(from, requests.end)..requests.start)
-        })
-    }
-
     /// Bytes of the replies that are kept.
     pub fn replies_len(&self) -> usize {
         self.early.iter().map(|early| early.replies.len()).sum()
@@ -130,7 +121,6 @@ mod tests {
         let early = |requests, replies: &str| Early { requests, replies: replies.into() };
         input.append(b"abcdefgh", 0);
         input.keep(vec![early(3..4, "D"), early(5..7, "FG")]);
-        assert_eq!(input.unexecuted(0..8).collect::<Vec<_>>(), [&b"abc"[..], b"e", b"h"]);
         input.consume(1);
         input.keep(vec![early(1..2, "C")]);
         assert_eq!((input.advance(0, &mut out), out.len()), (0..1, 0));

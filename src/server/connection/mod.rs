@@ -15,6 +15,7 @@ pub(crate) mod input;
 pub mod listener;
 mod refused;
 mod renaming;
+mod sending;
 pub mod socket;
 pub mod unix;
 
@@ -34,7 +35,7 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
 use tokio::io::ReadBuf;
 use tokio::task::yield_now;
-use tokio::time::{Sleep, sleep};
+use tokio::time::Sleep;
 use tracing::{debug, info};
 
 use crate::server::Server;
@@ -43,12 +44,15 @@ use crate::server::connection::input::Input;
 use crate::server::connection::refused::hear_out;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
+use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::piece::Gather;
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::step::{Step, Task};
+use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
+use crate::server::recorder::Recorded;
 use crate::server::wait::confirmed::Confirmed;
-use crate::server::wait::pending::{Deadlines, Pending};
+use crate::server::wait::pending::{Awaited, Deadlines, Pending};
 use crate::server::wait::written::Written;
 
 /// Bytes read at once.
@@ -57,8 +61,6 @@ const READ_BYTES: usize = 64 << 10;
 const WRITE_BYTES: usize = 256 << 10;
 /// A client that takes none of its unsent replies for so long is closed, unless it is still writing its pipeline.
 pub const STALL_LIMIT: Duration = Duration::from_secs(60);
-/// Its requests are read ahead after so long. Until then a client that does read is slowed down to the node's pace.
-const READ_AHEAD_AFTER: Duration = Duration::from_millis(20);
 /// Bytes that such a client has to send in that time. A subscriber that only pings is not writing a pipeline.
 const PIPELINE_PROGRESS: usize = 1 << 20;
 /// A scratch buffer that has grown beyond this is given back.
@@ -102,7 +104,7 @@ pub(crate) struct Connection {
     /// There may be whole requests in `input`.
     pub(super) runnable: bool,
     pub(super) closing: bool,
-    /// Its bytes are no request: whatever it still sends is ignored.
+    /// Whatever it still sends is ignored: its bytes are no request, or the node stops.
     refused: bool,
     /// Pushes are queued, and are to leave in the next turn.
     pub(super) gathering: bool,
@@ -112,6 +114,10 @@ pub(crate) struct Connection {
     pub(super) confirmed: Confirmed,
     /// Until when the request at hand may wait.
     pub(super) deadlines: Deadlines,
+    /// What has been recorded of it.
+    pub(super) recorded: Recorded,
+    /// `None`: it has answered all that it had begun when the node was to stop.
+    serving: Option<Serving>,
     /// Ends the wait for the log.
     pub(super) alarm: Alarm,
     /// What the request that waits was routed by.
@@ -144,6 +150,8 @@ impl Connection {
         session.make_known(&server.context);
         Self {
             renaming: (!server.context.config.startup.renames.is_empty()).then(Box::default),
+            serving: Some(server.drain.serve()),
+            recorded: Recorded::default(),
             server,
             socket,
             session,
@@ -186,11 +194,14 @@ impl Connection {
                 }
             }
         }
+        if let Some(Awaited::Task(Task::Queue(mut place))) =
+            self.interrupted.take().map(|pending| pending.awaited)
+        {
+            self.leave_queue(&mut place).await;
+        }
+        self.serving = None;
         if self.refused {
             self.hear_out().await;
-        }
-        if let Some(Pending::Step(Step::Queue(mut place), _)) = self.interrupted.take() {
-            self.leave_queue(&mut place).await;
         }
         self.server.farewell(&mut self.session);
         self.socket.close();
@@ -214,14 +225,15 @@ impl Connection {
 
     fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
         let mut turn = self.poll_requests(task);
-        if turn.is_pending() && self.stall.as_mut().is_some_and(|stall| stall.as_mut().poll(task).is_ready()) {
+        if turn.is_pending() && self.stall.as_mut().is_some_and(|stall| stall.as_mut().poll(task).is_ready())
+        {
             turn = self.poll_read_ahead(task).map(|closing| closing.map(|()| Turn::Close));
         }
         let pending = match &turn {
             Poll::Ready(Ok(Turn::Wait(pending))) => Some(pending),
             _ => self.interrupted.as_ref(),
         };
-        self.count_memory(pending.map_or(0, Pending::memory));
+        self.count_memory(pending.map_or(0, |pending| pending.awaited.memory()));
         turn
     }
 
@@ -321,8 +333,9 @@ impl Connection {
                 }
                 // What cannot be sent yet stays in the outbox, which is bounded.
                 ready!(self.poll_flush(task))?;
-                let may_push =
-                    !self.holds_pushes() && !self.interrupted.as_ref().is_some_and(Pending::is_backup);
+                // A push would stand in the file.
+                let is_backup = |pending: &Pending| matches!(pending.awaited, Awaited::Task(Task::Backup(_)));
+                let may_push = !self.holds_pushes() && !self.interrupted.as_ref().is_some_and(is_backup);
                 if may_push
                     && !self.gathers(task)
                     && self.outbox.drain(self.session.push_form(), &mut self.output)
@@ -343,6 +356,11 @@ impl Connection {
                 if let Some(pending) = self.interrupted.take() {
                     return Poll::Ready(Ok(Turn::Wait(pending)));
                 }
+                if (self.server.drain.is_on() || self.serving.is_none()) && self.is_drained() {
+                    // A single node goes on if it cannot save its keys, so its clients stay until it has.
+                    self.refused = self.server.context.cluster.is_some();
+                    return if self.refused { Poll::Ready(Ok(Turn::Close)) } else { Poll::Pending };
+                }
                 self.session.journaled.is_writing = false;
                 let halt = match std::mem::take(&mut self.runnable) {
                     true => self.serve_kept(scratch),
@@ -351,7 +369,9 @@ impl Connection {
                     }
                     false => ready!(self.poll_receive(task, scratch))?,
                 };
-                if !self.holds_pushes() && !matches!(&halt, Halt::Wait(pending) if pending.has_begun()) {
+                if !self.holds_pushes()
+                    && !matches!(&halt, Halt::Wait(pending) if pending.awaited.conduct().has_begun)
+                {
                     self.outbox.drain(self.session.push_form(), &mut scratch.output);
                 }
                 self.note_replies();
@@ -361,13 +381,23 @@ impl Connection {
                     Halt::Full => self.runnable = true,
                     Halt::Close => self.closing = true,
                     // It may wait for ever, so the replies before it leave first.
-                    Halt::Wait(pending) if !self.output.is_empty() && pending.is_blocking() => {
+                    Halt::Wait(pending)
+                        if !self.output.is_empty() && pending.awaited.conduct().is_blocked =>
+                    {
                         self.interrupted = Some(pending);
                     }
                     Halt::Wait(pending) => return Poll::Ready(Ok(Turn::Wait(pending))),
                 }
             }
         })
+    }
+
+    /// Whether the node stops, and all that has executed is answered.
+    #[cold]
+    fn is_drained(&mut self) -> bool {
+        // Counted first, then asked: either this sees a stop that begins now, or that waits for this.
+        self.serving = Some(self.server.drain.serve());
+        self.serving.take_if(|_| self.server.drain.is_on() && !self.input.has_replies()).is_some()
     }
 
     /// Whether replies wait for their turn that a push might invalidate.
@@ -403,6 +433,7 @@ impl Connection {
         if count == 0 {
             return Poll::Ready(Ok(Halt::Close));
         }
+        self.deadlines.leader = None;
         if self.gathering {
             // What a change has queued that was acknowledged before this was sent goes before the answer.
             self.outbox.drain(self.session.push_form(), &mut scratch.output);
@@ -470,7 +501,9 @@ impl Connection {
     /// Executes the whole requests of `buf`; returns how many bytes they took.
     fn serve(&mut self, buf: &[u8], out: &mut Vec<u8>, batch: &mut Batch) -> (usize, Halt) {
         let (limits, was_logged_in) = (self.limits(), self.session.login.is_authenticated());
-        let Self { server, session, outbox, parser, confirmed, deadlines, routed_by, refused, .. } = self;
+        let Self {
+            server, session, outbox, parser, confirmed, deadlines, routed_by, refused, recorded, ..
+        } = self;
         let server: &Arc<Server> = server;
         let (shards, stand_ins) =
             (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
@@ -478,7 +511,8 @@ impl Connection {
         let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
         let mut dispatch = Dispatch::new(server, session, outbox, out, shards, confirmed);
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
-        let (mut at, mut count) = (0, 0);
+        dispatch.recorder.recorded = *recorded;
+        let mut at = 0;
         let halt = 'turn: loop {
             let keyspace_of = |command: &_, slot| dispatch.keyspace_of(command, slot);
             let error = batch.parse(&buf[at..], parser, &limits, keyspace_of);
@@ -487,7 +521,6 @@ impl Connection {
             for (number, prepared) in batch.requests().iter().enumerate() {
                 let rest = &buf[at..];
                 let consumed = prepared.consumed();
-                count += 1;
                 match dispatch.prepared(prepared, rest) {
                     Step::Done if dispatch.out.len() < WRITE_BYTES => at += consumed,
                     Step::Done => {
@@ -499,9 +532,6 @@ impl Connection {
                     step => {
                         // The parser has run ahead of what is executed: it begins anew behind it.
                         *parser = RequestParser::default();
-                        if at > 0 {
-                            *deadlines = Deadlines::default();
-                        }
                         let (taken, halt) = defer(&mut dispatch, step, rest, (batch, number), &limits);
                         at += taken;
                         break 'turn halt;
@@ -509,9 +539,6 @@ impl Connection {
                 }
             }
             at += batch.blank();
-            if count > 0 {
-                *deadlines = Deadlines::default();
-            }
             match error {
                 // It was parsed within a stranger's limits, behind the AUTH that has lifted them.
                 Some(_) if !was_logged_in && dispatch.session.login.is_authenticated() => {
@@ -527,7 +554,10 @@ impl Connection {
                 None => {}
             }
         };
-        server.context.metrics.note_turn(count, dispatch.lookups.hits, dispatch.lookups.misses);
+        if at > 0 {
+            *deadlines = Deadlines::default();
+        }
+        *recorded = dispatch.recorder.recorded;
         dispatch.session.show();
         *routed_by = dispatch.view.take();
         if !dispatch.out.is_empty() && dispatch.has_outlasted_a_lease() {
@@ -560,13 +590,16 @@ impl Connection {
 
     /// Runs `f` with a dispatcher that writes behind what is to be sent.
     pub(super) fn dispatching<R>(&mut self, f: impl FnOnce(&mut Dispatch<'_>) -> R) -> R {
-        let Self { server, session, outbox, output, confirmed, routed_by, .. } = self;
+        let Self { server, session, outbox, output, confirmed, routed_by, recorded, .. } = self;
         let (shards, stand_ins) =
             (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
         let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
         let mut dispatch = Dispatch::new(server, session, outbox, output, shards, std::mem::take(confirmed));
         *routed_by = dispatch.view.clone();
-        f(&mut dispatch)
+        dispatch.recorder.recorded = *recorded;
+        let result = f(&mut dispatch);
+        *recorded = dispatch.recorder.recorded;
+        result
     }
 }
 
@@ -578,100 +611,20 @@ fn defer(
     (batch, number): (&mut Batch, usize),
     limits: &Limits,
 ) -> (usize, Halt) {
-    let consumed = batch.requests()[number].consumed();
-    match step {
-        Step::Done => (consumed, Halt::Full),
-        Step::Close => (consumed, Halt::Close),
-        Step::Propose(shard) => {
-            (0, Halt::Wait(Pending::Run(Gather { dispatch, limits }.submit(&shard, rest, batch, number))))
+    let (entry, length) = (batch.requests()[number].entry, batch.requests()[number].consumed());
+    let (entry, awaited) = match (entry, step) {
+        (_, Step::Close) => return (length, Halt::Close),
+        (None, _) | (_, Step::Done) => return (length, Halt::Full),
+        (Some(entry), Step::Propose(shard)) => {
+            (entry, Awaited::Run(Gather { dispatch, limits }.submit(&shard, rest, batch, number)))
         }
-        step @ (Step::Park(_)
-        | Step::AwaitMove
-        | Step::AwaitRoom
-        | Step::AwaitScript
-        | Step::Aside(_)
-        | Step::Afar(_)
-        | Step::Confirm(_)
-        | Step::ProposeAll
-        | Step::Queue(_)
-        | Step::Pause) => (0, Halt::Wait(Pending::Step(step, consumed))),
-        // The request has had its effect on the session (EXEC has taken the transaction): it must not run again.
-        step => (consumed, Halt::Wait(Pending::Step(step, 0))),
-    }
+        (Some(entry), Step::Retry(obstacle)) => (entry, Awaited::Obstacle(obstacle)),
+        (Some(entry), Step::Wait(task)) => (entry, Awaited::Task(task)),
+    };
+    (0, Halt::Wait(Pending { entry, length, took: dispatch.took, awaited }))
 }
 
 fn refuse(dispatch: &mut Dispatch<'_>, error: ProtocolError) -> Halt {
     dispatch.reply().error(&format!("ERR {error}"));
     Halt::Close
-}
-
-/// Bytes that are sent stay in memory until they are more than this, and more than half of all.
-const KEEP_SENT: usize = 1 << 20;
-
-/// The sending half of a connection: what its socket takes now, what is kept for later, and when that is too much.
-impl Connection {
-    /// Sends as much of `out` as the socket takes and keeps the rest.
-    pub(super) fn send_or_keep(&mut self, task: &mut TaskContext<'_>, out: &[u8]) -> io::Result<()> {
-        let mut sent = 0;
-        if self.output.is_empty() && self.poll_journal(task).is_ready() {
-            while sent < out.len() {
-                match self.socket.poll_write(task, &out[sent..]) {
-                    Poll::Ready(written) => sent += written?,
-                    Poll::Pending => break,
-                }
-            }
-        }
-        self.output.extend_from_slice(&out[sent..]);
-        let limit = self.server.output_limit(&self.session);
-        if limit > 0 && (self.output.len() - self.sent) as u64 > limit {
-            self.server.context.metrics.output_limit_disconnections.add(1);
-            self.log_closing("its replies exceed client-output-buffer-limit");
-            return Err(io::ErrorKind::QuotaExceeded.into());
-        }
-        self.server.context.metrics.output_bytes.add(out.len() as u64);
-        Ok(())
-    }
-
-    /// Keeps replies for the next turn.
-    pub(super) fn send_later(&mut self, replies: Vec<u8>) {
-        match self.output.is_empty() {
-            true => self.output = replies,
-            false => self.output.extend_from_slice(&replies),
-        }
-    }
-
-    /// Sends what is left of earlier turns.
-    pub(super) fn poll_flush(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
-        // Also with nothing to send (CLIENT REPLY OFF): no client gets ahead of the disk by more than a turn.
-        ready!(self.poll_journal(task));
-        if self.output.is_empty() {
-            return Poll::Ready(Ok(()));
-        }
-        let client = &self.session.client;
-        while self.sent < self.output.len() {
-            match self.socket.poll_write(task, &self.output[self.sent..]) {
-                Poll::Ready(written) => {
-                    self.sent += written?;
-                    client.stalled_since.store(0, Relaxed);
-                    self.stall = None;
-                    if self.sent > KEEP_SENT && self.sent > self.output.len() / 2 {
-                        self.output.drain(..self.sent);
-                        self.output.shrink_to_fit();
-                        self.sent = 0;
-                    }
-                }
-                Poll::Pending => {
-                    client.unsent.store((self.output.len() - self.sent) as u64, Relaxed);
-                    let now = self.server.context.clock.now();
-                    let _ = client.stalled_since.compare_exchange(0, now, Relaxed, Relaxed);
-                    self.stall.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_AFTER)));
-                    return Poll::Pending;
-                }
-            }
-        }
-        client.unsent.store(0, Relaxed);
-        self.output = Vec::new();
-        self.sent = 0;
-        Poll::Ready(Ok(()))
-    }
 }

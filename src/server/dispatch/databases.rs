@@ -12,14 +12,16 @@ use slotcast_shard::Shard;
 use slotcast_shard::across::Placed;
 use slotcast_shard::asker::Held;
 use slotcast_shard::script::patience;
+use slotcast_shard::stopwatch::Stopwatch;
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
 use crate::server::SINGLE;
+use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::scripts::AT_MOST;
+use crate::server::dispatch::step::Step;
 use crate::server::dispatch::transaction::entries;
-use crate::server::dispatch::{Dispatch, Step};
 use crate::server::script::caller::Client;
 
 impl<'a> Dispatch<'a> {
@@ -49,12 +51,13 @@ impl<'a> Dispatch<'a> {
         if self.session.stamped {
             out.extend(first.stamp_of(first.history.applied(), -1));
         }
-        let executed = self.across(first, (&[], &requests), Memory::default(), &mut out);
+        let executed =
+            self.across(first, (&[], &requests), (Memory::default(), &mut Stopwatch::default()), &mut out);
         *self.out = out;
         executed.map_or_else(
             |Held| {
                 self.out.truncate(mark);
-                Step::AwaitScript
+                self.refused(self.held(|_| true))
             },
             |_| Step::Done,
         )
@@ -65,14 +68,14 @@ impl<'a> Dispatch<'a> {
         &mut self,
         queued: &Queued,
         (databases, requests): (&[u32], &[Resolved<'_>]),
-        memory: Memory,
+        means: (Memory, &mut Stopwatch),
         out: &mut Vec<u8>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let Some(first) = self.first() else { return Ok(None) };
         let watched = queued.watched.iter().map(|watched| (watched.database, &*watched.key, watched.stamp));
         let selected = databases.iter().copied().zip(requests.iter().copied());
         let requests = first.place(selected, self.server.context.config.startup.databases, false);
-        self.across(first, (&watched.collect::<Vec<_>>(), &requests), memory, out)
+        self.across(first, (&watched.collect::<Vec<_>>(), &requests), means, out)
     }
 
     #[allow(clippy::type_complexity)]
@@ -80,14 +83,19 @@ impl<'a> Dispatch<'a> {
         &mut self,
         first: &Arc<Shard>,
         (watched, requests): (&[(u32, &[u8], KeyVersion)], &[Placed<'_>]),
-        memory: Memory,
+        (memory, stopwatch): (Memory, &mut Stopwatch),
         out: &mut Vec<u8>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let (occasion, patience) = (self.occasion(first), &patience(&self.server.context.clock, AT_MOST));
         let caller = &Client { server: &**self.server, session: &*self.session };
         let setting =
             Setting { caller, patience, now: occasion.now, seed: occasion.seed, memory, database: None };
-        first.across(watched, requests, (Some(setting), occasion), &mut Reply::new(out, self.session.proto))
+        first.across(
+            watched,
+            requests,
+            (Some(setting), occasion, stopwatch),
+            &mut Reply::new(out, self.session.proto),
+        )
     }
 
     /// The database of each data request of a transaction, where that may be about other databases than the selected one: SELECT

@@ -23,7 +23,6 @@ use tokio::time::timeout;
 use crate::server::admin::skipping;
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
-use crate::server::wait::pending::Deferred;
 
 /// A change of the topology reaches all nodes within milliseconds of its commit, or another one came first.
 const ARRIVAL: Duration = Duration::from_secs(1);
@@ -58,18 +57,17 @@ impl Dispatch<'_> {
 
 impl Connection {
     /// Changes the topology, and answers when the change holds here.
-    pub(crate) async fn change_topology(&mut self, change: &Change) -> Deferred {
+    pub(crate) async fn change_topology(&mut self, change: &Change) {
         let changed = self.changed_topology(change).await;
         let mut reply = Reply::new(&mut self.output, self.session.proto);
         match changed {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&error.0),
         }
-        Deferred::Answered { consumed: 0 }
     }
 
     /// Has a region go on without the others, and tells what may be missing.
-    pub(crate) async fn take_over(&mut self, region: &str) -> Deferred {
+    pub(crate) async fn take_over(&mut self, region: &str) {
         let (done, answer) = oneshot::channel();
         let takeover = Takeover { region: region.to_owned(), done };
         let takeovers = self.server.context.takeovers.as_ref();
@@ -88,7 +86,6 @@ impl Connection {
                 reply.error(&error);
             }
         }
-        Deferred::Answered { consumed: 0 }
     }
 
     async fn changed_topology(&self, change: &Change) -> Result<(), CommandError> {

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::needs::needs;
@@ -15,9 +14,8 @@ use slotcast_command::spec::{Command, Flags};
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
 use slotcast_session::entry::Entry;
-use slotcast_session::sampling::pace;
 use slotcast_shard::Shard;
-use slotcast_shard::asker::PieceReply;
+use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{Piece, PieceStep};
@@ -30,7 +28,9 @@ use tokio::sync::oneshot;
 use crate::server::asker;
 use crate::server::connection::batch::{Batch, MAX_BATCH, Prepared};
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::admission::Position;
 use crate::server::dispatch::scripts::Scripted;
+use crate::server::recorder::Sharers;
 use crate::server::wait::pending::Run;
 
 /// Requests in a run.
@@ -51,8 +51,7 @@ struct Draft {
     shard: Arc<Shard>,
     steps: Vec<PieceStep>,
     units: Vec<u8>,
-    /// Bytes by which the shard may grow.
-    room: u64,
+    sharers: Sharers,
 }
 
 /// A run in the making.
@@ -75,7 +74,7 @@ impl<'d> Gather<'_, 'd> {
         let mut run = Run { requests: SmallVec::with_capacity(count), ..Run::default() };
         let mut drafts = Drafts::default();
         drafts.pieces.push(self.draft(shard, count, buf.len()));
-        while let Some(prepared) = batch.requests().get(next) {
+        while let Some(prepared @ &Prepared { entry: Some(entry), .. }) = batch.requests().get(next) {
             let rest = &buf[run.consumed..];
             let piece = match run.requests.is_empty() {
                 true => {
@@ -89,7 +88,7 @@ impl<'d> Gather<'_, 'd> {
                     None => break,
                 },
             };
-            run.requests.push((piece, prepared.consumed()));
+            run.requests.push((piece, prepared.consumed(), entry));
             (next, run.consumed) = (next + 1, run.consumed + prepared.consumed());
             let is_full = run.requests.len() >= MAX_STEPS || drafts.bytes >= MAX_BYTES;
             if is_full || !self.dispatch.session.is_undisturbed() {
@@ -101,9 +100,12 @@ impl<'d> Gather<'_, 'd> {
                 next = 0;
             }
         }
-        run.sampled = pace::pick().map(|weight| (Instant::now(), weight));
-        let session = &*self.dispatch.session;
-        let submit = |Draft { shard, steps, units, .. }| (shard.id, propose(session, &shard, steps, units));
+        run.charge = self.dispatch.charge();
+        let (session, looks_at_all) = (&*self.dispatch.session, self.dispatch.recorder.looks_at_all);
+        let submit = |Draft { shard, steps, units, sharers }| {
+            let asker = Asker { is_quick: sharers.slow == 0 && !looks_at_all, ..asker(session) };
+            (shard.id, propose_as((session, asker), &shard, steps, units), sharers)
+        };
         run.pieces.extend(drafts.pieces.into_iter().map(submit));
         run
     }
@@ -114,7 +116,7 @@ impl<'d> Gather<'_, 'd> {
             shard: shard.clone(),
             steps: Vec::with_capacity(count),
             units: Vec::with_capacity(bytes.min(MAX_BYTES) + count * UNIT_HEAD),
-            room: self.dispatch.room(shard).unwrap_or(0),
+            sharers: Sharers::default(),
         }
     }
 
@@ -126,7 +128,8 @@ impl<'d> Gather<'_, 'd> {
         prepared: &Prepared,
         buf: &[u8],
     ) -> u16 {
-        let Draft { shard, steps, units, .. } = &mut drafts.pieces[piece];
+        let Draft { shard, steps, units, sharers } = &mut drafts.pieces[piece];
+        *sharers = prepared.entry.map_or(*sharers, |entry| sharers.and(entry));
         if matches!(step, PieceStep::Logged) {
             let (permit, before) =
                 (prepared.entry.and_then(|entry| self.dispatch.session.permit(entry.command)), units.len());
@@ -162,8 +165,9 @@ impl<'d> Gather<'_, 'd> {
             || takes_long
             || self.dispatch.is_too_new(entry.command, args)
             || drafts.put_off.contains(&slot)
-            || self.dispatch.is_attended
-                && self.dispatch.server.context.clients.pause.is_on(self.dispatch.now)
+            || self.dispatch.is_paused
+            // MONITOR shows a script before its calls, and other requests when they have executed.
+            || (entry.command.runs_scripts() || drafts.scripts.is_some()) && self.dispatch.server.monitors.look_on()
         {
             return None;
         }
@@ -177,15 +181,11 @@ impl<'d> Gather<'_, 'd> {
             if !entry.command.may_change(args) && !shard.outbound.is_relayed {
                 // It is worth no entry.
                 drafts.put_off.insert(slot);
-                return (!self.dispatch.shows_each())
-                    .then(|| self.dispatch.count_gathered(entry, args))
-                    .map(|()| None);
+                return Some(None);
             }
             drafts.pieces.push(self.draft(shard, 0, buf.len() / (piece + 1)));
         }
-        let Draft { shard, room, .. } = &drafts.pieces[piece];
-        let has_room = (drafts.bytes + prepared.consumed()) as u64 <= *room;
-        let Some(step) = self.step((shard, slot), (entry, args), has_room) else {
+        let Some(step) = self.step((&drafts.pieces[piece].shard, slot), (entry, args)) else {
             drafts.pieces.truncate(if known.is_some() { usize::MAX } else { piece });
             return None;
         };
@@ -221,44 +221,37 @@ impl<'d> Gather<'_, 'd> {
         }
     }
 
-    /// What a request is in its shard's piece; `None`: it ends the run. `has_room`: memory allows the run's writes with it.
-    fn step(
-        &mut self,
-        (shard, slot): (&Shard, u16),
-        (entry, args): (&Entry, Args<'_>),
-        has_room: bool,
-    ) -> Option<PieceStep> {
-        if shard.keyspace.reserved.has(slot) {
-            return None;
-        }
-        self.dispatch.keeps_queues_short(shard, entry.command, args).ok()?;
+    /// What a request is in its shard's piece; `None`: it ends the run.
+    fn step(&mut self, (shard, slot): (&Shard, u16), (entry, args): (&Entry, Args<'_>)) -> Option<PieceStep> {
+        // One that has to wait, or is refused, begins a run of its own.
+        self.dispatch.admit(shard, &[(entry.command, args)], Position::Further).ok()?;
         if entry.command.runs_scripts() && self.dispatch.runs_scripts_once() {
             let scripted = Scripted { requests: &[(entry.command, args)], watched: None, slot: Some(slot) };
             let memory = self.dispatch.memory_for(shard, scripted).ok()?;
-            self.dispatch.count_gathered(entry, args);
             return Some(PieceStep::Script(Box::new(self.dispatch.job(scripted, memory))));
         }
         self.dispatch.lend_script(shard, entry.command, args);
-        let counted = || self.dispatch.count_gathered(entry, args);
-        if !entry.command.may_change(args) {
-            counted();
-            return Some(PieceStep::Read(OwnedArgs::from(args)));
-        }
-        // One that has to wait for room, or is refused, begins a run of its own.
-        let fits = !self.dispatch.may_grow(shard, entry.command, args)
-            || has_room && self.dispatch.keeps_short(shard, entry.command, args).is_ok();
-        fits.then(counted).map(|_| PieceStep::Logged)
+        Some(if entry.command.may_change(args) { PieceStep::Logged } else { PieceStep::Read(args.into()) })
     }
 }
 
 /// The request at the start of `input`, which was parsed before, and its bytes.
 pub fn first_request(input: &[u8]) -> (OwnedArgs, usize) {
+    parse_first(input, |args, length| (args.into(), length)).unwrap_or_default()
+}
+
+/// The same without a copy.
+pub fn with_first_request(input: &[u8], look: impl FnOnce(Args<'_>)) {
+    parse_first(input, |args, _| look(args));
+}
+
+fn parse_first<R>(input: &[u8], look: impl FnOnce(Args<'_>, usize) -> R) -> Option<R> {
     let (mut parser, mut request, mut at) = (RequestParser::default(), Request::default(), 0);
     loop {
-        match parser.parse(&input[at..], &Limits::TRUSTED, &mut request) {
-            Ok(Parsed::Request(length)) => return (request.args(&input[at..]).into(), at + length),
-            Ok(Parsed::Blank(length)) => at += length,
-            Ok(Parsed::Incomplete) | Err(_) => return (OwnedArgs::default(), at),
+        match parser.parse(&input[at..], &Limits::TRUSTED, &mut request).ok()? {
+            Parsed::Request(length) => return Some(look(request.args(&input[at..]), at + length)),
+            Parsed::Blank(length) => at += length,
+            Parsed::Incomplete => return None,
         }
     }
 }
@@ -270,9 +263,17 @@ pub fn propose(
     steps: Vec<PieceStep>,
     units: Vec<u8>,
 ) -> oneshot::Receiver<PieceReply> {
+    propose_as((session, asker(session)), shard, steps, units)
+}
+
+fn propose_as(
+    (session, asker): (&Session, Asker),
+    shard: &Shard,
+    steps: Vec<PieceStep>,
+    units: Vec<u8>,
+) -> oneshot::Receiver<PieceReply> {
     let (reply, receiver) = ReturnAddress::here();
-    let piece =
-        Piece { asker: asker(session), proto: session.proto, database: shard.keyspace.number, steps, reply };
+    let piece = Piece { asker, proto: session.proto, database: shard.keyspace.number, steps, reply };
     match shard.proposer() {
         _ if piece.asker.is_forwarded => shard.outbound.submit(piece, units),
         Some(proposer) => proposer.submit(piece, units),

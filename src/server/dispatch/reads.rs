@@ -27,7 +27,8 @@ use slotcast_wire::reply::Reply;
 use tokio::time::Instant;
 
 use crate::server::dispatch::moving::has_all;
-use crate::server::dispatch::{Dispatch, Leased, Step};
+use crate::server::dispatch::step::{Obstacle, Step, Task};
+use crate::server::dispatch::{Dispatch, Leased};
 
 impl Leased {
     #[inline]
@@ -80,14 +81,16 @@ impl<'a> Dispatch<'a> {
     /// A shard that may be served now: under its lease, or after the leadership was confirmed.
     pub(crate) fn under_lease(&mut self, shard: &'a Arc<Shard>) -> Result<&'a Arc<Shard>, Step> {
         if self.session.linearizable && !self.confirmed.has(shard.id) {
-            return Err(Step::Confirm(shard.clone()));
+            return Err(Step::Retry(Obstacle::Lease(shard.clone())));
         }
         if self.confirmed.has(shard.id) || self.leased.iter().any(|leased| leased.shard == shard.id) {
             return Ok(shard);
         }
         let proposer = shard.lend_proposer();
         let lease = proposer.as_deref().map(Proposer::lease).filter(|lease| lease.is_valid(Instant::now()));
-        let Some(until) = lease.and_then(Lease::until) else { return Err(Step::Confirm(shard.clone())) };
+        let Some(until) = lease.and_then(Lease::until) else {
+            return Err(Step::Retry(Obstacle::Lease(shard.clone())));
+        };
         self.leased.push(Leased { shard: shard.id, proposer, until });
         Ok(shard)
     }
@@ -132,7 +135,7 @@ impl Dispatch<'_> {
     pub(crate) fn everywhere(&mut self, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
         // A script comes here only where there is no shard.
         if command.is_write() && !command.runs_scripts() {
-            return Step::ProposeAll;
+            return Step::Wait(Task::ProposeAll);
         }
         let (Some(view), shards) = (self.view.clone(), self.shards) else { return Step::Done };
         let replica = self.session.port.replica;
@@ -167,7 +170,7 @@ impl Dispatch<'_> {
         any.read_over(&shown, (command, args), needs, occasion, &mut reply);
         if let Some(shard) = shards.values().find(|shard| self.is_revoked(shard.id)) {
             self.out.truncate(mark);
-            return Step::Confirm(shard.clone());
+            return Step::Retry(Obstacle::Lease(shard.clone()));
         }
         Step::Done
     }

@@ -28,7 +28,8 @@ use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::room::Shortage;
 use crate::server::script::caller::Client;
 
@@ -78,7 +79,7 @@ impl<'a> Dispatch<'a> {
             return self.runs_scripts_once().then(|| match self.memory_for(shard, scripted) {
                 Err(step) => step,
                 Ok(_) if slot.is_some() => Step::Propose(shard.clone()),
-                Ok(memory) => Step::Aside(Box::new(self.job(scripted, memory))),
+                Ok(memory) => Step::Wait(Task::Aside(Box::new(self.job(scripted, memory)))),
             });
         }
         let mark = self.out.len();
@@ -98,7 +99,7 @@ impl<'a> Dispatch<'a> {
 
     /// A script that only reads has been halted. Only a leader can keep writes away from it.
     fn run_aside(&mut self, job: Box<Job>) -> Step {
-        job.slot.and_then(|slot| self.shard_of(slot, false).err()).unwrap_or(Step::Aside(job))
+        job.slot.and_then(|slot| self.shard_of(slot, false).err()).unwrap_or(Step::Wait(Task::Aside(job)))
     }
 
     /// Runs scripts here and now, and appends their replies; as [`Ran::Through`].
@@ -113,7 +114,7 @@ impl<'a> Dispatch<'a> {
         let turn = self.view.is_none().then(|| scripts.in_place.lock());
         if turn.is_some() && scripts.are_any() {
             let busy = scripts.busy(self.overdue_since(), |_| true);
-            return Err(busy.map_or(Unfinished::Step(Step::AwaitScript), Unfinished::Error));
+            return Err(busy.map_or(Unfinished::Step(Step::Retry(Obstacle::Script)), Unfinished::Error));
         }
         let (occasion, mark) = (self.occasion(shard), out.len());
         let time = match self.view {
@@ -132,23 +133,25 @@ impl<'a> Dispatch<'a> {
             match shard.run_in_place(work, (setting, occasion), &mut Reply::new(out, self.session.proto)) {
                 // Asked behind it, as for a read.
                 Ran::Through(ends, index) => match scripted.slot {
-                    Some(slot) if !shard.ownership.serves(slot) => Unfinished::Step(Step::Park(slot)),
-                    Some(_) if self.is_revoked(shard.id) => Unfinished::Step(Step::Confirm(shard.clone())),
+                    Some(slot) if !shard.ownership.serves(slot) => Unfinished::Step(Step::PARK),
+                    Some(_) if self.is_revoked(shard.id) => {
+                        Unfinished::Step(Step::Retry(Obstacle::Lease(shard.clone())))
+                    }
                     _ => return Ok((ends, index)),
                 },
-                Ran::Held => Unfinished::Step(Step::AwaitScript),
+                Ran::Held => Unfinished::Step(Step::Retry(Obstacle::Script)),
                 Ran::Halted if self.runs_scripts_once() => {
                     Unfinished::Aside(Box::new(self.job(scripted, memory)))
                 }
                 Ran::Halted => Unfinished::Error(NOT_YET),
                 Ran::Interrupted(progress, reservation) => {
                     let (job, begun) = (self.job(scripted, memory), (*progress, out.split_off(mark)));
-                    Unfinished::Step(Step::Script(self.go_on(
+                    Unfinished::Step(Step::Wait(Task::Script(self.go_on(
                         self.shards.get(&shard.id).unwrap_or(shard).clone(),
                         job,
                         begun,
                         (occasion, reservation),
-                    )))
+                    ))))
                 }
             };
         out.truncate(mark);
@@ -224,7 +227,7 @@ impl<'a> Dispatch<'a> {
             return Ok(Memory::default());
         }
         let room = match self.room(shard) {
-            Err(Shortage::Passing) => return Err(Step::AwaitRoom),
+            Err(Shortage::Passing) => return Err(Step::Retry(Obstacle::Room)),
             room => room.ok(),
         };
         let evictable = if self.maxmemory_policy == EvictionPolicy::NoEviction { 0 } else { self.maxmemory };
@@ -235,22 +238,24 @@ impl<'a> Dispatch<'a> {
     }
 
     /// What a request meets whose keys a script has reserved: it waits, until that has run for `busy-reply-threshold`.
-    #[inline]
-    pub(crate) fn wait_for_script(&mut self, shard: &Shard, needs: &Needs) -> Result<(), Step> {
-        let reserved = &shard.keyspace.reserved;
-        let slot = match needs {
-            _ if !reserved.is_any() => return Ok(()),
+    #[cold]
+    pub(crate) fn wait_for_script(&self, shard: &Shard, needs: &Needs) -> Result<(), Refusal> {
+        let slots = match needs {
+            _ if !shard.keyspace.reserved.is_any() => return Ok(()),
             // It has the whole database.
-            _ if self.view.is_none() => 0,
-            Needs::Slot(slot) if reserved.has(*slot) => *slot,
-            _ => return Ok(()),
+            _ if self.view.is_none() => return Err(self.held(|_| true)),
+            Needs::Slot(slot) => std::slice::from_ref(slot),
+            Needs::Slots(slots) => slots,
+            _ => &[],
         };
-        Err(self.busy(shard, slot).map_or(Step::AwaitScript, |busy| self.error(&busy)))
+        let reserved = slots.iter().find(|slot| shard.keyspace.reserved.has(**slot));
+        reserved.map_or(Ok(()), |slot| Err(self.held(|running| running.has(&shard.keyspace, *slot))))
     }
 
-    /// What a request is told if the script that has its slot has run for too long to be waited for.
-    pub(crate) fn busy(&self, shard: &Shard, slot: u16) -> Option<CommandError> {
-        self.server.scripts.busy(self.overdue_since(), |running| running.has(&shard.keyspace, slot))
+    /// One of the scripts that fit has a request's keys. It is told so if that has run for too long to be waited for.
+    pub(super) fn held(&self, fits: impl Fn(&Running) -> bool) -> Refusal {
+        let busy = self.server.scripts.busy(self.overdue_since(), fits);
+        busy.map_or(Refusal::Passing(Obstacle::Script), Refusal::Lasting)
     }
 
     /// What a single node says to a command that is not about keys, while a script is overdue.

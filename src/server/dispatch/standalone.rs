@@ -17,9 +17,10 @@ use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
 use tokio::time::Instant;
 
+use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::moving::has_all;
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::step::{Obstacle, Step};
 
 /// A replica that is further behind than this is passed over: after a night away it would keep its node's clients waiting.
 pub const FRESH: Duration = Duration::from_secs(2);
@@ -48,10 +49,29 @@ impl<'a> Dispatch<'a> {
         self.view.as_ref().filter(|_| self.is_standalone())?.topology.undivided()
     }
 
+    /// Whether this node knows how many shards there are. One that has just started may have no topology, or an old one.
+    fn knows_layout(&self) -> bool {
+        let has_shards = self.view.as_ref().is_some_and(|view| !view.topology.shards.is_empty());
+        has_shards && !self.server.context.users.table().is_behind
+    }
+
+    fn is_divided(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| view.topology.shards.len() > 1)
+    }
+
+    /// What becomes of a request whose keys are in several slots, unless one shard is known to have all keys.
+    pub(super) fn cross_slot(&mut self) -> Step {
+        if self.is_standalone() && !self.knows_layout() {
+            Step::PARK
+        } else {
+            self.redirect(&Redirect::CrossSlot)
+        }
+    }
+
     /// What takes a shard's requests, in the selected database: its replica, or else its stand-in.
     pub(crate) fn holder(&mut self, id: GroupId) -> Result<&'a Arc<Shard>, Step> {
         if self.session.database > 0 && self.undivided().is_none() {
-            return Err(self.error(&DIVIDED));
+            return Err(if self.knows_layout() { self.error(&DIVIDED) } else { Step::PARK });
         }
         if let Some(known) = self
             .holders
@@ -61,7 +81,7 @@ impl<'a> Dispatch<'a> {
             return Ok(known.database(self.session.database));
         }
         let (Some(view), Some(stand_ins), shards) = (&self.view, self.stand_ins, self.shards) else {
-            return Err(Step::Park(0));
+            return Err(Step::PARK);
         };
         if view.topology.version < FORWARDING_SINCE {
             return Err(self.error(&NOT_YET));
@@ -75,7 +95,7 @@ impl<'a> Dispatch<'a> {
             })
         };
         let holder = shards.get(&id).filter(can_serve).or_else(|| stand_ins.get(&id));
-        let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Step::Park(0))?;
+        let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Step::PARK)?;
         if holder.outbound.is_relayed && self.session.tracking.on {
             return Err(self.error(&NO_REPLICA));
         }
@@ -86,7 +106,7 @@ impl<'a> Dispatch<'a> {
     /// The same for the shard that has a slot.
     pub(crate) fn holder_of(&mut self, slot: u16) -> Result<&'a Arc<Shard>, Step> {
         let owner = self.view.as_ref().and_then(|view| view.topology.slots.owner(slot));
-        self.holder(owner.ok_or(Step::Park(slot))?)
+        self.holder(owner.ok_or(Step::PARK)?)
     }
 
     /// The same as [`Dispatch::holder`], but writes no error.
@@ -113,7 +133,11 @@ impl<'a> Dispatch<'a> {
         }
         // Slots may have come since it was confirmed.
         let is_whole = shard.keyspace.number > 0 || has_all(view, shard);
-        if self.confirmed.has(shard.id) && is_whole { Ok(()) } else { Err(Step::Confirm(shard.clone())) }
+        if self.confirmed.has(shard.id) && is_whole {
+            Ok(())
+        } else {
+            Err(Step::Retry(Obstacle::Lease(shard.clone())))
+        }
     }
 
     /// What becomes of a read.
@@ -129,7 +153,7 @@ impl<'a> Dispatch<'a> {
         if command.name == "kill" {
             return Some(Afar::Kill);
         }
-        match needs(command, args).ok().filter(|_| self.undivided().is_none() && !command.alone)? {
+        match needs(command, args).ok().filter(|_| self.is_divided() && !command.alone)? {
             Needs::Slots(_) if SPLIT.contains(&command.name) => Some(Afar::Split),
             Needs::Nothing if WALKS.contains(&command.name) => Some(Afar::Walk),
             Needs::Everything if command.keys.is_empty() => Some(Afar::Sweep),
@@ -146,12 +170,15 @@ impl<'a> Dispatch<'a> {
     ) -> Result<(Option<&'a Arc<Shard>>, Needs), Step> {
         let holder = match (&needs, self.undivided()) {
             (_, Some(only)) => self.holder(only),
+            _ if command.alone && !self.knows_layout() => Err(Step::PARK),
             _ if command.alone => Err(self.error(&CommandError::not_in_cluster(command.name))),
             (Needs::Slot(slot), _) => self.holder_of(*slot),
-            (Needs::Everything, _) if !command.keys.is_empty() => Err(self.error(&refusal(command, args))),
+            (Needs::Everything, _) if !command.keys.is_empty() && self.knows_layout() => {
+                Err(self.error(&refusal(command, args)))
+            }
             // Scripts and functions are the same in all shards.
             (Needs::Nothing, _) if !WALKS.contains(&command.name) => self.holder_of(0),
-            _ => Err(self.redirect(&Redirect::CrossSlot)),
+            _ => Err(self.cross_slot()),
         };
         Ok((Some(holder?), needs))
     }

@@ -14,7 +14,8 @@ use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Proto;
 
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::Step;
 
 /// What a session was before a command, as far as others follow it.
 pub(crate) struct Listening {
@@ -63,16 +64,6 @@ impl Dispatch<'_> {
         }
     }
 
-    /// Ends a request of a session with CLIENT REPLY OFF or SKIP: takes the reply back, unless it is a confirmation.
-    pub(crate) fn mute(&mut self, entry: Option<&Entry>, mark: usize) {
-        let confirms = entry.is_some_and(|entry| entry.command.flags.has(SUBSCRIBING));
-        if self.session.is_muted() && !confirms {
-            self.count_muted(entry, mark);
-            self.out.truncate(mark);
-        }
-        self.session.end_request();
-    }
-
     /// In RESP2 a subscriber's replies could not be told from messages: it may only subscribe and unsubscribe.
     pub(crate) fn allowed_while_subscribed(&self, entry: &Entry) -> Result<(), CommandError> {
         let subscribes = entry.command.flags.has(SUBSCRIBING);
@@ -102,7 +93,7 @@ impl Dispatch<'_> {
             Needs::Slot(slot) => match route(view, slot, true, self.session.port) {
                 Route::Lead(_) | Route::Follow(_) => Ok(()),
                 Route::Redirect(leader) => Err(self.moved(slot, leader)),
-                Route::Park => Err(Step::Park(slot)),
+                Route::Park => Err(Step::PARK),
             },
             Needs::Slots(_) => Err(self.redirect(&Redirect::CrossSlot)),
             Needs::Nothing | Needs::AtLeast(_) | Needs::Everything => Ok(()),

@@ -4,12 +4,15 @@
 //! run right after, and all replies are put together in the order of the requests.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::Memory;
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::entry::Entry;
+use slotcast_session::sampling::pace;
+use slotcast_session::state::tracking::Scope;
 use slotcast_session::state::transaction::Queued;
 use slotcast_session::table::entry_of;
 use slotcast_session::verdict::Verdict;
@@ -17,67 +20,62 @@ use slotcast_shard::Shard;
 use slotcast_shard::asker::Held;
 use slotcast_shard::log::proposal::{put_permit, put_selection, put_transaction};
 use slotcast_shard::log::selection::{Selection, watch_marker};
-use slotcast_shard::script::job::{Databases, Job};
+use slotcast_shard::script::job::Databases;
+use slotcast_shard::stopwatch::{Stopwatch, Times};
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::{Args, OwnedArgs};
-use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::request::BESIDE;
 use slotcast_wire::slot::slot_of;
 
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::admission::Position;
 use crate::server::dispatch::scripts::{Scripted, Unfinished};
-use crate::server::dispatch::{Dispatch, Step};
-use crate::server::memory::room::Shortage;
-
-/// What is to be done with a transaction.
-pub enum Plan {
-    /// Its reply is written.
-    Done,
-    /// It has to wait (see [`Step`]); then plan again.
-    Wait(Step),
-    /// It goes through the log of this shard, as these bytes of units.
-    Propose(Arc<Shard>, Vec<u8>),
-    /// It has scripts, which the leader of this shard is to run.
-    Perform(Arc<Shard>, Box<Job>),
-}
+use crate::server::dispatch::step::{Obstacle, Plan, Refusal, Step, Task};
+use crate::server::recorder::{Ended, Sharers};
 
 /// A transaction's replies are written at once.
 const WAITS: CommandError =
     CommandError::text("ERR In a cluster this command has to wait, and cannot be part of a transaction");
 
 impl<'a> Dispatch<'a> {
-    /// Executes a transaction, or says what it takes.
-    pub fn transaction(&mut self, queued: &Queued) -> Plan {
+    /// EXEC. If it meets an obstacle, the session gets its transaction back, and it is dispatched again like any request.
+    pub(crate) fn transaction(&mut self, queued: Queued) -> Step {
+        self.session.tracking.caching |= self.session.tracking.scope == Scope::OptIn && opts_in(&queued);
         let data: Vec<Resolved<'_>> =
-            on_keys(queued).map(|(entry, args)| (entry.command, args.as_args())).collect();
-        match self.plan(queued, &data) {
+            on_keys(&queued).map(|(entry, args)| (entry.command, args.as_args())).collect();
+        let plan = match self.plan(&queued, &data) {
             Ok(plan) => plan,
-            Err(Step::Done) => Plan::Done,
-            Err(step) => Plan::Wait(step),
-        }
+            Err(Step::Wait(Task::Script(answer))) => Plan::Script(answer),
+            Err(step @ Step::Retry(_)) => {
+                self.session.transaction.restore(queued);
+                return step;
+            }
+            Err(step) => return step,
+        };
+        Step::Wait(Task::Transaction(Box::new((queued, plan, self.charge()))))
     }
 
+    /// How a transaction executes, unless that is here and now.
     fn plan(&mut self, queued: &Queued, data: &[Resolved<'_>]) -> Result<Plan, Step> {
         let (Some(shard), slot) = self.shard_of_all(queued, data)? else {
-            self.put_together(queued, &[], Some(&[]));
-            return Ok(Plan::Done);
+            self.put_together(queued, (&[], Some(&[])), &Times::default());
+            return Err(Step::Done);
         };
-        self.wait_for_script(shard, &slot.map_or(Needs::Nothing, Needs::Slot))?;
-        if let Err(error) = data.iter().try_for_each(|(command, _)| self.admit_to_journal(command)) {
-            return Err(self.error(&aborted(&error)));
-        }
-        if data.iter().any(|(command, args)| self.may_grow(shard, command, *args)) {
-            match self.room(shard) {
-                Ok(_) => {}
-                Err(Shortage::Passing) => return Err(Step::AwaitRoom),
-                Err(Shortage::Lasting) => return Err(self.error(&aborted(&CommandError::OUT_OF_MEMORY))),
-            }
-        }
+        let admitted = self.wait_for_script(shard, &slot.map_or(Needs::Nothing, Needs::Slot));
+        let admitted = admitted.and_then(|()| self.admit(shard, data, Position::First));
+        admitted.map_err(|refusal| self.discard(refusal))?;
         let watched = Vec::from_iter(queued.watched.iter().map(|watched| (&*watched.key, watched.stamp)));
         let scripted =
             Scripted { requests: data, watched: Some(&watched), slot: slot.filter(|_| self.view.is_some()) };
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
         let selections = self.selections(queued);
+        if has_scripts && watched.is_empty() && selections.is_none() {
+            // Nothing can keep them from executing now, and they are to stand before their scripts' calls.
+            let all = entries(queued).zip(queued.requests.iter().map(OwnedArgs::as_args)).enumerate();
+            let allowed = all.filter(|(at, _)| !queued.denied.contains_key(at));
+            self.recorder.show_ahead(self.session, allowed.map(|(_, request)| request));
+        }
         let is_forwarded =
             self.is_standalone() && (has_scripts || selections.is_some() || shard.outbound.is_relayed);
         if is_forwarded || self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
@@ -87,19 +85,31 @@ impl<'a> Dispatch<'a> {
             };
         }
         self.current(shard)?;
-        let mut bytes = Vec::new();
+        self.execute_here(shard, queued, scripted, selections)
+    }
+
+    /// On a single node, or if it only reads. Its scripts may turn out to need more.
+    fn execute_here(
+        &mut self,
+        shard: &Arc<Shard>,
+        queued: &Queued,
+        scripted: Scripted<'_>,
+        selections: Option<Vec<u32>>,
+    ) -> Result<Plan, Step> {
+        let (data, watched) = (scripted.requests, scripted.watched.unwrap_or_default());
+        let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
+        let (mut bytes, mut stopwatch) = (Vec::new(), Stopwatch::start());
         // Taken before: what is read may be newer, never older.
         let stamp = self.session.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));
         let ends = match selections {
             Some(databases) => {
                 let memory = if has_scripts { self.memory_for(shard, scripted)? } else { Memory::default() };
-                self.transaction_across(queued, (&databases, data), memory, &mut bytes)
-                    .map_err(|Held| Step::AwaitScript)?
+                self.transaction_across(queued, (&databases, data), (memory, &mut stopwatch), &mut bytes)
             }
             None if has_scripts => match self.in_place(shard, scripted, &mut bytes) {
-                Ok((ends, _)) => ends,
+                Ok((ends, _)) => Ok(ends),
                 Err(Unfinished::Step(step)) => return Err(step),
-                Err(Unfinished::Error(error)) => return Err(self.error(&error)),
+                Err(Unfinished::Error(error)) => return Err(self.discard(error.into())),
                 Err(Unfinished::Aside(job)) => {
                     job.slot.map(|slot| self.shard_of(slot, false)).transpose()?;
                     return Ok(Plan::Perform(shard.clone(), job));
@@ -108,16 +118,20 @@ impl<'a> Dispatch<'a> {
             None => {
                 let (occasion, reply) =
                     (self.occasion(shard), &mut Reply::new(&mut bytes, self.session.proto));
-                shard.transaction(&watched, data, occasion, reply).map_err(|Held| Step::AwaitScript)?
+                shard.transaction(watched, data, (occasion, &mut stopwatch), reply)
             }
         };
+        let ends = ends.map_err(|Held| self.discard(self.held(|_| true)))?;
         let needs = data.iter().filter_map(|(command, args)| needs(command, *args).ok()).map(Needs::closed);
-        if let Some(slot) = needs.into_iter().find_map(|needs| shard.ownership.missing(&needs)) {
-            return Err(Step::Park(slot));
+        if needs.into_iter().any(|needs| shard.ownership.missing(&needs).is_some()) {
+            return Err(Step::PARK);
+        }
+        if !self.reads_are_current() {
+            return Err(Step::Retry(Obstacle::Lease(shard.clone())));
         }
         self.out.extend_from_slice(&stamp.unwrap_or_default());
-        self.put_together(queued, &bytes, ends.as_deref());
-        Ok(Plan::Done)
+        self.put_together(queued, (&bytes, ends.as_deref()), &stopwatch.stop().unwrap_or_default());
+        Err(Step::Done)
     }
 
     /// A transaction as a job for its shard's leader.
@@ -176,7 +190,7 @@ impl<'a> Dispatch<'a> {
     }
 
     /// Asks again for what was queued: rights may have changed since.
-    pub(crate) fn admitted_now(&mut self, mut queued: Queued) -> Queued {
+    pub(super) fn admitted_now(&mut self, mut queued: Queued) -> Queued {
         let (session, context) = (&*self.session, &self.server.context);
         let denied = entries(&queued).zip(&queued.requests).enumerate().filter_map(|(at, (entry, args))| {
             session
@@ -188,21 +202,23 @@ impl<'a> Dispatch<'a> {
         queued
     }
 
-    /// A request that is no command, or has too few or too many arguments. An EXEC ends its transaction even so.
+    /// Refuses a request, and with it the transaction that it was meant for. An EXEC ends that even so.
     #[cold]
-    pub(crate) fn refuse(&mut self, args: Args<'_>, error: &CommandError) -> Step {
+    pub(super) fn reject(&mut self, args: Args<'_>, error: &CommandError) -> Step {
         if args.name().eq_ignore_ascii_case(b"exec") && self.session.transaction.discard() {
             return self.error(&aborted(error));
         }
-        self.spoil();
-        self.session.tracking.caching &= self.session.transaction.is_open();
+        if self.session.transaction.is_open() {
+            self.session.transaction.abort();
+        }
         self.error(error)
     }
 
-    /// A request between MULTI and EXEC could not be queued.
-    pub(crate) fn spoil(&mut self) {
-        if self.session.transaction.is_open() {
-            self.session.transaction.abort();
+    /// What becomes of an EXEC whose transaction is not admitted.
+    fn discard(&mut self, refusal: Refusal) -> Step {
+        match refusal {
+            Refusal::Passing(obstacle) => Step::Retry(obstacle),
+            Refusal::Lasting(error) => self.error(&aborted(&error)),
         }
     }
 
@@ -248,24 +264,30 @@ impl<'a> Dispatch<'a> {
             && self.undivided().is_none()
             && slot.replace(of_key).is_some_and(|other| other != of_key)
         {
-            return Err(self.redirect(&Redirect::CrossSlot));
+            return Err(self.cross_slot());
         }
         Ok(())
     }
 
     /// Writes EXEC's reply: `bytes` holds the data requests' replies, which end at `ends`; `None`: aborted.
-    pub fn put_together(&mut self, queued: &Queued, bytes: &[u8], ends: Option<&[usize]>) {
+    pub fn put_together(&mut self, queued: &Queued, (bytes, ends): (&[u8], Option<&[usize]>), times: &Times) {
         let Some(ends) = ends else { return self.reply().null_array() };
         // Invalidations of what the transaction has read may wait already: they must not go before its reply.
         let before = self.listening().keeping_invalidations();
         self.reply().array(queued.requests.len());
         let mut replies = ends.iter().scan(0, |start, end| bytes.get(std::mem::replace(start, *end)..*end));
+        let sharers = on_keys(queued).fold(Sharers::default(), |sharers, (entry, _)| sharers.and(entry));
+        let (mut nth, weight) = (0, pace::pick());
         for (at, (entry, args)) in entries(queued).zip(&queued.requests).enumerate() {
-            let mark = self.out.len();
+            let (mark, mut took) = (self.out.len(), None);
             match entry.session_at(self.session.port) {
                 _ if queued.denied.contains_key(&at) => drop(self.error(&queued.denied[&at])),
-                None => self.out.extend_from_slice(replies.next().unwrap_or_default()),
+                None => {
+                    self.out.extend_from_slice(replies.next().unwrap_or_default());
+                    (took, nth) = (sharers.time_of(times, nth, entry), nth + 1);
+                }
                 Some(run) => {
+                    let begun = Instant::now();
                     let mut reply = Reply::new(self.out, self.session.proto);
                     match run(self.session, &self.server.context, args.as_args(), &mut reply) {
                         Ok(Verdict::Publish { sharded }) => self.publish(sharded, args.as_args()),
@@ -286,10 +308,15 @@ impl<'a> Dispatch<'a> {
                         Ok(_) => drop(self.error(&WAITS)),
                         Err(error) => drop(self.error(&error)),
                     }
+                    took = Some(begun.elapsed());
                 }
             }
-            self.count_executed(entry, args.as_args(), mark);
+            let (args, reply) = (args.as_args(), &self.out[mark..]);
+            self.recorder.finish(self.session, Ended { entry, args, reply, took, weight });
         }
+        weight.into_iter().for_each(|weight| pace::charge(nth.saturating_sub(1), weight));
+        // EXEC itself is still to be shown.
+        self.recorder.recorded.is_shown = false;
         self.follow(&before);
     }
 }
@@ -302,7 +329,7 @@ fn aborted(error: &CommandError) -> CommandError {
 
 /// Whether CLIENT CACHING YES is among the requests. The data requests are executed before the session's, so it holds
 /// for all of them: what is remembered needlessly is told needlessly, and no more.
-pub fn opts_in(queued: &Queued) -> bool {
+fn opts_in(queued: &Queued) -> bool {
     let mut requests = entries(queued).zip(&queued.requests);
     requests.any(|(entry, args)| {
         entry.name == "client|caching" && args.as_args().at(2).eq_ignore_ascii_case(b"yes")

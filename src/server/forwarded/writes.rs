@@ -7,9 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use slotcast_command::error::CommandError;
-use slotcast_command::needs::needs;
-use slotcast_command::spec::Flags;
-use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
@@ -30,9 +27,11 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::admission::Position;
 use crate::server::dispatch::scripts::Scripted;
+use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::forwarded::limits::patience;
-use crate::server::memory::room::Shortage;
+use crate::server::memory::budget::Charge;
 use crate::server::push::outbox::Outbox;
 use crate::server::script::attendant::{Attendant, failed};
 
@@ -42,14 +41,8 @@ enum Taken {
     Over(Bytes),
     /// It waits for a script, or for room.
     Waits,
-    /// It is on its way through the log; with what would run it aside, if it begins with a script.
-    Submitted(Tag, oneshot::Receiver<PieceReply>, Option<Box<(Attendant, Job)>>),
-}
-
-/// Why a step cannot go into the log.
-enum Obstacle {
-    Passing,
-    Lasting(CommandError),
+    /// It is on its way through the log; with what would run it aside, if it begins with a script, and the memory that it may take.
+    Submitted(Tag, oneshot::Receiver<PieceReply>, Option<Box<(Attendant, Job)>>, Option<Charge>),
 }
 
 /// The outcome of each batch.
@@ -71,7 +64,8 @@ pub async fn take(server: &Arc<Server>, shard: &Arc<Shard>, message: &Bytes) -> 
         outcomes.push(match taken {
             Taken::Over(outcome) => outcome,
             Taken::Waits => Outcome::Running.bytes().into(),
-            Taken::Submitted(tag, answer, script) => match (timeout_at(until, answer).await, script) {
+            Taken::Submitted(tag, answer, script, _charge) => match (timeout_at(until, answer).await, script)
+            {
                 (Ok(Ok(PieceReply::Aside)), Some(script)) => {
                     match run_aside(server, tag, *script, script_until).await {
                         true => afterwards(shard, &tag),
@@ -137,16 +131,16 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
         if let Some(outcome) = known(shard, &tag) {
             return Taken::Over(outcome);
         }
-        let is_plain = write.scripts.is_empty()
-            && !shard.keyspace.reserved.is_any()
-            && !(is_limited && tag.kept.is_some());
+        // A sender with a replica has admitted it, and knows all but what scripts have reserved here.
+        let is_plain = write.scripts.is_empty() && !shard.keyspace.reserved.is_any() && tag.kept.is_none();
+        let mut charge = None;
         let steps = match is_plain {
             true => Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units)),
-            false => examine(server, shard, &write),
+            false => examine(server, shard, &write, &mut charge),
         };
         let (steps, units) = match steps {
             Ok((steps, units)) => tagged(tag, steps, units),
-            Err(Obstacle::Lasting(error)) if write.may_fail => failed(tag, Some(&error)),
+            Err(Refusal::Lasting(error)) if write.may_fail => failed(tag, Some(&error)),
             Err(_) => return Taken::Waits,
         };
         let asker = Asker { tracking: write.is_tracked, ..Asker::default() };
@@ -164,7 +158,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
         };
         let (reply, answer) = ReturnAddress::here();
         pieces.push((Piece { asker, proto, ..Piece::of(reply, steps) }, units));
-        Taken::Submitted(tag, answer, script)
+        Taken::Submitted(tag, answer, script, charge)
     };
     let taken = Errand::all_of(message).ok()?.1.into_iter().map(each).collect();
     proposer.submit_all(pieces);
@@ -191,41 +185,57 @@ fn on_behalf<R>(server: &Arc<Server>, login: Login, f: impl FnOnce(&mut Dispatch
 /// The steps of a batch up to the first that cannot go now, and their units; or what is in the way of the first.
 fn examine<'w>(
     server: &Arc<Server>,
-    shard: &Shard,
+    shard: &Arc<Shard>,
     write: &Write<'w>,
-) -> Result<(Vec<PieceStep>, &'w [u8]), Obstacle> {
+    charge: &mut Option<Charge>,
+) -> Result<(Vec<PieceStep>, &'w [u8]), Refusal> {
     let users = &server.context.users;
     let login = match write.scripts.is_empty() {
         true => Login::begin(users),
         false if server.forwarded_scripts.lock().contains(&write.tag.id()) || users.table().is_behind => {
-            return Err(Obstacle::Passing);
+            return Err(Refusal::Passing(Obstacle::Script));
         }
-        false => Login::vouched_for(users, write.user).ok_or(Obstacle::Lasting(UNKNOWN_USER))?,
+        false => Login::vouched_for(users, write.user).ok_or(Refusal::Lasting(UNKNOWN_USER))?,
     };
     on_behalf(server, login, |dispatch| {
         let (mut steps, mut units, mut scripts) =
             (Vec::new(), Units::of(write.units), write.scripts.iter().peekable());
+        let (is_relayed, mut admitted) = (write.tag.kept.is_some(), write.units);
         for place in 0..write.tag.units {
             let before = write.units.len() - units.rest().len();
-            let step = match (scripts.next_if(|(at, _)| *at == place), write.tag.kept.is_some()) {
-                (Some((_, script)), _) => check(dispatch, shard, &script.requests, false)
-                    .and_then(|()| job(dispatch, shard, script)),
-                (None, is_relayed) => match units.next_whole().map(|(.., unit)| unit) {
-                    Some(Ok(Unit::Request(request))) => check(dispatch, shard, &[request], is_relayed),
-                    Some(Ok(Unit::Transaction { requests, .. })) => {
-                        check(dispatch, shard, &requests, is_relayed)
+            let step = match scripts.next_if(|(at, _)| *at == place) {
+                Some((_, script)) => {
+                    let database = script.databases.as_ref().and_then(|databases| databases.requests.first());
+                    check(
+                        dispatch,
+                        shard.database(database.copied().unwrap_or(0)),
+                        &script.requests,
+                        is_relayed,
+                    )
+                    .and_then(|()| job(dispatch, shard, script))
+                }
+                None => match units.next_whole() {
+                    Some((_, (_, at), Ok(Unit::Request(request)))) => {
+                        check(dispatch, shard.database(at.database), &[request], is_relayed)
                     }
-                    _ => Err(Obstacle::Lasting(UNREADABLE)),
+                    Some((_, (_, at), Ok(Unit::Transaction { requests, .. }))) => {
+                        check(dispatch, shard.database(at.database), &requests, is_relayed)
+                    }
+                    _ => Err(Refusal::Lasting(UNREADABLE)),
                 }
                 .map(|()| PieceStep::Logged),
             };
             match step {
                 Ok(step) => steps.push(step),
-                Err(obstacle) if steps.is_empty() => return Err(obstacle),
-                Err(_) => return Ok((steps, &write.units[..before])),
+                Err(refusal) if steps.is_empty() => return Err(refusal),
+                Err(_) => {
+                    admitted = &write.units[..before];
+                    break;
+                }
             }
         }
-        Ok((steps, write.units))
+        *charge = dispatch.charge();
+        Ok((steps, admitted))
     })
 }
 
@@ -233,49 +243,32 @@ const UNKNOWN_USER: CommandError = CommandError::text("NOPERM The shard's leader
 const UNREADABLE: CommandError =
     CommandError::text("ERR The shard's leader does not understand this request");
 
-/// Whether a script that runs for long has the keys of requests. A sender without a replica knows nothing of memory either.
+/// Admits requests that execute as one. Of those whose sender has a replica, only scripts' reservations are left to ask.
 fn check(
-    dispatch: &Dispatch<'_>,
+    dispatch: &mut Dispatch<'_>,
     shard: &Shard,
     requests: &[&[u8]],
-    asks_for_room: bool,
-) -> Result<(), Obstacle> {
-    let mut request = Request::default();
-    for encoded in requests {
-        let Some(command) = parse_logged(encoded, &mut request) else { continue };
-        if let Some(slot) =
-            needs(command, request.args(encoded)).ok().and_then(|needs| reserved(shard, &needs.closed()))
-        {
-            return Err(dispatch.busy(shard, slot).map_or(Obstacle::Passing, Obstacle::Lasting));
-        }
-        match asks_for_room && command.flags.has(Flags::DENYOOM) && dispatch.room(shard).is_err() {
-            true if dispatch.room(shard) == Err(Shortage::Lasting) => {
-                return Err(Obstacle::Lasting(CommandError::OUT_OF_MEMORY));
-            }
-            true => return Err(Obstacle::Passing),
-            false => {}
-        }
+    is_relayed: bool,
+) -> Result<(), Refusal> {
+    let parse = |encoded| {
+        let mut request = Request::default();
+        Some((parse_logged(encoded, &mut request)?, request, encoded))
+    };
+    let parsed = Vec::from_iter(requests.iter().copied().filter_map(parse));
+    let requests =
+        Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
+    match is_relayed {
+        true => dispatch.admit(shard, &requests, Position::Further),
+        false => dispatch.wait_for_reservations(shard, &requests),
     }
-    Ok(())
 }
 
-fn reserved(shard: &Shard, needs: &Needs) -> Option<u16> {
-    match needs {
-        Needs::Slot(slot) => std::slice::from_ref(slot),
-        Needs::Slots(slots) => slots,
-        _ => &[],
-    }
-    .iter()
-    .copied()
-    .find(|slot| shard.keyspace.reserved.has(*slot))
-}
-
-fn job(dispatch: &mut Dispatch<'_>, shard: &Shard, script: &Script<'_>) -> Result<PieceStep, Obstacle> {
+fn job(dispatch: &mut Dispatch<'_>, shard: &Shard, script: &Script<'_>) -> Result<PieceStep, Refusal> {
     let mut parsed = Vec::with_capacity(script.requests.len());
     for encoded in &script.requests {
         let mut request = Request::default();
         parsed.push((
-            parse_logged(encoded, &mut request).ok_or(Obstacle::Lasting(UNREADABLE))?,
+            parse_logged(encoded, &mut request).ok_or(Refusal::Lasting(UNREADABLE))?,
             request,
             *encoded,
         ));
@@ -283,7 +276,7 @@ fn job(dispatch: &mut Dispatch<'_>, shard: &Shard, script: &Script<'_>) -> Resul
     let requests =
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
     let scripted = Scripted { requests: &requests, watched: script.watched.as_deref(), slot: script.slot };
-    let memory = dispatch.memory_for(shard, scripted).map_err(|_| Obstacle::Passing)?;
+    let memory = dispatch.memory_for(shard, scripted).map_err(|_| Refusal::Passing(Obstacle::Room))?;
     Ok(PieceStep::Script(Box::new(Job {
         databases: script.databases.clone(),
         ..dispatch.job(scripted, memory)

@@ -15,6 +15,7 @@ use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
 use slotcast_shard::Shard;
 use slotcast_topology::migrations::State;
 use slotcast_topology::view::View;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::server::memory::pressure::Pressure;
@@ -69,7 +70,34 @@ pub struct Budget {
     /// Wakes it.
     pub changed: Arc<Notify>,
     /// Wakes the writes that wait.
-    pub freed: Notify,
+    pub freed: Arc<Notify>,
+    /// The bytes of all [`Charge`]s.
+    charged: Arc<AtomicU64>,
+}
+
+/// What has been admitted to one write batch of a cluster.
+#[derive(Default)]
+pub struct Intake {
+    /// The room that each of its shards had.
+    pub rooms: SmallVec<[(GroupId, u64); 3]>,
+    /// The bytes of its requests.
+    pub bytes: u64,
+    /// What they may take beyond those.
+    pub growth: u64,
+}
+
+/// Memory that admitted writes may take beyond their own bytes. It counts as taken until this is dropped.
+pub struct Charge {
+    bytes: u64,
+    charged: Arc<AtomicU64>,
+    freed: Arc<Notify>,
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.charged.fetch_sub(self.bytes, Relaxed);
+        self.freed.notify_waiters();
+    }
 }
 
 /// How full one node is.
@@ -159,6 +187,19 @@ impl<'a> Replicas<'a> {
 }
 
 impl Budget {
+    /// Counts bytes as taken, if they are any.
+    pub fn charge(&self, bytes: u64) -> Option<Charge> {
+        // More than any machine has, and little enough for the sum not to overflow.
+        let bytes = Some(bytes.min(1 << 44)).filter(|bytes| *bytes > 0)?;
+        self.charged.fetch_add(bytes, Relaxed);
+        Some(Charge { bytes, charged: self.charged.clone(), freed: self.freed.clone() })
+    }
+
+    /// The bytes that count as taken so.
+    pub fn charged(&self) -> u64 {
+        self.charged.load(Relaxed)
+    }
+
     /// Has the task that evicts look, unless it does anyway.
     pub fn wake(&self) {
         if !self.is_watched.load(Relaxed) && !self.is_watched.swap(true, Relaxed) {

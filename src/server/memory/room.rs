@@ -18,11 +18,12 @@ use slotcast_keyspace::reclaim::uses::Counting;
 use slotcast_keyspace::reclaim::write_behind::{QUEUES, is_queue, queue_number};
 use slotcast_keyspace::types::value::ValueRef;
 use slotcast_shard::Shard;
+use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::Dispatch;
 use crate::server::memory::budget::{Peer, Replicas};
 
 /// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
@@ -32,6 +33,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(10);
 const REPORTS_FOLLOW: Millis = 1500;
 /// A write-behind queue takes no more writes beyond this part of `maxmemory`: one name's queues leave half of it to the cache.
 const QUEUE_PART: u64 = 2 * QUEUES as u64;
+
+/// The most that a byte of a payload for RESTORE can stand for: LZF repeats 264 bytes with three.
+const MOST_COMPRESSION: u64 = 88;
 
 const QUEUE_FULL: CommandError = CommandError::text(
     "OOM write-behind queue is full: it takes its share of 'maxmemory' until a worker has stored what waits.",
@@ -126,34 +130,9 @@ impl Dispatch<'_> {
         Ok(room)
     }
 
-    /// Whether a write may be queued in a transaction. Waiting for room is left to EXEC.
-    pub(crate) fn may_queue(
-        &self,
-        shard: &Shard,
-        command: &Command,
-        args: Args<'_>,
-    ) -> Result<(), CommandError> {
-        self.keeps_short(shard, command, args)?;
-        if self.room(shard) == Err(Shortage::Lasting) { Err(CommandError::OUT_OF_MEMORY) } else { Ok(()) }
-    }
-
-    /// CONFIG SET holds for the requests right behind it.
-    pub(crate) fn follow_memory_settings(&mut self) {
-        let live = self.server.context.config.live();
-        self.limits_memory = self.server.limits_memory(&live);
-        (self.maxmemory, self.maxmemory_policy) = (live.maxmemory, live.maxmemory_policy);
-    }
-
-    /// What becomes of a write for which there is no room.
-    pub(crate) fn short_of(&mut self, shortage: Shortage) -> Step {
-        match shortage {
-            Shortage::Passing => Step::AwaitRoom,
-            Shortage::Lasting => self.error(&CommandError::OUT_OF_MEMORY),
-        }
-    }
-
     /// Whether the write-behind queues that a script names may grow. They cannot be evicted, and would push all other keys out.
     /// Asked before the script runs, so that it is refused as a whole; the workers' scripts allow OOM, and go on.
+    #[inline]
     pub(crate) fn keeps_queues_short(
         &self,
         shard: &Shard,
@@ -176,25 +155,41 @@ impl Dispatch<'_> {
         if is_refused { Err(QUEUE_FULL) } else { Ok(()) }
     }
 
-    /// Whether a string that a request makes longer in place stays within `proto-max-bulk-len`. Asked here and not where the
-    /// entry is applied: nodes may be configured differently, and their copies must be equal.
-    pub(crate) fn keeps_short(
+    /// The most that a write can take beyond its own bytes, where those `before` it in its transaction can take so much.
+    ///
+    /// It is refused if it would make a string longer than `proto-max-bulk-len`. That is asked here and not where the entry is
+    /// applied: nodes may be configured differently, and their replicas must be equal.
+    #[inline]
+    pub(crate) fn growth(
         &self,
         shard: &Shard,
-        command: &Command,
-        args: Args<'_>,
-    ) -> Result<(), CommandError> {
-        let Some(within) = command.grows else { return Ok(()) };
-        let Ok(needs) = needs(command, args) else { return Ok(()) };
-        let limit = usize::try_from(self.server.context.config.live().proto_max_bulk_len);
+        (command, args): Resolved<'_>,
+        before: u64,
+    ) -> Result<u64, CommandError> {
+        let is_charged = self.limits_memory && self.view.is_some();
+        let copies = is_charged && command.keys.iter().any(|keys| keys.flags.starts_with("RO"));
+        if command.grows.is_none() && !copies {
+            let is_packed = is_charged && command.name.starts_with("restore");
+            return Ok(if is_packed { args.at(3).len() as u64 * MOST_COMPRESSION } else { 0 });
+        }
+        let Ok(needs) = needs(command, args).map(Needs::closed) else { return Ok(0) };
         let keys = Locked::new(&shard.keyspace, &needs, shard.stamp.for_read(self.now), 0, &Nobody);
+        let Some(within) = command.grows else {
+            let positions = command.key_positions(args).unwrap_or_default();
+            let sources = positions.iter().filter_map(|position| keys.peek(args.at(*position as usize)));
+            // What is admitted and not applied yet may have gone into its sources.
+            let unapplied = before.saturating_add(self.intake.bytes).saturating_add(self.intake.growth);
+            return Ok(unapplied.saturating_add(sources.map(|source| source.memory() as u64).sum()));
+        };
         let length = match keys.peek(args.at(1)).map(Record::value) {
             None => 0,
             Some(ValueRef::Bytes(value)) => value.len(),
             // It is refused for that.
-            Some(ValueRef::Collection(_)) => return Ok(()),
+            Some(ValueRef::Collection(_)) => return Ok(0),
         };
-        within(args, length, limit.unwrap_or(usize::MAX))
+        let limit = usize::try_from(self.server.context.config.live().proto_max_bulk_len);
+        let end = within(args, length, limit.unwrap_or(usize::MAX))?;
+        Ok(end.saturating_sub(length + args.iter().map(<[u8]>::len).sum::<usize>()) as u64)
     }
 }
 

@@ -63,7 +63,7 @@ pub struct Attendant {
 pub fn failed(tag: Tag, error: Option<&CommandError>) -> (Vec<PieceStep>, Vec<u8>) {
     let (tag, mut units) = (Tag { units: error.is_some().into(), ..tag }, Vec::new());
     put_tag(&tag, &mut units);
-    error.iter().for_each(|error| put_answer(false, &Told::of(&bytes_of(error)), &mut units));
+    error.iter().for_each(|error| put_answer(false, &Told::of(&bytes_of(error)), Duration::ZERO, &mut units));
     ([PieceStep::Tagged(tag)].into_iter().chain(error.map(|_| PieceStep::Logged)).collect(), units)
 }
 

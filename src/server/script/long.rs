@@ -84,6 +84,12 @@ impl LongScripts {
         }
     }
 
+    /// Waits until one has ended, or so long at most; a moment, if there is none.
+    pub async fn ended(&self, limit: Duration) {
+        let ended = self.released.notified();
+        let _ = tokio::time::timeout(if self.are_any() { limit } else { LOOK_AGAIN }, ended).await;
+    }
+
     /// Waits until one may have given slots back.
     pub async fn released(&self) {
         let _ = tokio::time::timeout(LOOK_AGAIN, self.released.notified()).await;

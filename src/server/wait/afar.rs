@@ -17,27 +17,15 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 use tokio::sync::oneshot;
 
 use crate::server::connection::Connection;
-use crate::server::dispatch::Step;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::{first_request, propose};
+use crate::server::dispatch::step::Step;
 use crate::server::wait::frames::{elements, is_null, number};
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 
-/// Why a request has no answers to put together.
-pub(super) enum Unfinished {
-    /// Its error is written.
-    Answered,
-    /// Nothing was done, or nothing that would be harmed by a repeat.
-    Unrouted,
-    /// Pushes have to go first.
-    Interrupted,
-    /// The connection is to close.
-    Closed,
-}
-
 impl Connection {
     /// Sees the first request of the input through.
-    pub(super) async fn afar(&mut self, afar: &mut Afar, consumed: usize) -> Deferred {
+    pub(super) async fn afar(&mut self, afar: &mut Afar) -> Deferred {
         let request = first_request(&self.input).0;
         let ended = match afar {
             Afar::Split => self.split(&request).await,
@@ -47,15 +35,7 @@ impl Connection {
             Afar::Watch => self.watch_afar(&request).await,
             Afar::Block(shard, fixed) => self.block_afar(shard, (request, fixed)).await,
         };
-        match ended {
-            Ok(reply) => self.send_later(reply),
-            Err(Unfinished::Answered) => {}
-            Err(Unfinished::Unrouted) => return self.again_or_down(consumed, 1).await,
-            Err(Unfinished::Interrupted) => return Deferred::Later,
-            Err(Unfinished::Closed) => return Deferred::Close,
-        }
-        self.session.tracking.caching = false;
-        Deferred::Answered { consumed }
+        ended.map(|reply| self.send_later(reply)).err().unwrap_or(Deferred::Answered)
     }
 
     /// What takes the requests of each shard that has slots, and the ranges of those.
@@ -63,7 +43,7 @@ impl Connection {
     fn holders(
         &mut self,
         of_slots: impl Fn(u16, u16) -> bool,
-    ) -> Result<Vec<(Arc<Shard>, Vec<(u16, u16)>)>, Unfinished> {
+    ) -> Result<Vec<(Arc<Shard>, Vec<(u16, u16)>)>, Deferred> {
         let found = self.dispatching(|dispatch| {
             let mut ranges = BTreeMap::<GroupId, Vec<_>>::new();
             for range in dispatch.view.iter().flat_map(|view| view.topology.slots.ranges()) {
@@ -79,13 +59,13 @@ impl Connection {
         });
         match found {
             Ok(holders) if !holders.is_empty() => Ok(holders),
-            Err(Step::Done) => Err(Unfinished::Answered),
-            _ => Err(Unfinished::Unrouted),
+            Err(Step::Done) => Err(Deferred::Answered),
+            _ => Err(Deferred::unrouted()),
         }
     }
 
     /// KEYS, DBSIZE and RANDOMKEY over all shards; SCAN over the range of slots that its cursor is in.
-    async fn walk(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+    async fn walk(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let (args, proto) = (request.as_args(), self.session.proto);
         let name = args.name().to_ascii_lowercase();
         let cursor = (name == b"scan")
@@ -139,7 +119,7 @@ impl Connection {
     }
 
     /// FLUSHALL, SCRIPT LOAD and their kin.
-    async fn sweep(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+    async fn sweep(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let mut holders = self.holders(|_, _| true)?;
         let (mut done, mut first) = (Vec::new(), None);
         loop {
@@ -158,17 +138,17 @@ impl Connection {
                 }
             }
             if holders.iter().all(|(shard, _)| done.contains(&shard.id)) {
-                return first.ok_or(Unfinished::Unrouted);
+                return first.ok_or_else(Deferred::unrouted);
             }
             if first.is_none() {
-                return Err(Unfinished::Unrouted);
+                return Err(Deferred::unrouted());
             }
             holders = loop {
                 if !self.park().await {
                     return Ok(uncertain());
                 }
                 match self.holders(|_, _| true) {
-                    Err(Unfinished::Unrouted) => {}
+                    Err(Deferred::Instead(_)) => {}
                     holders => break holders?,
                 }
             };
@@ -182,7 +162,7 @@ impl Connection {
     }
 
     /// SCRIPT KILL and FUNCTION KILL, on one leader after the other until one has a script.
-    async fn kill_anywhere(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+    async fn kill_anywhere(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let (kill, mut answer) =
             (Errand::Kill(request.as_args().name().eq_ignore_ascii_case(b"function")), Vec::new());
         for (shard, _) in self.holders(|_, _| true)? {
@@ -194,7 +174,7 @@ impl Connection {
         Ok(answer)
     }
 
-    async fn watch_afar(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+    async fn watch_afar(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let (keys, database) = (request.as_args().from(1), self.session.database);
         let asked: Result<Vec<_>, Step> = self.dispatching(|dispatch| {
             keys.iter()
@@ -202,10 +182,10 @@ impl Connection {
                 .collect()
         });
         let asked = asked.map_err(|step: Step| {
-            if matches!(step, Step::Done) { Unfinished::Answered } else { Unfinished::Unrouted }
+            if matches!(step, Step::Done) { Deferred::Answered } else { Deferred::unrouted() }
         })?;
         for (key, version) in keys.iter().zip(all_answered(asked).await?) {
-            let stamp = read_version(&mut &version[..]).map_err(|_| Unfinished::Unrouted)?;
+            let stamp = read_version(&mut &version[..]).map_err(|_| Deferred::unrouted())?;
             if self.session.transaction.watch(Watched { database, key: key.into(), stamp }).is_err() {
                 return Ok(b"-ERR Too many watched keys\r\n".into());
             }
@@ -220,9 +200,9 @@ pub(super) fn uncertain() -> Vec<u8> {
 }
 
 /// The bytes of the answers to questions.
-async fn all_answered(asked: Vec<oneshot::Receiver<PieceReply>>) -> Result<Vec<Vec<u8>>, Unfinished> {
+async fn all_answered(asked: Vec<oneshot::Receiver<PieceReply>>) -> Result<Vec<Vec<u8>>, Deferred> {
     let bytes = |answer| {
-        if let Ok(PieceReply::Applied { bytes, .. }) = answer { Ok(bytes) } else { Err(Unfinished::Unrouted) }
+        if let Ok(PieceReply::Applied { bytes, .. }) = answer { Ok(bytes) } else { Err(Deferred::unrouted()) }
     };
     join_all(asked).await.into_iter().map(bytes).collect()
 }

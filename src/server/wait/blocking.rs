@@ -9,7 +9,7 @@ use std::task::Poll;
 
 use slotcast_command::blocking::awaited::{Awaited, longest_wait, undo, with_last_ids};
 use slotcast_command::error::CommandError;
-use slotcast_command::spec::{Command, Flags, Run};
+use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
@@ -25,8 +25,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::server::asker;
 use crate::server::connection::Connection;
+use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::afar::Afar;
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::step::{Obstacle, Step, Task};
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 use crate::server::wait::place::{End, Place};
 
@@ -49,7 +50,7 @@ impl<'a> Dispatch<'a> {
                     .and_then(|()| longest_wait(args));
                 return Some(checked.map_or_else(
                     |error| self.error(&error),
-                    |_| Step::Afar(Afar::Block(shard.clone(), None)),
+                    |_| Step::Wait(Task::Afar(Afar::Block(shard.clone(), None))),
                 ));
             }
             if let Err(step) = self.current(shard) {
@@ -58,22 +59,16 @@ impl<'a> Dispatch<'a> {
         }
         let fixed = with_last_ids(command, args, &shard.lock(needs, shard.stamp.now()));
         if self.is_revoked(shard.id) {
-            return Some(Step::Confirm(shard.clone()));
+            return Some(Step::Retry(Obstacle::Lease(shard.clone())));
         }
         let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
         let place = match Awaited::by(command, args) {
             Ok(None) => return None,
-            Ok(Some(_))
-                if command.flags.has(Flags::DENYOOM)
-                    && let Err(shortage) = self.room(shard) =>
-            {
-                return Some(self.short_of(shortage));
-            }
             Ok(Some(awaited)) => self.place(shard, (command, args), awaited, needs),
             Err(error) => Err(error),
         };
         Some(match place {
-            Ok(place) => Step::Queue(Box::new(place)),
+            Ok(place) => Step::Wait(Task::Queue(Box::new(place))),
             Err(error) => self.error(&error),
         })
     }
@@ -89,7 +84,7 @@ impl<'a> Dispatch<'a> {
         let timeout = longest_wait(args)?;
         let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
         let shard = shard.clone();
-        let place = Place { shard, waiter, asks, answer: None, timeout, took: None, end: None };
+        let place = Place { shard, waiter, asks, answer: None, timeout, end: None };
         place.shard.join(&place.waiter)?;
         Ok(place)
     }
@@ -110,7 +105,7 @@ fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandErro
 
 impl Connection {
     /// Waits for an element, or for the end of the wait. May be dropped, and called again.
-    pub(crate) async fn wait_in_queue(&mut self, place: &mut Place, consumed: usize) -> Deferred {
+    pub(crate) async fn wait_in_queue(&mut self, place: &mut Place) -> Deferred {
         // What it has waited for a leader doesn't count the next time.
         self.deadlines.leader = None;
         let until = self.wait_until(place.timeout);
@@ -124,12 +119,12 @@ impl Connection {
                     Ok(Ok(PieceReply::Nothing)) => place.shard.look_for(&place.waiter),
                     Ok(Ok(PieceReply::Applied { bytes, index, .. })) => {
                         place.waiter.end();
-                        return self.take_element(place, &bytes, index, consumed);
+                        return self.take_element(place, &bytes, index);
                     }
-                    Ok(Ok(_)) => return self.again_or_down(consumed, 1).await,
+                    Ok(Ok(_)) => return Deferred::unrouted(),
                     Ok(Err(_)) | Err(_) => {
                         Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
-                        return Deferred::Answered { consumed };
+                        return Deferred::Answered;
                     }
                 }
             }
@@ -163,10 +158,10 @@ impl Connection {
                     Reply::new(&mut self.output, self.session.proto).null_array();
                 }
                 End::Unblocked(Unblocked::WithError) => self.answer_unblocked(),
-                End::Rerouted | End::UsersChanged => return Deferred::Again,
+                End::Rerouted | End::UsersChanged | End::Stopping => return Deferred::Again,
                 End::Gone => return Deferred::Close,
             }
-            return Deferred::Answered { consumed };
+            return Deferred::Answered;
         }
     }
 
@@ -216,6 +211,7 @@ impl Connection {
             biased;
             how = self.unblocked() => End::Unblocked(how),
             () = self.socket.gone() => End::Gone,
+            () = self.draining() => End::Stopping,
             () = rerouted => End::Rerouted,
             () = time_over => End::TimeOver,
             () = users_changed => End::UsersChanged,
@@ -223,7 +219,7 @@ impl Connection {
     }
 
     /// Answers with the element, or puts it back if the client has gone or lost the right meanwhile.
-    fn take_element(&mut self, place: &Place, bytes: &[u8], index: u64, consumed: usize) -> Deferred {
+    fn take_element(&mut self, place: &Place, bytes: &[u8], index: u64) -> Deferred {
         if !self.is_admitted(place) || self.session.client.is_killed() || self.socket.is_abandoned() {
             if let Some(request) = undo(place.waiter.request().1, bytes) {
                 place.shard.put_back(&request, place.waiter.asker);
@@ -232,7 +228,7 @@ impl Connection {
         }
         self.note_write(place.shard.id, index);
         self.output.extend_from_slice(bytes);
-        Deferred::Answered { consumed }
+        Deferred::Answered
     }
 
     /// Gives a place up for a connection that closes, and puts back what has just been taken out for it.

@@ -2,10 +2,8 @@
 //! the other server has it; one that has changed on its way is sent again. So nobody else waits meanwhile, and no change
 //! is lost.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::FutureExt;
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::id::NodeId;
 use slotcast_keyspace::locked::Needs;
@@ -13,7 +11,6 @@ use slotcast_keyspace::rdb::payload::dump;
 use slotcast_session::state::migration::Migration;
 use slotcast_session::state::transaction::{Queued, Watched};
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,7 +19,9 @@ use tokio::time::timeout;
 
 use crate::client::reply::{first_reply, printable};
 use crate::server::connection::Connection;
-use crate::server::dispatch::{Dispatch, Step};
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Step, Task};
+use crate::server::wait::pending::Deferred;
 
 /// How often a key is sent that changes each time.
 const TRIES: usize = 16;
@@ -47,7 +46,7 @@ impl Dispatch<'_> {
         let shard = self.shard_of(slot, false)?;
         let now = self.time_of(shard);
         let locked = shard.lock(&Needs::Slot(slot), now);
-        self.wait_for_script(shard, &Needs::Slot(slot))?;
+        self.wait_for_script(shard, &Needs::Slot(slot)).map_err(|refusal| self.refused(refusal))?;
         Ok(locked.live(key).map(|record| Parcel {
             watched: Watched { database: self.session.database, key: key.into(), stamp: locked.stamp(key) },
             ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
@@ -119,27 +118,52 @@ impl Connection {
             let mark = self.output.len();
             let packed = self.dispatching(|dispatch| {
                 let packed = dispatch.pack(key);
-                if dispatch.reads_are_current() { packed } else { Err(Step::Park(0)) }
+                if dispatch.reads_are_current() { packed } else { Err(Step::PARK) }
             });
-            let goes_on = match packed {
+            match packed {
                 Ok(parcel) => return Ok(parcel),
-                Err(Step::Done) => return Err(self.take_reply(mark)),
-                Err(Step::Confirm(shard)) => self.confirm(&shard).await,
-                Err(Step::AwaitScript) => self.server.scripts.released().map(|()| true).await,
-                Err(_) => self.park().await,
-            };
-            if !goes_on {
-                return Err(Redirect::ClusterDown(ClusterDown::Cluster).to_string());
+                Err(Step::Retry(obstacle)) if self.is_overcome(&obstacle).await => {}
+                Err(_) => return Err(self.take_reply(mark)),
             }
         }
     }
 
-    /// Removes a key unless it has changed; whether it did.
+    /// Waits until an obstacle may be gone; false: an error is written.
+    async fn is_overcome(&mut self, obstacle: &Obstacle) -> bool {
+        let deferred = match self.overcome(obstacle, "migrate").await {
+            Deferred::Instead(_) => self.overcome(&Obstacle::Leader, "migrate").await,
+            deferred => deferred,
+        };
+        matches!(deferred, Deferred::Again)
+    }
+
+    /// Removes a key unless it has changed, by a transaction that is not the client's; whether it did.
     async fn remove_unchanged(&mut self, watched: Watched) -> Result<bool, String> {
         let request: OwnedArgs = [&b"DEL"[..], &watched.key].into_iter().collect();
-        let batch = Queued { requests: vec![request], watched: vec![watched], denied: BTreeMap::new() };
-        let mark = self.output.len();
-        self.execute(&batch).await;
+        let (mark, own, recorded) =
+            (self.output.len(), std::mem::take(&mut self.session.transaction), self.recorded);
+        self.recorded.is_split = true;
+        loop {
+            let batch = Queued {
+                requests: vec![request.clone()],
+                watched: vec![watched.clone()],
+                ..Queued::default()
+            };
+            let obstacle = match self.dispatching(|dispatch| dispatch.transaction(batch)) {
+                Step::Retry(obstacle) => obstacle,
+                Step::Wait(Task::Transaction(mut planned)) => {
+                    match self.execute(&mut planned.0, &mut planned.1, &mut None).await {
+                        Deferred::Answered => break,
+                        _ => Obstacle::Leader,
+                    }
+                }
+                _ => break,
+            };
+            if !self.is_overcome(&obstacle).await {
+                break;
+            }
+        }
+        (self.session.transaction, self.recorded) = (own, recorded);
         // EXEC's reply: an error, nothing, or an array of one number.
         match self.take_reply(mark) {
             reply if reply.starts_with(':') => Ok(true),

@@ -13,5 +13,7 @@ pub(crate) mod place;
 mod relayed;
 mod run;
 mod splitting;
+mod transaction;
+mod verdicts;
 mod waiting;
 pub(crate) mod written;

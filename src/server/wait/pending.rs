@@ -1,14 +1,20 @@
 //! What a request may have to wait for, and how its connection goes on. The waiting itself is in
 //! [`waiting`](crate::server::wait::waiting).
 
+use std::time::Duration;
+
 use slotcast_base::id::GroupId;
+use slotcast_session::entry::Entry;
+use slotcast_session::verdict::Verdict;
 use slotcast_shard::asker::PieceReply;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::server::dispatch::Step;
 use crate::server::dispatch::afar::Afar;
+use crate::server::dispatch::step::{Obstacle, Plan, Task};
+use crate::server::memory::budget::Charge;
+use crate::server::recorder::Sharers;
 
 /// The answer to a write that was proposed and may or may not take effect.
 pub const UNCERTAIN: &str =
@@ -20,14 +26,14 @@ pub type Replies = (Vec<u8>, Option<Option<Vec<usize>>>);
 /// Consecutive requests that are on their way through the logs, as one piece for each shard.
 #[derive(Default)]
 pub struct Run {
-    /// Each piece's shard, and what brings its answer.
-    pub pieces: SmallVec<[(GroupId, oneshot::Receiver<PieceReply>); 1]>,
-    /// Each request's piece and its bytes. A read in no piece is executed when its turn comes.
-    pub requests: SmallVec<[(Option<u16>, usize); 1]>,
+    /// Each piece's shard, what brings its answer, and its requests.
+    pub pieces: SmallVec<[(GroupId, oneshot::Receiver<PieceReply>, Sharers); 1]>,
+    /// Each request's piece, its bytes and its command. A read in no piece is executed when its turn comes.
+    pub requests: SmallVec<[(Option<u16>, usize, &'static Entry); 1]>,
     /// The bytes of all.
     pub consumed: usize,
-    /// If its latency is sampled: when it was proposed, and the runs that it stands for.
-    pub sampled: Option<(std::time::Instant, u32)>,
+    /// The memory that they may take.
+    pub charge: Option<Charge>,
 }
 
 /// Until when the request at hand waits.
@@ -39,73 +45,99 @@ pub struct Deadlines {
     pub own: Option<Instant>,
 }
 
-/// What a connection waits for.
-pub enum Pending {
-    /// The logs' answers to the requests at the start of the input.
-    Run(Run),
-    /// Something about the next `consumed` bytes of the input (nothing, if it was taken out of it already).
-    Step(Step, usize),
+/// The first request of a connection's input, while it waits.
+pub struct Pending {
+    /// Its command.
+    pub entry: &'static Entry,
+    /// Its bytes.
+    pub length: usize,
+    /// How long it has executed so far, if it is timed.
+    pub took: Option<Duration>,
+    /// What it waits for.
+    pub awaited: Awaited,
 }
 
-impl Pending {
-    /// Whether CLIENT UNBLOCK ends it.
-    pub fn is_blocking(&self) -> bool {
-        matches!(
-            self,
-            Pending::Step(Step::Queue(_) | Step::Afar(Afar::Block(..)) | Step::Wait(_) | Step::Read(_), _)
-        )
-    }
+/// See [`Pending::awaited`].
+pub enum Awaited {
+    /// The logs' answers to it and to the requests behind it.
+    Run(Run),
+    /// The end of what keeps it from beginning.
+    Obstacle(Obstacle),
+    /// Its answer.
+    Task(Task),
+}
 
-    /// Whether something may have been read for it already: its replies go before any push. And a backup has written its beginning.
-    pub fn has_begun(&self) -> bool {
-        matches!(self, Pending::Run(_) | Pending::Step(Step::Backup(_) | Step::Script(_), _))
-    }
+/// How a connection behaves during a wait.
+#[derive(Clone, Copy, Default)]
+pub struct Conduct {
+    /// Pushes may overtake the reply. Never where something may have been read already: that reply has to come before the push
+    /// which says that it is not true any more.
+    pub lets_pushes_pass: bool,
+    /// Something may have been read or sent for it already, so even the pushes that are queued wait.
+    pub has_begun: bool,
+    /// It counts among the blocked clients, and CLIENT UNBLOCK ends the wait.
+    pub is_blocked: bool,
+    /// The wait may be ended from outside at any moment, since nothing can be on its way to the client.
+    pub may_be_dropped: bool,
+    /// The wait is the request's execution, and counts as its time.
+    pub is_work: bool,
+}
 
-    /// Whether a file is being sent. Nothing is pushed from then on: it would stand in the file.
-    pub fn is_backup(&self) -> bool {
-        matches!(self, Pending::Step(Step::Backup(_), _))
+impl Awaited {
+    /// See [`Conduct`].
+    pub fn conduct(&self) -> Conduct {
+        let held = Conduct::default();
+        let idle = Conduct { lets_pushes_pass: true, may_be_dropped: true, ..held };
+        let work = Conduct { is_work: true, ..held };
+        let task = match self {
+            Awaited::Run(_) => return Conduct { has_begun: true, ..held },
+            Awaited::Obstacle(Obstacle::Lease(_)) => return held,
+            Awaited::Obstacle(
+                Obstacle::Leader | Obstacle::Move | Obstacle::Pause | Obstacle::Room | Obstacle::Script,
+            ) => return idle,
+            Awaited::Task(task) => task,
+        };
+        match task {
+            Task::Session(Verdict::Wait(_) | Verdict::Read(_)) => Conduct { is_blocked: true, ..idle },
+            Task::Queue(_) => Conduct { is_blocked: true, lets_pushes_pass: true, ..held },
+            Task::Afar(Afar::Block(..)) => Conduct { is_blocked: true, ..held },
+            Task::Session(Verdict::Saved) => Conduct { lets_pushes_pass: true, ..work },
+            Task::Script(_) => Conduct { has_begun: true, ..work },
+            Task::Backup(_) => Conduct { has_begun: true, ..held },
+            Task::Transaction(planned) => Conduct { has_begun: matches!(planned.1, Plan::Script(_)), ..held },
+            Task::Afar(Afar::Split | Afar::Walk | Afar::Sweep)
+            | Task::ProposeAll
+            | Task::Aside(_)
+            | Task::Session(Verdict::Sleep(_) | Verdict::Migrate(_)) => work,
+            Task::Afar(Afar::Kill | Afar::Watch) | Task::AllNodes | Task::Session(_) => held,
+        }
     }
 
     /// Memory that it holds beside the connection's input.
     pub fn memory(&self) -> usize {
-        match self {
-            Pending::Step(Step::Queue(place), _) => place.waiter.memory(),
-            _ => 0,
-        }
-    }
-
-    /// Whether pushes may overtake what is waited for: not where something may have been read already, since the reply
-    /// has to come before the push that says that it isn't true any more.
-    pub fn may_be_overtaken(&self) -> bool {
-        matches!(
-            self,
-            Pending::Step(
-                Step::Park(_)
-                    | Step::AwaitMove
-                    | Step::AwaitRoom
-                    | Step::AwaitScript
-                    | Step::Pause
-                    | Step::Queue(_)
-                    | Step::Wait(_)
-                    | Step::Read(_)
-                    | Step::Saved,
-                _
-            )
-        )
+        if let Awaited::Task(Task::Queue(place)) = self { place.waiter.memory() } else { 0 }
     }
 }
 
 /// How the connection goes on.
 pub enum Deferred {
-    /// The requests in so many bytes of the input are answered.
-    Answered {
-        /// See above.
-        consumed: usize,
-    },
+    /// The request's reply is written.
+    Answered,
+    /// A run has answered and recorded the requests in so many bytes of the input.
+    Ran(usize),
     /// Nothing was done: execute the input again.
     Again,
-    /// Wait for what it says now; whatever has to be pushed goes first.
+    /// Go on waiting; whatever has to be pushed goes first.
     Later,
+    /// Nothing was done: wait for this instead.
+    Instead(Box<Awaited>),
     /// Close the connection.
     Close,
+}
+
+impl Deferred {
+    /// Nothing was done, or nothing that a repeat would harm: route it again once the routes are other ones.
+    pub fn unrouted() -> Self {
+        Deferred::Instead(Box::new(Awaited::Obstacle(Obstacle::Leader)))
+    }
 }

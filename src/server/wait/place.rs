@@ -18,8 +18,6 @@ pub struct Place {
     pub(crate) answer: Option<oneshot::Receiver<PieceReply>>,
     /// How long it waits (zero: without limit).
     pub(crate) timeout: Duration,
-    /// How long joining took, if it was timed: SLOWLOG is told when the wait is over.
-    pub(crate) took: Option<Duration>,
     /// Why it is about to end.
     pub(crate) end: Option<End>,
 }
@@ -39,4 +37,6 @@ pub(crate) enum End {
     /// Its user may have other rights.
     UsersChanged,
     Gone,
+    /// The node stops.
+    Stopping,
 }

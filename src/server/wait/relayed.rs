@@ -17,8 +17,9 @@ use tokio::time::sleep_until;
 use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::piece::{first_request, propose};
-use crate::server::wait::afar::{Unfinished, uncertain};
+use crate::server::wait::afar::uncertain;
 use crate::server::wait::frames::is_null;
+use crate::server::wait::pending::Deferred;
 
 impl Connection {
     /// The reply, when there is one.
@@ -26,7 +27,7 @@ impl Connection {
         &mut self,
         shard: &Arc<Shard>,
         (request, fixed): (OwnedArgs, &mut Option<Box<OwnedArgs>>),
-    ) -> Result<Vec<u8>, Unfinished> {
+    ) -> Result<Vec<u8>, Deferred> {
         let until = self.wait_until(longest_wait(request.as_args()).unwrap_or_default());
         let (mut waits, mut request) = (fixed.is_some(), fixed.as_deref().cloned().unwrap_or(request));
         loop {
@@ -38,22 +39,21 @@ impl Connection {
             // The first answer is waited for in any case: the element may be there.
             let answer = tokio::select! {
                 biased;
-                () = self.socket.gone() => return Err(Unfinished::Closed),
+                () = self.socket.gone() => return Err(Deferred::Close),
                 answer = wake => answer,
-                () = self.pushes(waits && !self.holds_pushes()) => return Err(Unfinished::Interrupted),
+                () = self.draining() => return Err(Deferred::Again),
+                () = self.pushes(waits && !self.holds_pushes()) => return Err(Deferred::Later),
                 how = self.unblocked(), if waits => return Ok(self.without_element(how)),
                 () = sleep_until(until.unwrap_or_else(tokio::time::Instant::now)), if waits && until.is_some() => {
                     return Ok(self.without_element(Unblocked::AsTimeout));
                 }
             };
             let Ok(PieceReply::Applied { index: finds, bytes, .. }) = answer else {
-                return Err(Unfinished::Unrouted);
+                return Err(Deferred::unrouted());
             };
             (request, waits, self.deadlines.leader) = (first_request(&bytes).0, true, None);
             *fixed = Some(Box::new(request.clone()));
-            self.session
-                .admit_again(&self.server.context, request.as_args())
-                .map_err(|_| Unfinished::Closed)?;
+            self.session.admit_again(&self.server.context, request.as_args()).map_err(|_| Deferred::Close)?;
             if finds > 0
                 && let Some(reply) = self.take_afar(shard, &request).await?
             {
@@ -70,7 +70,7 @@ impl Connection {
         &mut self,
         shard: &Arc<Shard>,
         request: &OwnedArgs,
-    ) -> Result<Option<Vec<u8>>, Unfinished> {
+    ) -> Result<Option<Vec<u8>>, Deferred> {
         let answer = match row_of(request.as_args()).is_some_and(|command| command.is_write()) {
             true => propose(&self.session, shard, vec![PieceStep::Logged], shard.unit_of(request.encoded())),
             false => propose(&self.session, shard, vec![PieceStep::Read(request.clone())], Vec::new()),
@@ -81,13 +81,13 @@ impl Connection {
                 undo(request.as_args(), &bytes)
                     .iter()
                     .for_each(|undo| shard.put_back(undo, asker(&self.session)));
-                Err(Unfinished::Closed)
+                Err(Deferred::Close)
             }
             Ok(PieceReply::Applied { bytes, index, .. }) => {
                 self.note_write(shard.id, index);
                 Ok(Some(bytes))
             }
-            Ok(_) => Err(Unfinished::Unrouted),
+            Ok(_) => Err(Deferred::unrouted()),
             Err(_) => Ok(Some(uncertain())),
         }
     }

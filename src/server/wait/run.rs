@@ -3,18 +3,20 @@
 //! A piece may be refused, whole or in part, while others are executed. Its requests stay in the input and are routed again; the
 //! replies to those behind them [wait there](crate::server::connection::input).
 
-use std::collections::VecDeque;
-
 use slotcast_base::id::GroupId;
+use slotcast_session::sampling::pace;
 use slotcast_shard::asker::PieceReply;
+use slotcast_shard::stopwatch::Times;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::server::connection::Connection;
 use crate::server::connection::input::Early;
-use crate::server::dispatch::piece::first_request;
+use crate::server::dispatch::piece::{first_request, with_first_request};
+use crate::server::dispatch::step::Task;
+use crate::server::recorder::{Ended, Recorder};
 use crate::server::wait::frames::reply_length;
-use crate::server::wait::pending::{Deferred, Run, UNCERTAIN};
+use crate::server::wait::pending::{Awaited, Deferred, Run, UNCERTAIN};
 
 /// What became of one piece, to be read request by request.
 #[derive(Default)]
@@ -25,33 +27,41 @@ struct Outcome {
     next: usize,
     /// Requests from this one on were not executed, nor were those that are `refused`.
     reached: usize,
-    refused: VecDeque<usize>,
+    refused: Vec<usize>,
     /// The one reply holds for all.
     repeats: bool,
     /// The entry that has it.
     index: Option<u64>,
+    times: Times,
 }
 
 impl Outcome {
     /// `None`: no answer came in time.
-    fn of(answer: Option<PieceReply>) -> Outcome {
+    fn of(answer: Option<PieceReply>, sent: Instant) -> Outcome {
         let all = Outcome { reached: usize::MAX, ..Outcome::default() };
         match answer {
-            Some(PieceReply::Applied { bytes, index, refused, .. }) => {
-                Outcome { replies: bytes, index: Some(index), refused: refused.into(), ..all }
+            Some(PieceReply::Applied { bytes, index, refused, times, .. }) => {
+                let times = times.unwrap_or_else(|| sent.elapsed().into());
+                Outcome { replies: bytes, index: Some(index), refused, times, ..all }
             }
-            Some(PieceReply::Partly(reached, answer)) => Outcome { reached, ..Outcome::of(Some(*answer)) },
+            Some(PieceReply::Partly(reached, answer)) => {
+                Outcome { reached, ..Outcome::of(Some(*answer), sent) }
+            }
             Some(PieceReply::Aside | PieceReply::Nothing | PieceReply::NotLeader) => Outcome::default(),
             None => Outcome { replies: format!("-{UNCERTAIN}\r\n").into(), repeats: true, ..all },
         }
+    }
+
+    /// Whether each of its requests has a reply of its own.
+    fn is_whole(&self) -> bool {
+        self.reached == usize::MAX && self.refused.is_empty() && !self.repeats
     }
 
     /// The reply to its next request; `None`: that was not executed.
     fn next_reply(&mut self) -> Option<&[u8]> {
         let nth = self.next;
         self.next += 1;
-        if nth >= self.reached || self.refused.front() == Some(&nth) {
-            self.refused.pop_front();
+        if nth >= self.reached || self.refused.binary_search(&nth).is_ok() {
             return None;
         }
         let rest = self.replies.get(self.at..).unwrap_or_default();
@@ -61,14 +71,14 @@ impl Outcome {
     }
 }
 
-/// The replies to a run's requests, by stretches of executed ones. Only the others stay in `run`.
-fn in_order(run: &mut Run, outcomes: &mut [Outcome]) -> Vec<Early> {
+/// The replies to a run's requests, by stretches of executed ones.
+fn in_order(run: &Run, outcomes: &mut [Outcome]) -> Vec<Early> {
     let (mut executed, mut at) = (Vec::<Early>::new(), 0);
-    run.requests.retain(|(piece, length)| {
+    for (piece, length, _) in &run.requests {
         let requests = at..at + *length;
         at = requests.end;
         let outcome = piece.and_then(|piece| outcomes.get_mut(usize::from(piece)));
-        let Some(reply) = outcome.and_then(Outcome::next_reply) else { return true };
+        let Some(reply) = outcome.and_then(Outcome::next_reply) else { continue };
         match executed.last_mut().filter(|last| last.requests.end == requests.start) {
             Some(last) => {
                 last.requests.end = requests.end;
@@ -76,68 +86,87 @@ fn in_order(run: &mut Run, outcomes: &mut [Outcome]) -> Vec<Early> {
             }
             None => executed.push(Early { requests, replies: reply.to_vec() }),
         }
-        false
-    });
+    }
     executed
 }
 
 impl Connection {
     /// Waits for all answers, and sends the replies as far as there is no gap.
     pub(super) async fn take_run(&mut self, run: &mut Run) -> Deferred {
-        let (until, count) = (Instant::now() + self.outcome_limit(run.consumed), run.requests.len());
+        let sent = Instant::now();
+        let until = sent + self.outcome_limit(run.consumed);
         let (mut outcomes, mut aside) = (SmallVec::<[Outcome; 1]>::new(), None);
-        for (shard, reply) in &mut run.pieces {
+        for (shard, reply, _) in &mut run.pieces {
             let answer = self.alarm.before(until, reply).await.and_then(Result::ok);
             aside = aside.or((outcomes.is_empty() && answer == Some(PieceReply::Aside)).then_some(*shard));
-            outcomes.push(Outcome::of(answer));
+            outcomes.push(Outcome::of(answer, sent));
         }
-        let last = run.requests.iter().rev().find_map(|(piece, _)| *piece).map(usize::from);
+        let last = run.requests.iter().rev().find_map(|(piece, ..)| *piece).map(usize::from);
         for piece in (0..outcomes.len()).chain(last) {
             outcomes[piece].index.into_iter().for_each(|index| self.note_write(run.pieces[piece].0, index));
         }
-        let mut executed = match &mut outcomes[..] {
-            [Outcome { replies, reached: usize::MAX, refused, repeats: false, .. }]
-                if refused.is_empty() && run.requests.iter().all(|(piece, _)| piece.is_some()) =>
-            {
-                self.count_run(count);
-                return self.answered(std::mem::take(replies), run.consumed);
-            }
-            outcomes => in_order(run, outcomes),
-        };
-        self.count_run(count - run.requests.len());
-        let gap = executed.first().map_or(run.consumed, |first| first.requests.start);
-        let first = (gap == 0).then(|| executed.remove(0));
-        executed.iter().for_each(|early| self.count_answered(early.requests.clone(), &early.replies));
+        self.record_run(run, &mut outcomes, sent);
+        if let [only] = &mut outcomes[..]
+            && only.is_whole()
+            && run.requests.iter().all(|(piece, ..)| piece.is_some())
+        {
+            self.send_later(std::mem::take(&mut only.replies));
+            return Deferred::Ran(run.consumed);
+        }
+        let mut executed = in_order(run, &mut outcomes);
+        let first =
+            executed.first().is_some_and(|first| first.requests.start == 0).then(|| executed.remove(0));
         self.input.keep(executed);
         match (first, aside) {
-            (Some(first), _) => self.answered(first.replies, first.requests.end),
-            (None, Some(shard)) => self.run_first_aside(shard).await,
-            (None, None) => {
-                let ends = run.requests.iter().scan(0, |end, (_, length)| {
-                    *end += length;
-                    Some(*end)
-                });
-                self.again_or_down(gap, ends.take_while(|end| *end <= gap).count()).await
+            (Some(first), _) => {
+                self.send_later(first.replies);
+                Deferred::Ran(first.requests.end)
             }
+            (None, Some(shard)) => self.run_first_aside(shard),
+            (None, None) => Deferred::unrouted(),
         }
     }
 
-    fn answered(&mut self, replies: Vec<u8>, consumed: usize) -> Deferred {
-        self.send_later(replies);
-        self.session.tracking.caching = false;
-        Deferred::Answered { consumed }
+    /// Records the requests that were executed. They are sampled together, so the others cost nothing each.
+    fn record_run(&self, run: &Run, outcomes: &mut [Outcome], sent: Instant) {
+        let mut recorder = Recorder::new(&self.server, &self.server.context.config.live(), self.recorded);
+        let (weight, mut at) = (pace::pick(), 0);
+        let is_ordinary = |outcome: &Outcome| {
+            outcome.is_whole() && recorder.are_ordinary(outcome.times.total, &outcome.replies)
+        };
+        let are_ordinary = weight.is_none() && outcomes.iter().all(is_ordinary);
+        for &(piece, length, entry) in &run.requests {
+            at += length;
+            let Some(piece) = piece.map(usize::from) else { continue };
+            let outcome = &mut outcomes[piece];
+            let is_timed = !are_ordinary || recorder.wants_time(entry);
+            let took =
+                is_timed.then(|| run.pieces[piece].2.time_of(&outcome.times, outcome.next, entry)).flatten();
+            if are_ordinary {
+                outcome.next += 1;
+                recorder.count(entry, took);
+            } else if let Some(reply) = outcome.next_reply() {
+                with_first_request(&self.input[at - length..], |args| {
+                    recorder.finish(&self.session, Ended { entry, args, reply, took, weight });
+                });
+            }
+        }
+        outcomes.iter_mut().for_each(|outcome| (outcome.at, outcome.next) = (0, 0));
+        if let Some(weight) = weight {
+            pace::charge(run.requests.len() - 1, weight);
+            self.server.context.samples.traffic.note_replicated(sent.elapsed(), weight);
+        }
     }
 
-    async fn run_first_aside(&mut self, shard: GroupId) -> Deferred {
-        let (request, length) = first_request(&self.input);
+    fn run_first_aside(&mut self, shard: GroupId) -> Deferred {
+        let request = first_request(&self.input).0;
         // It was routed when its piece was submitted.
         let routed_by = self.routed_by.clone();
         let job = self.dispatching(|dispatch| dispatch.job_of(request.as_args(), shard));
         self.routed_by = routed_by;
-        match job {
-            Some(job) => self.wait_aside(&job, length).await,
-            None => self.again_or_down(length, 1).await,
-        }
+        job.map_or_else(Deferred::unrouted, |job| {
+            Deferred::Instead(Box::new(Awaited::Task(Task::Aside(Box::new(job)))))
+        })
     }
 }
 
@@ -146,7 +175,13 @@ mod tests {
     use super::*;
 
     fn applied(bytes: &str, refused: &[usize]) -> PieceReply {
-        PieceReply::Applied { bytes: bytes.into(), transaction: None, index: 1, refused: refused.to_vec() }
+        PieceReply::Applied {
+            bytes: bytes.into(),
+            transaction: None,
+            index: 1,
+            refused: refused.to_vec(),
+            times: None,
+        }
     }
 
     #[test]
@@ -158,9 +193,10 @@ mod tests {
             None,
         ];
         let pieces = [Some(0), Some(1), Some(0), Some(1), Some(2), Some(0), None, Some(3), Some(3)];
-        let mut run =
-            Run { requests: pieces.into_iter().map(|piece| (piece, 10)).collect(), ..Run::default() };
-        let executed = in_order(&mut run, &mut answers.map(Outcome::of));
+        let set = slotcast_session::table::find(b"set").unwrap();
+        let run =
+            Run { requests: pieces.into_iter().map(|piece| (piece, 10, set)).collect(), ..Run::default() };
+        let executed = in_order(&run, &mut answers.map(|answer| Outcome::of(answer, Instant::now())));
         let shown = |early: Early| (early.requests, String::from_utf8(early.replies).unwrap());
         assert_eq!(
             executed.into_iter().map(shown).collect::<Vec<_>>(),
@@ -170,6 +206,5 @@ mod tests {
                 (70..90, format!("-{UNCERTAIN}\r\n").repeat(2)),
             ]
         );
-        assert_eq!(run.requests.len(), 4);
     }
 }

@@ -14,15 +14,16 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
 use crate::server::connection::Connection;
-use crate::server::wait::afar::Unfinished;
+use crate::server::recorder::Recorded;
 use crate::server::wait::frames::{elements, number, replies};
+use crate::server::wait::pending::Deferred;
 
 const PARTLY: &str =
     "UNCERTAIN The command was split by slot, and only some parts are known to have taken effect:";
 
 impl Connection {
     /// The reply to a request, out of those to its parts.
-    pub(super) async fn split(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Unfinished> {
+    pub(super) async fn split(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let (args, name) = (request.as_args(), request.as_args().name().to_ascii_lowercase());
         let step = if name == b"mset" { 2 } else { 1 };
         if (args.len() - 1) % step != 0 {
@@ -39,7 +40,7 @@ impl Connection {
                 [0].into_iter().chain(part.iter().flat_map(|at| *at..at + step)).map(|at| args.at(at));
             encode(Vec::from_iter(words).into_iter(), &mut requests);
         }
-        let written = self.execute_all(requests).await.ok_or(Unfinished::Closed)?;
+        let written = self.execute_all(requests).await.ok_or(Deferred::Close)?;
         let (answers, mut bytes) = (Vec::from_iter(replies(&written)), Vec::new());
         let (reply, is_error) =
             (&mut Reply::new(&mut bytes, self.session.proto), |answer: &&&[u8]| answer.starts_with(b"-"));
@@ -73,6 +74,8 @@ impl Connection {
             if std::mem::take(&mut self.session.tracking.caching) && scope == Scope::OptIn {
                 self.session.tracking.scope = Scope::Reads;
             }
+            let recorded =
+                std::mem::replace(&mut self.recorded, Recorded { is_shown: false, is_split: true });
             self.input.append(&requests, 0);
             while !self.input.is_empty() && !self.closing {
                 match self.interrupted.take().or_else(|| self.serve_unsent()) {
@@ -83,6 +86,7 @@ impl Connection {
             }
             (self.input, self.session.replies, self.session.tracking.scope, self.runnable) =
                 (input, replies, scope, true);
+            self.recorded = recorded;
             Some(std::mem::replace(&mut self.output, output)).filter(|_| !self.closing)
         }
         .boxed()

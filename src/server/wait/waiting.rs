@@ -9,45 +9,32 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::future::{FutureExt, join_all};
+use futures::future::{OptionFuture, join_all};
 use slotcast_base::id::GroupId;
-use slotcast_command::error::CommandError;
 use slotcast_command::execute::answer_nowhere;
-use slotcast_session::rights::NO_AUTH;
+use slotcast_session::sampling::pace;
 use slotcast_session::shared::clients::Unblocked;
-use slotcast_session::shared::proposed::Failure;
-use slotcast_session::state::reading::Reading;
-use slotcast_session::state::tracking::Scope;
-use slotcast_session::state::transaction::Queued;
-use slotcast_session::users::wish::Wish;
-use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, PieceStep, outcome_timeout};
 use slotcast_shard::log::proposal::put_request;
-use slotcast_shard::script::job::{Answer, Job};
+use slotcast_shard::script::job::Job;
 use slotcast_shard::unit::parse_logged;
-use slotcast_topology::accounts::AccountsChange;
-use slotcast_topology::health::Health;
-use slotcast_tracking::rings::{Listening, Wake};
-use slotcast_wire::args::Args;
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Request, RequestParser};
-use tokio::sync::Notify;
-use tokio::sync::oneshot::{self, error::RecvError};
+use tokio::sync::oneshot::error::RecvError;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::server::admin::backup::Backup;
 use crate::server::asker;
 use crate::server::connection::Connection;
-use crate::server::connection::socket::ABANDONED_CHECK;
-use crate::server::dispatch::Step;
 use crate::server::dispatch::afar::Afar;
-use crate::server::dispatch::piece::propose;
-use crate::server::dispatch::transaction::{Plan, opts_in, sweeping};
+use crate::server::dispatch::piece::{first_request, propose, with_first_request};
+use crate::server::dispatch::step::{Obstacle, Task};
+use crate::server::recorder::{Ended, Recorder};
 use crate::server::script::attendant::Attendant;
-use crate::server::wait::pending::{Deadlines, Deferred, Pending, Replies, UNCERTAIN};
+use crate::server::wait::pending::{Awaited, Deadlines, Deferred, Pending, Replies, UNCERTAIN};
 
 /// How long `redis-cli` is kept waiting for a slot that it moves; a large one takes its time.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,52 +50,81 @@ impl Connection {
     /// Waits for what a request needs, then lets the requests go on.
     pub(crate) async fn settle(&mut self, mut pending: Pending) {
         self.runnable = true;
-        let mark = self.output.len();
-        let client = self.session.client.clone();
-        let pushes = self.pushes(pending.may_be_overtaken() && !self.holds_pushes());
-        let (is_blocking, is_queued) =
-            (pending.is_blocking(), matches!(pending, Pending::Step(Step::Queue(_) | Step::Afar(_), _)));
-        if is_blocking {
-            self.session.client.block(true);
+        let (mark, client, conduct) =
+            (self.output.len(), self.session.client.clone(), pending.awaited.conduct());
+        let pushes = self.pushes(conduct.lets_pushes_pass && !self.holds_pushes());
+        if conduct.is_blocked {
+            client.block(true);
         }
         // Its parts have the connection's buffers, and notice for themselves.
-        let is_split = matches!(pending, Pending::Step(Step::Afar(Afar::Split), _));
-        // Whoever is in a queue asks for itself: an element may be on its way.
-        let unblocked = self.unblocked();
+        let is_split = matches!(pending.awaited, Awaited::Task(Task::Afar(Afar::Split)));
+        let may_stop = conduct.may_be_dropped && !self.input.has_replies() && !self.recorded.is_split;
+        let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
+        let begun = conduct.is_work.then(Instant::now);
         let deferred = tokio::select! {
             biased;
             deferred = self.wait_for(&mut pending) => deferred,
             () = client.until_killed(), if !is_split => Deferred::Close,
-            how = unblocked, if is_blocking && !is_queued => self.unblock(how),
+            how = unblocked, if conduct.is_blocked && conduct.may_be_dropped => self.unblock(how),
+            Some(()) = OptionFuture::from(draining) => Deferred::Again,
             () = pushes => Deferred::Later,
         };
-        if is_blocking && !matches!(deferred, Deferred::Later) {
-            self.session.client.block(false);
+        if conduct.is_blocked && !matches!(deferred, Deferred::Later) {
+            client.block(false);
         }
-        self.count_settled(&pending, &deferred, mark);
-        if !matches!(pending, Pending::Run(_) | Pending::Step(Step::Confirm(_), _)) {
+        if let Some(begun) = begun {
+            pending.took = Some(pending.took.unwrap_or_default() + begun.elapsed());
+        }
+        if !matches!(pending.awaited, Awaited::Run(_) | Awaited::Obstacle(Obstacle::Lease(_))) {
             // What comes next takes effect after this, which may have taken long.
             self.confirmed.clear();
         }
         match deferred {
-            Deferred::Answered { consumed } => {
-                self.input.consume(consumed);
-                self.runnable = !(self.input.is_empty() && matches!(pending, Pending::Run(_)));
-                // The gaps of one run have one patience together.
-                let leader = self.deadlines.leader.filter(|_| self.input.has_replies());
-                self.deadlines = Deadlines { leader, own: None };
-                if self.session.is_muted() {
-                    self.output.truncate(mark);
-                }
-                self.session.end_request();
+            Deferred::Answered => {
+                self.record(&pending, mark, !is_split);
+                self.pass(&pending, pending.length, mark);
             }
+            Deferred::Ran(length) => self.pass(&pending, length, mark),
             Deferred::Again => self.parser = RequestParser::default(),
             Deferred::Later => self.interrupted = Some(pending),
+            Deferred::Instead(awaited) => self.interrupted = Some(Pending { awaited: *awaited, ..pending }),
             Deferred::Close => {
-                self.closing = true;
-                self.interrupted = Some(pending);
+                if matches!(pending.awaited, Awaited::Task(Task::Backup(_))) {
+                    self.record(&pending, self.output.len(), false);
+                }
+                (self.closing, self.interrupted) = (true, Some(pending));
             }
         }
+    }
+
+    /// The request has its reply at `mark`.
+    fn record(&self, &Pending { entry, took, .. }: &Pending, mark: usize, may_be_sampled: bool) {
+        let mut recorder = Recorder::new(&self.server, &self.server.context.config.live(), self.recorded);
+        let (reply, weight) =
+            (self.output.get(mark..).unwrap_or_default(), may_be_sampled.then(pace::pick).flatten());
+        with_first_request(&self.input, |args| {
+            recorder.finish(&self.session, Ended { entry, args, reply, took, weight });
+        });
+    }
+
+    /// Goes on behind so many bytes of the input, whose replies are at `mark`.
+    fn pass(&mut self, pending: &Pending, length: usize, mark: usize) {
+        self.input.consume(length);
+        self.runnable = !self.input.is_empty();
+        // The gaps of one run have one patience together, and so has a pipeline that has waited for a leader in vain.
+        let lasts = self.input.has_replies() || matches!(pending.awaited, Awaited::Obstacle(_));
+        self.deadlines = Deadlines { leader: self.deadlines.leader.filter(|_| lasts), own: None };
+        self.recorded.end_request(&mut self.session, pending.entry.name, (&mut self.output, mark));
+        self.session.show();
+    }
+
+    /// Ends when the node is about to stop.
+    pub(crate) fn draining(&self) -> impl Future<Output = ()> + use<> {
+        let (server, client) = (self.server.clone(), self.session.client.clone());
+        std::future::poll_fn(move |task| {
+            client.register(task.waker());
+            if server.drain.is_on() { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 
     /// Ends when somebody sends CLIENT UNBLOCK.
@@ -126,7 +142,7 @@ impl Connection {
             }
             Unblocked::WithError => {
                 self.answer_unblocked();
-                Deferred::Answered { consumed: 0 }
+                Deferred::Answered
             }
         }
     }
@@ -161,112 +177,76 @@ impl Connection {
 
     /// Waits, and answers what can be answered. May be dropped, and called again with what there is in `pending` then.
     async fn wait_for(&mut self, pending: &mut Pending) -> Deferred {
-        match pending {
-            Pending::Run(run) => self.take_run(run).await,
-            Pending::Step(Step::Aside(job), consumed) => self.wait_aside(job, *consumed).await,
-            Pending::Step(Step::Script(answer), _) => self.wait_for_script(answer).await,
-            Pending::Step(Step::AwaitScript, _) => {
-                self.server.scripts.released().map(|()| Deferred::Again).await
+        let task = match &mut pending.awaited {
+            Awaited::Run(run) => return self.take_run(run).await,
+            Awaited::Obstacle(obstacle) => return self.overcome(obstacle, pending.entry.name).await,
+            Awaited::Task(task) => task,
+        };
+        match task {
+            // Boxed, or every connection would have room for all that these hold.
+            Task::Session(verdict) => Box::pin(self.carry_out(verdict)).await,
+            Task::Afar(afar) => Box::pin(self.afar(afar)).await,
+            Task::AllNodes => Box::pin(self.ask_all_nodes()).await,
+            Task::ProposeAll => self.propose_all().await,
+            Task::Transaction(planned) => {
+                self.execute(&mut planned.0, &mut planned.1, &mut pending.took).await
             }
-            Pending::Step(Step::Park(_), consumed) => self.again_or_down(*consumed, 1).await,
-            Pending::Step(Step::AwaitMove, consumed) => {
-                self.deadlines.leader.get_or_insert_with(|| Instant::now() + MOVE_TIMEOUT);
-                self.again_or_down(*consumed, 1).await
+            Task::Queue(place) => self.wait_in_queue(place).await,
+            Task::Aside(job) => {
+                let Some((bytes, _)) = self.run_aside(job).await else { return Deferred::unrouted() };
+                self.send_later(bytes);
+                Deferred::Answered
             }
-            Pending::Step(Step::Confirm(shard), consumed) => match self.confirm(shard).await {
-                true => Deferred::Again,
-                false => {
-                    *pending = Pending::Step(Step::Park(0), *consumed);
-                    Deferred::Later
-                }
-            },
-            // Or every connection would have room for all that this holds.
-            Pending::Step(Step::Afar(afar), consumed) => Box::pin(self.afar(afar, *consumed)).await,
-            Pending::Step(Step::ProposeAll, consumed) => self.propose_all(*consumed).await,
-            Pending::Step(Step::Execute(queued), _) => {
-                self.session.tracking.caching |=
-                    self.session.tracking.scope == Scope::OptIn && opts_in(queued);
-                self.execute(queued).await;
-                self.session.tracking.caching = false;
-                Deferred::Answered { consumed: 0 }
+            Task::Script(answer) => {
+                let Ok(answer) = answer.await else { return Deferred::Close };
+                self.send_later(answer.bytes);
+                Deferred::Answered
             }
-            Pending::Step(Step::Wait(copies), _) => {
-                self.wait_for_copies(*copies).await;
-                Deferred::Answered { consumed: 0 }
-            }
-            Pending::Step(Step::Read(reading), _) => {
-                self.read_log(reading).await;
-                Deferred::Answered { consumed: 0 }
-            }
-            Pending::Step(Step::ChangeUsers(asked), _) => {
-                self.change_users(&asked.0, asked.1.as_args()).await;
-                Deferred::Answered { consumed: 0 }
-            }
-            Pending::Step(Step::Examine, _) => self.tell_health().await,
-            Pending::Step(Step::ListCaches, _) => self.list_caches().await,
-            Pending::Step(Step::AllNodes(request), _) => {
-                Box::pin(self.ask_all_nodes(request.as_args())).await
-            }
-            Pending::Step(Step::ChangeTopology(change), _) => self.change_topology(change).await,
-            Pending::Step(Step::TakeOver(region), _) => self.take_over(region).await,
-            Pending::Step(Step::Pause, _) => self.wait_out_pause().await,
-            Pending::Step(Step::AwaitRoom, _) => self.server.room_changed().map(|()| Deferred::Again).await,
-            Pending::Step(Step::Queue(place), consumed) => self.wait_in_queue(place, *consumed).await,
-            Pending::Step(Step::Migrate(migration), _) => {
-                self.migrate(migration).await;
-                Deferred::Answered { consumed: 0 }
-            }
-            Pending::Step(Step::Sleep(time), _) => self.sleep(*time).await,
-            Pending::Step(Step::Saved, _) => self.tell_saved().await,
-            Pending::Step(Step::Backup(backup), _) => self.send_backup(backup).await,
-            Pending::Step(Step::Shutdown, _) => {
-                self.server.shutdown.notify_one();
-                Deferred::Close
-            }
-            Pending::Step(Step::Close, _) => Deferred::Close,
-            Pending::Step(Step::Done | Step::Propose(_), consumed) => {
-                Deferred::Answered { consumed: *consumed }
-            }
+            Task::Backup(backup) => self.send_backup(backup).await,
         }
     }
 
-    /// CLUSTER HEALTH: a word for tools, then sentences for people.
-    async fn tell_health(&mut self) -> Deferred {
-        let health = match &self.server.examiner {
-            Some(examiner) => examiner.health().await,
-            None => Health::default(),
-        };
-        let mut reply = Reply::new(&mut self.output, self.session.proto);
-        reply.array(1 + health.sentences.len());
-        reply.bulk(health.state.word().as_bytes());
-        health.sentences.iter().for_each(|sentence| reply.bulk(sentence.as_bytes()));
-        Deferred::Answered { consumed: 0 }
+    /// Waits until an obstacle may be gone. A request that has waited for a leader long enough is answered that nobody leads.
+    pub(super) async fn overcome(&mut self, obstacle: &Obstacle, name: &str) -> Deferred {
+        match obstacle {
+            Obstacle::Leader | Obstacle::Move => {
+                if matches!(obstacle, Obstacle::Move) {
+                    self.deadlines.leader.get_or_insert_with(|| Instant::now() + MOVE_TIMEOUT);
+                }
+                if !self.park().await {
+                    return self.give_up(name);
+                }
+            }
+            Obstacle::Lease(shard) => {
+                if !self.confirm(shard).await {
+                    return Deferred::unrouted();
+                }
+            }
+            Obstacle::Pause => self.wait_out_pause().await,
+            Obstacle::Room => self.server.room_changed().await,
+            Obstacle::Script => self.wait_for_scripts().await,
+        }
+        Deferred::Again
     }
 
-    /// INVALIDATIONS CACHES.
-    async fn list_caches(&mut self) -> Deferred {
-        let listing = self.server.census.take().await;
-        listing.write(&mut Reply::new(&mut self.output, self.session.proto));
-        Deferred::Answered { consumed: 0 }
+    /// A leader's scripts give slots back as they go. A single node's keeps its databases to its end, and is waited for until it is
+    /// overdue.
+    async fn wait_for_scripts(&self) {
+        let (scripts, context) = (&self.server.scripts, &self.server.context);
+        let Some(running) = scripts.find(|_| context.cluster.is_none()) else {
+            return scripts.released().await;
+        };
+        let age = Duration::from_millis(context.clock.now().saturating_sub(running.since));
+        let left = context.config.live().busy_reply_threshold.saturating_sub(age);
+        scripts.ended(left + Duration::from_millis(1)).await;
     }
 
     /// PUBSUB and CONFIG SET at the standalone port.
-    async fn ask_all_nodes(&mut self, request: Args<'_>) -> Deferred {
+    async fn ask_all_nodes(&mut self) -> Deferred {
+        let request = first_request(&self.input).0;
         let Some(nodes) = &self.server.all_nodes else { return Deferred::Close };
-        nodes.answer(request, &mut Reply::new(&mut self.output, self.session.proto)).await;
-        Deferred::Answered { consumed: 0 }
-    }
-
-    /// SAVE.
-    async fn tell_saved(&mut self) -> Deferred {
-        match self.server.context.saves.ended().await {
-            Ok(()) => Reply::new(&mut self.output, self.session.proto).ok(),
-            Err(why) => {
-                let error = format!("ERR Not saved: {why}");
-                Reply::new(&mut self.output, self.session.proto).error(&error);
-            }
-        }
-        Deferred::Answered { consumed: 0 }
+        nodes.answer(request.as_args(), &mut Reply::new(&mut self.output, self.session.proto)).await;
+        Deferred::Answered
     }
 
     /// SYNC.
@@ -275,15 +255,8 @@ impl Connection {
         if backup.go_on(&self.server, &mut self.output).await { Deferred::Later } else { Deferred::Close }
     }
 
-    /// DEBUG SLEEP.
-    async fn sleep(&mut self, time: Duration) -> Deferred {
-        sleep(time).await;
-        Reply::new(&mut self.output, self.session.proto).ok();
-        Deferred::Answered { consumed: 0 }
-    }
-
     /// Runs a job to its end; its replies. `None`: nothing was done, and it has to be routed again.
-    async fn run_aside(&mut self, job: Job) -> Option<Replies> {
+    pub(super) async fn run_aside(&mut self, job: &Job) -> Option<Replies> {
         let (server, leads) = (self.server.clone(), !self.session.port.replica);
         let attendant = Attendant {
             server,
@@ -292,7 +265,7 @@ impl Connection {
             leads,
             forwarded: None,
         };
-        let (replies, written) = Box::pin(attendant.attend_to(job)).await?;
+        let (replies, written) = Box::pin(attendant.attend_to(job.clone())).await?;
         written.into_iter().for_each(|(shard, index)| self.note_write(shard, index));
         Some(replies)
     }
@@ -317,39 +290,6 @@ impl Connection {
     /// How long a write of so many bytes is waited for.
     pub(super) fn outcome_limit(&self, length: usize) -> Duration {
         if self.session.port.standalone { NEVER } else { outcome_timeout(length) }
-    }
-
-    /// Runs a script that takes so many bytes of the input.
-    pub(super) async fn wait_aside(&mut self, job: &Job, consumed: usize) -> Deferred {
-        let Some((bytes, _)) = self.run_aside(job.clone()).await else {
-            return self.again_or_down(consumed, 1).await;
-        };
-        self.send_later(bytes);
-        self.session.tracking.caching = false;
-        Deferred::Answered { consumed }
-    }
-
-    async fn wait_for_script(&mut self, answer: &mut oneshot::Receiver<Answer>) -> Deferred {
-        let Ok(answer) = answer.await else { return Deferred::Close };
-        self.send_later(answer.bytes);
-        Deferred::Answered { consumed: 0 }
-    }
-
-    /// The reply to a transaction, out of the answer to its piece, if there was one in time. `None`: nothing was done.
-    fn replies(&mut self, answer: Option<PieceReply>, shard: GroupId) -> Option<Replies> {
-        match answer {
-            Some(PieceReply::Applied { bytes, transaction, index, .. }) => {
-                self.note_write(shard, index);
-                Some((bytes, transaction))
-            }
-            Some(_) => None,
-            None => Some((format!("-{UNCERTAIN}\r\n").into(), None)),
-        }
-    }
-
-    /// Routes the requests again once the routes are other ones.
-    pub(crate) async fn again_or_down(&mut self, consumed: usize, requests: usize) -> Deferred {
-        if self.park().await { Deferred::Again } else { self.give_up(consumed, requests) }
     }
 
     /// Waits for the routes to be other than what the request was routed by; false: it has waited long enough.
@@ -388,27 +328,25 @@ impl Connection {
     }
 
     /// Answers that nobody leads.
-    fn give_up(&mut self, consumed: usize, requests: usize) -> Deferred {
-        if self.session.transaction.is_open() {
+    fn give_up(&mut self, name: &str) -> Deferred {
+        if name == "exec" {
+            self.session.transaction.discard();
+        } else if self.session.transaction.is_open() {
             // What comes next may be served: without this request it is not what was meant.
             self.session.transaction.abort();
         }
-        (0..requests).for_each(|_| self.answer_down());
-        Deferred::Answered { consumed }
-    }
-
-    /// Answers one request with CLUSTERDOWN.
-    fn answer_down(&mut self) {
         let down = Redirect::ClusterDown(ClusterDown::Cluster).to_string();
         Reply::new(&mut self.output, self.session.proto).error(&down);
+        Deferred::Answered
     }
 
     /// FLUSHALL: a write to every shard this node leads.
-    async fn propose_all(&mut self, consumed: usize) -> Deferred {
-        let request = self.input.get(..consumed).unwrap_or_default();
+    async fn propose_all(&mut self) -> Deferred {
+        let request = first_request(&self.input).0;
+        let request = request.encoded();
         // What it leads now may be less than what it was routed by.
         if !self.is_routed_as_before() {
-            return self.again_or_down(consumed, 1).await;
+            return Deferred::unrouted();
         }
         let replies = self.propose_to_led(request, None).await;
         let all = replies.iter().map(|reply| match reply {
@@ -429,15 +367,15 @@ impl Connection {
             }
         } else if replies.iter().any(|reply| matches!(reply, Ok(Ok(PieceReply::NotLeader)))) {
             // A leadership has just moved. Flushing the others twice does no harm.
-            return self.again_or_down(consumed, 1).await;
+            return Deferred::unrouted();
         } else {
             Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
         }
-        Deferred::Answered { consumed }
+        Deferred::Answered
     }
 
     /// Proposes a request to every shard this node leads, `but` one.
-    async fn propose_to_led(
+    pub(super) async fn propose_to_led(
         &self,
         request: &[u8],
         but: Option<GroupId>,
@@ -449,194 +387,5 @@ impl Connection {
             shards.values().filter(|shard| Some(shard.id) != but && self.server.context.leads(shard.id));
         let asked = led.map(|shard| propose(&self.session, shard, vec![PieceStep::Logged], units.clone()));
         join_all(asked.map(|reply| tokio::time::timeout(OUTCOME_TIMEOUT, reply))).await
-    }
-
-    /// After a transaction that has flushed its shard: flushes the others this node leads; false: it may not have.
-    async fn sweep_others(&mut self, queued: &Queued, done: GroupId) -> bool {
-        // Such a transaction is taken only where there is one shard.
-        let is_forwarded = self.session.port.standalone;
-        for request in sweeping(queued).filter(|_| !is_forwarded) {
-            loop {
-                self.routed_by = self.server.context.view();
-                if self.routed_by.as_ref().is_some_and(|view| view.awaits_a_leader()) {
-                    if self.park().await {
-                        continue;
-                    }
-                    return false;
-                }
-                let replies = self.propose_to_led(request, Some(done)).await;
-                if replies.iter().all(|reply| matches!(reply, Ok(Ok(PieceReply::Applied { .. })))) {
-                    break;
-                }
-                // A leadership has moved, or slots are about to: then it waits. Flushing the others twice does no harm.
-                let is_refused = |reply: &_| matches!(reply, Ok(Ok(PieceReply::NotLeader)));
-                if !replies.iter().any(is_refused) || !self.park().await {
-                    return false;
-                }
-            }
-        }
-        true
-    }
-
-    /// Has a leader's transaction with scripts performed; `None`: nothing was done.
-    async fn perform(&mut self, shard: &Shard, job: Job) -> Option<Replies> {
-        if job.slot.is_some() || self.session.port.standalone {
-            let mut reply =
-                propose(&self.session, shard, vec![PieceStep::Script(Box::new(job.clone()))], Vec::new());
-            let answer = self.alarm.within(self.outcome_limit(0), &mut reply).await.and_then(Result::ok);
-            if answer != Some(PieceReply::Aside) {
-                return self.replies(answer, shard.id);
-            }
-        }
-        self.run_aside(job).await
-    }
-
-    /// Writes the reply of an EXEC that has gone through the log.
-    fn put_together(&mut self, queued: &Queued, shard: &Shard, (bytes, ends): Replies) {
-        let Some(ends) = ends else { return self.output.extend_from_slice(&bytes) };
-        if let Some((_, index)) =
-            self.written.last().filter(|(id, _)| self.session.stamped && *id == shard.id)
-        {
-            self.output.extend_from_slice(&shard.stamp_of(index, -1));
-        }
-        self.dispatching(|dispatch| dispatch.put_together(queued, &bytes, ends.as_deref()));
-    }
-
-    /// EXEC, until its reply is written.
-    pub(crate) async fn execute(&mut self, queued: &Queued) {
-        loop {
-            let mark = self.output.len();
-            let planned = self.dispatching(|dispatch| {
-                let plan = dispatch.transaction(queued);
-                (plan, dispatch.reads_are_current())
-            });
-            let goes_on = match planned {
-                (Plan::Done, true) => return,
-                (Plan::Done, false) => {
-                    // It only read, so it can be executed again.
-                    self.output.truncate(mark);
-                    true
-                }
-                (Plan::Propose(shard, units), _) => {
-                    let limit = self.outcome_limit(units.len());
-                    let mut reply = propose(&self.session, &shard, vec![PieceStep::Logged], units);
-                    let answer = self.alarm.within(limit, &mut reply).await.and_then(Result::ok);
-                    match self.replies(answer, shard.id) {
-                        Some((_, Some(Some(_)))) if !self.sweep_others(queued, shard.id).await => {
-                            return Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
-                        }
-                        Some(replies) => return self.put_together(queued, &shard, replies),
-                        None => self.park().await,
-                    }
-                }
-                (Plan::Perform(shard, job), _) => match self.perform(&shard, *job).await {
-                    Some(replies) => return self.put_together(queued, &shard, replies),
-                    None => self.park().await,
-                },
-                (Plan::Wait(Step::Script(answer)), _) => {
-                    let Answer { bytes, ends, .. } = answer.await.unwrap_or_default();
-                    return self
-                        .dispatching(|dispatch| dispatch.put_together(queued, &bytes, ends.as_deref()));
-                }
-                (Plan::Wait(Step::AwaitScript), _) => self.server.scripts.released().map(|()| true).await,
-                (Plan::Wait(Step::Confirm(shard)), _) => self.confirm(&shard).await,
-                (Plan::Wait(Step::AwaitRoom), _) => self.server.room_changed().map(|()| true).await,
-                (Plan::Wait(_), _) => self.park().await,
-            };
-            if !goes_on {
-                return self.answer_down();
-            }
-            self.session.renew_rights(&self.server.context);
-            if !self.session.login.is_authenticated() {
-                return Reply::new(&mut self.output, self.session.proto).error(&NO_AUTH.0);
-            }
-        }
-    }
-}
-
-/// Changes that others may make first before this one is given up.
-const ATTEMPTS: usize = 100;
-
-/// Until then it is not known who may change users.
-const BEHIND: CommandError =
-    CommandError::text("CLUSTERDOWN Users cannot be changed before this node has caught up with its cluster");
-
-/// ACL SETUSER, DELUSER and LOAD in a cluster: a connection that waits until the change holds.
-impl Connection {
-    /// Works a change of the users out, again if another one comes first, and answers when it holds.
-    pub(crate) async fn change_users(&mut self, wish: &Wish, request: Args<'_>) {
-        let changed = self.changed_users(wish, request).await;
-        let mut reply = Reply::new(&mut self.output, self.session.proto);
-        match changed {
-            Ok(change) => wish.confirm(&change, &mut reply),
-            Err(error) => reply.error(&error.0),
-        }
-    }
-
-    async fn changed_users(
-        &mut self,
-        wish: &Wish,
-        request: Args<'_>,
-    ) -> Result<AccountsChange, CommandError> {
-        let context = self.server.context.clone();
-        let users = &context.users;
-        for _ in 0..ATTEMPTS {
-            if !users.catch_up().await {
-                return Err(BEHIND);
-            }
-            let change = wish.change(users);
-            // Asked behind it: the change only counts if it was worked out from the newest users.
-            self.session.admit_again(&context, request)?;
-            let change = change?;
-            if change.is_empty() {
-                return Ok(change);
-            }
-            match users.propose(change.clone()).await {
-                Ok(()) => return Ok(change),
-                Err(Failure::Overtaken) => {}
-                Err(Failure::Unknown(why)) => {
-                    let text = format!("UNCERTAIN The change of users may or may not take effect: {why}");
-                    return Err(CommandError(text.into()));
-                }
-            }
-        }
-        Err(CommandError::text("ERR Others change users at the same time, try again"))
-    }
-}
-
-/// What news wakes.
-struct Bell(Notify);
-
-impl Wake for Bell {
-    fn wake(&self) {
-        self.0.notify_one();
-    }
-}
-
-/// XREAD BLOCK: a connection that waits for news in invalidation logs.
-impl Connection {
-    /// Waits until there is something new to read, or the client has waited long enough or has gone.
-    pub(crate) async fn read_log(&mut self, reading: &Reading) {
-        let context = self.server.context.clone();
-        let mut reading = reading.clone();
-        let until = reading.block.and_then(|block| self.wait_until(block));
-        let bell = Arc::new(Bell(Notify::new()));
-        let listening = Listening::join(context.rings.clone(), bell.clone());
-        loop {
-            listening.reader().looks();
-            self.session.renew_rights(&context);
-            if let Err(error) = self.session.check_hearing(&context, &reading.prefixes) {
-                return Reply::new(&mut self.output, self.session.proto).error(&error.0);
-            }
-            if reading.read(&context, &mut self.output) {
-                return;
-            }
-            let look = Instant::now() + ABANDONED_CHECK;
-            let next = until.map_or(look, |until| until.min(look));
-            let rung = timeout_at(next, bell.0.notified()).await.is_ok();
-            if !rung && (until == Some(next) || self.socket.is_abandoned()) {
-                return Reply::new(&mut self.output, self.session.proto).null_array();
-            }
-        }
     }
 }

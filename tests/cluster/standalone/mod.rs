@@ -3,6 +3,7 @@
 mod failovers;
 mod one_shard;
 mod renames;
+mod requests;
 mod shards;
 
 use slotcast_testkit::client::{Client, connect};

@@ -20,11 +20,10 @@ const BUCKETS: usize = 4 * 40;
 /// Of one command on one thread.
 #[derive(Debug, Default)]
 pub struct Figures {
-    /// All that began, also those that were then rejected or withdrawn.
+    /// Those that have executed.
     calls: AtomicU64,
     failures: AtomicU64,
     rejections: AtomicU64,
-    withdrawals: AtomicU64,
     /// Nanoseconds of the calls that were timed, each as often as it stands for others.
     time: AtomicU64,
     durations: OnceLock<Box<[AtomicU64; BUCKETS]>>,
@@ -61,19 +60,20 @@ impl Figures {
         before
     }
 
+    /// Whether the next call is the one in [`SAMPLED`] that is timed.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.calls.load(Relaxed).is_multiple_of(SAMPLED)
+    }
+
     /// A call was answered with an error.
     pub fn fail(&self) {
         add(&self.failures, 1);
     }
 
-    /// What was counted as a call was refused before it could execute.
+    /// A request was refused before it could execute.
     pub fn reject(&self) {
         add(&self.rejections, 1);
-    }
-
-    /// What was counted as a call has not executed yet, and is counted again when it does.
-    pub fn withdraw(&self) {
-        add(&self.withdrawals, 1);
     }
 
     /// A call took so long. If it was one in [`SAMPLED`] it stands for those before it too.
@@ -126,11 +126,8 @@ impl Calls {
     pub fn sums(&self, command: u16) -> Sums {
         let mut sums = Sums::default();
         for figures in self.0.iter().filter_map(OnceLock::get).map(|here| Self::of(here, command)) {
-            let (rejections, withdrawals) =
-                (figures.rejections.load(Relaxed), figures.withdrawals.load(Relaxed));
-            // A reset may have come between a call and its withdrawal.
-            sums.calls += figures.calls.load(Relaxed).saturating_sub(rejections + withdrawals);
-            sums.rejections += rejections;
+            sums.calls += figures.calls.load(Relaxed);
+            sums.rejections += figures.rejections.load(Relaxed);
             sums.failures += figures.failures.load(Relaxed);
             sums.timed += Duration::from_nanos(figures.time.load(Relaxed));
             for (sum, count) in
@@ -145,7 +142,7 @@ impl Calls {
     /// Back to zero.
     pub fn reset(&self) {
         for figures in self.0.iter().filter_map(OnceLock::get).flat_map(|here| here.iter()) {
-            [&figures.calls, &figures.failures, &figures.rejections, &figures.withdrawals, &figures.time]
+            [&figures.calls, &figures.failures, &figures.rejections, &figures.time]
                 .iter()
                 .for_each(|figure| figure.store(0, Relaxed));
             figures

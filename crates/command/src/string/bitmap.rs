@@ -92,13 +92,13 @@ fn in_a_string(offset: Option<i64>) -> Option<u64> {
     offset.and_then(|offset| u64::try_from(offset).ok()).filter(|offset| offset / 8 < MAX_STRING as u64)
 }
 
-fn setbit_within(args: Args<'_>, _: usize, limit: usize) -> Outcome {
+fn setbit_within(args: Args<'_>, _: usize, limit: usize) -> Result<usize, CommandError> {
     within(bit_offset(args.at(2))?, limit)
 }
 
-/// Whether a string of at most `limit` bytes can have a bit.
-fn within(offset: u64, limit: usize) -> Outcome {
-    if offset / 8 < limit as u64 { Ok(()) } else { Err(BEYOND_LIMIT) }
+/// The bytes that a string needs to have a bit, if they are at most `limit`.
+fn within(offset: u64, limit: usize) -> Result<usize, CommandError> {
+    if offset / 8 < limit as u64 { Ok((offset / 8) as usize + 1) } else { Err(BEYOND_LIMIT) }
 }
 
 fn setbit(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
@@ -458,8 +458,8 @@ fn bitfield_ro(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     Ok(())
 }
 
-fn bitfield_within(args: Args<'_>, _: usize, limit: usize) -> Outcome {
-    operations(args)?.iter().try_for_each(|operation| within(operation.offset, limit))
+fn bitfield_within(args: Args<'_>, _: usize, limit: usize) -> Result<usize, CommandError> {
+    operations(args)?.iter().try_fold(0, |most, operation| Ok(within(operation.offset, limit)?.max(most)))
 }
 
 fn bitfield(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {

@@ -121,10 +121,10 @@ fn range(value: &[u8], first: i64, last: i64) -> &[u8] {
     value.get(first as usize..end as usize).unwrap_or_default()
 }
 
-fn append_within(args: Args<'_>, length: usize, limit: usize) -> Outcome {
+fn append_within(args: Args<'_>, length: usize, limit: usize) -> Result<usize, CommandError> {
     match args.at(2).len() {
         more @ 1.. if length.saturating_add(more) > limit => Err(CommandError::STRING_TOO_LONG),
-        _ => Ok(()),
+        more => Ok(length + more),
     }
 }
 
@@ -148,10 +148,12 @@ fn append(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     Ok(())
 }
 
-fn setrange_within(args: Args<'_>, _: usize, limit: usize) -> Outcome {
+fn setrange_within(args: Args<'_>, _: usize, limit: usize) -> Result<usize, CommandError> {
     let (offset, more) = (integer(args.at(2))?, args.at(3).len());
-    let fits = more == 0 || usize::try_from(offset).is_ok_and(|offset| offset.saturating_add(more) <= limit);
-    if fits || offset < 0 { Ok(()) } else { Err(CommandError::STRING_TOO_LONG) }
+    match usize::try_from(offset).ok().filter(|_| more > 0).map_or(0, |offset| offset.saturating_add(more)) {
+        end if end <= limit => Ok(end),
+        _ => Err(CommandError::STRING_TOO_LONG),
+    }
 }
 
 fn setrange(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {

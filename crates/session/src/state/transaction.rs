@@ -41,6 +41,7 @@ pub struct Transaction {
 }
 
 /// What EXEC executes.
+#[derive(Default)]
 pub struct Queued {
     /// The requests, in order.
     pub requests: Vec<OwnedArgs>,
@@ -125,6 +126,13 @@ impl Transaction {
                 Exec::Queued(Queued { requests: queued, watched, denied: BTreeMap::new() })
             }
         }
+    }
+
+    /// Takes back an EXEC that has done nothing, and will be tried again.
+    pub fn restore(&mut self, Queued { requests: queued, watched, .. }: Queued) {
+        let bytes = queued.iter().map(OwnedArgs::heap_bytes).sum();
+        let watched_bytes = watched.iter().map(|watched| watched.key.len() + size_of::<Watched>()).sum();
+        *self = Self { open: true, aborted: false, queued, bytes, watched, watched_bytes };
     }
 
     /// DISCARD: ends the transaction, watching included; false if there is none.

@@ -52,7 +52,7 @@ impl ShardMachine {
         };
         let messages = std::mem::take(&mut entry.messages);
         let outcome = match answer {
-            PieceReply::Applied { bytes, transaction, index, refused } => Outcome::Done {
+            PieceReply::Applied { bytes, transaction, index, refused, .. } => Outcome::Done {
                 index,
                 reached,
                 refused,
@@ -72,10 +72,11 @@ impl ShardMachine {
         asker: Asker,
         reply: &mut Reply<'_>,
     ) -> Option<Option<Vec<usize>>> {
-        let Ok((has_effects, told)) = read_answer(body) else {
+        let Ok((has_effects, told, took)) = read_answer(body) else {
             entry.stop_at("an unknown form of a script's replies".into());
             return None;
         };
+        entry.stopwatch.add(took);
         entry.refused = None;
         if has_effects {
             self.unit(entry, asker, reply);

@@ -38,6 +38,7 @@ use crate::log::proposer::refuse;
 use crate::log::selection::{Selection, Sorted};
 use crate::migration::departure::{Departure, SPANNED};
 use crate::migration::spanning::note_by_slot;
+use crate::stopwatch::Stopwatch;
 use crate::unit::{Resolved, parse_logged};
 
 /// Of the buffer for replies that nobody reads so much is kept.
@@ -82,6 +83,8 @@ pub(crate) struct Entry<'a> {
     pub answers: Vec<(ReturnAddress, PieceReply)>,
     /// What in it this version does not understand; nothing behind that is executed.
     pub unknown: Option<TooNew>,
+    /// Runs while a piece of this node's connections executes.
+    pub stopwatch: Stopwatch,
 }
 
 impl<'a> Entry<'a> {
@@ -104,6 +107,7 @@ impl<'a> Entry<'a> {
             messages: Vec::new(),
             answers: Vec::new(),
             unknown,
+            stopwatch: Stopwatch::default(),
         }
     }
 
@@ -155,7 +159,7 @@ impl ShardMachine {
                 if self.shard.reaches_others(command, selection.count) {
                     let placed = self.shard.place([(selection.database, request)], selection.count, true);
                     entry.departure.iter_mut().for_each(|departure| departure.lose(SPANNED));
-                    _ = self.shard.across(&[], &placed, (None, occasion), reply);
+                    _ = self.shard.across(&[], &placed, (None, occasion, &mut Stopwatch::default()), reply);
                     return None;
                 }
                 self.shard.database(selection.database).write(request, &needs, occasion, reply);
@@ -220,12 +224,15 @@ impl ShardMachine {
                 };
                 effects.texts.iter().for_each(|text| _ = self.shard.keyspace.scripts.add(text));
                 let occasion = Occasion { now: effects.now, seed: effects.seed, ..occasion };
+                // They are one request to their client, and get one lap.
+                let stopwatch = std::mem::take(&mut entry.stopwatch);
                 self.transaction(
                     entry,
                     (&[], &requests),
                     (selection, occasion),
                     &mut Reply::new(&mut Vec::new(), Proto::Resp2),
                 );
+                entry.stopwatch = stopwatch;
             }
             Unit::Tag(tag) if entry.left.is_none() => self.tagged(entry, *tag),
             Unit::Request(_)
@@ -275,13 +282,15 @@ impl ShardMachine {
             );
             entry.departure.iter_mut().for_each(|departure| departure.lose(SPANNED));
             return Some(
-                self.shard.across(&sorted.watched, &placed, (None, occasion), reply).unwrap_or_default(),
+                self.shard
+                    .across(&sorted.watched, &placed, (None, occasion, &mut entry.stopwatch), reply)
+                    .unwrap_or_default(),
             );
         }
         let ends = self
             .shard
             .database(selection.database)
-            .transaction(watched, &resolved, occasion, reply)
+            .transaction(watched, &resolved, (occasion, &mut entry.stopwatch), reply)
             .unwrap_or_default();
         if let (Some(departure), 0) = (&mut entry.departure, selection.database) {
             note_by_slot(departure, &self.shard.keyspace, (watched, requests, &resolved), occasion);
@@ -315,6 +324,7 @@ impl ShardMachine {
         let asker = piece.asker;
         let (mut transaction, mut refused, mut answered) = (None, Vec::new(), 0);
         let count = piece.steps.len();
+        entry.stopwatch = asker.author.map(|_| Stopwatch::start()).unwrap_or_default();
         for step in piece.steps {
             let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
             let mut reply = Reply::new(&mut bytes, piece.proto);
@@ -335,6 +345,7 @@ impl ShardMachine {
                     self.read((args.as_args(), piece.database), entry, asker, &mut reply)
                 }
                 PieceStep::Rehearsed(performed) => {
+                    entry.stopwatch.add(performed.answer.took);
                     if performed.has_unit {
                         self.unit(entry, asker, &mut reply);
                     }
@@ -355,12 +366,16 @@ impl ShardMachine {
             share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
             refused.extend(entry.refused.take().map(|_| answered));
             answered += 1;
+            if count > 1 && !asker.is_quick {
+                entry.stopwatch.lap();
+            }
         }
+        let times = std::mem::take(&mut entry.stopwatch).stop();
         // A condition stands at the beginning of a piece.
         if entry.is_void || count > 0 && refused.len() == answered {
             return (piece.reply, PieceReply::NotLeader);
         }
-        let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused };
+        let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused, times };
         (piece.reply, if answered < count { PieceReply::Partly(answered, Box::new(reply)) } else { reply })
     }
 

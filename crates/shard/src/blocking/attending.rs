@@ -115,7 +115,9 @@ impl Shard {
         let has_gone = needs(command, args).is_ok_and(|needs| self.ownership.missing(&needs).is_some());
         let _ = reply.send(match is_served {
             _ if has_gone => PieceReply::NotLeader,
-            true => PieceReply::Applied { bytes, transaction: None, index: 0, refused: Vec::new() },
+            true => {
+                PieceReply::Applied { bytes, transaction: None, index: 0, refused: Vec::new(), times: None }
+            }
             false => PieceReply::Nothing,
         });
         waiter.ask(answer);

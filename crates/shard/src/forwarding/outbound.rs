@@ -278,7 +278,8 @@ fn answered(piece: Piece, outcome: Outcome<'_>) -> Option<(ReturnAddress, PieceR
     let reply = match outcome {
         Outcome::Done { index, reached, refused, told: Told { bytes, transaction, messages, .. } } => {
             piece.scripts().take(1).for_each(|job| publish(&*job.caller, &messages));
-            let applied = PieceReply::Applied { bytes: bytes.to_vec(), transaction, index, refused };
+            let applied =
+                PieceReply::Applied { bytes: bytes.to_vec(), transaction, index, refused, times: None };
             if reached < piece.steps.len() { PieceReply::Partly(reached, Box::new(applied)) } else { applied }
         }
         Outcome::Gone => PieceReply::NotLeader,

@@ -1,5 +1,7 @@
 //! What a leader says to an [errand](crate::forwarding::errand), and what it tells through the log.
 
+use std::time::Duration;
+
 use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
 
 use crate::forwarding::errand::{put_list, read_flag, read_list, read_number};
@@ -117,9 +119,11 @@ impl<'a> Outcome<'a> {
     }
 }
 
-/// Takes the body of an answer in the log: whether effects follow, and what is told.
-pub fn read_answer(mut body: &[u8]) -> Result<(bool, Told<'_>), Malformed> {
-    Ok((read_flag(&mut body)?, Told::read(&mut body)?))
+/// Takes the body of an answer in the log: whether effects follow, what is told, and how long its scripts ran. Version 5 neither
+/// writes that time nor reads that far.
+pub fn read_answer(mut body: &[u8]) -> Result<(bool, Told<'_>, Duration), Malformed> {
+    let (has_effects, told) = (read_flag(&mut body)?, Told::read(&mut body)?);
+    Ok((has_effects, told, Duration::from_micros(read_short(&mut body).unwrap_or(0))))
 }
 
 #[cfg(test)]

@@ -30,7 +30,9 @@
 //! parser that took them in. Decoding never panics and never reads past the end; an entry that doesn't decode was
 //! not written by this version, and the machine stops rather than diverge.
 
-use slotcast_base::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
+use std::time::Duration;
+
+use slotcast_base::codec::{Malformed, put_bytes, put_short, put_u32, read_bytes, read_u32, take};
 use slotcast_base::id::TransferId;
 use slotcast_base::log_clock::{LogTime, Shift};
 use slotcast_base::time::Millis;
@@ -190,10 +192,11 @@ pub fn put_tag(tag: &Tag, out: &mut Vec<u8>) {
 }
 
 /// Appends what a sender is to answer, and whether the next unit has the effects that go with it.
-pub fn put_answer(has_effects: bool, told: &Told<'_>, out: &mut Vec<u8>) {
+pub fn put_answer(has_effects: bool, told: &Told<'_>, took: Duration, out: &mut Vec<u8>) {
     put_unit(ANSWER, out, |out| {
         out.push(has_effects.into());
         told.put(out);
+        put_short(out, took.as_micros() as u64);
     });
 }
 

@@ -455,8 +455,13 @@ fn acknowledged_early(piece: Piece, units: &[u8]) -> Piece {
     {
         return piece;
     }
-    let early =
-        PieceReply::Applied { bytes: b"+OK\r\n".to_vec(), transaction: None, index: 0, refused: Vec::new() };
+    let early = PieceReply::Applied {
+        bytes: b"+OK\r\n".to_vec(),
+        transaction: None,
+        index: 0,
+        refused: Vec::new(),
+        times: None,
+    };
     piece.reply.send(early);
     Piece { reply: ReturnAddress::here().0, ..piece }
 }

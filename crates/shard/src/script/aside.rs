@@ -206,11 +206,11 @@ impl Everywhere<'_> {
             (None, Some(shard)) => (shard.stamp.now(), shard.stamp.seed()),
             (None, None) => (running.since, running.since),
         };
-        let patience = &running.patience();
+        let (patience, begun) = (&running.patience(), tokio::time::Instant::now());
         let setting =
             Setting { caller: &*job.caller, patience, now, seed, memory: job.memory, database: None };
         job.perform(self, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, *proto))?;
-        Ok(Answer::of(progress, answer.bytes))
+        Ok(Answer::of(progress, answer.bytes, begun.elapsed()))
     }
 
     fn unrouted(&self) -> Halt {

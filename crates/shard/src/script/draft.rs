@@ -401,7 +401,7 @@ pub fn put_told(job: &Job, answer: &Answer, has_effects: bool, out: &mut Vec<u8>
         messages: answer.messages.iter().map(|message| message.encoded()).collect(),
         read: answer.read.iter().map(|key| &**key).collect(),
     };
-    put_answer(has_effects, &told, out);
+    put_answer(has_effects, &told, answer.took, out);
 }
 
 /// The slots that a request needs.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use slotcast_command::script::run::{Caller, Halt, Memory, Progress, Setting, Stage, perform};
 use slotcast_command::spec::Command;
@@ -100,6 +101,8 @@ pub struct Answer {
     pub messages: Vec<OwnedArgs>,
     /// See [`Progress::read`].
     pub read: BTreeSet<Box<[u8]>>,
+    /// How long it ran.
+    pub took: Duration,
 }
 
 impl Answer {
@@ -110,8 +113,8 @@ impl Answer {
     }
 
     /// Of requests that have come to their end, with these replies.
-    pub fn of(Progress { ends, messages, read, .. }: Progress, bytes: Vec<u8>) -> Answer {
-        Answer { bytes, ends: Some(ends), messages, read: read.unwrap_or_default() }
+    pub fn of(Progress { ends, messages, read, .. }: Progress, bytes: Vec<u8>, took: Duration) -> Answer {
+        Answer { bytes, ends: Some(ends), messages, read: read.unwrap_or_default(), took }
     }
 }
 

@@ -38,6 +38,7 @@ use crate::log::selection::{Selection, Sorted};
 use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job, Performed};
 use crate::script::{ALLOWANCE, patience};
+use crate::stopwatch::Times;
 use crate::unit::{Resolved, parse_logged, seed_of};
 
 /// An overlay that has not been used for so long is freed, with the large values that it keeps.
@@ -61,13 +62,19 @@ impl Shard {
     /// Of a piece whose scripts have only read, under the lease.
     fn answer_read(&self, piece: Piece) -> (ReturnAddress, PieceReply) {
         let (mut bytes, mut transaction, index) = (Vec::new(), None, self.history.applied());
+        let mut times = Times::default();
         for step in piece.steps {
             if let PieceStep::Rehearsed(performed) = step {
+                times.total += performed.answer.took;
+                times.each.extend(performed.job.watched.is_none().then_some(performed.answer.took));
                 self.put_stamp(&performed.job, (piece.asker, index), &mut bytes);
                 transaction = performed.job.answer(performed.answer, &mut bytes);
             }
         }
-        (piece.reply, PieceReply::Applied { bytes, transaction, index, refused: Vec::new() })
+        (
+            piece.reply,
+            PieceReply::Applied { bytes, transaction, index, refused: Vec::new(), times: Some(times) },
+        )
     }
 }
 
@@ -332,10 +339,10 @@ impl Rehearsal {
                 database: None,
             };
             let mut stage = InSlot { draft: &mut self.draft, slot: job.slot, asker, caller };
-            let mut progress = Progress::new(false, asker.tracking);
+            let (mut progress, begun) = (Progress::new(false, asker.tracking), Instant::now());
             let ended =
                 job.perform(&mut stage, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, proto));
-            answer = Answer::of(progress, answer.bytes);
+            answer = Answer::of(progress, answer.bytes, begun.elapsed());
             if ended.is_err()
                 || self.draft.bytes() > ENTRY_BYTES
                 || is_forwarded && answer.memory() > ENTRY_BYTES

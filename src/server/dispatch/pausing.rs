@@ -1,5 +1,4 @@
-//! What comes before a request executes, while somebody has asked for it: it is held back (CLIENT PAUSE), or shown to others
-//! (MONITOR).
+//! CLIENT PAUSE: which requests are held back.
 
 use std::sync::Arc;
 
@@ -13,15 +12,14 @@ use slotcast_wire::args::Args;
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
-use crate::server::wait::pending::Deferred;
 
 /// What is held back besides writes, as in Redis, where copies hear of it too.
 const HEARD_BY_COPIES: [&str; 3] = ["pfcount", "publish", "spublish"];
 
 impl Dispatch<'_> {
-    /// Shows a request to whoever looks on; false: it is held back.
+    /// Whether a request has to wait for the end of the pause.
     #[cold]
-    pub(super) fn lets_pass(&mut self, entry: &Entry, args: Args<'_>) -> bool {
+    pub(super) fn is_held_back(&self, entry: &Entry, args: Args<'_>) -> bool {
         let changes = match entry.name {
             "exec" => self
                 .session
@@ -31,13 +29,7 @@ impl Dispatch<'_> {
             _ => self.changes(entry, args),
         };
         // Who has paused the others must be able to end it.
-        let waits =
-            !entry.name.starts_with("client|") && self.server.context.clients.pause.holds(changes, self.now);
-        match waits {
-            true => self.session.last_command = entry.name,
-            false => self.show(entry, args),
-        }
-        !waits
+        !entry.name.starts_with("client|") && self.server.context.clients.pause.holds(changes, self.now)
     }
 
     /// Whether a request may change something.
@@ -55,22 +47,14 @@ impl Dispatch<'_> {
             |shard: &Arc<Shard>| Script::of(entry.command, args, &mut shard.lock(&Needs::Nothing, 0)).ok();
         self.shards.values().filter_map(script).map(|script| script.only_reads).min().unwrap_or(false)
     }
-
-    /// Shows a request to the monitors, unless its sender has yet to authenticate.
-    pub(super) fn show(&self, entry: &Entry, args: Args<'_>) {
-        if self.session.login.is_authenticated() {
-            self.server.show_call(self.session.database, &self.session.client.addr, entry, args);
-        }
-    }
 }
 
 impl Connection {
     /// Waits for the end of a pause, as a blocked client.
-    pub(crate) async fn wait_out_pause(&mut self) -> Deferred {
+    pub(crate) async fn wait_out_pause(&mut self) {
         let (context, profile) = (&self.server.context, &self.session.client.profile);
         profile.lock().paused = true;
         context.clients.pause.over(&context.clock).await;
         profile.lock().paused = false;
-        Deferred::Again
     }
 }

@@ -1,0 +1,85 @@
+//! The sending half of a connection: what its socket takes now, what is kept for later, and when that is too much.
+
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context as TaskContext, Poll, ready};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::server::connection::Connection;
+
+/// The requests of a client that takes no replies are read ahead after so long. Until then one that does read
+/// is slowed down to the node's pace.
+const READ_AHEAD_AFTER: Duration = Duration::from_millis(20);
+/// Bytes that are sent stay in memory until they are more than this, and more than half of all.
+const KEEP_SENT: usize = 1 << 20;
+
+impl Connection {
+    /// Sends as much of `out` as the socket takes and keeps the rest.
+    pub(crate) fn send_or_keep(&mut self, task: &mut TaskContext<'_>, out: &[u8]) -> io::Result<()> {
+        let mut sent = 0;
+        if self.output.is_empty() && self.poll_journal(task).is_ready() {
+            while sent < out.len() {
+                match self.socket.poll_write(task, &out[sent..]) {
+                    Poll::Ready(written) => sent += written?,
+                    Poll::Pending => break,
+                }
+            }
+        }
+        self.server.context.metrics.output_bytes.add(sent as u64);
+        self.output.extend_from_slice(&out[sent..]);
+        let limit = self.server.output_limit(&self.session);
+        if limit > 0 && (self.output.len() - self.sent) as u64 > limit {
+            self.server.context.metrics.output_limit_disconnections.add(1);
+            self.log_closing("its replies exceed client-output-buffer-limit");
+            return Err(io::ErrorKind::QuotaExceeded.into());
+        }
+        Ok(())
+    }
+
+    /// Keeps replies for the next turn.
+    pub(crate) fn send_later(&mut self, replies: Vec<u8>) {
+        match self.output.is_empty() {
+            true => self.output = replies,
+            false => self.output.extend_from_slice(&replies),
+        }
+    }
+
+    /// Sends what is left of earlier turns.
+    pub(crate) fn poll_flush(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
+        // Also with nothing to send (CLIENT REPLY OFF): no client gets ahead of the disk by more than a turn.
+        ready!(self.poll_journal(task));
+        if self.output.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
+        let client = &self.session.client;
+        while self.sent < self.output.len() {
+            match self.socket.poll_write(task, &self.output[self.sent..]) {
+                Poll::Ready(written) => {
+                    let written = written?;
+                    self.server.context.metrics.output_bytes.add(written as u64);
+                    self.sent += written;
+                    client.stalled_since.store(0, Relaxed);
+                    self.stall = None;
+                    if self.sent > KEEP_SENT && self.sent > self.output.len() / 2 {
+                        self.output.drain(..self.sent);
+                        self.output.shrink_to_fit();
+                        self.sent = 0;
+                    }
+                }
+                Poll::Pending => {
+                    client.unsent.store((self.output.len() - self.sent) as u64, Relaxed);
+                    let now = self.server.context.clock.now();
+                    let _ = client.stalled_since.compare_exchange(0, now, Relaxed, Relaxed);
+                    self.stall.get_or_insert_with(|| Box::pin(sleep(READ_AHEAD_AFTER)));
+                    return Poll::Pending;
+                }
+            }
+        }
+        client.unsent.store(0, Relaxed);
+        self.output = Vec::new();
+        self.sent = 0;
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,108 @@
+//! Whether a data request may execute now: scripts' reservations, the journal's disk, the limits of lengths, and memory. Every way
+//! in asks here: a request by itself, one behind others in a write batch, a transaction, and what another node forwards.
+
+use slotcast_command::error::CommandError;
+use slotcast_command::needs::needs;
+use slotcast_shard::Shard;
+use slotcast_shard::unit::Resolved;
+
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Refusal, Step};
+use crate::server::memory::budget::{Charge, Intake};
+use crate::server::memory::room::Shortage;
+
+/// What a write takes besides the bytes of its words, about.
+const A_WRITE: usize = 64;
+
+/// Where a request stands in the write batch that will execute it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Position {
+    /// All that its connection has sent before has executed.
+    First,
+    /// Those that were admitted since the first have not taken their memory yet.
+    Further,
+}
+
+impl Dispatch<'_> {
+    /// Admits requests that execute as one.
+    #[inline]
+    pub(crate) fn admit(
+        &mut self,
+        shard: &Shard,
+        requests: &[Resolved<'_>],
+        at: Position,
+    ) -> Result<(), Refusal> {
+        if shard.keyspace.reserved.is_any() {
+            self.wait_for_reservations(shard, requests)?;
+        }
+        if self.limits_memory && at == Position::First {
+            self.intake = Intake::default();
+        }
+        let mut growth = None;
+        for &(command, args) in requests.iter().filter(|(command, _)| command.is_write()) {
+            self.admit_to_journal(command)?;
+            self.keeps_queues_short(shard, command, args)?;
+            if self.may_grow(shard, command, args) && command.may_change(args) {
+                let before = growth.unwrap_or(0);
+                growth = Some(self.growth(shard, (command, args), before)?.saturating_add(before));
+            }
+        }
+        match growth.filter(|_| self.limits_memory) {
+            Some(growth) => self.take_room(shard, requests, growth),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a script that runs for long has their keys.
+    #[cold]
+    pub(crate) fn wait_for_reservations(
+        &self,
+        shard: &Shard,
+        requests: &[Resolved<'_>],
+    ) -> Result<(), Refusal> {
+        let mut all = requests.iter().filter_map(|(command, args)| needs(command, *args).ok());
+        all.try_for_each(|needs| self.wait_for_script(shard, &needs.closed()))
+    }
+
+    /// As in Redis, a write is let in while there is any room, and may pass the limit. But in a cluster those before it have not
+    /// executed yet, so what they will take counts as taken.
+    fn take_room(&mut self, shard: &Shard, requests: &[Resolved<'_>], growth: u64) -> Result<(), Refusal> {
+        let room = match self.intake.rooms.iter().find(|(id, _)| *id == shard.id) {
+            Some((_, room)) => *room,
+            None => {
+                let room = self.room(shard).map_err(|shortage| match shortage {
+                    Shortage::Passing => Refusal::Passing(Obstacle::Room),
+                    Shortage::Lasting => Refusal::Lasting(CommandError::OUT_OF_MEMORY),
+                })?;
+                if self.view.is_none() {
+                    return Ok(());
+                }
+                self.intake.rooms.push((shard.id, room));
+                room
+            }
+        };
+        // Ordinary writes do not wait for others' charges, which a shard without a quorum holds for seconds.
+        let others = if growth > 0 { self.server.budget.charged() } else { 0 };
+        let intake = &mut self.intake;
+        if intake.bytes.saturating_add(intake.growth).saturating_add(others) > room {
+            return Err(Refusal::Passing(Obstacle::Room));
+        }
+        let words = requests.iter().flat_map(|(_, args)| args.iter());
+        intake.bytes += (words.map(<[u8]>::len).sum::<usize>() + A_WRITE * requests.len()) as u64;
+        intake.growth = intake.growth.saturating_add(growth);
+        Ok(())
+    }
+
+    /// What the admitted batch may take beyond its own bytes. To be held until it is applied.
+    pub(crate) fn charge(&mut self) -> Option<Charge> {
+        self.server.budget.charge(std::mem::take(&mut self.intake.growth))
+    }
+
+    /// What becomes of a request that is not admitted.
+    pub(crate) fn refused(&mut self, refusal: Refusal) -> Step {
+        match refusal {
+            Refusal::Passing(obstacle) => Step::Retry(obstacle),
+            Refusal::Lasting(error) => self.error(&error),
+        }
+    }
+}

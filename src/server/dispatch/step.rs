@@ -1,0 +1,96 @@
+//! What becomes of a request. Unless it is answered, it stays in its connection's input.
+
+use std::sync::Arc;
+
+use slotcast_command::error::CommandError;
+use slotcast_session::state::transaction::Queued;
+use slotcast_session::verdict::Verdict;
+use slotcast_shard::Shard;
+use slotcast_shard::script::job::{Answer, Job};
+use tokio::sync::oneshot;
+
+use crate::server::admin::backup::Backup;
+use crate::server::dispatch::afar::Afar;
+use crate::server::memory::budget::Charge;
+use crate::server::wait::place::Place;
+
+/// See the module's documentation.
+pub enum Step {
+    /// Its reply is written.
+    Done,
+    /// The reply is written; close the connection.
+    Close,
+    /// It has to go through the log of this shard, with the requests behind it that can.
+    Propose(Arc<Shard>),
+    /// Nothing has happened: dispatch it again when this is out of the way.
+    Retry(Obstacle),
+    /// It has begun, and this will answer it.
+    Wait(Task),
+}
+
+impl Step {
+    /// Nobody is known to lead its slot.
+    pub const PARK: Step = Step::Retry(Obstacle::Leader);
+}
+
+/// What keeps a request from beginning.
+pub enum Obstacle {
+    /// Nobody is known to lead its slot. It waits for other routes, for a while.
+    Leader,
+    /// CLUSTER SETSLOT and GETKEYSINSLOT wait for a slot to move, for a long while.
+    Move,
+    /// No lease says that this replica is current, so that has to be confirmed.
+    Lease(Arc<Shard>),
+    /// CLIENT PAUSE.
+    Pause,
+    /// Memory is short while keys are evicted, or until other writes are applied.
+    Room,
+    /// A script that runs for long has its keys.
+    Script,
+}
+
+/// Why a request is not admitted.
+pub enum Refusal {
+    /// Not yet.
+    Passing(Obstacle),
+    /// This is its reply.
+    Lasting(CommandError),
+}
+
+impl From<CommandError> for Refusal {
+    fn from(error: CommandError) -> Self {
+        Refusal::Lasting(error)
+    }
+}
+
+/// What a request that has begun waits for.
+pub enum Task {
+    /// What a session command has left to do.
+    Session(Verdict),
+    /// A write to every shard this node leads (FLUSHALL).
+    ProposeAll,
+    /// At the standalone port: it takes more than one forwarded request.
+    Afar(Afar),
+    /// At the standalone port: a request for all nodes, which this one has accepted.
+    AllNodes,
+    /// EXEC, where the transaction cannot execute at once.
+    Transaction(Box<(Queued, Plan, Option<Charge>)>),
+    /// An element.
+    Queue(Box<Place>),
+    /// A leader's script that is to run on a thread of its own.
+    Aside(Box<Job>),
+    /// A single node's script that goes on on a thread of its own.
+    Script(oneshot::Receiver<Answer>),
+    /// SYNC: send the rest of this file, then close.
+    Backup(Box<Backup>),
+}
+
+/// How a transaction executes.
+pub enum Plan {
+    /// Through the log of this shard, as these bytes of units.
+    Propose(Arc<Shard>, Vec<u8>),
+    /// It has scripts, which the leader of this shard is to run.
+    Perform(Arc<Shard>, Box<Job>),
+    /// As [`Task::Script`].
+    Script(oneshot::Receiver<Answer>),
+}

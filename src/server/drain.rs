@@ -1,0 +1,51 @@
+//! Before a node stops in order, its connections answer what they have begun and begin nothing more. Otherwise a job that was popped
+//! for a client would be lost with its reply.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use slotcast_session::shared::clients::Clients;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::warn;
+
+/// Clients that have not taken their replies by then lose them. As long as a write's outcome is waited for.
+const LIMIT: Duration = Duration::from_secs(5);
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Drain {
+    is_on: AtomicBool,
+    serving: watch::Sender<()>,
+}
+
+/// Held by a connection while it may owe its client a reply.
+pub type Serving = watch::Receiver<()>;
+
+impl Drain {
+    /// One more connection to wait for.
+    pub fn serve(&self) -> Serving {
+        self.serving.subscribe()
+    }
+
+    /// Whether connections are to begin nothing more.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(SeqCst)
+    }
+
+    /// Ends when no connection owes a reply.
+    pub async fn run(&self, clients: &Clients) {
+        self.is_on.store(true, SeqCst);
+        clients.wake_all();
+        if timeout(LIMIT, self.serving.closed()).await.is_err() {
+            warn!(clients = self.serving.receiver_count(), "stopping before all clients have their replies");
+        }
+    }
+
+    /// The node goes on after all.
+    pub fn cancel(&self, clients: &Clients) {
+        self.is_on.store(false, SeqCst);
+        clients.wake_all();
+    }
+}

@@ -1,0 +1,123 @@
+//! An EXEC whose transaction executes elsewhere: in a shard's log, on its leader, or on a script's thread.
+
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_session::state::transaction::Queued;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::PieceReply;
+use slotcast_shard::log::piece::PieceStep;
+use slotcast_shard::script::job::Answer;
+use slotcast_shard::stopwatch::Times;
+use tokio::time::Instant;
+
+use crate::server::connection::Connection;
+use crate::server::dispatch::piece::propose;
+use crate::server::dispatch::step::Plan;
+use crate::server::dispatch::transaction::sweeping;
+use crate::server::wait::afar::uncertain;
+use crate::server::wait::pending::{Deferred, Replies};
+
+/// A transaction's replies, and its times if it has executed on this node. `None`: nothing was done.
+type Executed = Option<(Replies, Option<Times>)>;
+
+impl Connection {
+    /// Waits for its replies, and tells how long it `took`.
+    pub(super) async fn execute(
+        &mut self,
+        queued: &mut Queued,
+        plan: &mut Plan,
+        took: &mut Option<Duration>,
+    ) -> Deferred {
+        let begun = Instant::now();
+        let (shard, executed) = match plan {
+            Plan::Propose(shard, units) => {
+                let answer = self.submit(shard, PieceStep::Logged, std::mem::take(units)).await;
+                let executed = match self.executed(answer, shard.id) {
+                    Some(((_, Some(Some(_))), _)) if !self.sweep_others(queued, shard.id).await => {
+                        Some(((uncertain(), None), None))
+                    }
+                    executed => executed,
+                };
+                (Some(shard), executed)
+            }
+            Plan::Perform(shard, job) => {
+                let answer = match job.slot.is_some() || self.session.port.standalone {
+                    true => self.submit(shard, PieceStep::Script(job.clone()), Vec::new()).await,
+                    false => Some(PieceReply::Aside),
+                };
+                let executed = match answer {
+                    Some(PieceReply::Aside) => self.run_aside(job).await.map(|replies| (replies, None)),
+                    answer => self.executed(answer, shard.id),
+                };
+                (Some(shard), executed)
+            }
+            Plan::Script(answer) => {
+                let Answer { bytes, ends, .. } = answer.await.unwrap_or_default();
+                (None, Some(((bytes, Some(ends)), None)))
+            }
+        };
+        let Some(((bytes, ends), times)) = executed else {
+            self.session.transaction.restore(std::mem::take(queued));
+            return Deferred::unrouted();
+        };
+        let Some(ends) = ends else {
+            self.send_later(bytes);
+            return Deferred::Answered;
+        };
+        if let (true, Some(shard), Some((id, index))) = (self.session.stamped, shard, self.written.last())
+            && id == shard.id
+        {
+            self.output.extend_from_slice(&shard.stamp_of(index, -1));
+        }
+        let times = times.unwrap_or_else(|| (took.unwrap_or_default() + begun.elapsed()).into());
+        *took = Some(times.total);
+        self.dispatching(|dispatch| dispatch.put_together(queued, (&bytes, ends.as_deref()), &times));
+        Deferred::Answered
+    }
+
+    /// The answer to a piece of one step, if it comes in time.
+    async fn submit(&mut self, shard: &Shard, step: PieceStep, units: Vec<u8>) -> Option<PieceReply> {
+        let limit = self.outcome_limit(units.len());
+        let mut reply = propose(&self.session, shard, vec![step], units);
+        self.alarm.within(limit, &mut reply).await.and_then(Result::ok)
+    }
+
+    fn executed(&mut self, answer: Option<PieceReply>, shard: GroupId) -> Executed {
+        match answer {
+            Some(PieceReply::Applied { bytes, transaction, index, times, .. }) => {
+                self.note_write(shard, index);
+                Some(((bytes, transaction), times))
+            }
+            Some(_) => None,
+            None => Some(((uncertain(), None), None)),
+        }
+    }
+
+    /// After a transaction that has flushed its shard: flushes the others this node leads; false: it may not have.
+    async fn sweep_others(&mut self, queued: &Queued, done: GroupId) -> bool {
+        // Such a transaction is taken only where there is one shard.
+        let is_forwarded = self.session.port.standalone;
+        for request in sweeping(queued).filter(|_| !is_forwarded) {
+            loop {
+                self.routed_by = self.server.context.view();
+                if self.routed_by.as_ref().is_some_and(|view| view.awaits_a_leader()) {
+                    if self.park().await {
+                        continue;
+                    }
+                    return false;
+                }
+                let replies = self.propose_to_led(request, Some(done)).await;
+                if replies.iter().all(|reply| matches!(reply, Ok(Ok(PieceReply::Applied { .. })))) {
+                    break;
+                }
+                // A leadership has moved, or slots are about to: then it waits. Flushing the others twice does no harm.
+                let is_refused = |reply: &_| matches!(reply, Ok(Ok(PieceReply::NotLeader)));
+                if !replies.iter().any(is_refused) || !self.park().await {
+                    return false;
+                }
+            }
+        }
+        true
+    }
+}
