@@ -24,6 +24,27 @@ fn a_transaction_fails_if_a_watched_key_changed_and_only_then() {
 }
 
 #[test]
+fn an_absent_key_has_not_changed_by_what_removes_others() {
+    let node = Node::start(&[]);
+    let (mut one, mut other) = (node.connect(), node.connect());
+    for (meanwhile, reply) in [
+        ("FLUSHALL", "1) PONG"),
+        ("DEL k", "1) PONG"),
+        ("SET {k}other v;DEL {k}other", "1) PONG"),
+        ("SET {k}other v;SWAPDB 0 1;FLUSHDB", "1) PONG"),
+        ("SET k v;FLUSHALL", "(nil)"),
+        ("RPUSH {k}list v;RENAME {k}list k;LPOP k", "(nil)"),
+        ("SELECT 1;SET k v;SWAPDB 0 1;SELECT 0;FLUSHDB", "(nil)"),
+    ] {
+        one.ask("WATCH k");
+        meanwhile.split(';').for_each(|request| assert!(!other.ask(request).contains("error"), "{request}"));
+        one.ask("MULTI");
+        one.ask("PING");
+        assert_eq!(one.ask("EXEC"), reply, "after {meanwhile}");
+    }
+}
+
+#[test]
 fn an_absent_key_that_came_and_expired_has_changed() {
     let node = Node::start(&["--hz", "1"]);
     let (mut one, mut other) = (node.connect(), node.connect());

@@ -16,6 +16,7 @@ pub(crate) mod standalone;
 pub(crate) mod step;
 mod subscribing;
 pub(crate) mod transaction;
+mod watching;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +40,6 @@ use slotcast_session::cluster::naming::Naming;
 use slotcast_session::entry::Entry;
 use slotcast_session::rights::NO_AUTH;
 use slotcast_session::sampling::pace;
-use slotcast_session::state::transaction::Watched;
 use slotcast_session::table::{entry_of, find};
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
@@ -56,7 +56,6 @@ use crate::server::admin::all_nodes::is_for_all_nodes;
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
 use crate::server::dispatch::admission::Position;
-use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::budget::Intake;
 use crate::server::push::outbox::Outbox;
@@ -293,7 +292,10 @@ impl<'a> Dispatch<'a> {
                 Ok(backup) => Step::Wait(Task::Backup(Box::new(backup))),
                 Err(error) => self.error(&error),
             },
-            Verdict::Migrate(_) if let Err(step) = self.target(entry.command, args, None) => step,
+            Verdict::Migrate(_) => match self.target(entry.command, args, None) {
+                Ok(_) => Step::Wait(Task::Session(verdict)),
+                Err(step) => step,
+            },
             verdict => Step::Wait(Task::Session(verdict)),
         }
     }
@@ -502,33 +504,6 @@ impl<'a> Dispatch<'a> {
         }
         self.recorder.lookups.hits += hits;
         self.recorder.lookups.misses += misses;
-        Step::Done
-    }
-
-    fn watch(&mut self, args: Args<'_>) -> Step {
-        for key in args.from(1).iter() {
-            let slot = slotcast_wire::slot::slot_of(key);
-            if self.is_standalone() && self.is_relayed(slot) {
-                return Step::Wait(Task::Afar(Afar::Watch));
-            }
-            let shard = match self.shard_of(slot, false) {
-                Ok(shard) => shard,
-                Err(step) => return step,
-            };
-            let stamp = shard.lock(&Needs::Slot(slot), self.time_of(shard)).stamp(key);
-            // Asked behind it, as for a read.
-            if !shard.ownership.serves(slot) {
-                return Step::PARK;
-            }
-            if self.is_revoked(shard.id) {
-                return Step::Retry(Obstacle::Lease(shard.clone()));
-            }
-            let watched = Watched { database: self.session.database, key: key.into(), stamp };
-            if self.session.transaction.watch(watched).is_err() {
-                return self.error(&CommandError::text("ERR Too many watched keys"));
-            }
-        }
-        self.reply().ok();
         Step::Done
     }
 

@@ -40,11 +40,12 @@ const WAITS: CommandError =
 
 impl<'a> Dispatch<'a> {
     /// EXEC. If it meets an obstacle, the session gets its transaction back, and it is dispatched again like any request.
-    pub(crate) fn transaction(&mut self, queued: Queued) -> Step {
+    pub(crate) fn transaction(&mut self, mut queued: Queued) -> Step {
+        let renewed = self.renew_absent(&mut queued);
         self.session.tracking.caching |= self.session.tracking.scope == Scope::OptIn && opts_in(&queued);
         let data: Vec<Resolved<'_>> =
             on_keys(&queued).map(|(entry, args)| (entry.command, args.as_args())).collect();
-        let plan = match self.plan(&queued, &data) {
+        let plan = match renewed.and_then(|()| self.plan(&queued, &data)) {
             Ok(plan) => plan,
             Err(Step::Wait(Task::Script(answer))) => Plan::Script(answer),
             Err(step @ Step::Retry(_)) => {

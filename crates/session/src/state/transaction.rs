@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use slotcast_command::error::CommandError;
+use slotcast_keyspace::absence::Absence;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_wire::args::{Args, OwnedArgs};
 
@@ -37,6 +38,7 @@ pub struct Transaction {
     queued: Vec<OwnedArgs>,
     bytes: usize,
     watched: Vec<Watched>,
+    absences: Vec<(usize, Absence)>,
     watched_bytes: usize,
 }
 
@@ -47,6 +49,8 @@ pub struct Queued {
     pub requests: Vec<OwnedArgs>,
     /// Keys and the state they must still have.
     pub watched: Vec<Watched>,
+    /// Of those that were absent at this node's replica, by their place in `watched`.
+    pub absences: Vec<(usize, Absence)>,
     /// Answers to those that were allowed when they were queued, and are not any more; by their place.
     pub denied: BTreeMap<usize, CommandError>,
 }
@@ -122,17 +126,17 @@ impl Transaction {
                 Exec::NotOpen
             }
             Self { aborted: true, .. } => Exec::Aborted,
-            Self { queued, watched, .. } => {
-                Exec::Queued(Queued { requests: queued, watched, denied: BTreeMap::new() })
+            Self { queued, watched, absences, .. } => {
+                Exec::Queued(Queued { requests: queued, watched, absences, denied: BTreeMap::new() })
             }
         }
     }
 
     /// Takes back an EXEC that has done nothing, and will be tried again.
-    pub fn restore(&mut self, Queued { requests: queued, watched, .. }: Queued) {
+    pub fn restore(&mut self, Queued { requests: queued, watched, absences, .. }: Queued) {
         let bytes = queued.iter().map(OwnedArgs::heap_bytes).sum();
         let watched_bytes = watched.iter().map(|watched| watched.key.len() + size_of::<Watched>()).sum();
-        *self = Self { open: true, aborted: false, queued, bytes, watched, watched_bytes };
+        *self = Self { open: true, aborted: false, queued, bytes, watched, absences, watched_bytes };
     }
 
     /// DISCARD: ends the transaction, watching included; false if there is none.
@@ -164,9 +168,17 @@ impl Transaction {
         Ok(())
     }
 
+    /// The same for a key that may be absent at this node's replica.
+    pub fn watch_here(&mut self, watched: Watched, absence: Option<Absence>) -> Result<(), TooLarge> {
+        let place = self.watched.len();
+        self.watch(watched)?;
+        self.absences.extend(absence.filter(|_| self.watched.len() > place).map(|absence| (place, absence)));
+        Ok(())
+    }
+
     /// UNWATCH.
     pub fn unwatch(&mut self) {
-        self.watched = Vec::new();
+        (self.watched, self.absences) = Default::default();
         self.watched_bytes = 0;
     }
 }
