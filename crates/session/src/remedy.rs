@@ -10,12 +10,16 @@ const MERGE: &str =
     "This needs a cluster of one shard: CLUSTER ARRANGE SHARDS 1 merges the shards and keeps the keys";
 const MERGING: &str = "CLUSTER ARRANGE SHARDS 1 is still merging the shards: try again when CLUSTER ARRANGE lists no more steps";
 
-/// `error` refuses something that works with one shard. At other ports, and with one shard, it stays as it is.
+/// `error` refuses something that works with one shard. At other ports it stays as it is.
 pub fn with_remedy(error: CommandError, context: &Context, port: PortKind) -> CommandError {
-    let Some(view) = context.view().filter(|view| port.standalone && view.topology.shards.len() > 1) else {
+    let Some(view) = context.view().filter(|view| port.standalone && !view.topology.shards.is_empty()) else {
         return error;
     };
+    // The merge may have ended since the request was refused. Then too the advice is to try again.
     let is_merging = view.topology.shape.is_some_and(|shape| shape.shards == 1);
+    if !is_merging && view.topology.undivided().is_some() {
+        return error;
+    }
     let (words, remedy) = (error.0.trim_end_matches('.'), if is_merging { MERGING } else { MERGE });
     CommandError(format!("{words}. {remedy}").into())
 }

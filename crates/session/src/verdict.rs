@@ -53,6 +53,8 @@ pub enum Verdict {
     AwaitMove,
     /// Change the topology, then reply OK.
     ChangeTopology(Box<Change>),
+    /// The same for a change that merges all shards, if the nodes have room for that.
+    Merge(Box<Change>),
     /// Have this region go on without the others, then reply what may be missing.
     TakeOver(String),
     /// The reply is written; show the connection all requests from now on.

@@ -20,12 +20,14 @@ use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::server::admin::skipping;
+use crate::server::admin::{merging, skipping};
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
 
 /// A change of the topology reaches all nodes within milliseconds of its commit, or another one came first.
 const ARRIVAL: Duration = Duration::from_secs(1);
+/// A plain client's user will try again at once what needs one shard. So the reply waits for a merge, but well within clients' timeouts.
+const MERGE: Duration = Duration::from_secs(2);
 
 /// Whether a copy of the shard that the topology names has the keys of a slot. It may lag behind.
 pub fn has_come(view: &View, shard: &Shard, slot: u16) -> bool {
@@ -64,6 +66,17 @@ impl Connection {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(&error.0),
         }
+    }
+
+    /// The same for CLUSTER ARRANGE SHARDS 1, if the keys fit.
+    pub(crate) async fn merge_shards(&mut self, change: &Change) {
+        if let (Change::Reshape(wish), Some(examiner), Some(view)) =
+            (change, &self.server.examiner, self.server.context.view())
+            && let Err(error) = merging::check(&view.topology, &wish.without, &examiner.ask_all(&view).await)
+        {
+            return Reply::new(&mut self.output, self.session.proto).error(&error.0);
+        }
+        self.change_topology(change).await;
     }
 
     /// Has a region go on without the others, and tells what may be missing.
@@ -105,10 +118,14 @@ impl Connection {
         changes.try_send(proposed).map_err(|_| CommandError::text("ERR Too many changes are under way"))?;
         answer.await.map_err(|_| unknown("this node stops"))?.map_err(|why| unknown(&why))?;
         let holds = |_: &u64| context.view().is_some_and(|now| holds(change, &now.topology));
-        match timeout(ARRIVAL, routes.wait_for(holds)).await {
-            Ok(_) => Ok(()),
-            Err(_) => Err(CommandError::text("ERR The cluster has changed meanwhile, try again")),
+        if timeout(ARRIVAL, routes.wait_for(holds)).await.is_err() {
+            return Err(CommandError::text("ERR The cluster has changed meanwhile, try again"));
         }
+        if self.session.port.standalone && matches!(change, Change::Reshape(Wish { shards: Some(1), .. })) {
+            let is_merged = |_: &u64| context.view().is_some_and(|now| now.topology.undivided().is_some());
+            let _ = timeout(MERGE, routes.wait_for(is_merged)).await;
+        }
+        Ok(())
     }
 }
 

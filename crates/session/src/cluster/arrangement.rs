@@ -49,6 +49,10 @@ pub fn arrange(
         if let Some(shards) = wish.shards.filter(|shards| *shards != 1) {
             check_division(context, &view, shards, is_forced)?;
         }
+        if wish.shards == Some(1) && view.topology.shards.len() > 1 && !is_forced {
+            check(&view, &wish, "cluster|arrange")?;
+            return Ok(Verdict::Merge(Box::new(Change::Reshape(wish))));
+        }
         return wanted(&view, wish, "cluster|arrange");
     }
     let mut topology = Topology::clone(&view.topology);
