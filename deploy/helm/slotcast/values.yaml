@@ -11,7 +11,9 @@ image:
 # Pods. Before you lower it, have the last pods leave the cluster (CLUSTER FORGET).
 nodes: 3
 # These two count only when the cluster forms; CLUSTER ARRANGE changes them later.
-# 0: one shard per node. 1: for programs that use any keys together, such as Celery, RQ and BullMQ.
+# 0: one shard per node. For cluster clients, and for caches that use one key at a time or outgrow one pod.
+# 1: for programs written for a single Redis, which use any keys together or SELECT: redis-py's pipeline(), Django's set_many,
+#    Celery, RQ, BullMQ, a URL that ends in /1. On a running cluster, also send CLUSTER ARRANGE SHARDS 1, which keeps the keys.
 shards: 0
 # Nodes that hold a replica of each shard.
 copies: 3
