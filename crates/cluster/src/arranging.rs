@@ -1,14 +1,15 @@
 //! Brings the topology to what is wanted of it: the metadata group's leader proposes what
-//! [`planning::next`] says, one change after the other. It remembers nothing: the next leader goes on.
+//! [`planning::next`] says, one change after the other. The next leader needs nothing of it to go on.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use slotcast_base::id::NodeId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Clock;
 use slotcast_topology::arrangement::{SINCE, Wish};
 use slotcast_topology::change::Change;
 use slotcast_topology::{Node, Shape, StandalonePorts, Topology, planning};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::Cluster;
 use crate::meta::identity::NodeIdentity;
@@ -16,17 +17,40 @@ use crate::meta::proposer::propose_here;
 
 /// Nodes fall silent by mere passing of time.
 const GLANCE: Duration = Duration::from_secs(1);
+/// A shard without slots lives on for so long, if there are standalone ports. Writes that were forwarded to it just before are
+/// refused in its log, and their senders have to read that there: otherwise they could not tell whether to send them elsewhere.
+const DRAIN: Duration = Duration::from_secs(1);
+
+/// The shards that are to end next, and since when.
+#[derive(Default)]
+struct Ending(Option<(BTreeSet<GroupId>, Instant)>);
+
+impl Ending {
+    /// How much longer the next change has to wait. See [`DRAIN`].
+    fn delay(&mut self, change: Option<&Change>, topology: &Topology, now: Instant) -> Duration {
+        let forwards = topology.nodes.values().any(|node| !node.standalone.are_none());
+        self.0 = match change {
+            Some(Change::Arrange(next)) if forwards && !next.ended.is_empty() => {
+                let known = self.0.take().filter(|(ended, _)| *ended == next.ended);
+                known.or_else(|| Some((next.ended.clone(), now)))
+            }
+            _ => None,
+        };
+        self.0.as_ref().map_or(Duration::ZERO, |(_, since)| (*since + DRAIN).saturating_duration_since(now))
+    }
+}
 
 impl Cluster {
     /// Does so for ever, whenever this node leads the metadata group. `shape`: how a cluster is to be divided of which nobody
     /// has said it yet.
     pub async fn arrange(&self, clock: Clock, shape: Shape) {
-        let mut topology = self.identity.topology();
+        let (mut topology, mut ending) = (self.identity.topology(), Ending::default());
         loop {
             let now = topology.borrow_and_update().clone();
-            if let Some(group) = self.identity.leading_group()
-                && let Some(change) = next(&self.identity, &now, clock, shape)
-            {
+            let group = self.identity.leading_group();
+            let change = group.as_ref().and_then(|_| next(&self.identity, &now, clock, shape));
+            let delay = ending.delay(change.as_ref(), &now, Instant::now());
+            if let Some((group, change)) = group.zip(change).filter(|_| delay.is_zero()) {
                 let failed = propose_here(&self.identity, &group, &change).await.err();
                 match (&change, failed) {
                     (_, Some(why)) => tracing::warn!("the cluster is not arranged anew yet: {why}"),
@@ -40,7 +64,7 @@ impl Cluster {
             tokio::select! {
                 biased;
                 changed = topology.changed() => if changed.is_err() { return },
-                () = sleep(GLANCE) => {}
+                () = sleep(if delay.is_zero() { GLANCE } else { delay }) => {}
             }
         }
     }

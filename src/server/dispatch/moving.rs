@@ -27,7 +27,7 @@ use crate::server::dispatch::Dispatch;
 /// A change of the topology reaches all nodes within milliseconds of its commit, or another one came first.
 const ARRIVAL: Duration = Duration::from_secs(1);
 /// A plain client's user will try again at once what needs one shard. So the reply waits for a merge, but well within clients' timeouts.
-const MERGE: Duration = Duration::from_secs(2);
+const MERGE: Duration = Duration::from_secs(3);
 
 /// Whether a copy of the shard that the topology names has the keys of a slot. It may lag behind.
 pub fn has_come(view: &View, shard: &Shard, slot: u16) -> bool {
