@@ -194,6 +194,7 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     assert!(code == Some(1) && said.contains("ended at its start") && said.contains("maxmemory"), "{said}");
     let (code, said) = cluster(&[&up[..], &["--metrics-port", &console]].concat());
     assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("3 shards suit") && said.contains(" CLUSTER ARRANGE SHARDS 1\n"), "{said}");
     let is_named =
         |(code, said): (_, String)| code == Some(0) && said.contains(&format!("http://127.0.0.1:{console}/"));
     until("the console is named", || is_named(cluster(&["status"])));

@@ -7,9 +7,11 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
+use slotcast_command::keys::databases::named;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::locked::Needs;
+use slotcast_session::remedy::with_remedy;
 use slotcast_shard::Shard;
 use slotcast_shard::log::proposal::FORWARDING_SINCE;
 use slotcast_shard::log::selection::Selection;
@@ -36,6 +38,12 @@ const NO_REPLICA: CommandError =
     CommandError::text("ERR This takes a replica of the shard on this node, and there is none");
 const DIVIDED: CommandError =
     CommandError::text("ERR The cluster has several shards now, and only database 0");
+
+/// Whether a request is of no use where there is only database 0: MOVE, SWAPDB, and COPY to another database.
+pub(super) fn is_about_databases(command: &Command, args: Args<'_>) -> bool {
+    let Run::Across(beside, _) = command.run else { return false };
+    command.alone || named(beside, args, u32::MAX).is_some_and(|named| named.iter().any(|number| *number > 0))
+}
 
 impl<'a> Dispatch<'a> {
     /// Whether it is a cluster's standalone port.
@@ -64,14 +72,19 @@ impl<'a> Dispatch<'a> {
         if self.is_standalone() && !self.knows_layout() {
             Step::PARK
         } else {
-            self.redirect(&Redirect::CrossSlot)
+            self.needs_one_shard(CommandError(Redirect::CrossSlot.to_string().into()))
         }
+    }
+
+    /// Refuses what would work with one shard. The standalone port goes on to say how to get there.
+    fn needs_one_shard(&mut self, error: CommandError) -> Step {
+        self.error(&with_remedy(error, &self.server.context, self.session.port))
     }
 
     /// What takes a shard's requests, in the selected database: its replica, or else its stand-in.
     pub(crate) fn holder(&mut self, id: GroupId) -> Result<&'a Arc<Shard>, Step> {
         if self.session.database > 0 && self.undivided().is_none() {
-            return Err(if self.knows_layout() { self.error(&DIVIDED) } else { Step::PARK });
+            return Err(if self.knows_layout() { self.needs_one_shard(DIVIDED) } else { Step::PARK });
         }
         if let Some(known) = self
             .holders
@@ -170,11 +183,14 @@ impl<'a> Dispatch<'a> {
     ) -> Result<(Option<&'a Arc<Shard>>, Needs), Step> {
         let holder = match (&needs, self.undivided()) {
             (_, Some(only)) => self.holder(only),
-            _ if command.alone && !self.knows_layout() => Err(Step::PARK),
-            _ if command.alone => Err(self.error(&CommandError::not_in_cluster(command.name))),
+            _ if is_about_databases(command, args) && !self.knows_layout() => Err(Step::PARK),
+            _ if command.alone => Err(self.needs_one_shard(CommandError::not_in_cluster(command.name))),
+            (Needs::Slot(_), _) if is_about_databases(command, args) => {
+                Err(self.needs_one_shard(refusal(command, args)))
+            }
             (Needs::Slot(slot), _) => self.holder_of(*slot),
             (Needs::Everything, _) if !command.keys.is_empty() && self.knows_layout() => {
-                Err(self.error(&refusal(command, args)))
+                Err(self.needs_one_shard(refusal(command, args)))
             }
             // Scripts and functions are the same in all shards.
             (Needs::Nothing, _) if !WALKS.contains(&command.name) => self.holder_of(0),

@@ -1,10 +1,12 @@
 //! Clients that know no clusters, at any node's `standalone-port`.
 
 mod failovers;
+mod merging;
 mod one_shard;
 mod renames;
 mod requests;
 mod shards;
+mod watching;
 
 use slotcast_testkit::client::{Client, connect};
 use slotcast_wire::args::OwnedArgs;
