@@ -37,6 +37,9 @@ const SWAP: Duration = Duration::from_millis(4);
 /// Redirects followed at once; after these there is a pause before each.
 const HURRY: u32 = 3;
 
+/// A node holds a request for `cluster-park-timeout` (two seconds) before it answers CLUSTERDOWN, so it must not within this.
+const PARKED: Duration = Duration::from_secs(1);
+
 /// The refusal of a node that isn't there.
 const NO_CONNECTION: &str = "no connection";
 
@@ -46,6 +49,14 @@ static REDIRECTED: AtomicUsize = AtomicUsize::new(0);
 /// Times so far that a plain client was redirected.
 pub fn redirected() -> usize {
     REDIRECTED.load(Ordering::Relaxed)
+}
+
+/// Transactions that got CLUSTERDOWN without having waited for a leader: there must be none.
+static UNPARKED: AtomicUsize = AtomicUsize::new(0);
+
+/// Times so far that a transaction got CLUSTERDOWN without having waited for a leader.
+pub fn unparked() -> usize {
+    UNPARKED.load(Ordering::Relaxed)
 }
 
 /// What came of a call.
@@ -215,7 +226,7 @@ impl Client {
     }
 
     /// WATCH and a read, then a transaction, all on one connection. If the first part fails, nothing was done: it is
-    /// repeated like any call.
+    /// repeated like any call. The transaction is never repeated.
     pub async fn guarded(
         &mut self,
         key: &str,
@@ -254,7 +265,12 @@ impl Client {
             }
             Err(_) => Outcome::Unknown,
         };
-        Ok((read, Called { invoked, returned: clock::now(), outcome }))
+        let returned = clock::now();
+        let is_down = matches!(&outcome, Outcome::Refused(error) if error.starts_with("CLUSTERDOWN"));
+        if is_down && Duration::from_nanos(returned - invoked) < PARKED {
+            UNPARKED.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok((read, Called { invoked, returned, outcome }))
     }
 
     async fn begin(

@@ -35,6 +35,8 @@ pub struct Cluster {
     pub evicts: bool,
     /// Whether copies and shards come and go, so that it is in good health only when no step is left.
     pub is_rearranged: bool,
+    /// Whether there are at least as many shards as nodes, so that in good health every node leads one.
+    pub all_lead: bool,
     /// For near caches.
     pub cache_pause: Pause,
     returning: RefCell<Vec<Returning>>,
@@ -82,6 +84,7 @@ impl Cluster {
             mistrusts,
             evicts: launch.evicts(),
             is_rearranged: false,
+            all_lead: true,
             cache_pause,
             returning,
             ends,
@@ -171,10 +174,16 @@ impl Cluster {
             }
         }
         let leads = self.leads().await.ok_or("the nodes don't agree, or not every slot is led")?;
-        if let Some(node) =
-            self.nodes.iter().find(|node| !leads.iter().any(|(_, owner)| *owner == node.announced()))
+        for node in
+            self.nodes.iter().filter(|node| !leads.iter().any(|(_, owner)| *owner == node.announced()))
         {
-            return Err(format!("node {} leads nothing", node.number));
+            if self.all_lead {
+                return Err(format!("node {} leads nothing", node.number));
+            }
+            // Nothing else shows that such a node has caught up, and the next fault may need it for a majority.
+            if let Some(why) = members::unarranged(node).await {
+                return Err(why);
+            }
         }
         // CLUSTER SLOTS also names a node that only stands in for a leader.
         if let Some(why) = members::unserved(&self.nodes[0]).await {

@@ -77,10 +77,8 @@ impl Connection {
         if let Some(until) = HUSHED.get().filter(|until| *until > Instant::now()) {
             sleep_until(until).await;
         }
-        let mut bytes = Vec::new();
-        requests.iter().for_each(|words| args::encode(words.iter(), &mut bytes));
         let whole = async {
-            self.stream.write_all(&bytes).await?;
+            self.write(requests).await?;
             let mut replies = Vec::new();
             while replies.len() < requests.len() {
                 replies.push(self.reply().await?);
@@ -90,7 +88,15 @@ impl Connection {
         timeout(patience, whole).await.ok().and_then(Result::ok).ok_or(Silence::Lost)
     }
 
-    async fn reply(&mut self) -> io::Result<Frame> {
+    /// Writes requests, and reads nothing meanwhile.
+    pub async fn write(&mut self, requests: &[Vec<impl AsRef<[u8]>>]) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        requests.iter().for_each(|words| args::encode(words.iter(), &mut bytes));
+        self.stream.write_all(&bytes).await
+    }
+
+    /// The next frame. May be dropped and called again.
+    pub async fn reply(&mut self) -> io::Result<Frame> {
         loop {
             let (used, frame) =
                 self.decoder.decode(&self.received).map_err(|_| io::ErrorKind::InvalidData)?;

@@ -104,16 +104,16 @@ impl Disk {
     }
 }
 
-/// Lets a process's calls of fsync and fdatasync fail for so long, by strace.
-pub async fn fail_syncs(pid: u32, lasts: Duration) -> Result<(), String> {
+/// Lets a process's calls of fsync and fdatasync fail until `meanwhile` is done, by strace.
+pub async fn fail_syncs<T>(pid: u32, meanwhile: impl Future<Output = T>) -> Result<T, String> {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
     strace.args(["-e", "inject=fsync,fdatasync:error=EIO", "-p", &pid.to_string()]);
     let mut tracing = strace.spawn().map_err(|error| format!("strace cannot be run: {error}"))?;
-    sleep(lasts).await;
+    let result = meanwhile.await;
     if let Some(tracer) = tracing.id() {
         let pid = nix::unistd::Pid::from_raw(tracer as i32);
         let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT);
     }
-    tracing.wait().await.map(|_| ()).map_err(|error| error.to_string())
+    tracing.wait().await.map(|_| result).map_err(|error| error.to_string())
 }

@@ -462,7 +462,7 @@ impl Fault {
             }
             _ => {
                 let pid = node.pid().ok_or("the node does not run")?;
-                fail_syncs(pid, self.lasts).await?;
+                fail_syncs(pid, sleep(self.lasts)).await?;
                 node.kill().await;
                 cluster.restart(self.victim, false)
             }

@@ -19,6 +19,7 @@ mod faults;
 mod freshness;
 mod full;
 mod load;
+mod matrix;
 mod members;
 mod mishaps;
 mod near;
@@ -90,8 +91,13 @@ struct Flags {
     /// The campaign for near caches instead: Rust and Node caches on 12 shards, under all its faults or those named. Each
     /// occurs at least once, however few the minutes.
     #[arg(long, value_name = "FAULTS", num_args = 0.., value_delimiter = ',')]
-    #[arg(conflicts_with_all = ["faults", "full", "durability", "nodes", "clients", "caches"])]
+    #[arg(conflicts_with_all = ["faults", "full", "durability", "nodes", "shards", "clients", "caches"])]
     near: Option<Vec<near::faults::Kind>>,
+    /// The matrix of ways in, workloads, states and events instead: the gate's cells, `pairs` for every pair of values, or
+    /// cells by name, such as follower-kill-huge-queues.
+    #[arg(long, value_name = "CELLS", num_args = 0.., value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["near", "minutes", "faults", "full", "durability", "nodes", "shards", "clients", "caches"])]
+    matrix: Option<Vec<String>>,
     /// The near cache for Node that --near runs, with its dependencies installed.
     #[arg(long, value_name = "DIR", default_value = "clients/node")]
     node_library: PathBuf,
@@ -104,6 +110,9 @@ struct Flags {
     /// Nodes.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
+    /// Shards; one per node if not given.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    shards: Option<u16>,
     /// Clients. Every third knows no clusters, and uses a standalone port.
     #[arg(long, default_value_t = 24)]
     clients: u16,
@@ -158,6 +167,11 @@ async fn until_signal(flags: Flags) -> Result<bool, String> {
 
 /// Whether nothing was found.
 async fn verify(flags: Flags) -> Result<bool, String> {
+    if let Some(names) = &flags.matrix {
+        make_folder(&flags.dir)?;
+        let seed = flags.seed.unwrap_or_default();
+        return matrix::verify(names, &flags.server, &flags.dir, flags.port, flags.namespaces, seed).await;
+    }
     let seed = flags.seed.unwrap_or_else(|| SmallRng::from_os_rng().random::<u32>().into());
     let is_clean = match &flags.near {
         Some(kinds) => {
@@ -184,6 +198,7 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
     let mut cluster = cluster(flags, flags.nodes, Vec::new(), faketime).await?;
     cluster.start()?;
     cluster.is_rearranged = kinds.iter().any(|kind| kind.rearranges());
+    cluster.all_lead = flags.shards.is_none_or(|shards| usize::from(shards) >= flags.nodes);
     let leads = cluster.settled(FORMATION).await?;
     println!("{} nodes serve {} shards; logs in {}", cluster.nodes.len(), leads.len(), flags.dir.display());
 
@@ -291,6 +306,10 @@ async fn look(records: &Records, mut reader: Client) -> Findings {
     findings
         .other
         .extend((redirected > 0).then(|| format!("{redirected} times a plain client was redirected")));
+    let unparked = client::unparked();
+    findings.other.extend(
+        (unparked > 0).then(|| format!("{unparked} times EXEC got CLUSTERDOWN without waiting for a leader")),
+    );
     findings
 }
 
@@ -309,6 +328,12 @@ fn kinds(flags: &Flags) -> Vec<Kind> {
     if flags.caches == 0 {
         let cuts = possible.extract_if(.., |kind| kind.hits_caches()).collect();
         skip(cuts, "there are no near caches");
+    }
+    if flags.shards.is_some() {
+        let needs_others = |kind: &mut Kind| {
+            *kind == Kind::Shards || *kind == Kind::Reshard && flags.shards < Some(flags.nodes as u16)
+        };
+        skip(possible.extract_if(.., needs_others).collect(), "they need a shard for each node");
     }
     if !flags.namespaces {
         let cuts = possible.extract_if(.., |kind| kind.needs_network()).collect();
@@ -352,13 +377,13 @@ async fn cluster(
     mut words: Vec<String>,
     faketime: Option<PathBuf>,
 ) -> Result<Cluster, String> {
-    if !is_empty(&flags.dir) {
-        return Err(format!("{} is not empty: give an empty folder with --dir", flags.dir.display()));
-    }
-    std::fs::create_dir_all(&flags.dir).map_err(|error| format!("{}: {error}", flags.dir.display()))?;
+    make_folder(&flags.dir)?;
     words.extend(["--cluster-enabled", "yes", "--protected-mode", "no"].map(str::to_owned));
     if let Some(durability) = &flags.durability {
         words.extend(["--durability".to_owned(), durability.clone()]);
+    }
+    if let Some(shards) = flags.shards {
+        words.extend(["--cluster-shards".to_owned(), shards.to_string()]);
     }
     if let Some(policy) = &flags.full {
         let limit = full::MAXMEMORY.to_string();
@@ -375,8 +400,11 @@ fn faketime() -> Option<PathBuf> {
     folders.into_iter().map(library).find(|library| library.exists())
 }
 
-fn is_empty(folder: &Path) -> bool {
-    std::fs::read_dir(folder).map_or(true, |mut entries| entries.next().is_none())
+fn make_folder(folder: &Path) -> Result<(), String> {
+    if std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(format!("{} is not empty: give an empty folder with --dir", folder.display()));
+    }
+    std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))
 }
 
 fn print_summary(records: &Records, findings: &Findings) {

@@ -34,6 +34,11 @@ pub fn standalone_address(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip(), address.port().saturating_add(STANDALONE))
 }
 
+/// Where a node has its Sentinel port, if it is given one.
+pub fn sentinel_address(address: SocketAddr) -> SocketAddr {
+    standalone_address(standalone_address(address))
+}
+
 /// How nodes are started.
 #[derive(Clone, Debug)]
 pub struct Launch {
@@ -134,7 +139,7 @@ impl Node {
         SocketAddr::new(other_address(self.number - 1), self.address.port())
     }
 
-    /// Starts it, with the addresses that a cluster's nodes have now.
+    /// Starts it, with the addresses that a cluster's nodes have now; a single node with none.
     pub fn start(&self, seeds: &[SocketAddr]) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
@@ -164,7 +169,9 @@ impl Node {
         if let Some(millis) = self.election_timeout.get() {
             command.args(["--cluster-election-timeout", &millis.to_string()]);
         }
-        command.arg("--cluster-seeds").args(seeds.iter().map(SocketAddr::to_string));
+        if !seeds.is_empty() {
+            command.arg("--cluster-seeds").args(seeds.iter().map(SocketAddr::to_string));
+        }
         command.args(["--standalone-port", &standalone_address(self.address).port().to_string()]);
         // The first address is the one it announces.
         let mut binds = vec![self.announced().ip(), self.address.ip(), self.cache_address.ip()];

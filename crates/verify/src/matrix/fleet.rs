@@ -1,0 +1,240 @@
+//! The nodes of one run: starting them, finding their roles, and watching their memory.
+
+use std::cell::{Cell, RefCell};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use slotcast_wire::frame::Frame;
+use tokio::time::sleep;
+
+use crate::connection::{Connection, ask, request};
+use crate::matrix::scene::{Case, HANG, PREFIX, Scene, USER};
+use crate::matrix::setup::{Event, Setup, State, Way};
+use crate::node::{Launch, Node, sentinel_address, standalone_address};
+use crate::{members, network, slots};
+
+/// Nodes that a run has at most.
+pub const MAX_NODES: usize = 5;
+/// `maxmemory` of a full node.
+pub const MAXMEMORY: usize = 32 << 20;
+/// The peak RSS that a node may reach, besides what a client makes it buffer. The keys take 50 MB at most; the rest is
+/// for the logs in memory, snapshots and the allocator.
+const MAX_RSS: usize = 300 << 20;
+/// A cluster forms, or recovers from an event, within this.
+const SETTLING: Duration = Duration::from_secs(90);
+/// Between two looks at the nodes.
+const POLL: Duration = Duration::from_millis(50);
+/// Replicas of a shard.
+const REPLICAS: usize = 3;
+
+/// Where nodes run.
+pub struct Site<'a> {
+    /// The server's binary.
+    pub server: &'a Path,
+    /// The first node's port; with a network, every node's.
+    pub port: u16,
+    pub network: Option<&'a network::Network>,
+}
+
+/// The nodes of one run.
+pub struct Fleet {
+    pub nodes: Vec<Node>,
+    pub scene: Rc<Scene>,
+    /// Takes the findings that are no single workload's.
+    pub case: Case,
+    /// The nodes that belong to the cluster.
+    pub members: RefCell<Vec<usize>>,
+    /// The highest RSS that any has reached, in bytes.
+    pub peak: Cell<usize>,
+}
+
+impl Fleet {
+    /// Nodes that do not run yet, with their directories in `folder`.
+    pub fn new(setup: &Setup, site: &Site<'_>, folder: &Path, seed: u64) -> Fleet {
+        let founders = match setup.way {
+            Way::Single | Way::Journal => 1,
+            Way::Relay => REPLICAS + 1,
+            _ => REPLICAS + usize::from(setup.event == Event::Remove),
+        };
+        let node = |index: usize| {
+            let address = match site.network {
+                Some(_) => SocketAddr::new(network::address(index), site.port),
+                None => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), site.port + index as u16),
+            };
+            let launch = Launch { server: site.server.into(), flags: flags(setup, address), faketime: None };
+            Node::new(index + 1, address, folder, site.network.map(|_| network::namespace(index)), launch)
+        };
+        let nodes: Vec<Node> = (0..founders + usize::from(setup.event == Event::Add)).map(node).collect();
+        let scene = Rc::new(Scene::new(setup.clone(), nodes.iter().map(|node| node.address).collect(), seed));
+        scene.avoided.borrow_mut().extend(founders..nodes.len());
+        Fleet {
+            nodes,
+            case: Case::new(&scene),
+            scene,
+            members: RefCell::new((0..founders).collect()),
+            peak: Cell::new(0),
+        }
+    }
+
+    pub fn members(&self) -> Vec<usize> {
+        self.members.borrow().clone()
+    }
+
+    /// Starts the founders, and chooses the node at which clients come in.
+    pub async fn form(&self) -> Result<(), String> {
+        self.members().into_iter().try_for_each(|index| self.start(index))?;
+        self.settled().await?;
+        let way = self.scene.setup.way;
+        if !way.is_single() {
+            let entry = match way {
+                Way::Follower => self.until("no node follows", async || self.other(true).await).await?,
+                Way::Relay => self.until("all nodes have replicas", async || self.other(false).await).await?,
+                _ => self.leader().await?,
+            };
+            self.scene.entry.set(entry);
+        }
+        Ok(())
+    }
+
+    pub fn start(&self, index: usize) -> Result<(), String> {
+        let is_seed = |other: &usize| !self.scene.setup.way.is_single() && self.members().contains(other);
+        let seeds: Vec<_> =
+            (0..self.nodes.len()).filter(is_seed).map(|seed| self.nodes[seed].address).collect();
+        self.nodes[index].start(&seeds).map_err(|error| format!("node {} cannot start: {error}", index + 1))
+    }
+
+    /// Waits for a condition.
+    pub async fn until<T>(&self, otherwise: &str, look: impl AsyncFn() -> Option<T>) -> Result<T, String> {
+        self.until_ok(async || look().await.ok_or_else(|| otherwise.to_owned())).await
+    }
+
+    async fn until_ok<T>(&self, look: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+        let began = Instant::now();
+        loop {
+            match look().await {
+                Ok(found) => return Ok(found),
+                Err(why) if began.elapsed() > SETTLING => {
+                    return Err(format!("after {} s: {why}", SETTLING.as_secs()));
+                }
+                Err(_) => self.all_run()?,
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    fn all_run(&self) -> Result<(), String> {
+        let ended = self.members().into_iter().find(|index| !self.nodes[*index].is_running());
+        ended.map_or(Ok(()), |index| Err(format!("node {} has ended by itself", index + 1)))
+    }
+
+    /// Waits until every member serves, is in good health, and agrees with the others about the leaders.
+    pub async fn settled(&self) -> Result<(), String> {
+        self.until_ok(async || self.at_rest().await).await?;
+        self.scene.starting.set(None);
+        Ok(())
+    }
+
+    async fn at_rest(&self) -> Result<(), String> {
+        if self.scene.setup.way.is_single() {
+            let reply = ask(self.nodes[0].address, &["DEL", "absent"], HANG).await;
+            return (reply == Some(Frame::Integer(0))).then_some(()).ok_or(format!("DEL gives {reply:?}"));
+        }
+        let mut views = Vec::new();
+        for node in self.members().into_iter().map(|index| &self.nodes[index]) {
+            if let Some(why) = members::unarranged(node).await {
+                return Err(why);
+            }
+            let leads = slots::leads(node.address).await.ok_or("CLUSTER SLOTS is not answered")?;
+            if self.scene.setup.has(State::Shards) && !leads.iter().any(|(_, owner)| *owner == node.address) {
+                return Err(format!("node {} leads nothing", node.number));
+            }
+            views.push(leads);
+        }
+        views.dedup();
+        (views.len() == 1).then_some(()).ok_or("the nodes disagree about the leaders".into())
+    }
+
+    /// The leader of slot 0.
+    pub async fn leader(&self) -> Result<usize, String> {
+        let asked = self.nodes[self.members()[0]].address;
+        self.until("slot 0 has no leader", async || self.scene.index(slots::leads(asked).await?.first()?.1))
+            .await
+    }
+
+    /// A node that does not lead the first lane's shard, and has a replica of it or has none.
+    async fn other(&self, with_replica: bool) -> Option<usize> {
+        let read = [request(&["READONLY"]), request(&["EXISTS", &self.scene.tagged(0, "absent")])];
+        let mut holders = Vec::new();
+        for index in self.members() {
+            let mut connection = Connection::open(self.nodes[index].address).await.ok()?;
+            let replies = connection.exchange(&read, HANG).await.ok()?;
+            holders.extend((replies[1] == Frame::Integer(0)).then_some(index));
+        }
+        let leader = self.leader().await.ok().filter(|_| holders.len() == REPLICAS)?;
+        self.members().into_iter().find(|index| *index != leader && holders.contains(index) == with_replica)
+    }
+
+    /// Checks the peak memory of a node's process. That figure ends with the process.
+    pub fn weigh(&self, index: usize) {
+        let status =
+            self.nodes[index].pid().map(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")));
+        let Some(Ok(status)) = status else { return };
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+        let peak = line.and_then(|kb| kb.trim().parse::<usize>().ok()).unwrap_or(0) << 10;
+        let bound = MAX_RSS + self.scene.buffered.borrow()[index];
+        self.peak.set(self.peak.get().max(peak));
+        if peak > bound {
+            self.case.fail(format!("node {} took {} MB; {} are allowed", index + 1, peak >> 20, bound >> 20));
+        }
+    }
+
+    /// The checks of the nodes at the end of a run.
+    pub async fn inspect(&self) {
+        self.case.check("the nodes", self.all_run());
+        for (index, node) in self.nodes.iter().enumerate() {
+            self.weigh(index);
+            if let Some(line) = node.logged_since(0).lines().find(|line| line.contains("panicked at")) {
+                self.case.fail(format!("node {} logs: {line}", node.number));
+            }
+        }
+        let asked = standalone_address(self.nodes[self.members()[0]].address);
+        if self.scene.setup.has(State::Db) {
+            let strays = ask(asked, &["KEYS", &format!("{PREFIX}*")], HANG).await;
+            if strays != Some(Frame::Array(Vec::new())) {
+                self.case.fail(format!("database 0, which no client uses, has {strays:?}"));
+            }
+        }
+    }
+
+    /// A field of a node's INFO.
+    pub async fn field(&self, index: usize, section: &str, name: &str) -> Option<String> {
+        let reply = ask(self.nodes[index].address, &["INFO", section], HANG).await?;
+        let text = String::from_utf8_lossy(reply.as_bytes()?);
+        text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
+    }
+}
+
+/// All timeouts are the defaults.
+fn flags(setup: &Setup, address: SocketAddr) -> Vec<String> {
+    let mut flags = request(&["--protected-mode", "no", "--enable-debug-command", "yes"]);
+    let mut add = |words: &[&str]| flags.extend(request(words));
+    match setup.way {
+        Way::Single => {}
+        Way::Journal => add(&["--appendonly", "yes"]),
+        _ => {
+            let shards = if setup.has(State::Shards) { "0" } else { "1" };
+            add(&["--cluster-enabled", "yes", "--cluster-shards", shards]);
+            add(&["--sentinel-port", &sentinel_address(address).port().to_string()]);
+        }
+    }
+    if setup.has(State::Full) {
+        // Only the filler's keys have a deadline, so only they may be evicted.
+        add(&["--maxmemory", &MAXMEMORY.to_string(), "--maxmemory-policy", "volatile-lru"]);
+    }
+    if setup.has(State::User) {
+        add(&["--user", &format!("{USER} on >{USER} ~{PREFIX}* &{PREFIX}* +@all -@dangerous +keys")]);
+    }
+    flags
+}

@@ -1,0 +1,256 @@
+//! What a run's clients and its event share: where the nodes are, what has been done to them, and what each cell has found.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::rc::{Rc, Weak};
+use std::time::{Duration, Instant};
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use slotcast_wire::slot::slot_of;
+use tokio::time::sleep;
+
+use crate::matrix::setup::{Setup, State};
+
+/// A client that gets no reply, or makes no progress, for so long hangs. The server's own timeouts are five seconds at most.
+pub const HANG: Duration = Duration::from_secs(30);
+/// Between two looks at a condition.
+pub const GLANCE: Duration = Duration::from_millis(20);
+/// Workloads spread their keys over lanes. Each has a hash tag in another quarter of the slots.
+pub const LANES: usize = 4;
+/// The slots of the lanes' tags: in the first shard, and in each other one if there are three or four.
+pub const LANE_SLOTS: [std::ops::Range<u16>; LANES] = [100..200, 6000..6100, 9000..9100, 14000..14100];
+/// All keys and channels begin so. The restricted user may use no others.
+pub const PREFIX: &str = "app:";
+/// The restricted user's name and password.
+pub const USER: &str = "app";
+/// The database of [`State::Db`].
+pub const DATABASE: &str = "3";
+
+/// Bytes of a value, and the longest pause between two rounds of a client.
+const SMALL: (usize, Duration) = (24, Duration::from_millis(60));
+const HUGE: (usize, Duration) = (256 << 10, Duration::from_millis(400));
+/// Around an event clients of small values pause no longer than this, so that the event meets requests in flight.
+const RUSH: Duration = Duration::from_millis(3);
+/// Findings that are kept for one cell.
+const MAX_FINDINGS: usize = 4;
+
+/// The state of one run.
+pub struct Scene {
+    pub setup: Setup,
+    /// Each node's `port`, also of one that joins later.
+    pub nodes: Vec<SocketAddr>,
+    /// The node that clients of the standalone port prefer.
+    pub entry: Cell<usize>,
+    /// The nodes that a load balancer would send no new connection to.
+    pub avoided: RefCell<BTreeSet<usize>>,
+    /// The nodes that the event has hit so far.
+    pub victims: RefCell<BTreeSet<usize>>,
+    /// A node that was started and is not known to be ready.
+    pub starting: Cell<Option<usize>>,
+    /// Until when clients hurry.
+    pub rush: Cell<Instant>,
+    /// What is going on, for findings.
+    pub phase: RefCell<String>,
+    /// Whether the workloads are to end and make their final checks.
+    pub is_over: Cell<bool>,
+    /// Bytes that each node may hold on top of its bound, because a client has made it buffer them.
+    pub buffered: RefCell<Vec<usize>>,
+    tags: [String; LANES],
+    rng: RefCell<SmallRng>,
+}
+
+impl Scene {
+    pub fn new(setup: Setup, nodes: Vec<SocketAddr>, seed: u64) -> Scene {
+        let tag = |slots: std::ops::Range<u16>| {
+            let mut tags = (0..u32::MAX).map(|number| number.to_string());
+            tags.find(|tag| slots.contains(&slot_of(tag.as_bytes()))).unwrap_or_default()
+        };
+        Scene {
+            setup,
+            buffered: RefCell::new(vec![0; nodes.len()]),
+            nodes,
+            entry: Cell::new(0),
+            avoided: RefCell::default(),
+            victims: RefCell::default(),
+            starting: Cell::new(None),
+            rush: Cell::new(Instant::now()),
+            phase: RefCell::new("before the event".into()),
+            is_over: Cell::new(false),
+            tags: LANE_SLOTS.map(tag),
+            rng: RefCell::new(SmallRng::seed_from_u64(seed)),
+        }
+    }
+
+    /// Whether the event has begun.
+    pub fn has_begun(&self) -> bool {
+        !self.victims.borrow().is_empty()
+    }
+
+    /// Whether something has failed, so that clients may see errors.
+    pub fn has_failure(&self) -> bool {
+        self.has_begun() && !self.setup.event.is_planned()
+    }
+
+    /// A key in its lane's slot.
+    pub fn tagged(&self, lane: usize, name: &str) -> String {
+        format!("{PREFIX}{{{}}}:{name}", self.tags[lane])
+    }
+
+    /// A key that can be used together with the others of its lane. Where any keys can, they are in different slots.
+    pub fn key(&self, lane: usize, name: &str) -> String {
+        if self.setup.mixes_slots() { format!("{PREFIX}{lane}:{name}") } else { self.tagged(lane, name) }
+    }
+
+    /// Only the first lane has huge values, which keeps the load within two cores.
+    fn sizes(&self, lane: usize) -> (usize, Duration) {
+        if lane == 0 && self.setup.has(State::Huge) { HUGE } else { SMALL }
+    }
+
+    /// A value of the lane's size that carries a number.
+    pub fn value(&self, lane: usize, number: u64) -> String {
+        value(number, self.sizes(lane).0)
+    }
+
+    /// The pause between two rounds of a client.
+    pub async fn think(&self, lane: usize) {
+        let is_rushed = self.sizes(lane) == SMALL && Instant::now() < self.rush.get();
+        let longest = if is_rushed { RUSH } else { self.sizes(lane).1 };
+        let pause = self.rng.borrow_mut().random_range(Duration::ZERO..longest);
+        sleep(pause).await;
+    }
+
+    /// The index of the node that a cluster names by this address.
+    pub fn index(&self, address: SocketAddr) -> Option<usize> {
+        self.nodes.iter().position(|node| *node == address)
+    }
+}
+
+/// A value of about so many bytes that repeats its number, so that a torn or mixed one is noticed.
+pub fn value(number: u64, bytes: usize) -> String {
+    format!("{number:011},").repeat(bytes.div_ceil(12))
+}
+
+/// The number of an intact [`value`].
+pub fn number(bytes: &[u8]) -> Option<u64> {
+    let number = std::str::from_utf8(bytes.get(..11)?).ok()?.parse().ok()?;
+    (value(number, bytes.len()).as_bytes() == bytes).then_some(number)
+}
+
+/// One workload in one run: a cell of the matrix. A cheap handle.
+#[derive(Clone)]
+pub struct Case {
+    pub scene: Rc<Scene>,
+    record: Rc<Record>,
+}
+
+#[derive(Default)]
+struct Record {
+    findings: RefCell<Vec<String>>,
+    pulses: RefCell<Vec<Weak<Pulse>>>,
+    has_hung: Cell<bool>,
+}
+
+/// How one client shows that it gets on. It is watched for as long as it exists.
+pub struct Pulse {
+    name: String,
+    latest: Cell<Option<Instant>>,
+}
+
+impl Pulse {
+    /// Something that began at this time has succeeded.
+    pub fn beat(&self, began: Instant) {
+        self.latest.set(self.latest.get().max(Some(began)));
+    }
+}
+
+impl Case {
+    pub fn new(scene: &Rc<Scene>) -> Case {
+        Case { scene: scene.clone(), record: Rc::default() }
+    }
+
+    /// Whether clients are to begin another round.
+    pub fn goes_on(&self) -> bool {
+        !self.scene.is_over.get()
+    }
+
+    /// Fails the cell.
+    pub fn fail(&self, what: impl AsRef<str>) {
+        let finding = format!("{}: {}", self.scene.phase.borrow(), what.as_ref());
+        let mut findings = self.record.findings.borrow_mut();
+        // Findings that differ only in their numbers say the same.
+        let shape = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
+        if findings.len() < MAX_FINDINGS && !findings.iter().any(|known| shape(known) == shape(&finding)) {
+            findings.push(finding);
+        }
+    }
+
+    /// Fails the cell if a check has.
+    pub fn check(&self, subject: &str, checked: Result<(), String>) {
+        if let Err(why) = checked {
+            self.fail(format!("{subject}: {why}"));
+        }
+    }
+
+    /// Fails the cell; nobody waits for its clients any more.
+    pub fn hangs(&self, what: impl AsRef<str>) {
+        if !self.record.has_hung.replace(true) {
+            self.fail(what);
+        }
+    }
+
+    pub fn has_hung(&self) -> bool {
+        self.record.has_hung.get()
+    }
+
+    pub fn findings(&self) -> Vec<String> {
+        self.record.findings.borrow().clone()
+    }
+
+    /// Has a client watched.
+    pub fn pulse(&self, name: String) -> Rc<Pulse> {
+        let pulse = Rc::new(Pulse { name, latest: Cell::new(None) });
+        self.record.pulses.borrow_mut().push(Rc::downgrade(&pulse));
+        pulse
+    }
+
+    /// The clients that have not completed anything that began after this time.
+    fn stalled(&self, since: Instant) -> Vec<String> {
+        let pulses = self.record.pulses.borrow();
+        let stalled =
+            pulses.iter().filter_map(Weak::upgrade).filter(|pulse| pulse.latest.get() < Some(since));
+        stalled.map(|pulse| pulse.name.clone()).collect()
+    }
+}
+
+/// Waits until every client has completed something that it began after this call. A cell where one does not has failed.
+pub async fn progress(cases: &[Case]) {
+    let since = Instant::now();
+    for case in cases {
+        // Gives a workload that was just spawned the turn in which it registers its clients.
+        sleep(GLANCE).await;
+        while !case.has_hung() && !case.stalled(since).is_empty() {
+            if since.elapsed() > HANG {
+                case.hangs(format!(
+                    "no progress in {} s: {}",
+                    HANG.as_secs(),
+                    case.stalled(since).join(", ")
+                ));
+            }
+            sleep(GLANCE).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_intact_value_has_a_number() {
+        assert_eq!(number(value(7, 100).as_bytes()), Some(7));
+        assert_eq!(number((value(7, 24) + &value(8, 24)).as_bytes()), None);
+        assert_eq!(number(&value(7, 24).as_bytes()[..20]), None);
+    }
+}

@@ -1,0 +1,55 @@
+//! The matrix's rows. A workload keeps clients busy until its [`Case`] is over, and fails it if a reply, or what is left at
+//! the end, cannot be explained. Errors, closed connections and hangs are judged for it by its links and pulses.
+
+mod counters;
+mod pipelines;
+mod pubsub;
+mod queues;
+mod streams;
+mod sums;
+mod tracking;
+mod walks;
+
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+
+use crate::matrix::scene::Case;
+use crate::matrix::setup::{Setup, Way};
+
+type Start = fn(Case) -> LocalBoxFuture<'static, ()>;
+
+/// One row.
+#[derive(Clone, Copy)]
+pub struct Workload {
+    pub name: &'static str,
+    pub run: Start,
+    /// A part that would starve the other workloads, and so runs alone, before them.
+    pub burst: Option<Start>,
+    /// Whether the product offers the feature there.
+    pub suits: fn(&Setup) -> bool,
+}
+
+const fn row(name: &'static str, run: Start) -> Workload {
+    Workload { name, run, burst: None, suits: |_| true }
+}
+
+/// All rows.
+pub static WORKLOADS: [Workload; 8] = [
+    row("counters", |case| counters::run(case).boxed_local()),
+    row("sums", |case| sums::run(case).boxed_local()),
+    Workload {
+        burst: Some(|case| queues::burst(case).boxed_local()),
+        ..row("queues", |case| queues::run(case).boxed_local())
+    },
+    row("streams", |case| streams::run(case).boxed_local()),
+    row("pubsub", |case| pubsub::run(case).boxed_local()),
+    Workload {
+        suits: |setup| setup.way != Way::Relay,
+        ..row("tracking", |case| tracking::run(case).boxed_local())
+    },
+    row("walks", |case| walks::run(case).boxed_local()),
+    Workload {
+        burst: Some(|case| pipelines::burst(case).boxed_local()),
+        ..row("pipelines", |case| pipelines::run(case).boxed_local())
+    },
+];

@@ -1,0 +1,109 @@
+//! Walks over keys that nobody changes, by SCAN, by KEYS and in a script, and a script that clears a prefix. Each spans
+//! all keys or is refused; none gives a part as the whole.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use slotcast_wire::frame::Frame;
+use tokio::time::sleep;
+
+use crate::connection::request;
+use crate::matrix::link::{Link, Outcome, elements, words};
+use crate::matrix::scene::{Case, PREFIX};
+use crate::matrix::setup::{State, Way};
+
+/// Keys that are walked, and keys that the script clears. Each set has some in every shard.
+const KEYS: (usize, usize) = (100, 16);
+/// Between two rounds: a walk visits every slot, and one in a script holds them all.
+const PAUSE: Duration = Duration::from_millis(300);
+const LIST: &str = "return redis.call('KEYS', ARGV[1])";
+const CLEAR: &str =
+    "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end return 1";
+
+pub async fn run(case: Case) {
+    let (pulse, pattern) = (case.pulse("the walker".into()), format!("{PREFIX}walk:*"));
+    let keys: BTreeSet<String> = (0..KEYS.0).map(|number| format!("{PREFIX}walk:{number}")).collect();
+    let mut link = Link::new(&case);
+    for key in &keys {
+        link.insist(key, &["SET", key, "1"]).await;
+    }
+    let is_divided = case.scene.setup.has(State::Shards);
+    let mut scripts = Link::new(&case).expecting(if is_divided { &["ERR", "CROSSSLOT"] } else { &[] });
+    for round in (0..).take_while(|_| case.goes_on()) {
+        let began = Instant::now();
+        let walks = match case.scene.setup.way {
+            Way::Cluster => each_leader(&mut link, &keys, &pattern).await,
+            _ => vec![scan(&mut link, "", &pattern).await, list(&mut link, "", &["KEYS", &pattern]).await],
+        };
+        if walks.iter().all(|walk| walk.as_ref() == Some(&keys)) {
+            pulse.beat(began);
+        }
+        // A cluster client misses a shard whose leader changes while it goes from node to node. It must see all at some time.
+        if case.scene.setup.way != Way::Cluster {
+            let scripted = list(&mut scripts, "", &["EVAL", LIST, "0", &pattern]).await;
+            for (how, walk) in
+                ["SCAN", "KEYS", "KEYS in a script"].iter().zip(walks.iter().chain([&scripted]))
+            {
+                if let Some(walk) = walk.as_ref().filter(|walk| **walk != keys) {
+                    case.fail(format!("{how} gives {} keys instead of the {}", walk.len(), keys.len()));
+                }
+            }
+            clear(&case, &mut link, &mut scripts, round).await;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// What SCAN and KEYS give at the nodes that lead some of `keys`.
+async fn each_leader(
+    link: &mut Link,
+    keys: &BTreeSet<String>,
+    pattern: &str,
+) -> Vec<Option<BTreeSet<String>>> {
+    let (mut scanned, mut listed, mut visited) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for key in keys {
+        if scanned.contains(key) {
+            continue;
+        }
+        // Follows the redirect, if the key is elsewhere by now.
+        if link.insist(key, &["EXISTS", key]).await.is_some() && visited.insert(link.node()) {
+            scanned.extend(scan(link, key, pattern).await.unwrap_or_default());
+            listed.extend(list(link, key, &["KEYS", pattern]).await.unwrap_or_default());
+        }
+    }
+    vec![Some(scanned), Some(listed)]
+}
+
+/// A whole SCAN at the node of `key`. `None`: a step has failed.
+async fn scan(link: &mut Link, key: &str, pattern: &str) -> Option<BTreeSet<String>> {
+    let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
+    loop {
+        let step = link.call(key, &["SCAN", &cursor, "MATCH", pattern, "COUNT", "100"]).await;
+        let Outcome::Done(reply) = step else { return None };
+        found.extend(words(elements(&reply).get(1)?));
+        cursor = words(&reply).into_iter().next()?;
+        if cursor == "0" {
+            return Some(found);
+        }
+    }
+}
+
+async fn list(link: &mut Link, key: &str, request: &[&str]) -> Option<BTreeSet<String>> {
+    let Outcome::Done(reply) = link.call(key, request).await else { return None };
+    Some(words(&reply).into_iter().collect())
+}
+
+async fn clear(case: &Case, link: &mut Link, scripts: &mut Link, round: u64) {
+    let keys: Vec<String> = (0..KEYS.1).map(|number| format!("{PREFIX}clear:{round}:{number}")).collect();
+    let writes: Vec<_> = keys.iter().map(|key| request(&["SET", key, "1"])).collect();
+    // A write of unknown outcome may come after the script.
+    let is_settled = !link.pipeline("", &writes).await.contains(&Outcome::Unknown);
+    let cleared = scripts.call("", &["EVAL", CLEAR, "0", &format!("{PREFIX}clear:{round}:*")]).await;
+    let delete: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+    if let (Outcome::Done(_), Outcome::Done(Frame::Integer(left @ 1..))) =
+        (cleared, link.call("", &delete).await)
+        && is_settled
+    {
+        case.fail(format!("a script that clears a prefix succeeds and leaves {left} of {} keys", keys.len()));
+    }
+}
