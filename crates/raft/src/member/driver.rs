@@ -56,19 +56,17 @@ pub async fn drive(inside: Arc<Inside>) {
         term_began: (Instant::now(), 0),
         inside,
     };
-    let mut look = Instant::now();
     let mut reachability = driver.inside.outside.bus.reachability();
     let mut saving = Saving::new(Instant::now());
-    let mut runs = true;
+    let (mut runs, mut now, mut look) = (true, Instant::now(), Instant::now());
     while runs {
-        let due = driver.due(Instant::now());
+        let asleep = driver.note_pause(now);
+        let due = driver.due(asleep);
+        let alarm = due.map_or(look, |due| due.min(look)).max(asleep);
         let looks = tokio::select! {
             biased; // The look first: changes may never cease.
             () = sleep_until(look) => true,
-            () = sleep_until(due.unwrap_or(look)), if due.is_some() => {
-                driver.stand().await;
-                false
-            }
+            () = sleep_until(due.unwrap_or(look)), if due.is_some() => false,
             Ok(()) = reachability.changed() => false,
             () = driver.inside.wake.notified() => false,
             () = driver.inside.outside.progress.stops.notified() => false,
@@ -79,7 +77,10 @@ pub async fn drive(inside: Arc<Inside>) {
             // Each entry changes these several times.
             Ok(()) = metrics.changed(), if !driver.is_settled => false,
         };
-        let now = Instant::now();
+        now = driver.note_pause(alarm);
+        if !looks && due.is_some_and(|due| due <= now) {
+            driver.stand().await;
+        }
         let (purge, lacking) = {
             let metrics = metrics.borrow_watched();
             if let Some(why) = driver.stopped(&metrics) {
@@ -249,11 +250,20 @@ impl Driver {
         self.succession.due(inside.options.member, &state, inside.inbox.heard(), lease)
     }
 
+    /// The time now. If that is much later than `expected`, this thread or its machine was paused.
+    fn note_pause(&mut self, expected: Instant) -> Instant {
+        let now = Instant::now();
+        if now > expected + self.inside.options.timing.election_min / 2 {
+            self.succession.resume(self.inside.inbox.heard(), now);
+        }
+        now
+    }
+
     /// Asks for a pre-vote; a lease that is still valid here or with the others makes it come to nothing.
     async fn stand(&mut self) {
         let now = Instant::now();
         if self.due(now).is_none_or(|due| now < due) {
-            return; // The leader has been heard since.
+            return; // The leader has been heard since, or this member was paused.
         }
         self.succession.note(now, patience(&self.inside));
         tracing::debug!(group = %self.inside.options.group, "nobody leads: standing for election");

@@ -9,6 +9,9 @@
 //! A vote counts once it is on the voter's disk. Where disks take longer for it than followers wait, each would begin another term
 //! before anybody has won the last one. So all wait longer from term to term, until somebody leads.
 //!
+//! A follower that has not run for a while cannot tell whether its leader was silent: messages may wait in its sockets, or the
+//! whole machine was paused, the leader included. So after a pause of its own it waits once more before it stands on silence.
+//!
 //! openraft could wait for itself, but asks itself a hundred times a second whether it is time, in every group.
 
 use std::time::Duration;
@@ -27,6 +30,9 @@ const AGAIN: Duration = Duration::from_millis(120);
 /// So many terms without a leader may be votes that were split; each one after them doubles the wait, so many times at most.
 const SPLIT: u32 = 2;
 const DOUBLINGS: u32 = 4;
+/// So many pauses between two messages of a leader put an election off. Further ones do not, or members that are always late
+/// would never replace it.
+const MAX_PAUSES: u32 = 3;
 
 /// One member's part in its leader's succession.
 #[derive(Debug)]
@@ -39,6 +45,8 @@ pub struct Succession {
     patience: Duration,
     /// Terms that have begun since somebody led.
     unled: u32,
+    /// When its last pause that counts ended, and how many there have been since the leader was heard.
+    resumed: (Instant, u32),
 }
 
 /// What the bus knows about the leader's node.
@@ -55,7 +63,7 @@ pub struct Link {
 impl Succession {
     /// Of a member that starts `now`. `patience`: random.
     pub fn new(now: Instant, patience: Duration) -> Succession {
-        Succession { link: None, broke: None, tried: now, patience, unled: 0 }
+        Succession { link: None, broke: None, tried: now, patience, unled: 0, resumed: (now, 0) }
     }
 
     /// Notes how the leader's node is connected now. A process that was killed and started again answers, over another
@@ -74,7 +82,7 @@ impl Succession {
 
     /// When this member should stand, if its leader's last message was taken at `heard`. `None`: it leads.
     pub fn due(&self, me: MemberId, state: &GroupState, heard: Instant, lease: Duration) -> Option<Instant> {
-        let led_until = state.leader.map_or(self.tried, |_| heard + lease);
+        let led_until = state.leader.map_or(self.tried, |_| (heard + lease).max(self.resumed.0));
         let silent = led_until.max(self.tried) + self.patience;
         let turn = self.turn(me, state, heard, lease).unwrap_or(silent);
         (!state.am_leader).then(|| turn.min(silent))
@@ -92,6 +100,15 @@ impl Succession {
         let before_me = state.voters.keys().filter(|other| **other != leader && behind(other) < behind(&me));
         let turn = broke.max(heard + lease) + MARGIN + TURN * before_me.count() as u32;
         Some(turn.max(self.tried + AGAIN))
+    }
+
+    /// This member has not run for a while, until `now`.
+    pub fn resume(&mut self, heard: Instant, now: Instant) {
+        let (last, pauses) = self.resumed;
+        let pauses = if last <= heard { 0 } else { pauses };
+        if pauses < MAX_PAUSES {
+            self.resumed = (now, pauses + 1);
+        }
     }
 
     /// It stands now. `patience`: random.

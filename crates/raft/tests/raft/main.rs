@@ -7,6 +7,7 @@ mod doubt;
 mod durable;
 mod lease;
 mod leaving;
+mod pauses;
 mod scale;
 mod slow;
 mod witnesses;
