@@ -16,6 +16,7 @@ mod leftovers;
 mod listening;
 pub mod memory;
 pub mod migration;
+mod outage_watch;
 mod relay;
 pub mod salvage;
 mod saving;
@@ -50,7 +51,6 @@ use tracing::{error, info, warn};
 use crate::node::hosted::{Hosted, Observers};
 use crate::node::listening::{await_names, listen, listen_for_clients};
 use crate::node::memory::{hot_keys, reclaimer};
-use crate::node::relay::Carrier;
 use crate::node::signals::Signals;
 use crate::node::supervision::{PidFile, tell_ready, tell_stopping};
 use crate::node::threads::{ClusterThread, IoThreads};
@@ -65,6 +65,7 @@ use crate::server::push::invalidation::Invalidation;
 use crate::server::push::notifications::Notifications;
 use crate::server::push::observed::Observed;
 use crate::server::push::publisher::{Publisher, Traffic};
+use crate::server::push::redirects::Redirects;
 use crate::server::{SINGLE, Server};
 
 /// Between two looks at the files of certificates.
@@ -121,12 +122,11 @@ impl Node {
         let hosted = Hosted::new(rooms.observers(), Clock::System, rand::random());
         let mut saved = 0;
         let cluster = match traffic {
-            Some(Traffic { outgoing, incoming, inlet }) => {
-                let carrier = Carrier { outgoing, inlet, metrics: rooms.metrics.clone() };
-                let cluster = ClusterThread::start(&config, &hosted, carrier, certificates.clone()).await?;
+            Some(traffic) => {
+                let cluster = ClusterThread::start(&config, &hosted, certificates.clone()).await?;
                 leftovers::name(&config, &[]);
                 rooms.notifications.follow(cluster.view.clone());
-                tokio::spawn(relay::deliver(incoming, rooms.publisher.clone()));
+                relay::start(traffic, rooms.publisher.clone(), &cluster, rooms.metrics.clone())?;
                 Some(cluster)
             }
             None => {
@@ -237,10 +237,11 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
     Ok(Some(loaded))
 }
 
-/// Ties the server to its cluster: users and forwarded requests.
+/// Ties the server to its cluster: users, forwarded requests and outages.
 fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterThread) {
     server.context.users.replicate(cluster.changes.clone());
     forwarding::serve(server, &cluster.bus);
+    tokio::spawn(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
     if server.context.config.startup.serves_standalone() {
         cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
     }
@@ -357,6 +358,7 @@ impl Rooms {
             handshakes: None,
             examiner: None,
             all_nodes: None,
+            redirects: None,
             is_stopping: Default::default(),
             drain: Default::default(),
             budget: Default::default(),
@@ -401,6 +403,11 @@ fn server(
         handshakes,
         examiner,
         all_nodes: Some(AllNodes::begin(context.clone(), bus.clone())),
+        redirects: Some(Redirects::begin(
+            context.clone(),
+            (rooms.publisher.clone(), rooms.invalidation.clone()),
+            bus.clone(),
+        )),
         census: Census::begin(context.clone(), Some(bus.clone())),
         console: Console::begin(context.clone(), Some(bus.clone())),
         workers: script_workers(),

@@ -1,131 +1,137 @@
 //! Messages between nodes: takes what clients have published here to the other nodes, and delivers what they send.
 //!
-//! At most once, as in Redis: a node that cannot be reached, or whose queue is full, misses messages. All that wait go
-//! as one call to each peer, none waits for another: the bus keeps each peer's queue bounded and in order. They have a
-//! lane of their own, so that neither a heartbeat nor the log ever queues behind them; and they are delivered away from
-//! the thread of the Raft groups, since a message may have thousands of subscribers.
+//! Each peer gets a numbered [stream](sending), which is sent again after a broken connection and delivered once and in order. If
+//! messages have to be dropped all the same, the peer is told and closes the subscribers that have missed them.
+//!
+//! Messages have a lane and a thread of their own, so that neither a heartbeat nor the log ever waits behind them: one message may
+//! be long, or have thousands of subscribers.
 
+mod header;
+mod receiving;
+mod sending;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
-use slotcast_cluster::Cluster;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_session::pubsub::message::Message;
 use slotcast_topology::view::View;
+use tokio::runtime::Builder;
+use tokio::time::Instant;
 
-use crate::server::push::backlog::{Receiver, Sender};
-use crate::server::push::publisher::{Messages, Publisher, To};
+use crate::node::relay::header::{STREAM_SINCE, UNNUMBERED_SERVICE};
+use crate::node::relay::sending::{Batch, Stream};
+use crate::node::threads::ClusterThread;
+use crate::server::push::backlog::Receiver;
+use crate::server::push::publisher::{Messages, Outgoing, Publisher, STANDALONE_ONLY, To, Traffic};
 
-/// The bus's service number.
-const MESSAGE_SERVICE: u8 = 3;
-/// Bytes that are put together in one call, or delivered before others have their turn.
+/// Bytes that are put together in one call.
 const AT_ONCE: usize = 256 << 10;
 
-/// What messages need to go to other nodes and come from them.
-pub struct Carrier {
-    /// To be taken to other nodes.
-    pub outgoing: Receiver<(To, Messages)>,
-    /// Takes what other nodes send.
-    pub inlet: Sender<Messages>,
-    /// Counts what is dropped.
-    pub metrics: Arc<Metrics>,
-}
-
-impl Carrier {
-    /// Carries from now on, for ever. To be called where the bus lives.
-    pub fn start(self, cluster: &Cluster) {
-        accept(cluster.bus(), cluster.view(), self.inlet, self.metrics.clone());
-        tokio::spawn(carry(self.outgoing, cluster.bus().clone(), cluster.view(), self.metrics));
-    }
-}
-
-/// Hands what the cluster's other nodes send over to who delivers it.
-fn accept(bus: &Bus, view: Arc<ArcSwap<View>>, inlet: Sender<Messages>, metrics: Arc<Metrics>) {
-    let answer = move |from, body: Bytes| {
-        let is_member = view.load().topology.nodes.contains_key(&from);
-        if !is_member || inlet.send(body.len(), || body).is_err() {
-            metrics.messages_dropped.add(1);
-        }
-        std::future::ready(Bytes::new()).boxed()
-    };
-    bus.serve(MESSAGE_SERVICE, Arc::new(answer));
-}
-
-/// Delivers messages here, for ever.
-pub async fn deliver(mut incoming: Receiver<Messages>, publisher: Arc<Publisher>) {
-    while let Some(batches) = incoming.next(AT_ONCE).await {
-        for batch in batches {
-            if publisher.receive(&batch).is_err() {
-                tracing::error!("messages of another node don't decode: nodes of different versions?");
-            }
-        }
-        tokio::task::yield_now().await;
-    }
+/// Starts the thread that carries and delivers messages. It ends with the process.
+pub fn start(
+    Traffic { outgoing, incoming, inlet }: Traffic,
+    publisher: Arc<Publisher>,
+    cluster: &ClusterThread,
+    metrics: Arc<Metrics>,
+) -> Result<(), String> {
+    let (bus, view) = (cluster.bus.clone(), cluster.view.clone());
+    let failed = |error| format!("cannot start a thread: {error}");
+    receiving::accept(&bus, view.clone(), inlet, metrics.clone());
+    let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
+    let work = join(carry(outgoing, bus, view, metrics), receiving::deliver(incoming, publisher));
+    std::thread::Builder::new()
+        .name("messages".into())
+        .spawn(move || runtime.block_on(work))
+        .map(drop)
+        .map_err(failed)
 }
 
 /// Takes messages to the other nodes, for ever.
-async fn carry(
-    mut outgoing: Receiver<(To, Messages)>,
-    bus: Bus,
-    view: Arc<ArcSwap<View>>,
-    metrics: Arc<Metrics>,
-) {
+async fn carry(mut outgoing: Receiver<Outgoing>, bus: Bus, view: Arc<ArcSwap<View>>, metrics: Arc<Metrics>) {
+    let mut streams = BTreeMap::new();
     // A call whose answer nobody waits for would not be sent. The bus bounds how many there are.
-    let mut calls = FuturesUnordered::new();
+    let mut unnumbered = FuturesUnordered::new();
     loop {
-        let batches = tokio::select! {
+        let taken = tokio::select! {
             biased;
-            Some(_) = calls.next() => continue,
-            batches = outgoing.next(AT_ONCE) => batches,
+            Some(_) = unnumbered.next() => continue,
+            taken = outgoing.next(AT_ONCE) => taken,
         };
-        let Some(batches) = batches else { return };
-        for (peer, body) in addressed(&view.load(), &batches) {
-            let mut call = bus.submit(peer, Lane::Messages, MESSAGE_SERVICE, body);
-            match (&mut call).now_or_never() {
-                Some(Err(_)) => metrics.messages_dropped.add(1),
-                Some(Ok(_)) => {}
-                None => calls.push(call),
+        let Some(taken) = taken else { return };
+        let (view, has_lost) = (view.load_full(), outgoing.take_loss());
+        streams.retain(|id, _| view.topology.nodes.contains_key(id));
+        for (id, batch) in addressed(&view, &taken) {
+            if view.topology.version >= STREAM_SINCE {
+                let stream = streams.entry(id).or_insert_with(|| Stream::open(bus.clone(), metrics.clone()));
+                let notice = has_lost.then(|| Batch::notice(batch.peer, Instant::now()));
+                for batch in notice.into_iter().chain((!batch.messages.is_empty()).then_some(batch)) {
+                    // The stream's task takes it at once, and ends only when this end is dropped.
+                    let _ = stream.send(batch).await;
+                }
+            } else if !batch.messages.is_empty() {
+                let mut call = bus.submit(batch.peer, Lane::Messages, UNNUMBERED_SERVICE, batch.messages);
+                match (&mut call).now_or_never() {
+                    Some(Err(_)) => metrics.messages_dropped.add(1),
+                    Some(Ok(_)) => {}
+                    None => unnumbered.push(call),
+                }
             }
         }
     }
 }
 
 /// What each peer is to get: mostly all, which is then put together once.
-fn addressed(view: &View, batches: &[(To, Messages)]) -> Vec<(Peer, Bytes)> {
-    let to_all = batches.iter().all(|(to, _)| *to == To::All);
-    let all = if to_all { together(batches.iter()) } else { Bytes::new() };
+fn addressed(view: &View, taken: &[Outgoing]) -> Vec<(NodeId, Batch)> {
+    let (published, to_all) = (Instant::now(), taken.iter().all(|one| one.to == To::All));
+    let all = to_all.then(|| together(&Vec::from_iter(taken)));
     let peers = view.topology.nodes.iter().filter(|(id, _)| **id != view.me).map(|(id, node)| {
-        let body = match to_all {
-            true => all.clone(),
-            false => together(batches.iter().filter(|(to, _)| is_for(view, *to, id))),
-        };
-        (Peer { node: Some(*id), addr: node.bus }, body)
+        let meant = Vec::from_iter(taken.iter().filter(|one| is_for(view, one.to, id)));
+        let (mut place, mut receipts) = (0, Vec::new());
+        if meant.iter().any(|one| one.receipt.is_some()) {
+            for one in &meant {
+                receipts.extend(one.receipt.clone().map(|receipt| (place, receipt)));
+                place += count(&one.messages);
+            }
+        }
+        let messages = all.clone().unwrap_or_else(|| together(&meant));
+        (*id, Batch { peer: Peer { node: Some(*id), addr: node.bus }, messages, published, receipts })
     });
-    peers.filter(|(_, body)| !body.is_empty()).collect()
+    peers.collect()
 }
 
 fn is_for(view: &View, to: To, id: &NodeId) -> bool {
     let has_copy =
         |shard| view.topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(id));
-    let is_standalone = view.topology.nodes.get(id).is_some_and(|node| !node.standalone.are_none());
+    let is_standalone = || view.topology.nodes.get(id).is_some_and(|node| !node.standalone.are_none());
     match to {
         To::All => true,
-        To::CopiesOf(slot) => is_standalone || view.topology.slots.owner(slot).is_some_and(has_copy),
-        To::StandaloneWithout(shard) => is_standalone && !has_copy(shard),
+        To::CopiesOf(slot) => is_standalone() || view.topology.slots.owner(slot).is_some_and(has_copy),
+        To::StandaloneWithout(shard) => is_standalone() && !has_copy(shard),
         To::Without(shard) => !has_copy(shard),
     }
 }
 
-fn together<'b>(batches: impl Iterator<Item = &'b (To, Messages)>) -> Bytes {
-    let batches: Vec<&Messages> = batches.map(|(_, batch)| batch).collect();
-    match &batches[..] {
+fn count(mut messages: &[u8]) -> usize {
+    let next = || {
+        messages = messages.strip_prefix(&[STANDALONE_ONLY]).unwrap_or(messages);
+        Message::read(&mut messages).ok()
+    };
+    std::iter::from_fn(next).count()
+}
+
+fn together(all: &[&Outgoing]) -> Bytes {
+    match all {
         // Mostly what a long message is, which takes its time to copy.
-        [alone] => Messages::clone(alone),
-        _ => batches.iter().map(|batch| &***batch).collect::<Vec<&[u8]>>().concat().into(),
+        [alone] => Messages::clone(&alone.messages),
+        _ => all.iter().map(|one| &*one.messages).collect::<Vec<&[u8]>>().concat().into(),
     }
 }

@@ -40,7 +40,6 @@ use crate::node::forwarding::ask_from_here;
 use crate::node::hosted::Hosted;
 use crate::node::memory::reclaimer::help_to_expire;
 use crate::node::migration::migrate;
-use crate::node::relay::Carrier;
 use crate::server::Server;
 use crate::server::connection::listener::{Accepted, HANDOVER, serve};
 
@@ -134,11 +133,10 @@ pub struct ClusterThread {
 type Stop = (BoxFuture<'static, ()>, oneshot::Sender<()>);
 
 impl ClusterThread {
-    /// Starts the thread and, on it, the node's part of the cluster and its messages' carrier.
+    /// Starts the thread and, on it, the node's part of the cluster.
     pub async fn start(
         config: &Arc<Config>,
         hosted: &Hosted,
-        carrier: Carrier,
         certificates: Option<Arc<Certificates>>,
     ) -> Result<Self, String> {
         let (stop, stopping) = mpsc::channel(1);
@@ -155,7 +153,7 @@ impl ClusterThread {
         hosted.workers = workers(handle.clone());
         let wanted = Wanted { started, catching_up, wishes, proposals, partings, stopping };
         let transport = transport(&config, certificates);
-        let body = move || runtime.block_on(live(config, hosted, carrier, transport, wanted));
+        let body = move || runtime.block_on(live(config, hosted, transport, wanted));
         let thread = std::thread::Builder::new().name("cluster".into()).stack_size(STACK).spawn(body);
         thread.map_err(|error| format!("cannot start a thread: {error}"))?;
         let Running { me, view, changed, bus, gathering, disk, inspector } =
@@ -221,13 +219,7 @@ fn transport(config: &Config, certificates: Option<Arc<Certificates>>) -> Arc<dy
     }
 }
 
-async fn live(
-    config: Arc<Config>,
-    hosted: Hosted,
-    carrier: Carrier,
-    transport: Arc<dyn Transport>,
-    wanted: Wanted,
-) {
+async fn live(config: Arc<Config>, hosted: Hosted, transport: Arc<dyn Transport>, wanted: Wanted) {
     let Wanted { started, catching_up, mut wishes, mut proposals, mut partings, mut stopping } = wanted;
     // Held until the thread ends.
     let held = lock(Path::new(&config.startup.dir));
@@ -254,7 +246,6 @@ async fn live(
             return;
         }
     };
-    carrier.start(&cluster);
     let go_home = async {
         while let Some(shard) = wishes.recv().await {
             cluster.become_home(shard).await;

@@ -31,6 +31,7 @@ use slotcast_session::Session;
 use slotcast_session::commands::pubsub::leave_all;
 use slotcast_session::context::Context;
 use slotcast_session::entry::Entry;
+use slotcast_session::shared::clients::Client;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Asker;
 use slotcast_wire::args::Args;
@@ -48,6 +49,7 @@ use crate::server::push::invalidation::Invalidation;
 use crate::server::push::monitoring::Monitors;
 use crate::server::push::outbox::Outbox;
 use crate::server::push::publisher::Publisher;
+use crate::server::push::redirects::Redirects;
 use crate::server::script::long::LongScripts;
 
 /// What all connections of a node share.
@@ -80,6 +82,8 @@ pub struct Server {
     pub console: Console,
     /// Takes requests of the standalone port to the other nodes; `None` in single-node mode.
     pub all_nodes: Option<AllNodes>,
+    /// Takes invalidations to connections of other nodes; `None` in single-node mode.
+    pub redirects: Option<Arc<Redirects>>,
     /// The node is shutting down: load balancers are to send it no more clients.
     pub is_stopping: AtomicBool,
     /// Its connections answer what they have begun, before it stops.
@@ -134,6 +138,12 @@ impl Server {
         self.monitors.show_call(&self.context, (database, who), entry, args);
     }
 
+    /// Whether a connection is to answer what it has begun, and begin nothing more.
+    #[inline]
+    pub fn drains(&self, client: &Client) -> bool {
+        self.drain.is_on() || client.is_dismissed()
+    }
+
     /// A connection has closed: nobody needs to know it any more.
     pub fn farewell(&self, session: &mut Session) {
         let id = session.client.id;
@@ -146,6 +156,7 @@ impl Server {
 
     /// Enters a connection into the tracking tables, or takes it out, as its session says.
     pub fn follow_tracking(&self, session: &Session, outbox: &Arc<Outbox>) {
-        self.invalidation.follow(outbox, &session.tracking, session.proto, |id| self.publisher.outbox(id));
+        let find = |id| self.publisher.outbox(id).or_else(|| self.redirects.as_ref()?.proxy(id));
+        self.invalidation.follow(outbox, &session.tracking, session.proto, find);
     }
 }

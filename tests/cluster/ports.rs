@@ -143,7 +143,7 @@ fn it_does_not_matter_which_node_a_connection_reaches() {
     assert_eq!(said(standalone[0], asked), "*2 a b *1 b *6 a :2 c :0 a :2 :1 *2 news :3");
     assert_eq!(said(cluster.ports[0], "PUBSUB NUMSUB a"), "*2 a :1");
     for port in &standalone {
-        assert_eq!(said(*port, "SPUBLISH news hello"), ":1");
+        assert_eq!(said(*port, "SPUBLISH news hello"), ":3");
         sharded.iter_mut().for_each(|one| assert_eq!(message(one), "smessage news hello"));
     }
 

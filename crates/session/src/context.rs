@@ -24,6 +24,7 @@ use crate::pubsub::registry::Registry;
 use crate::sampling::Samples;
 use crate::sampling::large::{Keyspaces, Survey};
 use crate::shared::clients::{Client, Clients};
+use crate::shared::outage::Outage;
 use crate::shared::proposed::{Proposed, Takeover};
 use crate::shared::saves::Saves;
 use crate::users::Users;
@@ -93,6 +94,11 @@ impl Context {
     /// Whether clients at this port are told that there is a cluster.
     pub fn shows_cluster(&self, port: PortKind) -> bool {
         self.cluster.is_some() && !port.standalone
+    }
+
+    /// Why this node sends its clients to other nodes, if it does.
+    pub fn outage(&self) -> Option<Outage> {
+        self.clients.outage.current(&*self.view()?)
     }
 
     /// Whether CLIENT PAUSE holds writes back.

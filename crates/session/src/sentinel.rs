@@ -1,4 +1,4 @@
-//! What clients ask of a Redis Sentinel: who the master is, who the other Sentinels are, and to be told of another master.
+//! What clients ask of a Redis Sentinel: who the master, its replicas and the other Sentinels are, and to be told of another master.
 //!
 //! It monitors and decides nothing: the answers come from the node's view ([`View::sentinel_master`]). It has its own few commands,
 //! password and subscriptions, as clients keep Sentinels and masters apart, and so nothing of the keys is within its reach.
@@ -11,7 +11,7 @@ use slotcast_base::id::NodeId;
 use slotcast_command::argument::is_word;
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_topology::view::View;
-use slotcast_topology::{Node, PortKind};
+use slotcast_topology::{Node, PortKind, Ports};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
@@ -31,6 +31,9 @@ const SWITCH: &[u8] = b"+switch-master";
 const MAX_SUBSCRIPTIONS: usize = 64;
 /// Bytes of one of them.
 const MAX_NAME: usize = 256;
+
+/// The version from which a replica port serves the clients of Sentinels.
+const REPLICAS_SINCE: u16 = 6;
 
 const NO_SUCH_MASTER: CommandError = CommandError::text("ERR No such master with that name");
 const WRONG_PASSWORD: CommandError =
@@ -69,7 +72,7 @@ impl<'a> Sentinel<'a> {
             proto: Proto::Resp2,
             is_authenticated: context.config.startup.sentinel_password.is_empty(),
             subscriptions: BTreeSet::new(),
-            announced: context.view().and_then(|view| master(&view, port.tls, naming)),
+            announced: context.view().and_then(|view| master(context, &view, port.tls, naming)),
         }
     }
 
@@ -88,7 +91,9 @@ impl<'a> Sentinel<'a> {
 
     /// Publishes `+switch-master` if the master is another one by now.
     pub fn announce(&mut self, out: &mut Vec<u8>) {
-        let Some(new) = self.context.view().and_then(|view| master(&view, self.tls, self.naming())) else {
+        let Some(new) =
+            self.context.view().and_then(|view| master(self.context, &view, self.tls, self.naming()))
+        else {
             return;
         };
         let old = self.announced.replace(new.clone());
@@ -248,8 +253,8 @@ impl<'a> Sentinel<'a> {
     fn sentinel(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         let view = self.context.view().ok_or(NO_SUCH_MASTER)?;
         let is_known = args.at(2) == self.name().as_bytes();
-        let master =
-            master(&view, self.tls, self.naming()).filter(|_| is_known || is_word(args.at(1), "masters"));
+        let master = master(self.context, &view, self.tls, self.naming())
+            .filter(|_| is_known || is_word(args.at(1), "masters"));
         match (&args.at(1).to_ascii_lowercase()[..], args.len()) {
             (b"myid", 2) => reply.bulk(view.me.to_string().as_bytes()),
             (b"masters", 2) => {
@@ -263,9 +268,14 @@ impl<'a> Sentinel<'a> {
                 }
                 None => reply.null_array(),
             },
-            (b"replicas" | b"slaves" | b"sentinels", 3) if !is_known => return Err(NO_SUCH_MASTER),
-            // Every standalone port says that it is a master, which clients refuse of a replica.
-            (b"replicas" | b"slaves", 3) => reply.array(0),
+            (b"replicas" | b"slaves" | b"sentinels" | b"ckquorum", 3) if !is_known => {
+                return Err(NO_SUCH_MASTER);
+            }
+            (b"replicas" | b"slaves", 3) => match master {
+                Some(master) => self.describe_replicas(&view, &master, reply),
+                None => reply.array(0),
+            },
+            (b"ckquorum", 3) => check_quorum(&view, master.is_some(), self.tls, reply)?,
             (b"sentinels", 3) => {
                 reply.array(others(&view, self.tls).count());
                 for (id, node) in others(&view, self.tls) {
@@ -306,20 +316,42 @@ impl<'a> Sentinel<'a> {
             ("runid", &master.id.to_string()),
             ("flags", "master"),
             ("role-reported", "master"),
-            ("num-slaves", "0"),
+            ("num-slaves", &replicas(view, master, self.tls).count().to_string()),
             ("num-other-sentinels", &others(view, self.tls).count().to_string()),
             ("quorum", &(voters / 2 + 1).to_string()),
         ];
         fields(reply, &described);
     }
 
+    fn describe_replicas(&self, view: &View, master: &Master, reply: &mut Reply<'_>) {
+        reply.array(replicas(view, master, self.tls).count());
+        for (id, node, port) in replicas(view, master, self.tls) {
+            let (host, is_down) = (self.naming().host(node), view.unreachable.contains(&id));
+            let described = [
+                ("name", &*format!("{host}:{port}")),
+                ("ip", &host),
+                ("port", &port.to_string()),
+                ("runid", &id.as_replica().to_string()),
+                ("flags", if is_down { "s_down,slave,disconnected" } else { "slave" }),
+                ("role-reported", "slave"),
+                ("master-link-status", if is_down { "err" } else { "ok" }),
+                ("master-host", &master.host),
+                ("master-port", &master.port.to_string()),
+                ("slave-priority", "100"),
+            ];
+            fields(reply, &described);
+        }
+    }
+
     fn info(&self) -> String {
         let view = self.context.view();
         let line = view.and_then(|view| {
-            let (Master { host, port, .. }, sentinels) =
-                (master(&view, self.tls, self.naming())?, others(&view, self.tls).count() + 1);
+            let master = master(self.context, &view, self.tls, self.naming())?;
+            let (replicas, sentinels) =
+                (replicas(&view, &master, self.tls).count(), others(&view, self.tls).count() + 1);
+            let Master { host, port, .. } = master;
             Some(format!(
-                "master0:name={},status=ok,address={host}:{port},slaves=0,sentinels={sentinels}\r\n",
+                "master0:name={},status=ok,address={host}:{port},slaves={replicas},sentinels={sentinels}\r\n",
                 self.name()
             ))
         });
@@ -334,10 +366,37 @@ impl<'a> Sentinel<'a> {
 }
 
 /// With its port of the client's kind, or else the other: clients set TLS for Sentinels and for masters separately.
-fn master(view: &View, tls: bool, naming: Naming) -> Option<Master> {
-    let (id, node) = view.sentinel_master()?;
-    let port = [tls, !tls].map(|tls| node.standalone.data.of(tls)).into_iter().find(|port| *port != 0)?;
-    Some(Master { id, host: naming.host(node), port })
+fn port_for(ports: Ports, tls: bool) -> Option<u16> {
+    [tls, !tls].map(|tls| ports.of(tls)).into_iter().find(|port| *port != 0)
+}
+
+/// None during an outage: this node's view may be out of date.
+fn master(context: &Context, view: &View, tls: bool, naming: Naming) -> Option<Master> {
+    let (id, node) = view.sentinel_master().filter(|_| context.clients.outage.current(view).is_none())?;
+    Some(Master { id, host: naming.host(node), port: port_for(node.standalone.data, tls)? })
+}
+
+/// The replica ports of the other nodes that have a Sentinel port. No standalone port will do: it says that it is a master, which
+/// clients refuse of a replica.
+fn replicas<'v>(view: &'v View, master: &Master, tls: bool) -> impl Iterator<Item = (NodeId, &'v Node, u16)> {
+    let is_other = move |id: &NodeId| *id != master.id && view.topology.version >= REPLICAS_SINCE;
+    view.topology.staying().filter(is_other).filter_map(move |id| {
+        let node = view.topology.nodes.get(&id).filter(|node| !node.standalone.sentinel.are_none())?;
+        Some((id, node, port_for(node.replica_ports, tls)?))
+    })
+}
+
+/// SENTINEL CKQUORUM: whether a leader could be elected in every shard. It begins with Redis's words, which monitoring tools read.
+fn check_quorum(view: &View, has_master: bool, tls: bool, reply: &mut Reply<'_>) -> Outcome {
+    let usable = 1 + others(view, tls).filter(|(id, _)| !view.unreachable.contains(id)).count();
+    if !has_master || !view.topology.shards.keys().all(|shard| view.reaches_quorum(*shard)) {
+        let text = format!(
+            "NOQUORUM {usable} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover"
+        );
+        return Err(CommandError(text.into()));
+    }
+    reply.simple(&format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached"));
+    Ok(())
 }
 
 /// The other nodes that are Sentinels for clients of this kind.

@@ -15,6 +15,8 @@ pub trait Observer: Audience + Send + Sync {
     fn applied(&self, index: u64);
     /// Another state has taken the place of this copy's, or another lineage begins; no lock is held.
     fn replaced(&self, lineage: u64, index: u64);
+    /// A snapshot has brought this copy changes that were never applied here; no lock is held.
+    fn skipped(&self) {}
     /// Anything may have happened to keys of these slots: they have come from another shard with the entry at `index`, or
     /// are about to leave.
     fn moved(&self, _index: u64, _slots: &Slots) {}

@@ -22,13 +22,14 @@ impl View {
     }
 
     /// The node that Sentinels name as the master: the first shard's leader, where requests take the shortest way. While that does not
-    /// answer any other node will do, since all serve the same keys. None on a node that is cut off: its clients then ask the next one.
+    /// answer, or is being removed, any other node will do, since all serve the same keys.
+    /// None on a node that is cut off: its clients then ask the next one.
     pub fn sentinel_master(&self) -> Option<(NodeId, &Node)> {
         let (id, shard) =
             self.topology.shards.first_key_value().filter(|(id, _)| self.reaches_quorum(**id))?;
         let candidates = self.master(*id).into_iter().chain(shard.voting()).chain(self.topology.staying());
         candidates
-            .filter(|id| !self.unreachable.contains(id))
+            .filter(|id| !self.unreachable.contains(id) && !self.topology.removed.contains(id))
             .filter_map(|id| Some((id, self.topology.nodes.get(&id)?)))
             .find(|(_, node)| !node.standalone.are_none())
     }

@@ -1,8 +1,8 @@
-//! PUBSUB and CONFIG SET at the standalone port, which concern all nodes: behind a load balancer the connections of one application
+//! PUBSUB, CONFIG SET and the CLIENT commands about other connections at the standalone port, which concern all nodes: behind a load balancer the connections of one application
 //! end at different ones.
 //!
 //! The node that a client asks checks its rights and executes the request first. Nodes that are down are left out: they have no
-//! subscribers, and start with the settings of their files.
+//! clients, and start with the settings of their files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +15,20 @@ use slotcast_command::argument::is_word;
 use slotcast_command::error::CommandError;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{BusError, Lane, Peer};
+use slotcast_session::Session;
+use slotcast_session::commands::client::NO_SUCH_CLIENT;
 use slotcast_session::commands::config;
 use slotcast_session::context::Context;
 use slotcast_session::entry::Entry;
 use slotcast_session::pubsub::tally::Tally;
+use slotcast_session::table::entry_of;
+use slotcast_topology::PortKind;
 use slotcast_wire::args::{Args, OwnedArgs};
-use slotcast_wire::reply::Reply;
+use slotcast_wire::frame::{Frame, FrameDecoder};
+use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tracing::warn;
 
 /// The bus's service number.
 const ALL_NODES_SERVICE: u8 = 14;
@@ -34,23 +38,39 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const MAX_ANSWER: usize = 16 << 20;
 /// Requests that a node has under way; others wait.
 const AT_ONCE: usize = 16;
-/// CONFIG SETs of transactions that nobody waits for; a further one stays on this node, and the log says so.
-const MAX_LATER: usize = 64;
+/// The version from which nodes answer each other's CLIENT requests.
+pub const CLIENTS_SINCE: u16 = 6;
+/// Those requests.
+const ABOUT_CLIENTS: [&str; 5] =
+    ["client|list", "client|kill", "client|unblock", "client|pause", "client|unpause"];
 /// The first byte of an answer. An error's text follows any other.
 const DONE: u8 = b'+';
 
-/// Whether a session command is one of these.
-pub fn is_for_all_nodes(entry: &Entry) -> bool {
-    entry.name == "config|set" || entry.name.starts_with("pubsub|") && entry.name != "pubsub|help"
+/// Whether the other nodes have to be asked too, where this one has answered a session command with `own`.
+pub fn is_for_all_nodes(entry: &Entry, own: &[u8], version: u16) -> bool {
+    let is_refused = own.starts_with(b"-");
+    match entry.name {
+        name if !ABOUT_CLIENTS.contains(&name) => {
+            !is_refused && (name == "config|set" || name.starts_with("pubsub|") && name != "pubsub|help")
+        }
+        _ if version < CLIENTS_SINCE => false,
+        // An id or an address means one connection, and it may have been here.
+        "client|unblock" => own == b":0\r\n",
+        "client|kill" => own.starts_with(b":") || is_error(own, &NO_SUCH_CLIENT),
+        _ => !is_refused,
+    }
+}
+
+/// Whether a reply is this error.
+pub fn is_error(reply: &[u8], error: &CommandError) -> bool {
+    reply.strip_prefix(b"-").is_some_and(|text| text.trim_ascii_end() == error.0.as_bytes())
 }
 
 /// Asks the other nodes.
-#[derive(Clone)]
 pub struct AllNodes {
     context: Arc<Context>,
     bus: Bus,
-    turns: Arc<Semaphore>,
-    later: Arc<Semaphore>,
+    turns: Semaphore,
 }
 
 impl AllNodes {
@@ -68,39 +88,23 @@ impl AllNodes {
             answered.map(|answer| answer.ok().flatten().unwrap_or_default().into()).boxed()
         };
         bus.serve(ALL_NODES_SERVICE, Arc::new(answer));
-        Self {
-            context,
-            bus,
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
-            later: Arc::new(Semaphore::new(MAX_LATER)),
-        }
+        Self { context, bus, turns: Semaphore::new(AT_ONCE) }
     }
 
-    /// Replies to a request that has succeeded on this node.
-    pub async fn answer(&self, request: Args<'_>, reply: &mut Reply<'_>) {
+    /// The whole reply to a request that this node has answered with `own`.
+    pub async fn answer(&self, request: Args<'_>, own: &[u8], reply: &mut Reply<'_>) {
         let parts = match self.ask_others(request).await {
             Ok(parts) => parts,
             Err(why) => return reply.error(&format!("ERR Not all nodes have executed this: {why}")),
         };
+        if is_word(request.name(), "client") {
+            return add_up(own, &parts, reply);
+        }
         let Some(mut tally) = Tally::of(&self.context.subscribers, request) else { return reply.ok() };
         match parts.iter().try_for_each(|part| tally.add(part)) {
             Ok(()) => tally.write(reply),
             Err(_) => reply.error("ERR Another node's answer does not decode"),
         }
-    }
-
-    /// Passes on the CONFIG SET of a transaction, whose reply cannot wait.
-    pub fn configure_later(&self, request: OwnedArgs) {
-        let Ok(place) = self.later.clone().try_acquire_owned() else {
-            return warn!("CONFIG SET in a transaction has changed only this node: too many are under way");
-        };
-        let nodes = self.clone();
-        tokio::spawn(async move {
-            let _place = place;
-            if let Err(why) = nodes.ask_others(request.as_args()).await {
-                warn!("CONFIG SET in a transaction has not changed all nodes: {why}");
-            }
-        });
     }
 
     async fn ask_others(&self, request: Args<'_>) -> Result<Vec<Bytes>, String> {
@@ -137,6 +141,38 @@ impl AllNodes {
     }
 }
 
+/// The reply to a CLIENT request, out of each node's own: lists are joined, numbers added, and one OK stands for all.
+fn add_up(own: &[u8], others: &[Bytes], reply: &mut Reply<'_>) {
+    let decoded = |part: &[u8]| FrameDecoder::default().decode(part).ok()?.1;
+    let parts =
+        Vec::from_iter([own].into_iter().chain(others.iter().map(|part| &**part)).filter_map(decoded));
+    let number = |part: &Frame| if let Frame::Integer(number) = part { *number } else { 0 };
+    let lines = |part: Frame| match part {
+        Frame::Bulk(lines) | Frame::Verbatim(_, lines) => lines,
+        _ => Vec::new(),
+    };
+    match parts.first() {
+        Some(Frame::Integer(_)) => reply.integer(parts.iter().map(number).fold(0, i64::saturating_add)),
+        Some(Frame::Bulk(_) | Frame::Verbatim(..)) => {
+            reply.verbatim("txt", &Vec::from_iter(parts.into_iter().map(lines)).concat());
+        }
+        _ if parts.iter().any(|part| matches!(part, Frame::Simple(_))) => reply.ok(),
+        _ => reply.raw(own),
+    }
+}
+
+/// Executes another node's CLIENT request as if a connection here had sent it.
+fn about_clients(context: &Context, request: Args<'_>, out: &mut Vec<u8>) -> Result<(), CommandError> {
+    let entry = entry_of(request)?;
+    let run = entry.session.filter(|_| ABOUT_CLIENTS.contains(&entry.name)).ok_or(CommandError::SYNTAX)?;
+    let mut session =
+        Session::new(context.clients.remote(context.clock.now()), PortKind::default(), &context.users);
+    match run(&mut session, context, request, &mut Reply::new(out, Proto::Resp2)) {
+        Err(error) if error != NO_SUCH_CLIENT => Err(error),
+        _ => Ok(()),
+    }
+}
+
 fn is_config_set(request: Args<'_>) -> bool {
     is_word(request.name(), "config") && is_word(request.at(1), "set")
 }
@@ -160,11 +196,13 @@ fn execute(context: &Context, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Comm
     let request = request.args(body);
     if is_config_set(request) {
         config::change(context, request)?;
+    } else if is_word(request.name(), "client") {
+        about_clients(context, request, &mut answer)?;
     } else {
         Tally::of(&context.subscribers, request).ok_or(CommandError::SYNTAX)?.put(&mut answer);
     }
     if answer.len() > MAX_ANSWER {
-        Err(CommandError::text("too many names; ask for fewer"))
+        Err(CommandError::text("the answer is too long; ask for less"))
     } else {
         Ok(answer)
     }

@@ -20,6 +20,9 @@ pub fn obstacle(server: &Server) -> Option<String> {
     if !view.topology.staying().any(|id| id == view.me) || context.users.table().is_behind {
         return Some("the node is joining or leaving its cluster".to_owned());
     }
+    if let Some(outage) = context.outage() {
+        return Some(format!("the node cannot serve: {}", outage.words()));
+    }
     let groups = context.groups.load();
     let is_fresh = |group: &Group| {
         group.is_within(FRESH, now)

@@ -129,6 +129,8 @@ pub(crate) struct Connection {
 /// What a turn ends with.
 enum Turn {
     Wait(Pending),
+    /// Its replies are kept until other nodes have had their say in them.
+    Amend,
     Close,
 }
 
@@ -187,11 +189,15 @@ impl Connection {
                     self.settle(pending).await;
                     self.note_replies();
                 }
+                Ok(Turn::Amend) => {}
                 Ok(Turn::Close) => break,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
                     break;
                 }
+            }
+            if self.outbox.amendments.count() > 0 {
+                Box::pin(self.amend()).await;
             }
         }
         if let Some(Awaited::Task(Task::Queue(mut place))) =
@@ -356,7 +362,7 @@ impl Connection {
                 if let Some(pending) = self.interrupted.take() {
                     return Poll::Ready(Ok(Turn::Wait(pending)));
                 }
-                if (self.server.drain.is_on() || self.serving.is_none()) && self.is_drained() {
+                if (self.server.drains(&self.session.client) || self.serving.is_none()) && self.is_drained() {
                     // A single node goes on if it cannot save its keys, so its clients stay until it has.
                     self.refused = self.server.context.cluster.is_some();
                     return if self.refused { Poll::Ready(Ok(Turn::Close)) } else { Poll::Pending };
@@ -375,6 +381,9 @@ impl Connection {
                     self.outbox.drain(self.session.push_form(), &mut scratch.output);
                 }
                 self.note_replies();
+                if self.outbox.amendments.count() > 0 {
+                    return Poll::Ready(Ok(self.keep_replies(halt, scratch)));
+                }
                 self.send(task, scratch)?;
                 match halt {
                     Halt::Starved => {}
@@ -392,12 +401,27 @@ impl Connection {
         })
     }
 
-    /// Whether the node stops, and all that has executed is answered.
+    /// Ends a turn whose replies are to be amended. The output is empty, so they keep their places.
+    fn keep_replies(&mut self, halt: Halt, scratch: &mut Scratch) -> Turn {
+        self.output.append(&mut scratch.output);
+        scratch.output.shrink_to(KEEP_BYTES);
+        match halt {
+            Halt::Starved => {}
+            Halt::Full => self.runnable = true,
+            Halt::Close => self.closing = true,
+            Halt::Wait(pending) => self.interrupted = Some(pending),
+        }
+        Turn::Amend
+    }
+
+    /// Whether the node stops or sends this client away, and all that has executed is answered.
     #[cold]
     fn is_drained(&mut self) -> bool {
         // Counted first, then asked: either this sees a stop that begins now, or that waits for this.
         self.serving = Some(self.server.drain.serve());
-        self.serving.take_if(|_| self.server.drain.is_on() && !self.input.has_replies()).is_some()
+        self.serving
+            .take_if(|_| self.server.drains(&self.session.client) && !self.input.has_replies())
+            .is_some()
     }
 
     /// Whether replies wait for their turn that a push might invalidate.

@@ -10,6 +10,7 @@ mod databases;
 pub mod moving;
 mod pausing;
 pub(crate) mod piece;
+mod ports;
 mod reads;
 pub(crate) mod scripts;
 pub(crate) mod standalone;
@@ -52,10 +53,10 @@ use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
 
-use crate::server::admin::all_nodes::is_for_all_nodes;
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
 use crate::server::dispatch::admission::Position;
+use crate::server::dispatch::ports::needs_screening;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::budget::Intake;
 use crate::server::push::outbox::Outbox;
@@ -124,6 +125,8 @@ pub struct Dispatch<'a> {
     pub(super) maxmemory_policy: EvictionPolicy,
     /// CLIENT PAUSE holds some requests back.
     is_paused: bool,
+    /// So it does, or the connection's [port](ports) has a say: no request goes straight to its keys.
+    is_screened: bool,
 }
 
 impl<'a> Dispatch<'a> {
@@ -142,7 +145,8 @@ impl<'a> Dispatch<'a> {
         let seed = shards.values().next().map_or(0, |shard| shard.stamp.seed());
         let now = server.context.clock.now();
         pace::follow_load(now);
-        let live = server.context.config.live();
+        let (live, is_paused) = (server.context.config.live(), server.context.clients.pause.is_on(now));
+        let is_screened = is_paused || needs_screening(session, &server.context);
         // Time goes back for nobody, whichever thread asks.
         single.iter().for_each(|shard| _ = shard.stamp.advance(shard.stamp.clock.at(now)));
         Self {
@@ -167,7 +171,8 @@ impl<'a> Dispatch<'a> {
             limits_memory: server.limits_memory(&live),
             maxmemory: live.maxmemory,
             maxmemory_policy: live.maxmemory_policy,
-            is_paused: server.context.clients.pause.is_on(now),
+            is_paused,
+            is_screened,
         }
     }
 
@@ -179,7 +184,7 @@ impl<'a> Dispatch<'a> {
         let (mark, weight) = (self.out.len(), pace::pick());
         let begun = (weight.is_some() || self.recorder.wants_time(entry)).then(Instant::now);
         self.session.last_command = entry.name;
-        let step = match entry.session.is_none() && self.session.is_plain() && !self.is_paused {
+        let step = match entry.session.is_none() && self.session.is_plain() && !self.is_screened {
             true => match self.on_keys(entry, args, prepared.slot) {
                 Step::Done if begun.is_none() && self.out.get(mark) != Some(&b'-') => {
                     self.recorder.count(entry, None);
@@ -230,11 +235,16 @@ impl<'a> Dispatch<'a> {
         if self.is_paused && self.is_held_back(entry, args) {
             return Step::Retry(Obstacle::Pause);
         }
-        match (self.is_allowed(entry, args), entry.session) {
-            (Err(error), _) => self.reject(args, &error),
+        if let Err(error) = self.is_allowed(entry, args) {
+            return self.reject(args, &error);
+        }
+        if let Some(step) = self.is_screened.then(|| self.screen(entry, args)).flatten() {
+            return step;
+        }
+        match entry.session {
             _ if self.session.transaction.is_open() && !entry.at_once => self.queue(entry, args),
-            (_, Some(_)) => self.session_command(entry, args),
-            (_, None) => self.on_keys(entry, args, None),
+            Some(_) => self.session_command(entry, args),
+            None => self.on_keys(entry, args, None),
         }
     }
 
@@ -257,13 +267,12 @@ impl<'a> Dispatch<'a> {
         let verdict = run(self.session, &self.server.context, args, &mut reply);
         self.follow(&before);
         let step = match verdict {
-            Ok(Verdict::Replied) if self.session.port.standalone && is_for_all_nodes(entry) => {
-                self.out.truncate(mark);
-                Step::Wait(Task::AllNodes)
-            }
             Ok(verdict) => self.carry_out(verdict, entry, args),
             Err(error) => self.error(&error),
         };
+        if matches!(step, Step::Done | Step::Close) {
+            self.involve_others(entry, args, mark);
+        }
         self.follow_settings();
         step
     }
@@ -308,6 +317,8 @@ impl<'a> Dispatch<'a> {
         self.follow_selection();
         self.recorder.follow(&live);
         self.is_paused = context.clients.pause.is_on(self.now);
+        self.is_screened =
+            self.is_paused || needs_screening(self.session, context) || self.outbox.amendments.count() > 0;
         self.limits_memory = self.server.limits_memory(&live);
         (self.maxmemory, self.maxmemory_policy) = (live.maxmemory, live.maxmemory_policy);
     }

@@ -33,7 +33,7 @@ impl Dispatch<'_> {
     }
 
     /// Whether a request may change something.
-    fn changes(&self, entry: &Entry, args: Args<'_>) -> bool {
+    pub(super) fn changes(&self, entry: &Entry, args: Args<'_>) -> bool {
         let Command { flags, .. } = entry.command;
         match entry.command.runs_scripts() {
             true => !flags.has(Flags::READONLY) && !self.declares_no_writes(entry, args),

@@ -167,7 +167,7 @@ impl<'d> Gather<'_, 'd> {
             || is_about_databases(entry.command, args) && self.dispatch.is_standalone() && self.dispatch.undivided().is_none()
             || self.dispatch.is_too_new(entry.command, args)
             || drafts.put_off.contains(&slot)
-            || self.dispatch.is_paused
+            || self.dispatch.is_screened
             // MONITOR shows a script before its calls, and other requests when they have executed.
             || (entry.command.runs_scripts() || drafts.scripts.is_some()) && self.dispatch.server.monitors.look_on()
         {

@@ -47,6 +47,8 @@ pub enum Obstacle {
     Room,
     /// A script that runs for long has its keys.
     Script,
+    /// It needs a turn of its own: replies before it wait for other nodes, or its connection is served in another way from now on.
+    Turn,
 }
 
 /// Why a request is not admitted.
@@ -71,8 +73,6 @@ pub enum Task {
     ProposeAll,
     /// At the standalone port: it takes more than one forwarded request.
     Afar(Afar),
-    /// At the standalone port: a request for all nodes, which this one has accepted.
-    AllNodes,
     /// EXEC, where the transaction cannot execute at once.
     Transaction(Box<(Queued, Plan, Option<Charge>)>),
     /// An element.

@@ -16,6 +16,7 @@ use slotcast_wire::reply::Proto;
 
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::Step;
+use crate::server::push::amendments::Amendment;
 
 /// What a session was before a command, as far as others follow it.
 pub(crate) struct Listening {
@@ -60,7 +61,9 @@ impl Dispatch<'_> {
             self.server.monitors.remove(self.session.client.id);
         }
         if speaks_otherwise || monitors_no_more || self.session.subscriptions.left() != before.left {
+            let length = self.out.len();
             self.outbox.cut_in(before.form, self.session.proto, before.mark, self.out);
+            self.outbox.amendments.shift(self.out.len() - length);
         }
     }
 
@@ -100,11 +103,21 @@ impl Dispatch<'_> {
         }
     }
 
-    /// PUBLISH and SPUBLISH.
+    /// PUBLISH and SPUBLISH. At the standalone port the reply waits until the other nodes have the message, and counts their receivers.
     pub(crate) fn publish(&mut self, sharded: bool, args: Args<'_>) {
         let message = Message { sharded, channel: args.at(1), payload: args.at(2) };
-        match self.server.publisher.publish(message) {
-            Ok(receivers) => self.reply().integer(receivers as i64),
+        let (publisher, mark) = (&self.server.publisher, self.out.len());
+        let published = match self.is_standalone() {
+            true => publisher.publish_confirmed(message).map(|(here, elsewhere)| (here, Some(elsewhere))),
+            false => publisher.publish(message).map(|here| (here, None)),
+        };
+        match published {
+            Ok((here, elsewhere)) => {
+                self.reply().integer(here as i64);
+                elsewhere
+                    .into_iter()
+                    .for_each(|elsewhere| self.amend_later(mark, Amendment::Message(here, elsewhere)));
+            }
             Err(error) => drop(self.error(&error)),
         }
     }

@@ -292,14 +292,6 @@ impl<'a> Dispatch<'a> {
                     let mut reply = Reply::new(self.out, self.session.proto);
                     match run(self.session, &self.server.context, args.as_args(), &mut reply) {
                         Ok(Verdict::Publish { sharded }) => self.publish(sharded, args.as_args()),
-                        Ok(Verdict::Replied)
-                            if self.session.port.standalone && entry.name == "config|set" =>
-                        {
-                            self.server
-                                .all_nodes
-                                .iter()
-                                .for_each(|nodes| nodes.configure_later(args.clone()));
-                        }
                         Ok(Verdict::Replied | Verdict::Tracking | Verdict::Close) => {}
                         // WAITAOF. As in Redis it does not wait, and says that the disk lacks the last write.
                         Ok(Verdict::Wait(_)) if self.view.is_none() => {
@@ -309,6 +301,7 @@ impl<'a> Dispatch<'a> {
                         Ok(_) => drop(self.error(&WAITS)),
                         Err(error) => drop(self.error(&error)),
                     }
+                    self.involve_others(entry, args.as_args(), mark);
                     took = Some(begun.elapsed());
                 }
             }

@@ -1,7 +1,7 @@
 //! A queue of messages bounded in number and in bytes: what does not fit is refused, and whoever sends counts it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::mpsc;
 
@@ -14,12 +14,14 @@ pub const MAX_BYTES: usize = 64 << 20;
 pub struct Sender<T> {
     queue: mpsc::Sender<(T, usize)>,
     bytes: Arc<AtomicUsize>,
+    has_lost: Arc<AtomicBool>,
 }
 
 /// The end that takes.
 pub struct Receiver<T> {
     queue: mpsc::Receiver<(T, usize)>,
     bytes: Arc<AtomicUsize>,
+    has_lost: Arc<AtomicBool>,
 }
 
 /// It did not fit.
@@ -29,13 +31,16 @@ pub struct Full;
 /// An empty queue.
 pub fn backlog<T>() -> (Sender<T>, Receiver<T>) {
     let (sender, queue) = mpsc::channel(MAX_WAITING);
-    let bytes = Arc::<AtomicUsize>::default();
-    (Sender { queue: sender, bytes: bytes.clone() }, Receiver { queue, bytes })
+    let (bytes, has_lost) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
+    (
+        Sender { queue: sender, bytes: bytes.clone(), has_lost: has_lost.clone() },
+        Receiver { queue, bytes, has_lost },
+    )
 }
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
-        Self { queue: self.queue.clone(), bytes: self.bytes.clone() }
+        Self { queue: self.queue.clone(), bytes: self.bytes.clone(), has_lost: self.has_lost.clone() }
     }
 }
 
@@ -49,6 +54,13 @@ impl<T> Sender<T> {
         }
         self.bytes.fetch_sub(len, Ordering::Relaxed);
         Err(Full)
+    }
+
+    /// Says that something which was refused will not be offered again. The receiver may have emptied the queue meanwhile, so it
+    /// is woken with `nothing`.
+    pub fn note_loss(&self, nothing: T) {
+        self.has_lost.store(true, Ordering::SeqCst);
+        let _ = self.queue.try_send((nothing, 0));
     }
 }
 
@@ -65,6 +77,11 @@ impl<T> Receiver<T> {
         }
         self.bytes.fetch_sub(len, Ordering::Relaxed);
         Some(taken)
+    }
+
+    /// Whether a loss was noted since this was last asked.
+    pub fn take_loss(&self) -> bool {
+        self.has_lost.swap(false, Ordering::SeqCst)
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a connection is sent without having asked: invalidations, messages, notifications, MONITOR's lines.
 
+pub mod amendments;
 pub(crate) mod backlog;
 pub mod feeding;
 pub mod invalidation;
@@ -8,3 +9,5 @@ pub mod notifications;
 pub mod observed;
 pub mod outbox;
 pub mod publisher;
+pub mod receipt;
+pub mod redirects;

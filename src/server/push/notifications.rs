@@ -5,7 +5,7 @@
 //! served the read: by exactly one, so who subscribes at every node gets it once, also while leadership moves. With
 //! `cluster` every node with a copy announces what it applies to its own subscribers, and the proposer sends it to the
 //! nodes without one: who subscribes at any node gets it once. Lost are, as with any message, those of a node that dies
-//! before its subscribers have read them, and those a copy skipped because a snapshot brought it what they led to.
+//! before its subscribers have read them. Where a snapshot lets a copy skip some, the subscribers that miss them are closed.
 //! Subscribers at the standalone port know of no other nodes, so for them the scope is always `cluster`.
 //!
 //! What scripts in entries of rules before 5 publish goes the same way.
@@ -88,6 +88,14 @@ impl Notifications {
             && let Some(batch) = batch(here || everywhere)
         {
             self.publisher.hand_over(batch);
+        }
+    }
+
+    /// A snapshot has brought a copy changes whose events were never announced here.
+    pub fn note_skipped(&self) {
+        let wanted = self.wanted.load(Ordering::Relaxed);
+        if wanted != 0 && (wanted & EVERYWHERE != 0 || self.is_standalone) {
+            self.publisher.close_keyspace_subscribers("a snapshot has skipped keyspace notifications");
         }
     }
 

@@ -116,6 +116,10 @@ impl Observer for Observed {
         self.invalidation.forget_shard(self.shard);
     }
 
+    fn skipped(&self) {
+        self.notifications.note_skipped();
+    }
+
     fn removed(&self, change: Change, keys: usize) {
         match change {
             Change::Expired => self.metrics.expired_keys.add(keys as u64),

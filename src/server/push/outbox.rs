@@ -17,6 +17,8 @@ use slotcast_session::shared::clients::Client;
 use slotcast_tracking::backlog::{Backlog, Form};
 use slotcast_wire::reply::Proto;
 
+use crate::server::push::amendments::Amendments;
+
 /// A queue that has grown beyond this gives its memory back when it is empty.
 const KEEP_BYTES: usize = 64 << 10;
 
@@ -25,6 +27,8 @@ pub struct Outbox {
     client: Arc<Client>,
     queues: Mutex<Queues>,
     waiting: AtomicBool,
+    /// Here, since the threads that publish for its scripts add to them.
+    pub amendments: Amendments,
 }
 
 struct Queues {
@@ -57,7 +61,12 @@ impl Outbox {
     /// The outbox of a connection, which is woken through its `client`.
     pub fn new(client: Arc<Client>) -> Self {
         let queues = Queues { proto: Proto::Resp2, invalidations: Backlog::default(), messages: Vec::new() };
-        Self { client, queues: Mutex::new(queues), waiting: AtomicBool::new(false) }
+        Self {
+            client,
+            queues: Mutex::new(queues),
+            waiting: AtomicBool::new(false),
+            amendments: Amendments::default(),
+        }
     }
 
     /// Whose it is.

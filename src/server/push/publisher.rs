@@ -1,7 +1,7 @@
 //! Delivering messages: to this node's subscribers, and to those of other nodes through a queue.
 //!
 //! A message is delivered at most once, as in Redis: to whoever is subscribed now and can be reached. The queues are
-//! bounded; what does not fit is counted and dropped, as it would be by a node that is down. Who takes the queue to the
+//! bounded; what does not fit is counted and dropped, and the subscribers that miss it are closed. Who takes the queue to the
 //! bus is the node's concern.
 
 use std::sync::Arc;
@@ -11,14 +11,18 @@ use parking_lot::RwLock;
 use slotcast_base::codec::Malformed;
 use slotcast_base::id::GroupId;
 use slotcast_base::metrics::Metrics;
+use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_config::Config;
 use slotcast_session::pubsub::message::{Message, Push};
 use slotcast_session::pubsub::registry::{Kind, Registry};
+use slotcast_session::shared::clients::Client;
 use slotcast_wire::slot::slot_of;
+use tokio::sync::oneshot;
 
 use crate::server::push::backlog::{Receiver, Sender, backlog};
 use crate::server::push::outbox::Outbox;
+use crate::server::push::receipt::{Confirmation, Receipt};
 
 /// The longest message that nodes carry to each other; a longer one is refused.
 pub const MAX_MESSAGE: usize = 64 << 20;
@@ -43,8 +47,8 @@ pub struct Publisher {
 
 /// What a thread that must not be held up hands over, and what goes to other nodes.
 struct Queues {
-    here: Sender<Messages>,
-    elsewhere: Sender<(To, Messages)>,
+    here: Sender<Incoming>,
+    elsewhere: Sender<Outgoing>,
 }
 
 /// Messages as [`Message::put`] writes them.
@@ -63,14 +67,41 @@ pub enum To {
     StandaloneWithout(GroupId),
 }
 
+/// Messages for other nodes.
+pub struct Outgoing {
+    /// Which.
+    pub to: To,
+    /// Only one, if there is a receipt.
+    pub messages: Messages,
+    /// Its publisher waits.
+    pub receipt: Option<Receipt>,
+}
+
+/// Messages for the subscribers here.
+pub struct Incoming {
+    /// None, with an `answer`: another node has dropped some.
+    pub messages: Messages,
+    /// Connections that were opened later don't get them: their clients may have heard them elsewhere.
+    pub published: Millis,
+    /// Takes what the sending node is told once they are delivered.
+    pub answer: Option<oneshot::Sender<Vec<u8>>>,
+}
+
+impl Incoming {
+    /// For all subscribers, and nobody waits.
+    pub fn fresh(messages: Messages) -> Incoming {
+        Incoming { messages, published: Millis::MAX, answer: None }
+    }
+}
+
 /// The other ends of a publisher's queues, and where other nodes' messages come in.
 pub struct Traffic {
     /// To be taken to other nodes.
-    pub outgoing: Receiver<(To, Messages)>,
+    pub outgoing: Receiver<Outgoing>,
     /// To be delivered here.
-    pub incoming: Receiver<Messages>,
+    pub incoming: Receiver<Incoming>,
     /// Takes what other nodes send.
-    pub inlet: Sender<Messages>,
+    pub inlet: Sender<Incoming>,
 }
 
 impl Publisher {
@@ -110,17 +141,24 @@ impl Publisher {
 
     /// Delivers a message here and hands it on to the other nodes; returns the number of its receivers here.
     pub fn publish(&self, message: Message<'_>) -> Result<usize, CommandError> {
-        if let Some(queues) = &self.queues {
+        self.publish_with(message, None)
+    }
+
+    /// The same, with what tells when the other nodes have delivered it.
+    pub fn publish_confirmed(&self, message: Message<'_>) -> Result<(usize, Confirmation), CommandError> {
+        let (receipt, confirmation) = Receipt::new();
+        self.publish_with(message, Some(receipt)).map(|receivers| (receivers, confirmation))
+    }
+
+    fn publish_with(&self, message: Message<'_>, receipt: Option<Receipt>) -> Result<usize, CommandError> {
+        if self.queues.is_some() {
             if message.encoded_len() > MAX_MESSAGE {
                 return Err(TOO_LONG);
             }
             let to = if message.sharded { To::CopiesOf(slot_of(message.channel)) } else { To::All };
-            let batch = || {
-                let mut bytes = Vec::with_capacity(message.encoded_len());
-                message.put(&mut bytes);
-                (to, Messages::from(bytes))
-            };
-            self.count(queues.elsewhere.send(message.encoded_len(), batch).is_ok());
+            let mut bytes = Vec::with_capacity(message.encoded_len());
+            message.put(&mut bytes);
+            self.queue(Outgoing { to, messages: bytes.into(), receipt });
         }
         Ok(self.deliver(message))
     }
@@ -128,33 +166,67 @@ impl Publisher {
     /// Delivers messages here for a thread that must not be held up by many subscribers: in a cluster another thread
     /// does it. In order with others handed over so.
     pub fn hand_over(&self, batch: Messages) {
-        match &self.queues {
-            Some(queues) => self.count(queues.here.send(batch.len(), || batch).is_ok()),
-            None => drop(self.receive(&batch)),
+        let Some(queues) = &self.queues else {
+            // This node has encoded them itself.
+            return self.receive(&batch, Millis::MAX, drop).unwrap_or_default();
+        };
+        if queues.here.send(batch.len(), || Incoming::fresh(batch)).is_err() {
+            self.metrics.messages_dropped.add(1);
+            queues.here.note_loss(Incoming::fresh(Messages::new()));
         }
     }
 
     /// Takes messages to other nodes only.
     pub fn send(&self, to: To, batch: Messages) {
-        if let Some(queues) = &self.queues {
-            self.count(queues.elsewhere.send(batch.len(), || (to, batch)).is_ok());
-        }
+        self.queue(Outgoing { to, messages: batch, receipt: None });
     }
 
-    fn count(&self, sent: bool) {
-        if !sent {
+    fn queue(&self, outgoing: Outgoing) {
+        let (Some(queues), receipt) = (&self.queues, outgoing.receipt.clone()) else { return };
+        if queues.elsewhere.send(outgoing.messages.len(), || outgoing).is_err() {
             self.metrics.messages_dropped.add(1);
+            receipt.into_iter().for_each(Receipt::give_up);
+            queues.elsewhere.note_loss(Outgoing { to: To::All, messages: Messages::new(), receipt: None });
         }
     }
 
-    /// Delivers a batch's messages.
-    pub fn receive(&self, mut batch: &[u8]) -> Result<(), Malformed> {
+    /// Closes the subscribers that were connected when a message was `published` which they have missed. It cannot be had again,
+    /// and a closed connection is all that tells a client so.
+    pub fn close_subscribers(&self, published: Millis, why: &str) {
+        self.close_those(|client| client.since <= published, why);
+    }
+
+    /// Closes the subscribers that may listen to keyspace notifications.
+    pub fn close_keyspace_subscribers(&self, why: &str) {
+        let ids = self.subscribers.under_prefix(b"__key");
+        self.close_those(|client| ids.contains(&client.id), why);
+    }
+
+    fn close_those(&self, is_meant: impl Fn(&Client) -> bool, why: &str) {
+        let outboxes = self.outboxes.read();
+        let clients = outboxes.values().map(|outbox| outbox.client());
+        let open = clients.filter(|client| !client.is_killed() && client.profile.lock().is_subscriber());
+        let closed = open.filter(|client| is_meant(client)).map(|client| client.kill()).count();
+        if closed > 0 {
+            tracing::warn!(closed, "subscribers closed: {why}");
+        }
+    }
+
+    /// Delivers a batch's messages to the connections that are as old as they. `count` is told each one's number of receivers.
+    pub fn receive(
+        &self,
+        mut batch: &[u8],
+        published: Millis,
+        mut count: impl FnMut(usize),
+    ) -> Result<(), Malformed> {
         while !batch.is_empty() {
             let marked = batch.strip_prefix(&[STANDALONE_ONLY]);
             batch = marked.unwrap_or(batch);
-            let is_meant =
-                |outbox: &Outbox| marked.is_none() || outbox.client().profile.lock().port.standalone;
-            self.deliver_to(Message::read(&mut batch)?, is_meant);
+            let is_meant = |outbox: &Outbox| {
+                let client = outbox.client();
+                client.since <= published && (marked.is_none() || client.profile.lock().port.standalone)
+            };
+            count(self.deliver_to(Message::read(&mut batch)?, is_meant));
         }
         Ok(())
     }
@@ -240,12 +312,13 @@ mod tests {
         let message = Message { sharded: true, channel: b"news", payload: b"hi" };
         assert_eq!(publisher.publish(message), Ok(0));
         let sent = traffic.outgoing.next(1).await.expect("a message");
-        assert_eq!(sent[0].0, To::CopiesOf(slot_of(b"news")));
-        publisher.hand_over(sent[0].1.clone());
+        assert_eq!(sent[0].to, To::CopiesOf(slot_of(b"news")));
+        publisher.hand_over(sent[0].messages.clone());
         let outbox = subscriber(&publisher, &Clients::default(), Kind::Shard, b"news");
-        assert_eq!(publisher.receive(&traffic.incoming.next(1).await.expect("a batch")[0]), Ok(()));
+        let handed_over = traffic.incoming.next(1).await.expect("a batch");
+        assert_eq!(publisher.receive(&handed_over[0].messages, Millis::MAX, drop), Ok(()));
         assert_eq!(heard(&outbox), 1);
-        assert_eq!(publisher.receive(b"no messages"), Err(Malformed));
+        assert_eq!(publisher.receive(b"no messages", Millis::MAX, drop), Err(Malformed));
         let long = vec![0; MAX_MESSAGE];
         assert!(publisher.publish(Message { payload: &long, ..message }).is_err());
     }

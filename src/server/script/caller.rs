@@ -22,6 +22,7 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
+use crate::server::push::amendments::Amendment;
 
 /// Borrows both for a script that runs at once, and owns them for one that runs later.
 pub struct Client<N, S> {
@@ -130,7 +131,17 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
 
     fn publish(&self, args: Args<'_>) {
         let (server, sharded) = (self.server.borrow(), args.name().eq_ignore_ascii_case(b"spublish"));
-        if server.publisher.publish(Message { sharded, channel: args.at(1), payload: args.at(2) }).is_err() {
+        let (session, message) =
+            (self.session.borrow(), Message { sharded, channel: args.at(1), payload: args.at(2) });
+        // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
+        let published =
+            match session.port.standalone.then(|| server.publisher.outbox(session.client.id)).flatten() {
+                Some(outbox) => server.publisher.publish_confirmed(message).map(|(here, elsewhere)| {
+                    outbox.amendments.add(None, Amendment::Message(here, elsewhere))
+                }),
+                None => server.publisher.publish(message).map(drop),
+            };
+        if published.is_err() {
             server.context.metrics.messages_dropped.add(1);
         }
     }

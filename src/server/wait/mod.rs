@@ -1,6 +1,7 @@
 //! Requests that cannot be answered at once, and how their connections wait.
 
 mod afar;
+mod amending;
 mod blocking;
 pub(crate) mod confirmed;
 pub(crate) mod confirming;

@@ -91,7 +91,7 @@ impl Awaited {
         let work = Conduct { is_work: true, ..held };
         let task = match self {
             Awaited::Run(_) => return Conduct { has_begun: true, ..held },
-            Awaited::Obstacle(Obstacle::Lease(_)) => return held,
+            Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Turn) => return held,
             Awaited::Obstacle(
                 Obstacle::Leader | Obstacle::Move | Obstacle::Pause | Obstacle::Room | Obstacle::Script,
             ) => return idle,
@@ -109,7 +109,7 @@ impl Awaited {
             | Task::ProposeAll
             | Task::Aside(_)
             | Task::Session(Verdict::Sleep(_) | Verdict::Migrate(_)) => work,
-            Task::Afar(Afar::Kill | Afar::Watch) | Task::AllNodes | Task::Session(_) => held,
+            Task::Afar(Afar::Kill | Afar::Watch) | Task::Session(_) => held,
         }
     }
 

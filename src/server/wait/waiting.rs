@@ -118,12 +118,12 @@ impl Connection {
         self.session.show();
     }
 
-    /// Ends when the node is about to stop.
+    /// Ends when the node is about to stop, or sends this client away.
     pub(crate) fn draining(&self) -> impl Future<Output = ()> + use<> {
         let (server, client) = (self.server.clone(), self.session.client.clone());
         std::future::poll_fn(move |task| {
             client.register(task.waker());
-            if server.drain.is_on() { Poll::Ready(()) } else { Poll::Pending }
+            if server.drains(&client) { Poll::Ready(()) } else { Poll::Pending }
         })
     }
 
@@ -186,7 +186,6 @@ impl Connection {
             // Boxed, or every connection would have room for all that these hold.
             Task::Session(verdict) => Box::pin(self.carry_out(verdict)).await,
             Task::Afar(afar) => Box::pin(self.afar(afar)).await,
-            Task::AllNodes => Box::pin(self.ask_all_nodes()).await,
             Task::ProposeAll => self.propose_all().await,
             Task::Transaction(planned) => {
                 self.execute(&mut planned.0, &mut planned.1, &mut pending.took).await
@@ -225,6 +224,7 @@ impl Connection {
             Obstacle::Pause => self.wait_out_pause().await,
             Obstacle::Room => self.server.room_changed().await,
             Obstacle::Script => self.wait_for_scripts().await,
+            Obstacle::Turn => {}
         }
         Deferred::Again
     }
@@ -239,14 +239,6 @@ impl Connection {
         let age = Duration::from_millis(context.clock.now().saturating_sub(running.since));
         let left = context.config.live().busy_reply_threshold.saturating_sub(age);
         scripts.ended(left + Duration::from_millis(1)).await;
-    }
-
-    /// PUBSUB and CONFIG SET at the standalone port.
-    async fn ask_all_nodes(&mut self) -> Deferred {
-        let request = first_request(&self.input).0;
-        let Some(nodes) = &self.server.all_nodes else { return Deferred::Close };
-        nodes.answer(request.as_args(), &mut Reply::new(&mut self.output, self.session.proto)).await;
-        Deferred::Answered
     }
 
     /// SYNC.

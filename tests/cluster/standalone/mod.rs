@@ -3,9 +3,11 @@
 mod failovers;
 mod merging;
 mod one_shard;
+mod outages;
 mod renames;
 mod requests;
 mod shards;
+mod together;
 mod watching;
 
 use slotcast_testkit::client::{Client, connect};

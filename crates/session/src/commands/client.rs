@@ -206,6 +206,9 @@ fn list(
     Ok(Verdict::Replied)
 }
 
+/// `CLIENT KILL ip:port` has found no such connection.
+pub const NO_SUCH_CLIENT: CommandError = CommandError::text("ERR No such client");
+
 /// `CLIENT KILL ip:port` answers OK or an error; with options, the number of connections closed.
 fn kill(
     session: &mut Session,
@@ -236,7 +239,7 @@ fn kill(
         }
     }
     match (address_only, killed) {
-        (true, 0) => return Err(CommandError::text("ERR No such client")),
+        (true, 0) => return Err(NO_SUCH_CLIENT),
         (true, _) => reply.ok(),
         (false, killed) => reply.integer(killed),
     }

@@ -11,8 +11,12 @@ use crate::context::Context;
 use crate::state::tracking::{Scope, Tracking, Wanted};
 use crate::verdict::Verdict;
 
-/// Reads the options behind ON or OFF.
-fn options<'a>(context: &Context, args: Args<'a>) -> Result<Wanted<'a>, CommandError> {
+/// REDIRECT names no connection.
+pub const NO_TARGET: CommandError =
+    CommandError::text("ERR The client ID you want redirect to does not exist");
+
+/// Reads the options behind ON or OFF. The target of REDIRECT has to exist now; it may go later.
+fn options<'a>(args: Args<'a>, exists: impl Fn(u64) -> bool) -> Result<Wanted<'a>, CommandError> {
     let mut options = Wanted::default();
     let mut at = 3;
     while let Some(option) = args.get(at) {
@@ -28,7 +32,8 @@ fn options<'a>(context: &Context, args: Args<'a>) -> Result<Wanted<'a>, CommandE
                         "ERR A client can only redirect to a single other client",
                     ));
                 }
-                options.redirect = redirect_target(context, id)?;
+                let id = parse_i64(id).ok_or(CommandError::NOT_INTEGER)?;
+                options.redirect = u64::try_from(id).ok().filter(|id| exists(*id)).ok_or(NO_TARGET)?;
                 at += 1;
             }
             (b"prefix", Some(prefix)) => {
@@ -41,11 +46,9 @@ fn options<'a>(context: &Context, args: Args<'a>) -> Result<Wanted<'a>, CommandE
     Ok(options)
 }
 
-/// It has to be there now; it may go later.
-fn redirect_target(context: &Context, id: &[u8]) -> Result<u64, CommandError> {
-    let id = parse_i64(id).ok_or(CommandError::NOT_INTEGER)?;
-    let id = u64::try_from(id).ok().filter(|id| context.clients.contains(*id));
-    id.ok_or(CommandError::text("ERR The client ID you want redirect to does not exist"))
+/// The connection that a CLIENT TRACKING request redirects to.
+pub fn redirect_target(args: Args<'_>) -> Option<u64> {
+    options(args, |id| id != 0).ok().map(|options| options.redirect).filter(|id| *id != 0)
 }
 
 /// CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix ...] \[BCAST\] \[OPTIN\] \[OPTOUT\] \[NOLOOP\].
@@ -55,7 +58,18 @@ pub fn tracking(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let options = options(context, args)?;
+    tracking_among(session, context, args, reply, |id| context.clients.contains(id))
+}
+
+/// The same, where the caller knows which connections exist.
+pub fn tracking_among(
+    session: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    exists: impl Fn(u64) -> bool,
+) -> Result<Verdict, CommandError> {
+    let options = options(args, exists)?;
     let tracking = match on_or_off(args.at(2))? {
         true => session.tracking.enabled(&options)?,
         false => Tracking::default(),

@@ -135,7 +135,8 @@ fn describe(session: &Session, context: &Context, reply: &mut Reply<'_>) {
     reply.integer(if session.proto == Proto::Resp3 { 3 } else { 2 });
     reply.bulk(b"id");
     reply.integer(session.client.id as i64);
-    let role = if session.port.replica { "replica" } else { "master" };
+    let is_replica = session.port.replica || session.port.standalone && context.outage().is_some();
+    let role = if is_replica { "replica" } else { "master" };
     let mode = if context.shows_cluster(session.port) { "cluster" } else { "standalone" };
     for (field, text) in [("mode", mode), ("role", role)] {
         reply.bulk(field.as_bytes());

@@ -1,8 +1,8 @@
 //! The commands about a connection or the node, one family a file.
 
 pub(crate) mod acl;
-pub(crate) mod client;
-mod client_tracking;
+pub mod client;
+pub mod client_tracking;
 pub mod config;
 pub mod connection;
 pub(crate) mod debug;

@@ -139,6 +139,20 @@ impl Registry {
         });
     }
 
+    /// The subscribers that some channel with this prefix may reach.
+    pub fn under_prefix(&self, prefix: &[u8]) -> BTreeSet<u64> {
+        let mut ids = BTreeSet::new();
+        self.channels.each(|name, subscribers| {
+            ids.extend(subscribers.ids.iter().filter(|_| name.starts_with(prefix)));
+        });
+        self.patterns.each(|pattern, subscribers| {
+            let literal = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+            let may_match = literal.starts_with(prefix) || literal != pattern && prefix.starts_with(literal);
+            ids.extend(subscribers.ids.iter().filter(|_| may_match));
+        });
+        ids
+    }
+
     /// How many names of a kind have subscribers: at one kind of port, or at any.
     pub fn count(&self, kind: Kind, port: Option<PortKind>) -> usize {
         let names = self.names(kind);

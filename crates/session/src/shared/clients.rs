@@ -17,6 +17,7 @@ use slotcast_tracking::rings::Wake;
 
 use crate::shared::holdings::{Holdings, Share};
 use crate::shared::near_cache::NearCache;
+use crate::shared::outage::Declared;
 use crate::shared::pause::Pause;
 use crate::state::tracking::Tracking;
 
@@ -41,6 +42,7 @@ pub struct Client {
     /// The fields CLIENT LIST shows that change now and then.
     pub profile: Mutex<Profile>,
     killed: AtomicBool,
+    dismissed: AtomicBool,
     waker: AtomicWaker,
 }
 
@@ -119,6 +121,18 @@ impl Client {
     pub fn kill(&self) {
         self.killed.store(true, Ordering::Release);
         self.wake();
+    }
+
+    /// Asks its connection to answer what it has begun, and then to close.
+    pub fn dismiss(&self) {
+        self.dismissed.store(true, Ordering::SeqCst);
+        self.wake();
+    }
+
+    /// Whether it was asked so.
+    #[inline]
+    pub fn is_dismissed(&self) -> bool {
+        self.dismissed.load(Ordering::SeqCst)
     }
 
     /// Its own thread has counted what it holds.
@@ -230,13 +244,15 @@ pub struct Clients {
     held: Arc<AtomicU64>,
     /// Whether their requests are held back.
     pub pause: Pause,
+    /// Whether they are sent to other nodes.
+    pub outage: Declared,
     /// Held by whoever chooses connections to close: one at a time is enough.
     choosing: Mutex<()>,
 }
 
 impl Clients {
-    /// With ids that no other node is likely ever to give: behind a load balancer, CLIENT KILL, UNBLOCK and REDIRECT may reach another
-    /// node than the connection that they mean. They begin below 2^52, so that JavaScript's numbers hold them.
+    /// With ids that no other node is likely ever to give: at the standalone port, CLIENT KILL, UNBLOCK and REDIRECT look for an id
+    /// on all nodes. They begin below 2^52, so that JavaScript's numbers hold them.
     pub fn numbered_by(node: NodeId) -> Self {
         let digits = node.to_string();
         let first = digits
@@ -279,6 +295,7 @@ impl Clients {
                 ..Profile::default()
             }),
             killed: AtomicBool::new(false),
+            dismissed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         })
     }

@@ -64,8 +64,12 @@ impl Context {
         led.map(|(shard, group)| (*shard, led_by(group, Instant::now()))).collect()
     }
 
-    /// The master of this node where a client has come to it as to a replica.
+    /// The master of this node where a client has come to it as to a replica. During an outage the standalone port is a replica
+    /// that has lost its master, which is what load balancers and Sentinel clients check for.
     pub fn followed(&self, port: PortKind) -> Option<Followed> {
+        if port.standalone && self.outage().is_some() {
+            return Some(Followed { host: "?".to_owned(), port: 0, answers: false, offset: 0 });
+        }
         let view = self.view().filter(|_| port.replica)?;
         let master = followed(&view)?;
         let groups = self.groups.load();

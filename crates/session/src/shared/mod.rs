@@ -5,6 +5,7 @@ pub mod clients;
 pub(crate) mod copies;
 pub mod holdings;
 pub mod near_cache;
+pub mod outage;
 mod pause;
 pub mod proposed;
 pub mod saves;

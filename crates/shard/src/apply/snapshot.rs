@@ -198,6 +198,7 @@ impl Staged for StagedShard {
         }
         // Whoever remembers a key of the replaced state cannot know whether it changed.
         self.shard.observer.replaced(lineage, index);
+        self.shard.observer.skipped();
         self.shard.outbound.forget(&self.marks);
         *self.shard.marks.lock() = std::mem::take(&mut self.marks);
         self.shard.databases().for_each(|database| database.look_for_all());

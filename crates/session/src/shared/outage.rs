@@ -1,0 +1,79 @@
+//! Why a node of a cluster cannot serve, and whether that has lasted long enough to send its clients to another.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use parking_lot::Mutex;
+use slotcast_topology::view::View;
+
+/// Why a node cannot serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// See [`is_cut_off`].
+    CutOff,
+    /// No shard has a leader that it knows of. That is all it notices if only the other nodes' calls fail.
+    Leaderless,
+    /// Its write-ahead log takes nothing until it is restarted.
+    DiskFailed,
+    /// It is being taken out of the cluster, or has to join it anew. Requests that still come are served or wait.
+    Leaving,
+    /// An operator has taken it out of the cluster, and it has given up its replicas.
+    Removed,
+}
+
+impl Outage {
+    /// What a view shows. Every failover is one for a moment; a shard that is down while others serve is none, since no other node
+    /// could do better.
+    pub fn seen_in(view: &View) -> Option<Outage> {
+        let is_leaderless = || view.topology.shards.keys().all(|shard| view.leader(*shard).is_none());
+        if is_cut_off(view) { Some(Outage::CutOff) } else { is_leaderless().then_some(Outage::Leaderless) }
+    }
+
+    /// For clients and the log.
+    pub fn words(self) -> &'static str {
+        match self {
+            Outage::CutOff => "it reaches no majority of its cluster",
+            Outage::Leaderless => "it knows no leader of any shard",
+            Outage::DiskFailed => "its disk has failed",
+            Outage::Leaving => "it is leaving its cluster, or joins it anew",
+            Outage::Removed => "it has been removed from its cluster",
+        }
+    }
+}
+
+/// Whether a node reaches no shard's majority, or lacks some shard's while most nodes are out of its reach.
+pub fn is_cut_off(view: &View) -> bool {
+    let (nodes, shards) = (&view.topology.nodes, &view.topology.shards);
+    let reached = shards.keys().filter(|shard| view.reaches_quorum(**shard)).count();
+    let is_minority = 2 * nodes.keys().filter(|id| !view.unreachable.contains(id)).count() < nodes.len();
+    reached == 0 || reached < shards.len() && is_minority
+}
+
+/// The outage for which a node sends its clients away.
+#[derive(Default)]
+pub struct Declared {
+    /// Spares requests the lock.
+    is_on: AtomicBool,
+    outage: Mutex<Option<Outage>>,
+}
+
+impl Declared {
+    /// Begins, changes or ends it.
+    pub fn set(&self, outage: Option<Outage>) {
+        *self.outage.lock() = outage;
+        self.is_on.store(outage.is_some(), SeqCst);
+    }
+
+    /// Whether there is one.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(SeqCst)
+    }
+
+    /// As it is now: one that a view has shown ends with the first view that doesn't.
+    pub fn current(&self, view: &View) -> Option<Outage> {
+        match (*self.outage.lock())? {
+            Outage::CutOff | Outage::Leaderless => Outage::seen_in(view),
+            lasting => Some(lasting),
+        }
+    }
+}

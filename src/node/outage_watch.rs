@@ -1,0 +1,132 @@
+//! Makes the clients of a node that cannot serve leave it.
+//!
+//! Clients of Sentinels and load balancers look for another node only when their connection ends, and a subscriber learns in no other
+//! way that it hears nothing. So once an [`Outage`] has lasted longer than any request waits for a leader, their connections are
+//! closed. Cluster clients are left alone unless they subscribe: they follow the slot map.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_raft::wal::flush::Condition;
+use slotcast_session::context::Context;
+use slotcast_session::shared::outage::Outage;
+use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
+use slotcast_topology::Shard;
+use slotcast_topology::view::View;
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+use tracing::{info, warn};
+
+/// Between two looks. Time is counted in looks, so a process that has stood still has not been in an outage meanwhile.
+const LOOK: Duration = Duration::from_millis(100);
+/// Added to a request's patience, so that those which waited when the outage began have their answers.
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// What is remembered between two looks.
+#[derive(Default)]
+struct Watch {
+    /// How long views have shown an outage without a break.
+    lasted: Duration,
+    /// Of the last topology that had this node: whether it was to stay.
+    was_to_stay: Option<bool>,
+}
+
+impl Watch {
+    /// The outage to declare, where so much time has `passed` since the last look.
+    fn look(
+        &mut self,
+        view: &View,
+        has_disk_failed: bool,
+        passed: Duration,
+        grace: Duration,
+    ) -> Option<Outage> {
+        let (topology, seen) = (&view.topology, Outage::seen_in(view));
+        let stays = topology.staying().any(|id| id == view.me);
+        if topology.nodes.contains_key(&view.me) {
+            self.was_to_stay = Some(stays);
+        }
+        self.lasted = seen.map_or(Duration::ZERO, |_| self.lasted + passed);
+        let is_here =
+            |shard: &Shard| shard.copies.contains_key(&view.me) || shard.leaving.contains_key(&view.me);
+        match self.was_to_stay {
+            Some(false) if !topology.shards.values().any(is_here) => Some(Outage::Removed),
+            _ if has_disk_failed => Some(Outage::DiskFailed),
+            _ if self.lasted > grace => seen,
+            // At once, while it can still answer what its clients have begun.
+            Some(_) if !stays => Some(Outage::Leaving),
+            _ => None,
+        }
+    }
+}
+
+/// Watches for ever. `routes` changes with the view; `disk` says how the write-ahead log is, if there is one.
+pub async fn watch(
+    context: Arc<Context>,
+    mut routes: watch::Receiver<u64>,
+    disk: Option<watch::Receiver<Condition>>,
+) {
+    let (mut watch, mut declared, mut looks) = (Watch::default(), None, interval(LOOK));
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let passed = tokio::select! {
+            _ = looks.tick() => LOOK,
+            Ok(()) = routes.changed() => Duration::ZERO,
+        };
+        let Some(view) = context.view() else { return };
+        let grace = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT) + MARGIN;
+        let has_disk_failed =
+            disk.as_ref().is_some_and(|disk| matches!(*disk.borrow(), Condition::Failed(_)));
+        let outage = watch.look(&view, has_disk_failed, passed, grace);
+        match (std::mem::replace(&mut declared, outage), outage) {
+            (before, Some(outage)) if before != Some(outage) => declare(&context, outage),
+            (_, Some(Outage::Leaving)) | (None, None) => {}
+            (_, Some(_)) => close_latecomers(&context, grace),
+            (Some(_), None) => {
+                context.clients.outage.set(None);
+                info!("this node can serve clients");
+            }
+        }
+    }
+}
+
+/// Begins an outage.
+fn declare(context: &Context, outage: Outage) {
+    let send_away = || {
+        let mut clients = context.clients.list();
+        clients.retain(|client| {
+            let profile = client.profile.lock();
+            profile.port.standalone || profile.is_subscriber() && outage != Outage::Leaving
+        });
+        for client in &clients {
+            // A node that still reaches the leaders can answer what its clients have begun.
+            let can_answer = !matches!(outage, Outage::CutOff | Outage::Leaderless);
+            if can_answer && !client.profile.lock().port.sentinel { client.dismiss() } else { client.kill() }
+        }
+        clients.len()
+    };
+    // Before it, so that none of them is refused; and again for those that have connected meanwhile.
+    let clients = send_away();
+    context.clients.outage.set(Some(outage));
+    send_away();
+    // A node that has yet to find its cluster has said so itself.
+    if clients > 0 {
+        warn!(clients, "clients are sent to other nodes, as this one cannot serve: {}", outage.words());
+    }
+}
+
+/// Who connects during an outage is closed by its first request for keys or messages, so that operators can still ask what is wrong.
+/// This closes those that have come to wait or listen all the same, as subscribers at the other ports do.
+fn close_latecomers(context: &Context, grace: Duration) {
+    let now = context.clock.now();
+    for client in context.clients.list() {
+        let profile = client.profile.lock();
+        let listens = profile.is_subscriber() || profile.port.standalone && profile.blocked;
+        drop(profile);
+        if listens
+            && !client.is_dismissed()
+            && Duration::from_millis(now.saturating_sub(client.since)) > grace
+        {
+            client.kill();
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The replies of one connection that the other nodes have a say in.
+//!
+//! At the standalone port PUBLISH, PUBSUB, CONFIG SET and some CLIENT commands concern all nodes. Such a request executes here first,
+//! alone or in a transaction, and its reply is written. Before it leaves, the connection waits for the other nodes and amends it.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use slotcast_wire::args::OwnedArgs;
+
+use crate::server::push::receipt::Confirmation;
+
+/// What a reply waits for.
+pub enum Amendment {
+    /// A message, which has had so many receivers here.
+    Message(usize, Confirmation),
+    /// A request for all nodes, and this node's reply to it.
+    AllNodes(OwnedArgs, Vec<u8>),
+    /// CLIENT TRACKING with a REDIRECT to no connection of this node.
+    Redirect(OwnedArgs),
+}
+
+/// An amendment with its reply's place in the connection's output; `None`: the client gets no such reply.
+pub type Placed = (Option<Range<usize>>, Amendment);
+
+/// Those of one turn: of one transaction, one request, or consecutive messages, whose number the dispatcher limits.
+#[derive(Default)]
+pub struct Amendments {
+    open: Mutex<Vec<Placed>>,
+    count: AtomicUsize,
+}
+
+impl Amendments {
+    /// One more, behind the others.
+    pub fn add(&self, place: Option<Range<usize>>, amendment: Amendment) {
+        let mut open = self.open.lock();
+        let is_bare_message =
+            |(place, amendment): &Placed| place.is_none() && matches!(amendment, Amendment::Message(..));
+        let placed = (place, amendment);
+        // Messages arrive in order, so where no count is wanted the last stands for all: a script may publish any number.
+        if is_bare_message(&placed) && open.last().is_some_and(is_bare_message) {
+            open.pop();
+        }
+        open.push(placed);
+        self.count.fetch_add(1, Ordering::Release);
+    }
+
+    /// How many were added since they were last taken.
+    #[inline]
+    pub fn count(&self) -> usize {
+        self.count.load(Ordering::Acquire)
+    }
+
+    /// So many bytes were put in front of the replies.
+    pub fn shift(&self, by: usize) {
+        let mut open = self.open.lock();
+        open.iter_mut()
+            .filter_map(|(place, _)| place.as_mut())
+            .for_each(|at| *at = at.start + by..at.end + by);
+    }
+
+    /// All, in the order of their replies.
+    pub fn take(&self) -> Vec<Placed> {
+        let mut open = self.open.lock();
+        self.count.store(0, Ordering::Release);
+        std::mem::take(&mut open)
+    }
+}
