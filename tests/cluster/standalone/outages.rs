@@ -24,6 +24,9 @@ fn is_master(cluster: &Cluster, node: usize) -> bool {
 
 #[track_caller]
 fn turns_clients_away(cluster: &Cluster, node: usize) {
+    cluster.eventually("it refuses requests", || {
+        ask(cluster.ports[node] + OFFSET, &["GET", "a"]).is_ok_and(|reply| reply.contains("use another node"))
+    });
     for request in ["GET a", "SET a 1", "PUBLISH news lost", "SUBSCRIBE news"] {
         let mut client = Plain::at(cluster, node);
         assert!(client.ask("ROLE").starts_with("[slave "));
@@ -119,7 +122,6 @@ fn a_node_that_is_removed_or_whose_disk_has_failed_sends_its_clients_away() {
     std::fs::create_dir_all(cluster.dir.join("2/snapshots/1-1-0.part")).unwrap();
     cluster.run(2);
     cluster.says(2, "the disk below dir has failed (");
-    cluster.eventually("it is no master", || !is_master(&cluster, 2));
     turns_clients_away(&cluster, 2);
     assert!(is_master(&cluster, 0) && is_master(&cluster, 1));
 }
