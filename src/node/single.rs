@@ -194,7 +194,7 @@ pub async fn end(server: &Server) -> Result<(), String> {
         wait_for_older(&context.saves).await;
     }
     // SHUTDOWN NOSAVE is the way to end a script that never would.
-    if !server.scripts.are_any() {
+    if wish.save != Some(false) || !server.scripts.are_any() {
         server.drain.run(&context.clients).await;
     }
     if saves {

@@ -67,7 +67,7 @@ impl Recorded {
         session.tracking.caching =
             session.tracking.caching && (session.transaction.is_open() || name.starts_with("client|"));
         // The confirmations of Pub/Sub are no replies.
-        if session.is_muted() && !name.ends_with("subscribe") {
+        if session.is_muted() && (!name.ends_with("subscribe") || name.contains('|')) {
             out.truncate(mark);
         }
         session.end_request();

@@ -65,11 +65,13 @@ fn a_node_that_stops_answers_what_it_has_executed_and_saves_the_rest() {
     let (mut worker, mut other) = (node.connect(), node.connect());
     (0..400).for_each(|_| drop(other.ask(&format!("RPUSH jobs {job}"))));
     // More than the sockets hold, so some replies are still in the node when it is told to stop.
-    worker.send(b"LPOP jobs 300\r\n");
+    worker.send(b"LPOP jobs 300\r\nBLPOP none 0\r\nPING\r\n");
     until("they are popped", || other.ask("LLEN jobs") == "(integer) 100");
     assert_eq!(other.ask("SHUTDOWN"), "closed");
     std::thread::sleep(Duration::from_millis(500));
     assert!(matches!(worker.next(), Some(Frame::Array(jobs)) if jobs.len() == 300));
+    assert_eq!(worker.next(), None);
+    drop(worker);
     assert_eq!(node.child.wait().expect("it ends").code(), Some(0));
     assert_eq!(Node::start(&flags).connect().ask("LLEN jobs"), "(integer) 100");
 }

@@ -45,7 +45,7 @@ use crate::server::connection::refused::hear_out;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::piece::Gather;
+use crate::server::dispatch::piece::{Gather, first_request};
 use crate::server::dispatch::step::{Step, Task};
 use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
@@ -122,6 +122,8 @@ pub(crate) struct Connection {
     pub(super) alarm: Alarm,
     /// What the request that waits was routed by.
     pub(super) routed_by: Option<Arc<View>>,
+    /// The routes under which a request of this pipeline has waited for a leader in vain. Those behind it do not wait again.
+    pub(super) waited_in_vain: Option<Arc<View>>,
     /// For WAIT.
     pub(super) written: Written,
 }
@@ -174,6 +176,7 @@ impl Connection {
             deadlines: Deadlines::default(),
             alarm: Alarm::default(),
             routed_by: None,
+            waited_in_vain: None,
             written: Written::default(),
         }
     }
@@ -205,7 +208,6 @@ impl Connection {
         {
             self.leave_queue(&mut place).await;
         }
-        self.serving = None;
         if self.refused {
             self.hear_out().await;
         }
@@ -363,8 +365,8 @@ impl Connection {
                     return Poll::Ready(Ok(Turn::Wait(pending)));
                 }
                 if (self.server.drains(&self.session.client) || self.serving.is_none()) && self.is_drained() {
-                    // A single node goes on if it cannot save its keys, so its clients stay until it has.
-                    self.refused = self.server.context.cluster.is_some();
+                    // A single node goes on if it cannot save its keys, so its idle clients stay until it has.
+                    self.refused = self.server.context.cluster.is_some() || self.serving.is_some();
                     return if self.refused { Poll::Ready(Ok(Turn::Close)) } else { Poll::Pending };
                 }
                 self.session.journaled.is_writing = false;
@@ -419,9 +421,13 @@ impl Connection {
     fn is_drained(&mut self) -> bool {
         // Counted first, then asked: either this sees a stop that begins now, or that waits for this.
         self.serving = Some(self.server.drain.serve());
-        self.serving
-            .take_if(|_| self.server.drains(&self.session.client) && !self.input.has_replies())
-            .is_some()
+        let is_drained = self.server.drains(&self.session.client) && !self.input.has_replies();
+        // An exit with unread requests in the socket would reset it, and discard the replies that are on their way. So a client that
+        // pipelines is waited for until it has closed its end.
+        if is_drained && first_request(&self.input).1 == self.received() && !self.socket.has_unread() {
+            self.serving = None;
+        }
+        is_drained
     }
 
     /// Whether replies wait for their turn that a push might invalidate.
@@ -457,7 +463,7 @@ impl Connection {
         if count == 0 {
             return Poll::Ready(Ok(Halt::Close));
         }
-        self.deadlines.leader = None;
+        self.waited_in_vain = None;
         if self.gathering {
             // What a change has queued that was acknowledged before this was sent goes before the answer.
             self.outbox.drain(self.session.push_form(), &mut scratch.output);

@@ -103,6 +103,12 @@ impl Socket {
         }
     }
 
+    /// Whether bytes have arrived that were not read.
+    pub fn has_unread(&self) -> bool {
+        let peek = |stream| SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
+        self.stream().is_ok_and(|stream| peek(stream).is_ok_and(|count| count > 0))
+    }
+
     /// Ends when the client has closed its end.
     pub async fn gone(&self) {
         while !self.is_abandoned() {

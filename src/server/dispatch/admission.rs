@@ -43,8 +43,7 @@ impl Dispatch<'_> {
             self.admit_to_journal(command)?;
             self.keeps_queues_short(shard, command, args)?;
             if self.may_grow(shard, command, args) && command.may_change(args) {
-                let before = growth.unwrap_or(0);
-                growth = Some(self.growth(shard, (command, args), before)?.saturating_add(before));
+                growth = Some(self.growth(shard, (command, args))?.saturating_add(growth.unwrap_or(0)));
             }
         }
         match growth.filter(|_| self.limits_memory) {

@@ -70,7 +70,7 @@ impl<'a> Dispatch<'a> {
     /// What becomes of a request whose keys are in several slots, unless one shard is known to have all keys.
     pub(super) fn cross_slot(&mut self) -> Step {
         if self.is_standalone() && !self.knows_layout() {
-            Step::PARK
+            Step::Retry(Obstacle::Layout)
         } else {
             self.needs_one_shard(CommandError(Redirect::CrossSlot.to_string().into()))
         }
@@ -84,7 +84,11 @@ impl<'a> Dispatch<'a> {
     /// What takes a shard's requests, in the selected database: its replica, or else its stand-in.
     pub(crate) fn holder(&mut self, id: GroupId) -> Result<&'a Arc<Shard>, Step> {
         if self.session.database > 0 && self.undivided().is_none() {
-            return Err(if self.knows_layout() { self.needs_one_shard(DIVIDED) } else { Step::PARK });
+            return Err(if self.knows_layout() {
+                self.needs_one_shard(DIVIDED)
+            } else {
+                Step::Retry(Obstacle::Layout)
+            });
         }
         if let Some(known) = self
             .holders
@@ -183,7 +187,9 @@ impl<'a> Dispatch<'a> {
     ) -> Result<(Option<&'a Arc<Shard>>, Needs), Step> {
         let holder = match (&needs, self.undivided()) {
             (_, Some(only)) => self.holder(only),
-            _ if is_about_databases(command, args) && !self.knows_layout() => Err(Step::PARK),
+            _ if is_about_databases(command, args) && !self.knows_layout() => {
+                Err(Step::Retry(Obstacle::Layout))
+            }
             _ if command.alone => Err(self.needs_one_shard(CommandError::not_in_cluster(command.name))),
             (Needs::Slot(_), _) if is_about_databases(command, args) => {
                 Err(self.needs_one_shard(refusal(command, args)))

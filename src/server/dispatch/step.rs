@@ -37,6 +37,8 @@ impl Step {
 pub enum Obstacle {
     /// Nobody is known to lead its slot. It waits for other routes, for a while.
     Leader,
+    /// This node has just started, and does not know yet whether one shard has all keys.
+    Layout,
     /// CLUSTER SETSLOT and GETKEYSINSLOT wait for a slot to move, for a long while.
     Move,
     /// No lease says that this replica is current, so that has to be confirmed.

@@ -84,6 +84,10 @@ pub struct Intake {
     pub bytes: u64,
     /// What they may take beyond those.
     pub growth: u64,
+    /// The keys that will take it, and how much each. A run's requests bound them.
+    pub grown: BTreeMap<Box<[u8]>, u64>,
+    /// The part of `bytes` that may end up in a value which a later request copies.
+    pub values: u64,
 }
 
 /// Memory that admitted writes may take beyond their own bytes. It counts as taken until this is dropped.

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
-use slotcast_command::needs::needs;
 use slotcast_command::script::source::Script;
-use slotcast_command::spec::{Command, Flags};
+use slotcast_command::spec::{Command, Flags, GrowFn, KeySpec};
 use slotcast_config::setting::{EvictionPolicy, Live};
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
@@ -155,42 +154,72 @@ impl Dispatch<'_> {
         if is_refused { Err(QUEUE_FULL) } else { Ok(()) }
     }
 
-    /// The most that a write can take beyond its own bytes, where those `before` it in its transaction can take so much.
+    /// The most that a write can take beyond its own bytes, which is noted for the requests behind it in its batch.
     ///
     /// It is refused if it would make a string longer than `proto-max-bulk-len`. That is asked here and not where the entry is
     /// applied: nodes may be configured differently, and their replicas must be equal.
     #[inline]
     pub(crate) fn growth(
-        &self,
+        &mut self,
         shard: &Shard,
         (command, args): Resolved<'_>,
-        before: u64,
     ) -> Result<u64, CommandError> {
         let is_charged = self.limits_memory && self.view.is_some();
-        let copies = is_charged && command.keys.iter().any(|keys| keys.flags.starts_with("RO"));
-        if command.grows.is_none() && !copies {
-            let is_packed = is_charged && command.name.starts_with("restore");
-            return Ok(if is_packed { args.at(3).len() as u64 * MOST_COMPRESSION } else { 0 });
-        }
-        let Ok(needs) = needs(command, args).map(Needs::closed) else { return Ok(0) };
-        let keys = Locked::new(&shard.keyspace, &needs, shard.stamp.for_read(self.now), 0, &Nobody);
-        let Some(within) = command.grows else {
-            let positions = command.key_positions(args).unwrap_or_default();
-            let sources = positions.iter().filter_map(|position| keys.peek(args.at(*position as usize)));
-            // What is admitted and not applied yet may have gone into its sources.
-            let unapplied = before.saturating_add(self.intake.bytes).saturating_add(self.intake.growth);
-            return Ok(unapplied.saturating_add(sources.map(|source| source.memory() as u64).sum()));
+        let (key, growth) = match command.grows {
+            Some(within) => (1, self.lengthening(shard, within, args)?),
+            None if !is_charged => return Ok(0),
+            None if command.keys.iter().any(is_source) => self.copied(shard, (command, args)),
+            None if command.name.starts_with("restore") => (1, args.at(3).len() as u64 * MOST_COMPRESSION),
+            None => {
+                self.intake.values += args.iter().map(<[u8]>::len).sum::<usize>() as u64;
+                return Ok(0);
+            }
         };
-        let length = match keys.peek(args.at(1)).map(Record::value) {
+        if is_charged && growth > 0 {
+            let grown = self.intake.grown.entry(args.at(key).into()).or_default();
+            *grown = growth.max(*grown);
+        }
+        Ok(growth)
+    }
+
+    fn lengthening(&self, shard: &Shard, within: GrowFn, args: Args<'_>) -> Result<u64, CommandError> {
+        let (key, limit) =
+            (args.at(1), usize::try_from(self.server.context.config.live().proto_max_bulk_len));
+        let keys = Locked::new(
+            &shard.keyspace,
+            &Needs::Slot(slot_of(key)),
+            shard.stamp.for_read(self.now),
+            0,
+            &Nobody,
+        );
+        let length = match keys.peek(key).map(Record::value) {
             None => 0,
             Some(ValueRef::Bytes(value)) => value.len(),
             // It is refused for that.
             Some(ValueRef::Collection(_)) => return Ok(0),
         };
-        let limit = usize::try_from(self.server.context.config.live().proto_max_bulk_len);
         let end = within(args, length, limit.unwrap_or(usize::MAX))?;
         Ok(end.saturating_sub(length + args.iter().map(<[u8]>::len).sum::<usize>()) as u64)
     }
+
+    /// Of COPY, BITOP and the commands that store a result: the position of the destination, and the size of the sources.
+    fn copied(&self, shard: &Shard, (command, args): Resolved<'_>) -> (usize, u64) {
+        let positions = command.key_positions(args).unwrap_or_default();
+        let split =
+            if is_source(&command.keys[0]) { positions.split_last() } else { positions.split_first() };
+        let Some((destination, sources)) = split else { return (1, 0) };
+        let size = |position: &u32| {
+            let key = args.at(*position as usize);
+            let stored = shard.lock(&Needs::Slot(slot_of(key)), 0).peek(key).map_or(0, Record::memory);
+            (stored as u64).saturating_add(self.intake.grown.get(key).copied().unwrap_or(0))
+        };
+        (*destination as usize, sources.iter().map(size).fold(self.intake.values, u64::saturating_add))
+    }
+}
+
+/// Whether a write only reads these keys.
+fn is_source(keys: &KeySpec) -> bool {
+    keys.flags.starts_with("RO")
 }
 
 /// What a setting of `maxmemory-policy` lets go; `None`: nothing.

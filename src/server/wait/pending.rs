@@ -93,7 +93,12 @@ impl Awaited {
             Awaited::Run(_) => return Conduct { has_begun: true, ..held },
             Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Turn) => return held,
             Awaited::Obstacle(
-                Obstacle::Leader | Obstacle::Move | Obstacle::Pause | Obstacle::Room | Obstacle::Script,
+                Obstacle::Leader
+                | Obstacle::Layout
+                | Obstacle::Move
+                | Obstacle::Pause
+                | Obstacle::Room
+                | Obstacle::Script,
             ) => return idle,
             Awaited::Task(task) => task,
         };

@@ -111,9 +111,9 @@ impl Connection {
     fn pass(&mut self, pending: &Pending, length: usize, mark: usize) {
         self.input.consume(length);
         self.runnable = !self.input.is_empty();
-        // The gaps of one run have one patience together, and so has a pipeline that has waited for a leader in vain.
-        let lasts = self.input.has_replies() || matches!(pending.awaited, Awaited::Obstacle(_));
-        self.deadlines = Deadlines { leader: self.deadlines.leader.filter(|_| lasts), own: None };
+        // The gaps of one run have one patience together.
+        self.deadlines =
+            Deadlines { leader: self.deadlines.leader.filter(|_| self.input.has_replies()), own: None };
         self.recorded.end_request(&mut self.session, pending.entry.name, (&mut self.output, mark));
         self.session.show();
     }
@@ -208,12 +208,30 @@ impl Connection {
     /// Waits until an obstacle may be gone. A request that has waited for a leader long enough is answered that nobody leads.
     pub(super) async fn overcome(&mut self, obstacle: &Obstacle, name: &str) -> Deferred {
         match obstacle {
-            Obstacle::Leader | Obstacle::Move => {
-                if matches!(obstacle, Obstacle::Move) {
-                    self.deadlines.leader.get_or_insert_with(|| Instant::now() + MOVE_TIMEOUT);
+            Obstacle::Leader => {
+                let routes = self.waited_in_vain.as_ref().zip(self.routed_by.as_ref());
+                if routes.is_some_and(|(then, now)| Arc::ptr_eq(then, now)) || !self.park().await {
+                    self.waited_in_vain =
+                        self.routed_by.clone().filter(|_| self.input.len() > first_request(&self.input).1);
+                    return self.give_up(name);
                 }
+            }
+            Obstacle::Move => {
+                self.deadlines.leader.get_or_insert_with(|| Instant::now() + MOVE_TIMEOUT);
                 if !self.park().await {
                     return self.give_up(name);
+                }
+            }
+            Obstacle::Layout => {
+                let users = self.server.context.users.clone();
+                let has_shards = self.routed_by.as_ref().is_some_and(|view| !view.topology.shards.is_empty());
+                // Catching up with the metadata group need not change the routes.
+                tokio::select! {
+                    biased;
+                    true = users.catch_up(), if has_shards => {}
+                    is_rerouted = self.park() => if !is_rerouted {
+                        return self.give_up(name);
+                    },
                 }
             }
             Obstacle::Lease(shard) => {
