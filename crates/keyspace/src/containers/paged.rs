@@ -120,6 +120,28 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         self.pages.range(page..).flat_map(|page| page.iter()).skip(at)
     }
 
+    /// The entries up to `last`, from the last one that is not behind `first` on: where each entry stands for a range of keys, those
+    /// that may have some of these.
+    pub fn spanning(&self, first: &K, last: &K) -> impl DoubleEndedIterator<Item = &(K, V)> + use<'_, K, V> {
+        let ((first_page, from), (last_page, to)) = (self.place(first), self.place(last.max(first)));
+        let (from, to) =
+            (from.unwrap_or_else(|at| at.saturating_sub(1)), to.map_or_else(|at| at, |at| at + 1));
+        (first_page..self.pages.len().min(last_page + 1)).flat_map(move |page| {
+            let entries = &self.pages[page];
+            &entries[if page == first_page { from } else { 0 }..if page == last_page {
+                to
+            } else {
+                entries.len()
+            }]
+        })
+    }
+
+    /// The last entry, to change its value.
+    pub fn last_mut(&mut self) -> Option<(&K, &mut V)> {
+        let (key, value) = Arc::make_mut(self.pages.back_mut()?).last_mut()?;
+        Some((key, value))
+    }
+
     /// All values, to change them.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.pages.iter_mut().flat_map(|page| Arc::make_mut(page).iter_mut()).map(|(_, value)| value)
@@ -152,6 +174,9 @@ mod tests {
                 prop_assert_eq!(paged.len(), model.len());
                 prop_assert_eq!(paged.find(&len).map(|(_, value)| value), model.get(&len));
                 prop_assert!(paged.iter_from(first).map(|(key, value)| (key, value)).eq(model.range(first..)));
+                let floor = model.range(..=first + 1).next_back().map_or(0, |(key, _)| *key);
+                let spanned = paged.spanning(&(first + 1), &(first + len)).map(|(key, value)| (key, value));
+                prop_assert!(spanned.rev().eq(model.range(floor..=first + len).rev()));
                 prop_assert!(clone.iter().copied().eq(before));
             }
             prop_assert!(paged.iter().copied().eq(model));

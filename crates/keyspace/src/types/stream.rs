@@ -1,6 +1,6 @@
 //! The stream type: entries in the order of their ids, and groups of consumers that share them (`consumer_group`).
 //!
-//! Entries lie one behind the other in blocks of about 2 KB, each block in a tree under the id of its first entry. Most
+//! Entries lie one behind the other in blocks of about 2 KB, each block in a sorted map under the id of its first entry. Most
 //! entries of a stream have the same fields, so a block keeps the names of its first entry, and others with the same names
 //! hold values only. Where one block ends and the next begins depends on a copy's own past and shows nowhere.
 //!
@@ -18,6 +18,7 @@ use slotcast_base::codec::{
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
 
+use crate::containers::paged::Paged;
 use crate::types::collection::Collection;
 use crate::types::consumer_group::{Activity, Group};
 
@@ -32,7 +33,8 @@ pub struct Stream(Box<State>);
 
 #[derive(Clone, Debug, Default)]
 struct State {
-    blocks: BTreeMap<StreamId, Arc<Block>>,
+    /// In pages, because a leader copies a stream for the scripts that write to it.
+    blocks: Paged<StreamId, Arc<Block>>,
     groups: BTreeMap<Box<[u8]>, Group>,
     len: usize,
     memory: usize,
@@ -192,7 +194,7 @@ impl Stream {
 
     /// Entries from one id to another, both included.
     pub fn range(&self, start: StreamId, end: StreamId) -> impl Iterator<Item = Entry<'_>> {
-        let blocks = self.blocks_of(start, end).flat_map(|(first, block)| block.entries(*first));
+        let blocks = self.0.blocks.spanning(&start, &end).flat_map(|(first, block)| block.entries(*first));
         blocks
             .map(|(_, entry)| entry)
             .skip_while(move |entry| entry.id < start)
@@ -201,7 +203,9 @@ impl Stream {
 
     /// The same, the newest first.
     pub fn range_back(&self, start: StreamId, end: StreamId) -> impl Iterator<Item = Entry<'_>> {
-        self.blocks_of(start, end)
+        self.0
+            .blocks
+            .spanning(&start, &end)
             .rev()
             .flat_map(|(first, block)| block.entries(*first).collect::<Vec<_>>().into_iter().rev())
             .map(|(_, entry)| entry)
@@ -209,32 +213,21 @@ impl Stream {
             .take_while(move |entry| entry.id >= start)
     }
 
-    /// The blocks that may hold such entries.
-    fn blocks_of(
-        &self,
-        start: StreamId,
-        end: StreamId,
-    ) -> impl DoubleEndedIterator<Item = (&StreamId, &Arc<Block>)> {
-        let first = self.0.blocks.range(..=start).next_back().map_or(start, |(first, _)| *first);
-        self.0.blocks.range(first..=end.max(first))
-    }
-
     /// Adds an entry; its id is greater than the last.
     pub fn append<'a>(&mut self, id: StreamId, fields: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone) {
         let State { blocks, len, memory, marks, .. } = &mut *self.0;
         let bytes: usize = fields.clone().map(|(_, value)| value.len()).sum();
-        match blocks.last_entry() {
-            Some(mut last) if last.get().bytes.len() + bytes <= BLOCK_BYTES => {
-                let (first, block) = (*last.key(), last.get_mut());
+        match blocks.last_mut() {
+            Some((&first, block)) if block.bytes.len() + bytes <= BLOCK_BYTES => {
                 *memory -= block.memory();
                 Arc::make_mut(block).push(first, id, fields);
                 *memory += block.memory();
             }
             full => {
-                if let Some(mut full) = full {
-                    *memory -= full.get().memory();
-                    Arc::make_mut(full.get_mut()).bytes.shrink_to_fit();
-                    *memory += full.get().memory();
+                if let Some((_, full)) = full {
+                    *memory -= full.memory();
+                    Arc::make_mut(full).bytes.shrink_to_fit();
+                    *memory += full.memory();
                 }
                 let mut block = Block::default();
                 block.push(id, id, fields);
@@ -256,7 +249,7 @@ impl Stream {
     }
 
     fn cut_one(&mut self, id: StreamId) -> bool {
-        let Some((first, block)) = self.0.blocks.range(..=id).next_back() else { return false };
+        let Some((first, block)) = self.0.blocks.spanning(&id, &id).next() else { return false };
         let (first, mut begin) = (*first, 0);
         let found = block.entries(first).find_map(|(end, entry)| {
             let bytes = std::mem::replace(&mut begin, end)..end;
@@ -321,7 +314,8 @@ impl Stream {
             Keep::From(_) => most,
         };
         let before = self.0.len;
-        while let Some((first, block)) = self.0.blocks.first_key_value() {
+        loop {
+            let Some((first, block)) = self.0.blocks.iter().next() else { break };
             let (first, entries) = (*first, block.entries(*first).take(left));
             let (count, end) =
                 entries.take_while(|(_, entry)| goes(entry.id)).fold((0, 0), |(n, _), (end, _)| (n + 1, end));
@@ -337,7 +331,7 @@ impl Stream {
     /// Cuts `count` entries out of a block.
     fn cut(&mut self, first: StreamId, bytes: Range<usize>, count: usize) {
         let State { blocks, len, memory, .. } = &mut *self.0;
-        let Some(block) = blocks.get_mut(&first) else { return };
+        let Some((_, block)) = blocks.find_mut(&first) else { return };
         *len -= count;
         *memory -= block.memory();
         if block.len == count {
