@@ -75,6 +75,11 @@ fn a_script_without_keys_sees_all_that_its_node_leads_with_its_own_writes() {
     assert_eq!(eval(&mut client, flush, &[]), "\"31 30 30 1 1 cluster_enabled:1\"");
     assert!(next(&mut listener).contains("done"));
     assert_eq!(client.ask("DBSIZE"), "(integer) 30");
+    // So does a transaction, with or without a key.
+    for first in ["PING", "EXISTS a", "DEL a"] {
+        let replies = ["MULTI", first, "DBSIZE", "EXEC"].map(|request| client.ask(request));
+        assert!(replies[3].ends_with("2) (integer) 30"), "{replies:?}");
+    }
     let anew = "redis.pcall('flushall', 'wrongly') local before = redis.call('dbsize')
         redis.call('flushall') redis.call('set', 'a', before) return redis.call('dbsize')";
     assert_eq!(eval(&mut client, anew, &[]), "(integer) 1");

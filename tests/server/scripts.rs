@@ -128,6 +128,28 @@ fn what_a_script_does_is_tracked_shown_and_counted() {
 }
 
 #[test]
+fn a_script_s_reads_count_once_and_its_strings_keep_to_their_limit() {
+    let node = Node::start(&["--proto-max-bulk-len", "1mb"]);
+    let mut client = node.connect();
+    let reads = "redis.call('get', 'a') redis.call('mget', 'none', 'a')";
+    let append = "redis.call('setrange', 's', 1048575, 'x') return redis.pcall('append', 's', 'x')";
+    // INFO and another database make it begin again on a thread of its own.
+    for between in
+        ["", "redis.call('info')", "redis.call('set', 'b', 1) redis.call('info')", "redis.call('select', 1)"]
+    {
+        for request in ["SELECT 1", "SET a 1", "SELECT 0", "SET a 1", "CONFIG RESETSTAT"] {
+            assert_eq!(client.ask(request), "OK");
+        }
+        let refusal = eval(&mut client, &format!("{reads} {between} {reads} {append}"));
+        assert!(refusal.contains("proto-max-bulk-len"), "{between}: {refusal}");
+        let stats = client.ask("INFO everything");
+        for figure in ["keyspace_hits:4", "keyspace_misses:2", "cmdstat_get:calls=2,"] {
+            assert!(stats.contains(figure), "{between}: no {figure} in {stats}");
+        }
+    }
+}
+
+#[test]
 fn a_script_reaches_other_databases_and_leaves_its_connection_where_it_was() {
     let node = Node::start(&[]);
     let (mut client, mut third) = (node.connect(), node.connect());

@@ -4,7 +4,7 @@
 //! All other keys are read where they are. Each slot that was looked at has left a [`Fingerprint`], by which the log's entry finds
 //! out whether it still is as it was.
 //!
-//! To copy a large value takes time even where its pages are shared. So an overlay that is used again keeps those whose slots have
+//! To copy a large value takes time even where its pages are shared. So an overlay that is used again keeps those that have
 //! become what it has foreseen.
 
 use std::cell::RefCell;
@@ -18,6 +18,8 @@ use crate::effect::{Change, Key, Nobody};
 use crate::locked::{Locked, Needs};
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
+use crate::territory::Cover;
+use crate::types::stream::Stream;
 
 /// Bytes from which on a value is worth keeping.
 const LARGE: usize = 16 << 10;
@@ -51,7 +53,7 @@ struct State {
     slots: HashMap<u16, Seen>,
     /// Those whose state is here, also if they are absent.
     keys: HashSet<(u16, Key)>,
-    /// Large values from before, the newest last, with the version that their slot must have for them to be right.
+    /// Large values from before, the newest last, with the version that their slot had then.
     kept: Vec<(u32, Record)>,
     /// Bytes that were copied.
     copied: i64,
@@ -63,6 +65,8 @@ struct Seen {
     is_written: bool,
     /// Whether all its keys are here.
     is_whole: bool,
+    /// How many of its keys were copied here.
+    copied: usize,
 }
 
 impl Overlay {
@@ -82,7 +86,7 @@ impl Overlay {
     pub fn look(&self, beneath: &Keyspace, slot: u16) {
         if let Entry::Vacant(unseen) = self.state.borrow_mut().slots.entry(slot) {
             let fingerprint = Fingerprint::of(&beneath.lock(slot));
-            unseen.insert(Seen { fingerprint, is_written: false, is_whole: false });
+            unseen.insert(Seen { fingerprint, is_written: false, is_whole: false, copied: 0 });
         }
     }
 
@@ -96,11 +100,9 @@ impl Overlay {
         self.state.borrow().slots.get(&slot).is_some_and(|seen| seen.is_written)
     }
 
-    /// Whether a key may be.
-    pub fn covers(&self, slot: u16, key: &[u8]) -> bool {
-        let State { slots, keys, .. } = &*self.state.borrow();
-        let covers = |seen: &Seen| seen.is_whole || seen.is_written && keys.contains(&(slot, key.into()));
-        slots.get(&slot).is_some_and(covers)
+    /// Whether all its keys are here, so that nothing beneath counts.
+    pub fn is_whole(&self, slot: u16) -> bool {
+        self.state.borrow().slots.get(&slot).is_some_and(|seen| seen.is_whole)
     }
 
     /// Counts a slot's versions here from now on; whether all its keys are here.
@@ -124,11 +126,21 @@ impl Overlay {
         let there = beneath.lock(slot);
         let Some(record) = there.find(beneath.hash(key), key) else { return };
         let kept = self.state.borrow_mut().kept.extract_if(.., |(_, kept)| kept.key() == key).next();
-        let kept = kept.filter(|(version, _)| *version == there.versions().0);
+        let kept =
+            kept.filter(|(version, kept)| *version == there.versions().0 || is_surely_same(kept, record));
         self.put(slot, kept.map_or_else(|| copy_of(record), |(_, kept)| kept));
     }
 
-    /// Brings all keys of a slot here: for what comes to keys that it does not name.
+    /// The same for a key that will only be read: one that is absent beneath is so here too, unless it was written.
+    pub fn take_if_present(&self, beneath: &Keyspace, slot: u16, key: &[u8]) {
+        self.look(beneath, slot);
+        let is_present = beneath.lock(slot).find(beneath.hash(key), key).is_some();
+        if is_present {
+            self.take(beneath, slot, key);
+        }
+    }
+
+    /// Brings all keys of a slot here: for what changes keys that it does not name.
     pub fn take_all(&self, beneath: &Keyspace, slot: u16) {
         if self.enter(beneath, slot, true) {
             return;
@@ -144,7 +156,9 @@ impl Overlay {
     }
 
     fn put(&self, slot: u16, record: Record) {
-        self.state.borrow_mut().copied += record.memory() as i64;
+        let State { slots, copied, .. } = &mut *self.state.borrow_mut();
+        *copied += record.memory() as i64;
+        slots.entry(slot).and_modify(|seen| seen.copied += 1);
         self.keyspace.restore(slot, record);
     }
 
@@ -181,6 +195,22 @@ impl Overlay {
     }
 }
 
+impl Cover for Overlay {
+    fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    fn covers(&self, slot: u16, key: &[u8]) -> bool {
+        let State { slots, keys, .. } = &*self.state.borrow();
+        let covers = |seen: &Seen| seen.is_whole || seen.is_written && keys.contains(&(slot, key.into()));
+        slots.get(&slot).is_some_and(covers)
+    }
+
+    fn covered(&self, slot: u16) -> usize {
+        self.state.borrow().slots.get(&slot).map_or(0, |seen| seen.copied)
+    }
+}
+
 /// An overlay between two uses, and what tells whether it has foreseen rightly.
 pub struct Spare {
     /// The overlay.
@@ -189,6 +219,12 @@ pub struct Spare {
     pub entry: Option<u64>,
     /// The time of that entry.
     pub time: LogTime,
+}
+
+/// Whether a kept value is still right, though its slot has been written to. A stream's groups change without a new version, because
+/// WATCH must not notice them, and so does a hash that drops lapsed fields.
+fn is_surely_same(kept: &Record, beneath: &Record) -> bool {
+    kept.version() == beneath.version() && kept.usage().dated == 0 && kept.value().of::<Stream>().is_none()
 }
 
 fn copy_of(record: &Record) -> Record {
@@ -204,6 +240,7 @@ mod tests {
 
     use super::*;
     use crate::locked::Deadline;
+    use crate::territory::Territory;
 
     fn locked(keyspace: &Keyspace) -> Locked<'_> {
         Locked::new(keyspace, &Needs::Slot(slot_of(b"a")), 10, 0, &Nobody)
@@ -248,6 +285,71 @@ mod tests {
             let (here, there) = (locked(overlay.keyspace()), locked(&beneath));
             assert_eq!(here.string(b"a"), there.string(b"a"));
             assert!(!is_kept || here.live(b"a").unwrap().address() == address);
+        }
+    }
+
+    #[test]
+    fn a_write_to_another_key_of_its_slot_does_not_outdate_a_kept_value() {
+        let (beneath, slot) = (Keyspace::new(), slot_of(b"a"));
+        append(&beneath, &[0; LARGE]);
+        let mut overlay = Overlay::over(&beneath);
+        overlay.take(&beneath, slot, b"a");
+        [overlay.keyspace(), &beneath].into_iter().for_each(|keyspace| append(keyspace, b"x"));
+        locked(&beneath).put_bytes(b"{a}other", b"1", Deadline::Never);
+        overlay.begin_again(true);
+        // A copy would bring the last use of what lies beneath.
+        let mark = overlay.state.borrow().kept[0].1.last_use();
+        Locked::new(&beneath, &Needs::Slot(slot), 9_000_000, 0, &Nobody).find(b"a");
+        assert!(locked(&beneath).live(b"a").unwrap().last_use() != mark);
+        overlay.take(&beneath, slot, b"a");
+        assert!(locked(overlay.keyspace()).live(b"a").unwrap().last_use() == mark);
+    }
+
+    struct Covered<'a>(&'a Keyspace, &'a Overlay);
+
+    impl Territory for Covered<'_> {
+        fn keyspace_of(&self, slot: u16) -> Option<&Keyspace> {
+            (slot == slot_of(b"a")).then_some(self.0)
+        }
+
+        fn cover_of(&self, _: u16) -> Option<&dyn Cover> {
+            Some(self.1)
+        }
+    }
+
+    #[test]
+    fn a_walk_shows_the_overlay_and_what_it_leaves_uncovered_as_one_slot() {
+        let (slot, key) = (slot_of(b"a"), |n: usize| format!("{{a}}{n}").into_bytes());
+        for size in [6, 6000] {
+            let beneath = Keyspace::new();
+            (0..size).for_each(|n| locked(&beneath).put_bytes(&key(n), b"old", Deadline::Never));
+            let overlay = Overlay::over(&beneath);
+            // A third is removed, a third is changed, and as many keys are added.
+            for n in (0..size / 3 * 2).chain(size..size / 3 * 4) {
+                overlay.take(&beneath, slot, &key(n));
+                match n < size / 3 {
+                    true => assert!(locked(overlay.keyspace()).remove(&key(n))),
+                    false => locked(overlay.keyspace()).put_bytes(&key(n), b"new", Deadline::Never),
+                }
+            }
+            let mut expected = Vec::from_iter((size / 3..size / 3 * 4).map(key));
+            let covered = Covered(&beneath, &overlay);
+            let walker = Locked::new(&beneath, &Needs::Nothing, 10, 0, &Nobody).over(&covered);
+            let mut walked =
+                walker.walk(slot, |records| Vec::from_iter(records.map(|record| record.key().to_vec())));
+            let (mut scanned, mut cursor) = (Vec::new(), None);
+            while cursor != Some(0) {
+                let before = scanned.len();
+                cursor =
+                    Some(walker.scan(cursor.unwrap_or(0), 10, Some(slot), |record| {
+                        scanned.push(record.key().to_vec())
+                    }));
+                assert!(scanned.len() - before <= 30);
+            }
+            [&mut expected, &mut walked, &mut scanned].into_iter().for_each(|keys| keys.sort());
+            assert!(walked == expected && scanned == expected);
+            assert_eq!((walker.count(), overlay.keyspace().slot_len(slot)), (size, size / 3 * 2));
+            assert!((0..20).all(|_| expected.contains(&walker.random_key().unwrap().into_vec())));
         }
     }
 }

@@ -52,6 +52,11 @@ impl Reservation {
         self.slots.iter().all(|word| *word == u64::MAX)
     }
 
+    /// Whether it has any.
+    pub fn has_any(&self) -> bool {
+        self.slots.iter().any(|word| *word != 0)
+    }
+
     /// Those that it has, ascending.
     pub fn slots(&self) -> impl Iterator<Item = u16> {
         (0..SLOTS as u16).filter(|slot| self.has(*slot))

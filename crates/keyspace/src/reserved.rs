@@ -59,6 +59,11 @@ impl Reserved {
         self.has_spared.fetch_or(has, SeqCst);
         has
     }
+
+    /// All that are: each word of 64 slots that has any, with its number.
+    pub fn words(&self) -> impl Iterator<Item = (u8, u64)> {
+        (0..=u8::MAX).zip(self.slots.iter().map(|word| word.load(SeqCst))).filter(|(_, word)| *word != 0)
+    }
 }
 
 pub(crate) fn place(slot: u16) -> (usize, u64) {

@@ -93,8 +93,18 @@ impl Locked<'_> {
                 cursor = Cursor { slot: number.into(), ..Cursor::default() };
             }
             let unfinished = self.with_slot(number, |keyspace, slot| {
-                let cursor = cursor.adapted(fingerprint(keyspace), slot.len());
-                let (mut records, next) = next_records(keyspace, slot, cursor, left);
+                let cover = self.cover_of(number).map(|cover| (cover, cover.keyspace().lock(number)));
+                let len = slot.len() + cover.as_ref().map_or(0, |(_, over)| over.len());
+                let cursor = cursor.adapted(fingerprint(keyspace), len);
+                let (mut records, mut next) = next_records(keyspace, slot, cursor, left);
+                if let Some((cover, over)) = &cover {
+                    // Both pages begin at the cursor, and count as far as the shorter one goes.
+                    let (written, end) = next_records(keyspace, over, cursor, left);
+                    next = next.into_iter().chain(end).min();
+                    records.retain(|(_, record)| !cover.covers(number, record.key()));
+                    records.extend(written);
+                    records.retain(|(position, _)| next.is_none_or(|next| *position < next));
+                }
                 records.sort_unstable_by_key(|(position, record)| (*position, record.key()));
                 left = left.saturating_sub(records.len());
                 let records = records.into_iter().map(|(_, record)| record);

@@ -12,4 +12,21 @@ pub trait Territory {
     fn occupied(&self, _word: usize) -> u64 {
         u64::MAX
     }
+
+    /// What lies over a slot, if a script has written to it. A walk shows both as one.
+    fn cover_of(&self, _slot: u16) -> Option<&dyn Cover> {
+        None
+    }
+}
+
+/// Keys that take the place of some in the keyspace beneath.
+pub trait Cover {
+    /// Where they are. It is a [successor](Keyspace::successor) of the one beneath, so SCAN has one order for both.
+    fn keyspace(&self) -> &Keyspace;
+
+    /// Whether a key counts as it is here, also if it is absent.
+    fn covers(&self, slot: u16, key: &[u8]) -> bool;
+
+    /// How many of the keys beneath it covers.
+    fn covered(&self, slot: u16) -> usize;
 }

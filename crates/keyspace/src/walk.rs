@@ -14,6 +14,7 @@ use crate::locked::Locked;
 use crate::memory::occupancy::{WORD, WORDS};
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
+use crate::territory::Cover;
 
 /// Buckets that are drawn before a slot is searched for a live key. At least every tenth bucket holds a key.
 const DRAWS: usize = 256;
@@ -30,9 +31,15 @@ fn ones(mut word: u64) -> impl Iterator<Item = usize> {
 impl Locked<'_> {
     /// Walks one slot's live records; locks it for that time unless it is held. A slot outside the territory is empty.
     pub fn walk<R>(&self, slot: u16, f: impl FnOnce(&mut dyn Iterator<Item = &Record>) -> R) -> R {
-        self.look_at(slot, |found| match found {
-            Some((_, slot)) => f(&mut slot.iter().filter(|record| !record.is_lapsed(self.now()))),
-            None => f(&mut std::iter::empty()),
+        let is_live = |record: &&Record| !record.is_lapsed(self.now());
+        self.look_at(slot, |found| match (found, self.cover_of(slot)) {
+            (Some((_, records)), None) => f(&mut records.iter().filter(is_live)),
+            (Some((_, beneath)), Some(cover)) => {
+                let over = cover.keyspace().lock(slot);
+                let uncovered = beneath.iter().filter(|record| !cover.covers(slot, record.key()));
+                f(&mut uncovered.chain(over.iter()).filter(is_live))
+            }
+            (None, _) => f(&mut std::iter::empty()),
         })
     }
 
@@ -45,11 +52,17 @@ impl Locked<'_> {
 
     /// Number of keys (those past their deadline but not yet removed included, as in Redis).
     pub fn count(&self) -> usize {
+        let count = |slot, beneath: &Slot| match self.cover_of(slot) {
+            None => beneath.len(),
+            Some(cover) => {
+                beneath.len().saturating_sub(cover.covered(slot)) + cover.keyspace().lock(slot).len()
+            }
+        };
         match self.territory() {
             None => self.keyspace().usage().keys.max(0) as usize,
             Some(_) => self
                 .occupied_slots(0..SLOTS)
-                .filter_map(|slot| self.with_slot(slot, |_, slot| slot.len()))
+                .filter_map(|slot| self.with_slot(slot, |_, records| count(slot, records)))
                 .sum(),
         }
     }
@@ -67,12 +80,24 @@ impl Locked<'_> {
         let word = passed.count();
         let first = word * WORD + ones(words[word]).nth(nth)?;
         let slots = (0..SLOTS).map(|step| first.wrapping_add(step.wrapping_mul(width)) % SLOTS);
-        slots
-            .filter(|slot| words[slot / WORD] >> (slot % WORD) & 1 == 1)
-            .find_map(|slot| self.with_slot(slot as u16, |_, slot| self.random_key_in(slot, draw))?)
+        slots.filter(|slot| words[slot / WORD] >> (slot % WORD) & 1 == 1).find_map(|slot| {
+            self.with_slot(slot as u16, |_, records| self.random_key_of(slot as u16, records, draw))?
+        })
     }
 
-    fn random_key_in(&self, slot: &Slot, mut draw: u64) -> Option<Box<[u8]>> {
+    fn random_key_of(&self, slot: u16, beneath: &Slot, draw: u64) -> Option<Box<[u8]>> {
+        let Some(cover) = self.cover_of(slot) else { return self.random_key_in(beneath, draw, |_| true) };
+        let over = cover.keyspace().lock(slot);
+        let written = || self.random_key_in(&over, draw, |_| true);
+        let uncovered = || self.random_key_in(beneath, draw, |key| !cover.covers(slot, key));
+        let all = beneath.len().saturating_sub(cover.covered(slot)) + over.len();
+        match (draw as usize).checked_rem(all)? < over.len() {
+            true => written().or_else(uncovered),
+            false => uncovered().or_else(written),
+        }
+    }
+
+    fn random_key_in(&self, slot: &Slot, mut draw: u64, counts: impl Fn(&[u8]) -> bool) -> Option<Box<[u8]>> {
         let buckets = slot.buckets();
         let drawn = (0..if slot.is_empty() { 0 } else { DRAWS }).flat_map(|_| {
             // Knuth's linear congruential generator, whose high bits are good.
@@ -82,7 +107,7 @@ impl Locked<'_> {
         });
         drawn
             .chain(slot.iter())
-            .find(|record| !record.is_lapsed(self.now()))
+            .find(|record| !record.is_lapsed(self.now()) && counts(record.key()))
             .map(|record| record.key().into())
     }
 
@@ -107,6 +132,11 @@ impl Locked<'_> {
         };
         keyspace.occupancy.set(number, !slot.is_empty());
         f(Some((keyspace, slot)))
+    }
+
+    /// See [`Territory::cover_of`](crate::territory::Territory::cover_of).
+    pub(crate) fn cover_of(&self, slot: u16) -> Option<&dyn Cover> {
+        self.territory()?.cover_of(slot)
     }
 
     fn occupied(&self, word: usize) -> u64 {

@@ -12,6 +12,7 @@ mod pausing;
 pub(crate) mod piece;
 mod ports;
 mod reads;
+pub(crate) mod remote;
 pub(crate) mod scripts;
 pub(crate) mod standalone;
 pub(crate) mod step;
@@ -387,7 +388,7 @@ impl<'a> Dispatch<'a> {
         }
         if !command.may_change(args) {
             if self.is_standalone()
-                && let Err(step) = self.read_anywhere(shard)
+                && let Err(step) = self.read_anywhere(shard, (command, args))
             {
                 return step;
             }

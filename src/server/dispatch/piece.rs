@@ -233,7 +233,10 @@ impl<'d> Gather<'_, 'd> {
             return Some(PieceStep::Script(Box::new(self.dispatch.job(scripted, memory))));
         }
         self.dispatch.lend_script(shard, entry.command, args);
-        Some(if entry.command.may_change(args) { PieceStep::Logged } else { PieceStep::Read(args.into()) })
+        if entry.command.may_change(args) {
+            return Some(PieceStep::Logged);
+        }
+        (!self.dispatch.may_be_renewed(shard, (entry.command, args))).then(|| PieceStep::Read(args.into()))
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
+use slotcast_command::keys::scan::walked;
 use slotcast_command::needs::needs;
 use slotcast_command::script::function::put_stats;
 use slotcast_command::script::run::{Memory, Progress, Setting};
@@ -31,7 +32,8 @@ use tokio::sync::oneshot;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::room::Shortage;
-use crate::server::script::caller::Client;
+use crate::server::script::caller::{Client, used_bytes};
+use crate::server::script::spared::lapses_between;
 
 /// For so long a single node's script may hold its connection's thread. To go on on another, it does that much again.
 const ON_ITS_THREAD: Duration = Duration::from_secs(1);
@@ -39,6 +41,8 @@ const ON_ITS_THREAD: Duration = Duration::from_secs(1);
 pub(super) const AT_MOST: Duration = Duration::from_secs(5);
 /// Bytes by which a script may exceed `maxmemory`: like any write, it is let in while there is room, and not cut off for a little.
 const LEEWAY: u64 = 16 << 20;
+/// Milliseconds within which a forwarded write usually has its place in the log.
+const UNTIL_APPLIED: u64 = 20;
 
 const NOT_YET: CommandError = CommandError::text(
     "ERR Script was ended: until all nodes are upgraded it cannot run for long, ask about the server, or access a non local key in a cluster node",
@@ -132,12 +136,15 @@ impl<'a> Dispatch<'a> {
         let unfinished =
             match shard.run_in_place(work, (setting, occasion), &mut Reply::new(out, self.session.proto)) {
                 // Asked behind it, as for a read.
-                Ran::Through(ends, index) => match scripted.slot {
+                Ran::Through(ends, index, tally) => match scripted.slot {
                     Some(slot) if !shard.ownership.serves(slot) => Unfinished::Step(Step::PARK),
                     Some(_) if self.is_revoked(shard.id) => {
                         Unfinished::Step(Step::Retry(Obstacle::Lease(shard.clone())))
                     }
-                    _ => return Ok((ends, index)),
+                    _ => {
+                        tally.report(caller);
+                        return Ok((ends, index));
+                    }
                 },
                 Ran::Held => Unfinished::Step(Step::Retry(Obstacle::Script)),
                 Ran::Halted if self.runs_scripts_once() => {
@@ -218,7 +225,7 @@ impl<'a> Dispatch<'a> {
         let scripted = Scripted { requests: &[(command, args)], watched: None, slot };
         // If it would have to wait by now, it is as if it had come a moment earlier.
         let memory = self.shards.get(&shard).and_then(|shard| self.memory_for(shard, scripted).ok());
-        Some(self.job(scripted, memory.unwrap_or(Memory { is_full: false, most: Some(LEEWAY) })))
+        Some(self.job(scripted, memory.unwrap_or(Memory { is_full: false, most: Some(LEEWAY), up_to: None })))
     }
 
     /// How much room they have. While keys are being evicted, those that may write wait like any write.
@@ -234,6 +241,9 @@ impl<'a> Dispatch<'a> {
         Ok(Memory {
             is_full: room.is_none(),
             most: Some(room.unwrap_or(0).max(evictable).saturating_add(LEEWAY)),
+            up_to: room
+                .filter(|_| self.view.is_some())
+                .map(|room| used_bytes(self.server).saturating_add_unsigned(room)),
         })
     }
 
@@ -250,6 +260,43 @@ impl<'a> Dispatch<'a> {
         };
         let reserved = slots.iter().find(|slot| shard.keyspace.reserved.has(**slot));
         reserved.map_or(Ok(()), |slot| Err(self.held(|running| running.has(&shard.keyspace, *slot))))
+    }
+
+    /// What a follower's read meets that would find a key expired which a script on the leader may still renew.
+    #[inline]
+    pub(crate) fn wait_for_renewal(&self, shard: &Shard, request: Resolved<'_>) -> Result<(), Refusal> {
+        match self.confirmed.spared(shard.id) {
+            Some(spared) if spared.concerns(shard, request, self.time_of(shard)) => {
+                Err(spared.busy.clone().map_or(Refusal::Passing(Obstacle::Script), Refusal::Lasting))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a read behind a forwarded write may be such a one. It would be executed at apply, where nothing can wait, and a follower
+    /// hears of scripts only when it asks.
+    pub(super) fn may_be_renewed(&self, shard: &Shard, request: Resolved<'_>) -> bool {
+        self.is_standalone()
+            && !shard.outbound.is_relayed
+            && self.view.as_ref().is_some_and(|view| !view.serves(shard.id))
+            && lapses_between(shard, request, (0, self.time_of(shard) + UNTIL_APPLIED), |_| true)
+    }
+
+    /// Whether a transaction for one shard walks the keys of all that this node leads, which are others. Then it runs as a script does.
+    pub(super) fn walks_beyond(&self, shard: &Shard, requests: &[Resolved<'_>]) -> bool {
+        let Some(view) = self.view.as_ref().filter(|_| !self.is_standalone() && !self.session.port.replica)
+        else {
+            return false;
+        };
+        let walks = |(command, args): &Resolved<'_>| {
+            command.keys.is_empty()
+                && !command.is_write()
+                && walked(command, *args, view.topology.version).is_some()
+        };
+        requests.iter().any(walks)
+            && self.runs_scripts_once()
+            && view.serves(shard.id)
+            && self.shards.keys().any(|other| *other != shard.id && view.serves(*other))
     }
 
     /// One of the scripts that fit has a request's keys. It is told so if that has run for too long to be waited for.

@@ -15,6 +15,7 @@ use slotcast_session::remedy::with_remedy;
 use slotcast_shard::Shard;
 use slotcast_shard::log::proposal::FORWARDING_SINCE;
 use slotcast_shard::log::selection::Selection;
+use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
 use tokio::time::Instant;
@@ -158,10 +159,12 @@ impl<'a> Dispatch<'a> {
     }
 
     /// What becomes of a read.
-    pub(super) fn read_anywhere(&mut self, shard: &'a Arc<Shard>) -> Result<(), Step> {
+    pub(super) fn read_anywhere(&mut self, shard: &'a Arc<Shard>, request: Resolved<'_>) -> Result<(), Step> {
         match shard.outbound.is_relayed {
             true => Err(Step::Propose(shard.clone())),
-            false => self.current(shard),
+            false => self.current(shard).and_then(|()| {
+                self.wait_for_renewal(shard, request).map_err(|refusal| self.refused(refusal))
+            }),
         }
     }
 
@@ -173,6 +176,8 @@ impl<'a> Dispatch<'a> {
         match needs(command, args).ok().filter(|_| self.is_divided() && !command.alone)? {
             Needs::Slots(_) if SPLIT.contains(&command.name) => Some(Afar::Split),
             Needs::Nothing if WALKS.contains(&command.name) => Some(Afar::Walk),
+            // EVAL leaves its text in one shard.
+            Needs::Nothing if matches!(command.name, "exists" | "show") => Some(Afar::Walk),
             Needs::Everything if command.keys.is_empty() => Some(Afar::Sweep),
             _ => None,
         }

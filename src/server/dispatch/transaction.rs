@@ -77,6 +77,9 @@ impl<'a> Dispatch<'a> {
             let allowed = all.filter(|(at, _)| !queued.denied.contains_key(at));
             self.recorder.show_ahead(self.session, allowed.map(|(_, request)| request));
         }
+        if self.walks_beyond(shard, data) {
+            return self.performed(shard, queued, scripted, selections);
+        }
         let is_forwarded =
             self.is_standalone() && (has_scripts || selections.is_some() || shard.outbound.is_relayed);
         if is_forwarded || self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
@@ -86,6 +89,8 @@ impl<'a> Dispatch<'a> {
             };
         }
         self.current(shard)?;
+        let renewed = data.iter().try_for_each(|request| self.wait_for_renewal(shard, *request));
+        renewed.map_err(|refusal| self.discard(refusal))?;
         self.execute_here(shard, queued, scripted, selections)
     }
 

@@ -25,6 +25,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::Server;
 use crate::server::forwarded::limits::{MAX_ANSWER, patience};
+use crate::server::script::spared::{SPARED_SINCE, Spared};
 use crate::server::wait::copies::Tally;
 
 /// Between two looks whether there is something for a waiter, while entries come.
@@ -47,7 +48,7 @@ pub async fn answer(
     let is_confirmed = !shard.is_leased(Instant::now()) && group.read_barrier().await.ok().map(|()| true)?;
     let until = Instant::now() + patience(0);
     let outcomes = match errands.iter().all(|errand| *errand == Errand::Index) {
-        true => vec![index(shard, group); errands.len()],
+        true => vec![index(server, shard, group); errands.len()],
         false => loop {
             let (there, applied) =
                 ((server.clone(), shard.clone(), group.clone(), message.clone()), shard.history.applied());
@@ -66,9 +67,13 @@ pub async fn answer(
 }
 
 /// The entry that is being applied counts: a read here may have seen a part of it.
-fn index(shard: &Shard, group: &Group) -> Bytes {
-    let time = shard.stamp.now();
-    Outcome::of(group.reached(), &time.to_le_bytes()).bytes().into()
+fn index(server: &Server, shard: &Shard, group: &Group) -> Bytes {
+    // In this order: a script that is not named has either its entry applied, or its slots reserved after that time.
+    let mut told = Vec::from(shard.stamp.now().to_le_bytes());
+    let is_understood =
+        |_: &Spared| shard.proposer().is_some_and(|proposer| proposer.version() >= SPARED_SINCE);
+    Spared::of(server, shard).filter(is_understood).inspect(|spared| spared.put(&mut told));
+    Outcome::of(group.reached(), &told).bytes().into()
 }
 
 /// The outcomes as of now, and whether nothing is to be waited for. Blocking.
@@ -79,9 +84,9 @@ fn look(
 ) -> Option<(Vec<Bytes>, bool)> {
     let mut is_final = true;
     let each = |errand| match errand {
-        Errand::Index => index(first, group),
+        Errand::Index => index(server, first, group),
         Errand::Read { proto, database, slots, requests } => {
-            read(first.database(database), proto, &slots, &requests).into()
+            read(server, first.database(database), proto, &slots, &requests).into()
         }
         Errand::Watch(database, key) => {
             let (shard, slot, mut version) = (first.database(database), slot_of(key), Vec::new());
@@ -124,7 +129,7 @@ impl Territory for Ranges<'_> {
     }
 }
 
-fn read(shard: &Shard, proto: Proto, slots: &[(u16, u16)], requests: &[&[u8]]) -> Vec<u8> {
+fn read(server: &Server, shard: &Shard, proto: Proto, slots: &[(u16, u16)], requests: &[&[u8]]) -> Vec<u8> {
     let (mut bytes, mut refused, mut request) = (Vec::new(), Vec::new(), Request::default());
     for (nth, encoded) in requests.iter().enumerate() {
         let Some(command) = parse_logged(encoded, &mut request) else { return Outcome::Gone.bytes() };
@@ -132,8 +137,12 @@ fn read(shard: &Shard, proto: Proto, slots: &[(u16, u16)], requests: &[&[u8]]) -
         let needs = needs(command, args).map_or(Needs::Nothing, Needs::closed);
         let occasion = Occasion::local(shard.stamp.now(), shard.stamp.seed(), Asker::default());
         let reply = &mut Reply::new(&mut bytes, proto);
-        match slots {
-            [] => shard.observer.looked_up(shard.read((command, args), &needs, occasion, reply)),
+        let spared =
+            Spared::of(server, shard).filter(|spared| spared.concerns(shard, (command, args), occasion.now));
+        match (spared.map(|spared| spared.busy), slots) {
+            (Some(None), _) => return Outcome::Again.bytes(),
+            (Some(Some(busy)), _) => reply.error(&busy.0),
+            (None, []) => shard.observer.looked_up(shard.read((command, args), &needs, occasion, reply)),
             _ => shard.read_over(&Ranges(&shard.keyspace, slots), (command, args), &needs, occasion, reply),
         }
         // Asked behind the read: if the slots are still here, they were so before.

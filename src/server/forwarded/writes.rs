@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use slotcast_command::error::CommandError;
-use slotcast_session::Session;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
@@ -20,7 +19,6 @@ use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::{Unit, Units, put_tag};
 use slotcast_shard::script::job::Job;
 use slotcast_shard::unit::parse_logged;
-use slotcast_topology::PortKind;
 use slotcast_wire::request::Request;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -28,11 +26,11 @@ use tokio::time::{Instant, timeout_at};
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::admission::Position;
+use crate::server::dispatch::remote::on_behalf;
 use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::forwarded::limits::patience;
 use crate::server::memory::budget::Charge;
-use crate::server::push::outbox::Outbox;
 use crate::server::script::attendant::{Attendant, failed};
 
 /// How far a batch has come.
@@ -172,14 +170,6 @@ fn tagged(tag: Tag, mut steps: Vec<PieceStep>, units: &[u8]) -> (Vec<PieceStep>,
     all.extend_from_slice(units);
     steps.insert(0, PieceStep::Tagged(tag));
     (steps, all)
-}
-
-/// Runs `f` with a dispatcher for a user of another node.
-fn on_behalf<R>(server: &Arc<Server>, login: Login, f: impl FnOnce(&mut Dispatch<'_>) -> R) -> R {
-    let client = server.context.clients.remote(server.context.clock.now());
-    let (outbox, shards, mut out) = (Arc::new(Outbox::new(client.clone())), server.shards.load(), Vec::new());
-    let mut session = Session::logged_in(client, PortKind { standalone: true, ..PortKind::default() }, login);
-    f(&mut Dispatch::new(server, &mut session, &outbox, &mut out, (&shards, None), Default::default()))
 }
 
 /// The steps of a batch up to the first that cannot go now, and their units; or what is in the way of the first.

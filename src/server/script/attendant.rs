@@ -7,16 +7,19 @@ use std::time::Duration;
 use futures::future::join_all;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
-use slotcast_command::script::run::killed;
+use slotcast_command::script::run::{Memory, killed};
+use slotcast_lua::sources::Sha;
+use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::log::piece::PieceStep;
-use slotcast_shard::script::aside::{Aside, Attempt, Proposed};
+use slotcast_shard::script::aside::{Aside, Attempt, Proposed, Wanted};
+use slotcast_shard::script::claim::Claim;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::running::Running;
 use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use slotcast_shard::asker::Asker;
 use slotcast_shard::forwarding::outcome::Told;
@@ -28,15 +31,26 @@ use slotcast_shard::script::job::Answer;
 use slotcast_wire::reply::Proto;
 
 use crate::server::Server;
+use crate::server::dispatch::remote::on_behalf;
+use crate::server::dispatch::scripts::Scripted;
+use crate::server::script::texts::fetch;
 use crate::server::wait::pending::{Replies, UNCERTAIN};
 
 /// Times that a script begins, because others have changed or reserved what it needs; then its client is told to try again.
 const MAX_ATTEMPTS: usize = 32;
+/// After so many it takes all slots before it begins: those that it needs are others each time.
+const ALL_SLOTS_AFTER: usize = 6;
+/// For so long it waits for room that other scripts have taken, and that evictions or their end may give back.
+const ROOM_PATIENCE: Duration = Duration::from_secs(10);
 /// Between two looks whether this node still leads what a script runs on.
 const LOOK: Duration = Duration::from_millis(100);
 
 const OVERTAKEN: CommandError = CommandError::text(
     "TRYAGAIN Others have changed the script's keys again and again. None of its writes counts",
+);
+
+const CROWDED: CommandError = CommandError::text(
+    "TRYAGAIN Other scripts have taken the room that 'maxmemory' leaves. None of its writes counts",
 );
 
 /// What has become of a script's entries.
@@ -117,36 +131,64 @@ impl Attendant {
         self.submit(shard, steps, units).await != Some(PieceReply::NotLeader)
     }
 
-    async fn run(&self, job: Job) -> Option<Result<(Replies, Written), CommandError>> {
-        let server = self.server.clone();
-        let _turn = server.scripts.turns.acquire().await.ok()?;
-        let request = job.requests.iter().find(|(command, _)| command.runs_scripts())?.clone();
-        let (kill, running) =
-            (killed(request.0), server.scripts.enter(Running::new(server.context.clock.now(), request)));
-        let (&Attendant { asker, proto, leads, .. }, view) = (self, server.context.view()?);
+    /// Where a job runs; `None`: this node does not lead its shard.
+    fn place(&self, job: Job, texts: Vec<(Sha, Arc<[u8]>)>, running: Arc<Running>) -> Option<Aside> {
+        let (&Attendant { asker, proto, leads, .. }, view) = (self, self.server.context.view()?);
         let shards = match &self.forwarded {
             Some((_, shard)) => {
                 Arc::new(BTreeMap::from([(shard.id, view.serves(shard.id).then(|| shard.clone())?)]))
             }
-            None => server.shards.load_full(),
+            None => self.server.shards.load_full(),
         };
-        let aside = Arc::new(Aside { job, asker, proto, view, shards, leads, running: running.clone() });
-        let mut wanted: BTreeSet<_> =
-            aside.home().map(|home| home.id).zip(aside.job.slot).into_iter().collect();
-        for nth in 0..MAX_ATTEMPTS {
+        let (is_forwarded, claim) =
+            (self.forwarded.is_some(), Claim::within(self.server.scripts.claimed.clone()));
+        Some(Aside { job, asker, proto, view, shards, leads, is_forwarded, texts, running, claim })
+    }
+
+    async fn run(&self, job: Job) -> Option<Result<(Replies, Written), CommandError>> {
+        let server = &self.server;
+        let texts = match &self.forwarded {
+            Some((_, shard)) => fetch(server, shard, &job).await,
+            None => Vec::new(),
+        };
+        let _turn = server.scripts.turns.acquire().await.ok()?;
+        // A transaction that walks the keys of several shards may have no script.
+        let request =
+            job.requests.iter().find(|(command, _)| command.runs_scripts()).or(job.requests.first())?.clone();
+        let (kill, running) =
+            (killed(request.0), server.scripts.enter(Running::new(server.context.clock.now(), request)));
+        let aside = Arc::new(self.place(job, texts, running.clone())?);
+        let (mut wanted, mut memory, mut crowded_since, mut nth) =
+            (aside.declared(), aside.job.memory, None, 0);
+        while nth < MAX_ATTEMPTS {
+            if nth == ALL_SLOTS_AFTER {
+                running.release();
+                wanted = aside.everything();
+            }
             self.reserve(&aside, std::mem::take(&mut wanted)).await;
             self.catch_up(&aside, nth > 0).await?;
-            let error = match self.attempt(&aside).await? {
+            nth += 1;
+            let error = match self.attempt(&aside, memory).await? {
                 Attempt::Wants(slots) => {
                     running.release();
                     wanted = slots;
                     continue;
                 }
+                Attempt::Late => continue,
+                Attempt::Crowded => {
+                    match self.room(&aside, *crowded_since.get_or_insert_with(Instant::now)).await {
+                        Some(room) => {
+                            (memory, wanted, nth) = (room, aside.declared(), nth - 1);
+                            continue;
+                        }
+                        None => CROWDED,
+                    }
+                }
                 Attempt::Unrouted => return None,
                 Attempt::Failed(error) => error,
                 Attempt::Done(..) if !running.commits(true) => kill.clone(),
                 Attempt::Done(answer, entries) if self.forwarded.is_some() => {
-                    if self.tell(aside.clone(), answer, entries.into_iter().next()).await {
+                    if self.tell(aside.clone(), *answer, entries.into_iter().next()).await {
                         return Some(Ok(Default::default()));
                     }
                     running.commits(false);
@@ -158,7 +200,7 @@ impl Attendant {
                         let home = aside.home().and_then(|home| indexes.get_key_value(&home.id));
                         let written =
                             indexes.iter().chain(home).map(|(shard, index)| (*shard, *index)).collect();
-                        let transaction = aside.answer(answer, &indexes, &mut bytes);
+                        let transaction = aside.answer(*answer, &indexes, &mut bytes);
                         return Some(Ok(((bytes, transaction), written)));
                     }
                     (Committed::None, _) => {
@@ -173,16 +215,36 @@ impl Attendant {
         Some(Err(OVERTAKEN))
     }
 
-    /// Takes slots in their order, each when it is free.
-    async fn reserve(&self, aside: &Aside, wanted: BTreeSet<(GroupId, u16)>) {
-        for (shard, slot) in wanted.into_iter().filter_map(|(id, slot)| Some((aside.shards.get(&id)?, slot)))
+    /// Takes slots in their order, each when it is free: in the first database, which others ask, and in the job's own.
+    async fn reserve(&self, aside: &Aside, wanted: Wanted) {
+        let databases = BTreeSet::from_iter(aside.job.own_databases());
+        for (shard, slots) in
+            wanted.into_iter().filter_map(|(id, slots)| Some((aside.shards.get(&id)?, slots)))
         {
-            while !aside.running.is_killed()
-                && !aside.running.reserving(&shard.keyspace, |own| own.take(slot))
-            {
-                self.server.scripts.released().await;
+            for keyspace in databases.iter().map(|number| shard.keyspace.database(*number)) {
+                while !aside.running.is_killed()
+                    && !aside.running.reserving(keyspace, |own| slots.iter().all(|slot| own.take(*slot)))
+                {
+                    self.server.scripts.released().await;
+                }
             }
         }
+    }
+
+    /// Lets a script in again whose room others have taken `since`. It holds nothing meanwhile, so that its keys can be evicted too.
+    async fn room(&self, aside: &Aside, since: Instant) -> Option<Memory> {
+        aside.running.release();
+        aside.claim.set(0);
+        while since.elapsed() < ROOM_PATIENCE {
+            self.server.room_changed().await;
+            let (home, login) = (aside.home()?, Login::begin(&self.server.context.users));
+            let scripted = Scripted { requests: &aside.job.resolved(), watched: None, slot: aside.job.slot };
+            if let Ok(memory) = on_behalf(&self.server, login, |dispatch| dispatch.memory_for(home, scripted))
+            {
+                return Some(memory);
+            }
+        }
+        None
     }
 
     /// Waits for the writes that were submitted before slots were reserved; `None`: this node does not lead any more.
@@ -202,9 +264,9 @@ impl Attendant {
     }
 
     /// Runs it once; `None`: this node has ceased to lead one of the shards meanwhile.
-    async fn attempt(&self, aside: &Arc<Aside>) -> Option<Attempt> {
+    async fn attempt(&self, aside: &Arc<Aside>, memory: Memory) -> Option<Attempt> {
         let (context, (tell, mut ended), there) = (&self.server.context, oneshot::channel(), aside.clone());
-        self.server.workers.start(move || drop(tell.send(there.attempt())));
+        self.server.workers.start(move || drop(tell.send(there.attempt(memory))));
         loop {
             if let Ok(attempt) = timeout(LOOK, &mut ended).await {
                 return attempt.ok();

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use slotcast_base::metrics::calls::Calls;
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::script::run::{Caller, FOREIGN_KEY, NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
+use slotcast_command::script::tally::Statistics;
 use slotcast_command::spec::{Command, Flags};
+use slotcast_keyspace::locked::Lookups;
 use slotcast_lua::sources::Sha;
 use slotcast_session::Session;
 use slotcast_session::entry::Entry;
@@ -14,8 +16,9 @@ use slotcast_session::pubsub::message::Message;
 use slotcast_session::pubsub::registry::Kind;
 use slotcast_session::remedy::with_remedy;
 use slotcast_session::renames::unrenamed;
-use slotcast_session::table::{entry_of, find};
+use slotcast_session::table::{entry_of, find, find_full};
 use slotcast_session::verdict::Verdict;
+use slotcast_shard::Shard;
 use slotcast_topology::route::{Route, route};
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Reply;
@@ -35,6 +38,12 @@ impl Client<Arc<Server>, Session> {
     pub fn shared(server: &Arc<Server>, session: &Session) -> Arc<dyn Caller + Send + Sync> {
         Arc::new(Client { server: server.clone(), session: session.of_script() })
     }
+}
+
+/// See [`Caller::used_bytes`].
+pub fn used_bytes(server: &Server) -> i64 {
+    let shards = server.shards.load();
+    shards.values().flat_map(|shard| shard.keyspace.databases()).map(|keyspace| keyspace.usage().bytes).sum()
 }
 
 fn entry(args: Args<'_>, unknown: CommandError) -> Result<&'static Entry, CommandError> {
@@ -63,8 +72,21 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
     }
 }
 
+impl<N: Borrow<Server>, S> Statistics for Client<N, S> {
+    fn count_calls(&self, name: &[u8], calls: u64, failures: u64) {
+        let Some(entry) = find_full(name) else { return };
+        let figures = Calls::of(self.server.borrow().context.metrics.calls.here(), entry.number);
+        (0..calls).for_each(|_| _ = figures.call());
+        (0..failures).for_each(|_| figures.fail());
+    }
+
+    fn count_lookups(&self, Lookups { hits, misses }: Lookups) {
+        self.server.borrow().context.metrics.note_turn(0, hits, misses);
+    }
+}
+
 impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
-    fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, u16), CommandError> {
+    fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, &'static str), CommandError> {
         let (server, session, entry) = (self.server.borrow(), self.session.borrow(), entry(args, UNKNOWN)?);
         // What would wait for an element answers at once, as in a transaction.
         if entry.command.flags.has(Flags::NOSCRIPT) && !entry.command.flags.has(Flags::BLOCKING) {
@@ -72,7 +94,7 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         }
         session.admit_in_script(&server.context, entry, args).map_err(|denied| denied.script_error())?;
         server.show_call(database, &"lua", entry, args);
-        Ok((entry.command, entry.number))
+        Ok((entry.command, entry.name))
     }
 
     fn unrenamed(&self, args: Args<'_>) -> Option<OwnedArgs> {
@@ -121,12 +143,12 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         answered.inspect_err(|_| reply.truncate(mark))
     }
 
-    fn count(&self, number: u16, has_failed: bool) {
-        let figures = Calls::of(self.server.borrow().context.metrics.calls.here(), number);
-        figures.call();
-        if has_failed {
-            figures.fail();
-        }
+    fn longest_string(&self) -> usize {
+        usize::try_from(self.server.borrow().context.config.live().proto_max_bulk_len).unwrap_or(usize::MAX)
+    }
+
+    fn used_bytes(&self) -> i64 {
+        used_bytes(self.server.borrow())
     }
 
     fn publish(&self, args: Args<'_>) {
@@ -147,6 +169,11 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
     }
 
     fn recall(&self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {
-        self.server.borrow().shards.load().values().find_map(|shard| shard.keyspace.scripts.find(sha, false))
+        let (server, is_standalone) = (self.server.borrow(), self.session.borrow().port.standalone);
+        // There, a follower may not have applied a SCRIPT FLUSH yet that the client was answered, and its leader can be asked.
+        let counts = |shard: &&Arc<Shard>| {
+            !is_standalone || server.context.cluster.is_none() || server.context.leads(shard.id)
+        };
+        server.shards.load().values().filter(counts).find_map(|shard| shard.keyspace.scripts.find(sha, false))
     }
 }

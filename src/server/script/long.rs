@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,13 +31,15 @@ pub struct LongScripts {
     pub turns: Semaphore,
     /// Held while a single node's script runs in place. If two could go on at once, each might need the other's database.
     pub in_place: Mutex<()>,
+    /// The total of their [claims](slotcast_shard::script::claim).
+    pub claimed: Arc<AtomicI64>,
     released: Notify,
 }
 
 impl Default for LongScripts {
     fn default() -> Self {
-        let (all, count, in_place, released) = Default::default();
-        Self { all, count, turns: Semaphore::new(MAX_RUNNING), in_place, released }
+        let (all, count, in_place, claimed, released) = Default::default();
+        Self { all, count, turns: Semaphore::new(MAX_RUNNING), in_place, claimed, released }
     }
 }
 

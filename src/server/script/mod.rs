@@ -3,3 +3,5 @@
 pub(crate) mod attendant;
 pub(crate) mod caller;
 pub(crate) mod long;
+pub(crate) mod spared;
+mod texts;

@@ -12,7 +12,7 @@ use slotcast_shard::asker::PieceReply;
 use slotcast_shard::forwarding::errand::{Errand, read_version};
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::reply::Reply;
+use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::{SLOTS, slot_of};
 use tokio::sync::oneshot;
 
@@ -64,7 +64,7 @@ impl Connection {
         }
     }
 
-    /// KEYS, DBSIZE and RANDOMKEY over all shards; SCAN over the range of slots that its cursor is in.
+    /// KEYS, DBSIZE, RANDOMKEY, SCRIPT EXISTS and SHOW over all shards; SCAN over the range of slots that its cursor is in.
     async fn walk(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let (args, proto) = (request.as_args(), self.session.proto);
         let name = args.name().to_ascii_lowercase();
@@ -81,6 +81,9 @@ impl Connection {
             })
         };
         let mut answers = all_answered(holders.iter().map(ask).collect()).await?;
+        if name == b"script" {
+            return Ok(known_to_any(answers, proto));
+        }
         if let Some(error) = answers.iter().position(|answer| answer.starts_with(b"-")) {
             return Ok(answers.swap_remove(error));
         }
@@ -192,6 +195,24 @@ impl Connection {
         }
         Ok(b"+OK\r\n".into())
     }
+}
+
+/// SCRIPT EXISTS or SCRIPT SHOW, of what each shard has answered.
+fn known_to_any(mut answers: Vec<Vec<u8>>, proto: Proto) -> Vec<u8> {
+    let Some(count) =
+        answers.iter().find(|answer| answer.starts_with(b"*")).and_then(|answer| number(answer))
+    else {
+        let text = answers.iter().position(|answer| answer.starts_with(b"$"));
+        return answers.swap_remove(text.unwrap_or(0));
+    };
+    let (mut known, mut bytes) = (vec![false; count as usize], Vec::new());
+    for answer in answers.iter().filter(|answer| answer.starts_with(b"*")) {
+        known.iter_mut().zip(elements(answer)).for_each(|(known, there)| *known |= number(there) == Some(1));
+    }
+    let reply = &mut Reply::new(&mut bytes, proto);
+    reply.array(known.len());
+    known.into_iter().for_each(|known| reply.integer(known.into()));
+    bytes
 }
 
 /// The reply of a write of which nobody knows whether it counts.

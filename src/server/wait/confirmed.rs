@@ -1,16 +1,23 @@
 //! The shards that may be read without a lease, for the requests that a connection has received so far.
 
+use std::sync::Arc;
+
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
 use smallvec::SmallVec;
 
+use crate::server::script::spared::Spared;
+
 /// Each was current at a moment since those requests have come; with its leader's time then, if this node follows.
 #[derive(Clone, Default)]
-pub struct Confirmed(SmallVec<[(GroupId, Option<Millis>); 1]>);
+pub struct Confirmed(SmallVec<[(GroupId, Option<AsOf>); 1]>);
+
+/// A leader's time, and the scripts that it ran then.
+pub type AsOf = (Millis, Option<Arc<Spared>>);
 
 impl Confirmed {
     /// One more.
-    pub fn add(&mut self, shard: GroupId, time: Option<Millis>) {
+    pub fn add(&mut self, shard: GroupId, time: Option<AsOf>) {
         self.remove(shard);
         self.0.push((shard, time));
     }
@@ -41,6 +48,17 @@ impl Confirmed {
     /// Its leader's time.
     #[inline]
     pub fn time(&self, shard: GroupId) -> Option<Millis> {
-        self.0.iter().find(|(id, _)| *id == shard)?.1
+        self.as_of(shard).map(|(time, _)| *time)
+    }
+
+    /// The scripts on its leader.
+    #[inline]
+    pub fn spared(&self, shard: GroupId) -> Option<&Spared> {
+        self.as_of(shard)?.1.as_deref()
+    }
+
+    #[inline]
+    fn as_of(&self, shard: GroupId) -> Option<&AsOf> {
+        self.0.iter().find(|(id, _)| *id == shard)?.1.as_ref()
     }
 }

@@ -19,6 +19,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::standalone::FRESH;
+use crate::server::script::spared::Spared;
+use crate::server::wait::confirmed::AsOf;
 
 /// Requests of a pipeline whose shards are asked together.
 const AHEAD: usize = 256;
@@ -97,7 +99,7 @@ impl Connection {
 }
 
 /// Waits until a replica has all that its leader had when this was called; the leader's time then.
-async fn catch_up(shard: &Arc<Shard>) -> Option<Millis> {
+async fn catch_up(shard: &Arc<Shard>) -> Option<AsOf> {
     let answer =
         QUESTIONS.with_borrow(|own| own.get(&shard.id).unwrap_or(&shard.outbound).ask(&Errand::Index));
     let Ok(PieceReply::Applied { index, bytes, .. }) = answer.await else {
@@ -109,5 +111,7 @@ async fn catch_up(shard: &Arc<Shard>) -> Option<Millis> {
     let index =
         if slotcast_base::broken::breaks(slotcast_base::broken::Rule::IndexIgnored) { 0 } else { index };
     shard.proposer()?.group().until_applied(index).await;
-    bytes.try_into().ok().map(Millis::from_le_bytes)
+    let (time, mut rest) = bytes.split_first_chunk()?;
+    let spared = if rest.is_empty() { None } else { Some(Arc::new(Spared::read(&mut rest).ok()?)) };
+    Some((Millis::from_le_bytes(*time), spared))
 }

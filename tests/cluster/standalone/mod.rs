@@ -6,6 +6,7 @@ mod one_shard;
 mod outages;
 mod renames;
 mod requests;
+mod scripts;
 mod shards;
 mod together;
 mod watching;

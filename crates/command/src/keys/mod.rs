@@ -4,8 +4,8 @@ pub mod databases;
 pub(crate) mod dump;
 pub(crate) mod expire;
 pub mod object;
-pub(crate) mod scan;
-pub(crate) mod sort;
+pub mod scan;
+pub mod sort;
 pub(crate) mod sort_options;
 
 use slotcast_keyspace::locked::Locked;

@@ -52,6 +52,26 @@ pub const ROWS: &[Command] = &[
         ),
 ];
 
+/// The slots whose keys a command without keys is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Walked {
+    /// The one that its pattern's hash tag names.
+    Slot(u16),
+    /// All.
+    All,
+}
+
+/// Of a command without keys; `None`: it is not about keys.
+pub fn walked(command: &Command, args: Args<'_>, rules: u16) -> Option<Walked> {
+    let slot = match command.name {
+        "keys" => slot_of_pattern(args.at(1)),
+        "scan" => ScanOptions::parse(args.from(2), Some(Own::Type), rules).ok()?.slot(),
+        "dbsize" | "randomkey" | "flushdb" | "flushall" | "swapdb" => None,
+        _ => return None,
+    };
+    Some(slot.map_or(Walked::All, Walked::Slot))
+}
+
 fn scan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let start = cursor(args.at(1))?;
     let options = ScanOptions::parse(args.from(2), Some(Own::Type), keys.rules)?;

@@ -105,21 +105,52 @@ fn values<'a>(
     itself.into_iter().chain(options.get.iter().map(move |pattern| named(keys, pattern, element)))
 }
 
-/// The string that a pattern names for an element: the element takes the place of the first `*`; behind `->` stands a field.
+/// The string that a pattern names for an element.
 fn named<'a>(keys: &'a Locked<'_>, pattern: &[u8], element: &'a [u8]) -> Option<&'a [u8]> {
     if pattern == b"#" {
         return Some(element);
     }
+    match name(pattern, element)? {
+        (key, Some(field)) => keys.get::<Hash>(&key).ok()??.get(field, keys.now()),
+        (key, None) => keys.string(&key).ok()?,
+    }
+}
+
+/// A key and perhaps a field: the element takes the place of the pattern's first `*`, and behind `->` stands a field.
+fn name<'p>(pattern: &'p [u8], element: &[u8]) -> Option<(Vec<u8>, Option<&'p [u8]>)> {
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let (before, behind) = (&pattern[..star], &pattern[star + 1..]);
     let arrow = behind.windows(2).position(|two| two == b"->").filter(|at| at + 2 < behind.len());
-    match arrow {
-        Some(at) => {
-            let hash = keys.get::<Hash>(&[before, element, &behind[..at]].concat()).ok()??;
-            hash.get(&behind[at + 2..], keys.now())
-        }
-        None => keys.string(&[before, element, behind].concat()).ok()?,
-    }
+    Some((
+        [before, element, &behind[..arrow.unwrap_or(behind.len())]].concat(),
+        arrow.map(|at| &behind[at + 2..]),
+    ))
+}
+
+/// The keys that a request reads for BY. `keys` needs to hold only the one that is sorted.
+pub fn read_for_by<'a>(keys: &Locked<'_>, args: Args<'a>) -> Option<impl Iterator<Item = Vec<u8>> + use<'a>> {
+    let by = SortOptions::parse(args, true).ok()?.by.filter(|by| by.contains(&b'*'))?;
+    let value = keys.collection(keys.live(args.at(1))?)?;
+    let all = elements(value, 0..value.collection()?.1.len()).ok()?;
+    Some(names(vec![by], all.into_iter().map(Box::from).collect()))
+}
+
+/// The keys that it reads for GET. `keys` needs to hold those for BY too.
+pub fn read_for_get<'a>(
+    keys: &Locked<'_>,
+    args: Args<'a>,
+) -> Option<impl Iterator<Item = Vec<u8>> + use<'a>> {
+    let options = SortOptions::parse(args, true).ok().filter(|options| !options.get.is_empty())?;
+    let chosen = sorted(keys, args.at(1), &options).ok()?.into_iter().map(Box::from).collect();
+    Some(names(options.get, chosen))
+}
+
+/// Each pattern's key for each element, as far as a reply could hold that many nulls.
+fn names(patterns: Vec<&[u8]>, elements: Vec<Box<[u8]>>) -> impl Iterator<Item = Vec<u8>> {
+    let of_element = move |element: Box<[u8]>| {
+        Vec::from_iter(patterns.iter().filter_map(|pattern| Some(name(pattern, &element)?.0)))
+    };
+    elements.into_iter().flat_map(of_element).take(MAX_REPLY / b"_\r\n".len())
 }
 
 /// The elements to return, in their order.

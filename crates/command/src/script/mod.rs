@@ -5,9 +5,11 @@
 
 pub mod function;
 mod heard;
+mod in_locks;
 mod logged;
 pub mod run;
 pub mod source;
+pub mod tally;
 
 use slotcast_keyspace::locked::Locked;
 use slotcast_lua::libraries::SINCE;

@@ -5,26 +5,28 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use slotcast_base::time::Millis;
 use slotcast_keyspace::journal::unit::Unit;
-use slotcast_keyspace::locked::{Execution, Locked, Needs};
-use slotcast_lua::libraries::Libraries;
+use slotcast_keyspace::locked::{Locked, Lookups, Needs};
 use slotcast_lua::script::{self, Call, Ended, Patience, Stop};
-use slotcast_lua::sources::{Sha, sha_of};
+use slotcast_lua::sources::Sha;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::slot_of;
 use smallvec::SmallVec;
 
+use crate::argument::MAX_STRING;
 use crate::error::{CommandError, Outcome};
-use crate::execute::{execute, note_misses, refusal};
+use crate::execute::refusal;
 use crate::keys::databases::{database, named};
 use crate::needs::needs;
 use crate::reply_limit::{MAX_REPLY, share_limit};
 use crate::script::heard::{Heard, Strayed};
 use crate::script::source::{Script, Texts, is_function};
+use crate::script::tally::{Statistics, Tally};
 use crate::spec::{Command, Flags, Run};
 
 /// What a script is told that calls no command, ...
@@ -50,6 +52,13 @@ const STRAYED: CommandError = CommandError::text(
 /// Bytes of the messages that wait for a script's end; beyond it PUBLISH fails.
 const MAX_MESSAGES: usize = 256 << 20;
 
+/// By so much a script's time must be over for it to stop between two calls. A thread that only had to wait for a processor should not
+/// make a short script begin again.
+const BETWEEN_CALLS: Duration = Duration::from_millis(50);
+
+/// Bytes that a draft adds between two looks whether others have taken its room.
+const ROOM_STEP: i64 = 1 << 20;
+
 /// Keys that are noted as read; a stage remembers all of them for a tracking client as they are read.
 const MAX_READ: usize = 100_000;
 
@@ -58,6 +67,8 @@ const MAX_READ: usize = 100_000;
 pub enum Halt {
     /// They take too long for this thread, or need what this stage does not have.
     Elsewhere,
+    /// Others have taken the room that they were let in with. Only a draft ends so: it has to be let in again.
+    Crowded,
     /// They are over, with this error.
     Failed(CommandError),
 }
@@ -72,13 +83,13 @@ pub struct Among {
 
 /// Where commands on keys are executed.
 pub trait Stage: Texts {
-    /// Executes one that needs these slots.
+    /// Executes one that needs these slots; what it has looked up, if it is a read.
     fn execute(
         &mut self,
         request: (&'static Command, Args<'_>),
         needs: &Needs,
         reply: &mut Reply<'_>,
-    ) -> Result<(), Halt>;
+    ) -> Result<Lookups, Halt>;
     /// The same in other databases than the request's own; of a draft, in any.
     fn execute_among(
         &mut self,
@@ -86,8 +97,14 @@ pub trait Stage: Texts {
         _: (&'static Command, Args<'_>),
         _: &Needs,
         _: &mut Reply<'_>,
-    ) -> Result<(), Halt> {
+    ) -> Result<Lookups, Halt> {
         Err(Halt::Elsewhere)
+    }
+    /// See [`string_length`]. `database`: as [`Among::selected`], where [`Stage::execute_among`] would be asked.
+    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt>;
+    /// Tells other drafts that it is about to add so many bytes more; the bytes that they will add.
+    fn claim(&mut self, _bytes: i64) -> i64 {
+        0
     }
     /// A number that grows by the bytes that are written.
     fn bytes(&self) -> i64;
@@ -102,9 +119,9 @@ pub trait Stage: Texts {
 }
 
 /// The user who has sent a script, and the node.
-pub trait Caller {
-    /// The row of what a script calls and the number that it is counted under, if the user may call it.
-    fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, u16), CommandError>;
+pub trait Caller: Statistics {
+    /// The row of what a script calls and its whole name, if the user may call it.
+    fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, &'static str), CommandError>;
     /// The call under its command's own name, if the node knows commands by other names (`rename-command`).
     fn unrenamed(&self, _: Args<'_>) -> Option<OwnedArgs> {
         None
@@ -115,8 +132,14 @@ pub trait Caller {
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError>;
     /// Answers a command that is not about keys. PUBLISH is only told how many would receive it.
     fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome;
-    /// A call is over.
-    fn count(&self, number: u16, has_failed: bool);
+    /// `proto-max-bulk-len`.
+    fn longest_string(&self) -> usize {
+        MAX_STRING
+    }
+    /// Bytes of all keys on the node.
+    fn used_bytes(&self) -> i64 {
+        0
+    }
     /// Adds to a refusal that is due to the number of shards what the caller's user can do about it.
     fn with_remedy(&self, error: CommandError) -> CommandError {
         error
@@ -138,6 +161,8 @@ pub struct Memory {
     pub is_full: bool,
     /// Bytes that they may add before they are ended.
     pub most: Option<u64>,
+    /// The [`Caller::used_bytes`] up to which there is room. Scripts that were let in together must not each have all of it.
+    pub up_to: Option<i64>,
 }
 
 /// What holds for all requests that are performed together.
@@ -171,6 +196,10 @@ pub struct Progress {
     pub has_written: bool,
     /// Their entries for a single node's journal, on the way to another thread.
     pub noted: Unit,
+    /// What is still to be reported. A single node reports as it goes, because its requests never begin again.
+    pub tally: Tally,
+    /// Whether any of their scripts has made a call.
+    has_called: bool,
     /// Whether answers are kept, so that they can go on after [`Halt::Elsewhere`].
     can_go_on: bool,
     message_bytes: usize,
@@ -181,6 +210,8 @@ pub struct Progress {
     selected: Option<u32>,
     /// [`Stage::bytes`] before the first call that takes memory.
     bytes_before: Option<i64>,
+    /// With so many bytes more it looks at [`Memory::up_to`] again.
+    looks_at_room: Option<i64>,
 }
 
 impl Progress {
@@ -204,6 +235,13 @@ impl Progress {
         // Then it need not take the same way again.
         if !self.has_written && self.messages.is_empty() {
             self.forget_calls();
+            self.tally = Tally::default();
+        }
+    }
+
+    fn report_if_alone(&mut self, stage: &dyn Stage, setting: Setting<'_>) {
+        if setting.database.is_some() && !stage.is_draft() {
+            std::mem::take(&mut self.tally).report(setting.caller);
         }
     }
 
@@ -246,6 +284,7 @@ pub fn perform(
         progress.ends.push(reply.mark() - start);
         progress.script = None;
         progress.forget_calls();
+        progress.report_if_alone(stage, setting);
     }
     Ok(())
 }
@@ -271,6 +310,12 @@ impl From<CommandError> for Unanswered {
     }
 }
 
+impl From<Halt> for Unanswered {
+    fn from(halt: Halt) -> Self {
+        Unanswered::Halted(halt)
+    }
+}
+
 impl Running<'_, '_> {
     /// One of a transaction that is no script.
     fn request(
@@ -292,9 +337,12 @@ impl Running<'_, '_> {
         needs: &Needs,
         reply: &mut Reply<'_>,
     ) -> Result<(), Halt> {
-        match self.among(command, args) {
+        let lookups = match self.among(command, args) {
             None => self.stage.execute((command, args), needs, reply)?,
             Some(among) => self.stage.execute_among(among, (command, args), needs, reply)?,
+        };
+        if !command.may_change(args) {
+            self.progress.tally.look_up(lookups);
         }
         self.progress.note(command, args);
         Ok(())
@@ -370,20 +418,22 @@ impl Running<'_, '_> {
             out.extend_from_slice(heard.map_err(|Strayed| Halt::Failed(STRAYED))?);
             return Ok(());
         }
-        if self.progress.can_go_on && self.progress.heard.is_full() {
+        // Lua looks at the clock only once in a thousand instructions, which may be hundreds of slow calls.
+        let is_due = std::mem::replace(&mut self.progress.has_called, true) && is_over(self.setting.patience);
+        if is_due || self.progress.can_go_on && self.progress.heard.is_full() {
             return Err(Halt::Elsewhere);
         }
         let (start, caller) = (out.len(), self.setting.caller);
         let reply = &mut Reply::new(out, proto);
         let unrenamed = caller.unrenamed(args);
         let call = unrenamed.as_ref().map_or(args, OwnedArgs::as_args);
-        let (number, answered) = match args.name() {
+        let (name, answered) = match args.name() {
             b"acl_check_cmd" if args.len() > 1 => (
                 None,
                 caller.is_permitted(args.from(1)).map(|is| reply.integer(is.into())).map_err(Into::into),
             ),
             _ => match caller.admit(call, self.selected()) {
-                Ok((command, number)) => (Some(number), self.call(script, command, call, reply)),
+                Ok((command, name)) => (Some(name), self.call(script, command, call, reply)),
                 Err(error) => (None, Err(error.into())),
             },
         };
@@ -392,9 +442,10 @@ impl Running<'_, '_> {
             Err(Unanswered::Refused(error)) => reply.error(&error.0),
             Err(Unanswered::Halted(halt)) => return Err(halt),
         }
-        number.into_iter().for_each(|number| caller.count(number, out.get(start) == Some(&b'-')));
-        if self.progress.can_go_on {
-            self.progress.heard.note(args, &out[start..]);
+        name.into_iter().for_each(|name| self.progress.tally.call(name, out.get(start) == Some(&b'-')));
+        match self.progress.can_go_on {
+            true => self.progress.heard.note(args, &out[start..]),
+            false => self.progress.report_if_alone(self.stage, self.setting),
         }
         Ok(())
     }
@@ -417,21 +468,49 @@ impl Running<'_, '_> {
             let caller = self.setting.caller;
             self.check_slots(script, (command, args), &needs).map_err(|error| caller.with_remedy(error))?;
         }
-        let Memory { is_full, most } = self.setting.memory;
-        let grows = command.flags.has(Flags::DENYOOM);
+        if command.flags.has(Flags::DENYOOM) {
+            self.check_memory(script, command, args)?;
+        }
+        Ok(self.execute((command, args), &needs, reply)?)
+    }
+
+    /// Of a call that may take memory.
+    fn check_memory(&mut self, script: &Script, command: &Command, args: Args<'_>) -> Result<(), Unanswered> {
+        let Memory { is_full, most, up_to } = self.setting.memory;
         // One that has written is not left half done for this.
-        if grows && is_full && !self.progress.has_written && !script.allows_oom() {
+        if is_full && !self.progress.has_written && !script.allows_oom() {
             return Err(CommandError::OUT_OF_MEMORY.into());
         }
-        if let Some(most) = most.filter(|_| grows) {
-            let bytes = self.stage.bytes();
-            if bytes - *self.progress.bytes_before.get_or_insert(bytes)
-                > i64::try_from(most).unwrap_or(i64::MAX)
-            {
-                return Err(Unanswered::Halted(Halt::Failed(TOO_MUCH)));
-            }
+        let growth = self.string_growth(command, args)?;
+        let Some(most) = most else { return Ok(()) };
+        let bytes = self.stage.bytes();
+        let before = *self.progress.bytes_before.get_or_insert(bytes);
+        let added = bytes + growth - before;
+        if added > i64::try_from(most).unwrap_or(i64::MAX) {
+            return Err(Halt::Failed(TOO_MUCH).into());
         }
-        self.execute((command, args), &needs, reply).map_err(Unanswered::Halted)
+        let is_due = self.progress.looks_at_room.is_none_or(|at| added >= at);
+        let Some(up_to) = up_to.filter(|_| is_due && self.stage.is_draft() && !script.allows_oom()) else {
+            return Ok(());
+        };
+        self.progress.looks_at_room = Some(added + ROOM_STEP);
+        // One that adds little does not wait for a long one to end.
+        let claimed = if added < ROOM_STEP { 0 } else { self.stage.claim(growth) };
+        let is_crowded = self.setting.caller.used_bytes() + before + claimed > up_to;
+        if is_crowded { Err(Halt::Crowded.into()) } else { Ok(()) }
+    }
+
+    /// Bytes by which a call makes a string longer in place, if any limit asks for that. Beyond `proto-max-bulk-len` it is refused
+    /// here, and so never comes into the log, where that setting has no say.
+    fn string_growth(&mut self, command: &Command, args: Args<'_>) -> Result<i64, Unanswered> {
+        let Some(within) = command.grows else { return Ok(0) };
+        let limit = self.setting.caller.longest_string();
+        if limit >= MAX_STRING && self.setting.memory.most.is_none() {
+            return Ok(0);
+        }
+        let database = self.among(command, args).map(|among| among.selected);
+        let Some(length) = self.stage.length(database, args.at(1))? else { return Ok(0) };
+        Ok(within(args, length, limit.min(MAX_STRING))?.saturating_sub(length) as i64)
     }
 
     fn selected(&self) -> u32 {
@@ -509,6 +588,16 @@ impl Running<'_, '_> {
     }
 }
 
+/// Bytes of the string at a key, 0 if there is none; `None`: it has another type. Nothing is counted.
+pub fn string_length(keys: &Locked<'_>, key: &[u8]) -> Option<usize> {
+    keys.live(key).map_or(Some(0), |record| record.string().map(<[u8]>::len))
+}
+
+fn is_over(Patience { until, is_killed }: &Patience) -> bool {
+    is_killed.as_ref().is_some_and(|killed| killed.load(Ordering::Acquire))
+        || until.is_some_and(|until| Instant::now() >= until + BETWEEN_CALLS)
+}
+
 /// What whoever has sent a script is told after SCRIPT KILL or FUNCTION KILL.
 pub fn killed(command: &Command) -> CommandError {
     CommandError::text(match is_function(command) {
@@ -520,47 +609,4 @@ pub fn killed(command: &Command) -> CommandError {
 /// Seeds that are near each other give numbers that are not.
 fn mixed(seed: u64) -> u64 {
     (seed ^ (seed >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9)
-}
-
-impl Texts for Locked<'_> {
-    fn remember(&mut self, text: &[u8]) -> Sha {
-        match self.execution {
-            Execution::Alone => self.keyspace().scripts.add(text),
-            // What a shard knows changes only by its log.
-            _ => sha_of(text).into(),
-        }
-    }
-
-    fn recall(&mut self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {
-        self.keyspace().scripts.find(sha, self.execution == Execution::Alone)
-    }
-
-    fn libraries(&self) -> Option<&Libraries> {
-        Some(&self.keyspace().libraries)
-    }
-}
-
-/// In place, under the locks that are held or can be had.
-impl Stage for Locked<'_> {
-    fn execute(
-        &mut self,
-        (command, args): (&'static Command, Args<'_>),
-        needs: &Needs,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), Halt> {
-        if !self.reach(needs) {
-            return Err(Halt::Elsewhere);
-        }
-        execute(command, self, args, reply);
-        note_misses(command, self, args);
-        Ok(())
-    }
-
-    fn bytes(&self) -> i64 {
-        self.keyspace().usage().bytes
-    }
-
-    fn holds_locks(&self) -> bool {
-        true
-    }
 }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::script::run::{Caller, NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
+use slotcast_command::script::tally::Statistics;
 use slotcast_command::spec::{Command, Flags};
 use slotcast_command::table::find;
+use slotcast_keyspace::locked::Lookups;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -21,8 +23,14 @@ const WITHOUT_KEYS: &[Command] = &[
 
 pub struct Anybody;
 
+impl Statistics for Anybody {
+    fn count_calls(&self, _: &[u8], _: u64, _: u64) {}
+
+    fn count_lookups(&self, _: Lookups) {}
+}
+
 impl Caller for Anybody {
-    fn admit(&self, args: Args<'_>, _: u32) -> Result<(&'static Command, u16), CommandError> {
+    fn admit(&self, args: Args<'_>, _: u32) -> Result<(&'static Command, &'static str), CommandError> {
         let without_keys =
             || WITHOUT_KEYS.iter().find(|row| args.name().eq_ignore_ascii_case(row.name.as_bytes()));
         let row = find(args.name())
@@ -33,7 +41,7 @@ impl Caller for Anybody {
         if row.flags.has(Flags::NOSCRIPT) && !row.flags.has(Flags::BLOCKING) {
             Err(NOT_ALLOWED)
         } else {
-            Ok((row, 0))
+            Ok((row, row.name))
         }
     }
 
@@ -53,8 +61,6 @@ impl Caller for Anybody {
         }
         Ok(())
     }
-
-    fn count(&self, _: u16, _: bool) {}
 
     fn publish(&self, _: Args<'_>) {}
 

@@ -9,13 +9,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use slotcast_command::script::run::Caller;
+use slotcast_command::script::tally::Tally;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::asker::PieceReply;
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
-use crate::forwarding::outcome::{Outcome, Told};
+use crate::forwarding::outcome::{Outcome, TALLY, Told};
 use crate::forwarding::tag::{Marks, Tag};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
@@ -288,11 +289,14 @@ fn answered(piece: Piece, outcome: Outcome<'_>) -> Option<(ReturnAddress, PieceR
     Some((piece.reply, reply))
 }
 
-/// Carries out a forwarded script's PUBLISH requests.
+/// Carries out a forwarded script's PUBLISH requests, and counts its calls.
 pub(crate) fn publish(caller: &dyn Caller, messages: &[&[u8]]) {
     let mut request = Request::default();
     for message in messages {
-        if let Ok(Parsed::Request(_)) =
+        if let [TALLY, tally @ ..] = message {
+            // Nothing but statistics depends on it.
+            let _ = Tally::report_sent(tally, caller);
+        } else if let Ok(Parsed::Request(_)) =
             RequestParser::default().parse(message, &Limits::TRUSTED, &mut request)
         {
             caller.publish(request.args(message));

@@ -6,6 +6,11 @@ use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, re
 
 use crate::forwarding::errand::{put_list, read_flag, read_list, read_number};
 
+/// Among [`Told::messages`], the first byte of what is no request but a script's [`Tally`](slotcast_command::script::tally::Tally).
+pub const TALLY: u8 = 0;
+/// Senders know that since this [version](slotcast_base::version). Until then the leader counts.
+pub const TALLY_SINCE: u16 = 6;
+
 /// Replies, and what goes with them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Told<'a> {
@@ -13,7 +18,7 @@ pub struct Told<'a> {
     pub bytes: &'a [u8],
     /// As in [`PieceReply::Applied`](crate::asker::PieceReply::Applied).
     pub transaction: Option<Option<Vec<usize>>>,
-    /// The PUBLISH requests of scripts, which the sender carries out: the leader may die before it applies them.
+    /// The PUBLISH requests of scripts, which the sender carries out: the leader may die before it applies them. See also [`TALLY`].
     pub messages: Vec<&'a [u8]>,
     /// The keys that scripts have read, if their client tracks them.
     pub read: Vec<&'a [u8]>,

@@ -3,21 +3,24 @@
 //! It reserves slots as it comes to them, so that other requests keep out, and works on an overlay for each shard. Nothing rests on the
 //! reservations: each shard's entry begins with the condition that what the script has seen is unchanged, and if it is not, the script
 //! runs again. It never waits for a slot, but gives all back and takes them in ascending order, so scripts cannot deadlock.
+//! Each further attempt begins with the slots that the last one came to, and so gets further.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::{answer_nowhere, execute};
-use slotcast_command::script::run::{Among, FOREIGN_KEY, Halt, Progress, Setting, Stage};
+use slotcast_command::keys::scan::{Walked, walked};
+use slotcast_command::needs::needs;
+use slotcast_command::script::run::{Among, FOREIGN_KEY, Halt, Memory, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::Keyspace;
-use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::locked::{Lookups, Needs};
 use slotcast_keyspace::reservation::Reservation;
-use slotcast_keyspace::territory::Territory;
+use slotcast_keyspace::territory::{Cover, Territory};
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::{Sha, sha_of};
 use slotcast_topology::view::View;
@@ -30,6 +33,7 @@ use crate::forwarding::tag::Tag;
 use crate::log::proposal::{Unit, Units, put_tag};
 use crate::log::proposer::Head;
 use crate::log::selection::Selection;
+use crate::script::claim::Claim;
 use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job};
 use crate::script::running::Running;
@@ -40,6 +44,14 @@ const MAX_WRITTEN: usize = 256 << 20;
 const TOO_MUCH: CommandError = CommandError::text(
     "ERR Script was ended: in a cluster its writes can take at most 256 MiB. None of them counts",
 );
+
+const SPANS_SHARDS: CommandError =
+    CommandError::text("ERR Script attempted to access the keys of all shards, but it runs in only one");
+const AT_A_REPLICA: CommandError =
+    CommandError::text("ERR Script attempted to access all keys at a replica: send it to a master");
+
+/// Slots of each shard, ascending.
+pub type Wanted = BTreeMap<GroupId, Vec<u16>>;
 
 /// A script, and where it runs.
 pub struct Aside {
@@ -55,16 +67,26 @@ pub struct Aside {
     pub shards: Arc<BTreeMap<GroupId, Arc<Shard>>>,
     /// Whether it may come to the shards that this node leads: not at the port of a replica.
     pub leads: bool,
+    /// Whether its client is one of the standalone port, for which all keys are those of all shards.
+    pub is_forwarded: bool,
+    /// Texts that it names, and that were fetched from other nodes.
+    pub texts: Vec<(Sha, Arc<[u8]>)>,
     /// How others see it.
     pub running: Arc<Running>,
+    /// What it has written that is not in the keyspace yet.
+    pub claim: Claim,
 }
 
 /// How one attempt has ended.
 pub enum Attempt {
     /// It answers so, if these entries are applied.
-    Done(Answer, Vec<Proposed>),
+    Done(Box<Answer>, Vec<Proposed>),
     /// Another script has a slot; it needs these.
-    Wants(BTreeSet<(GroupId, u16)>),
+    Wants(Wanted),
+    /// It has used a key that expired before its slot was reserved. It keeps its slots, and has to run again.
+    Late,
+    /// See [`Halt::Crowded`].
+    Crowded,
     /// A slot or a leadership is on its way: it has to be routed again.
     Unrouted,
     /// It is over, and leaves nothing.
@@ -95,7 +117,7 @@ impl Aside {
         let mut units = drafted.next_whole().map_or_else(Vec::new, |(condition, ..)| condition.to_vec());
         let has_effects = !drafted.is_done();
         put_tag(&tag, &mut units);
-        put_told(&self.job, answer, has_effects, &mut units);
+        put_told((&self.job, answer), has_effects, self.view.topology.version, &mut units);
         units.extend_from_slice(drafted.rest());
         units
     }
@@ -128,8 +150,32 @@ impl Aside {
         self.led().find(|shard| owner.is_none_or(|owner| owner == shard.id))
     }
 
-    /// Runs it from its beginning. Blocking.
-    pub fn attempt(&self) -> Attempt {
+    /// The slots of the keys that its requests name.
+    pub fn declared(&self) -> Wanted {
+        let mut wanted = Wanted::new();
+        let all = self.job.requests.iter().filter_map(|(command, args)| needs(command, args.as_args()).ok());
+        for needs in all.filter(|needs| !matches!(needs, Needs::Everything)) {
+            slots_of(&needs).for_each(|slot| self.want(slot, &mut wanted));
+        }
+        wanted
+    }
+
+    /// All slots of the shards that it may come to.
+    pub fn everything(&self) -> Wanted {
+        self.led().map(|shard| (shard.id, Vec::from_iter(0..SLOTS as u16))).collect()
+    }
+
+    fn want(&self, slot: u16, wanted: &mut Wanted) {
+        let owner = self.view.topology.slots.owner(slot);
+        let Some(shard) = self.led().find(|shard| owner == Some(shard.id)) else { return };
+        let slots = wanted.entry(shard.id).or_default();
+        if let Err(at) = slots.binary_search(&slot) {
+            slots.insert(at, slot);
+        }
+    }
+
+    /// Runs it from its beginning, with so much room. Blocking.
+    pub fn attempt(&self, memory: Memory) -> Attempt {
         let draft = |shard: &Arc<Shard>| {
             let (stamp, rules) = (&shard.stamp, self.view.topology.version);
             let time = stamp.clock.at(stamp.clock.clock().now()).max(stamp.applied());
@@ -141,13 +187,18 @@ impl Aside {
             drafts,
             home,
             wants: None,
+            declared: self.declared(),
+            is_late: false,
+            spans_all: false,
             is_unrouted: Cell::new(false),
             reserved_at: BTreeMap::new(),
         };
-        let ended = stage.run();
+        let ended = stage.run(memory);
         match (ended, stage.wants) {
             _ if stage.is_unrouted.get() => Attempt::Unrouted,
             (Err(Halt::Failed(error)), _) => Attempt::Failed(error),
+            (Err(Halt::Crowded), _) => Attempt::Crowded,
+            (Ok(_), _) if stage.is_late => Attempt::Late,
             (Err(Halt::Elsewhere), wanted) => Attempt::Wants(self.with_reserved(wanted)),
             (Ok(answer), _) => {
                 let drafts =
@@ -157,21 +208,19 @@ impl Aside {
                     draft.put_condition(&mut units);
                     Proposed { has_effects: draft.put_unit(&mut units), shard: draft.shard, units }
                 });
-                Attempt::Done(answer, proposed.collect())
+                Attempt::Done(Box::new(answer), proposed.collect())
             }
         }
     }
 
     /// The slots that it has, and one more; without one: all.
-    fn with_reserved(&self, wanted: Option<(GroupId, u16)>) -> BTreeSet<(GroupId, u16)> {
-        let of_shard = |shard: &Arc<Shard>| {
-            let slots = match wanted {
-                Some(_) => self.running.reserving(&shard.keyspace, |own| Vec::from_iter(own.slots())),
-                None => Vec::from_iter(0..SLOTS as u16),
-            };
-            Vec::from_iter(slots.into_iter().map(|slot| (shard.id, slot)))
-        };
-        self.led().flat_map(of_shard).chain(wanted).collect()
+    fn with_reserved(&self, more: Option<u16>) -> Wanted {
+        let Some(more) = more else { return self.everything() };
+        let reserved =
+            |shard: &Shard| self.running.reserving(&shard.keyspace, |own| Vec::from_iter(own.slots()));
+        let mut wanted = self.led().map(|shard| (shard.id, reserved(shard))).collect();
+        self.want(more, &mut wanted);
+        wanted
     }
 }
 
@@ -182,14 +231,20 @@ struct Everywhere<'a> {
     /// Whose scripts and functions it knows.
     home: Option<GroupId>,
     /// The slot that another script has.
-    wants: Option<(GroupId, u16)>,
+    wants: Option<u16>,
+    /// These were reserved before it began.
+    declared: Wanted,
+    /// See [`Attempt::Late`].
+    is_late: bool,
+    /// It has found that all slots are of its shard.
+    spans_all: bool,
     is_unrouted: Cell<bool>,
     /// When it has last reserved a further slot, by each shard's clock.
     reserved_at: BTreeMap<GroupId, Millis>,
 }
 
 impl Everywhere<'_> {
-    fn run(&mut self) -> Result<Answer, Halt> {
+    fn run(&mut self, memory: Memory) -> Result<Answer, Halt> {
         let Aside { job, proto, running, shards, .. } = self.aside;
         let (mut answer, mut progress) = (Answer::default(), Progress::new(false, self.aside.asker.tracking));
         for slot in job.slot.into_iter().chain(job.watches().map(|(_, key, _)| slot_of(key))) {
@@ -207,10 +262,13 @@ impl Everywhere<'_> {
             (None, None) => (running.since, running.since),
         };
         let (patience, begun) = (&running.patience(), tokio::time::Instant::now());
-        let setting =
-            Setting { caller: &*job.caller, patience, now, seed, memory: job.memory, database: None };
-        job.perform(self, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, *proto))?;
-        Ok(Answer::of(progress, answer.bytes, begun.elapsed()))
+        let setting = Setting { caller: &*job.caller, patience, now, seed, memory, database: None };
+        let ended = job.perform(self, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, *proto));
+        if let Err(Halt::Failed(_)) = ended {
+            // It has no answer that its calls could be counted with.
+            progress.tally.report(&*job.caller);
+        }
+        ended.map(|()| Answer::of(progress, answer.bytes, begun.elapsed()))
     }
 
     fn unrouted(&self) -> Halt {
@@ -235,7 +293,7 @@ impl Everywhere<'_> {
                 .iter()
                 .all(|keyspace| running.reserving(keyspace, |own| own.take(slot)))
             {
-                self.wants = Some((id, slot));
+                self.wants = Some(slot);
                 return Err(Halt::Elsewhere);
             }
             self.reserved_at.insert(id, shard.stamp.now());
@@ -262,13 +320,19 @@ impl Everywhere<'_> {
         Ok(())
     }
 
-    /// Begins again if somebody may have found a key expired that is still there at the script's time: it must not come back.
+    /// The attempt does not count if somebody may have found a key expired that is still there at the script's time: it must not come
+    /// back. It goes on all the same, to reserve the other slots that it needs, because keys would expire in those too.
     fn check_time(&mut self, (command, args): Resolved<'_>, slot: u16) -> Result<(), Halt> {
         let owner = self.aside.view.topology.slots.owner(slot);
         let Some((draft, then)) = owner.and_then(|id| self.drafts.get(&id).zip(self.reserved_at.get(&id)))
         else {
             return Ok(());
         };
+        let is_declared =
+            self.declared.get(&draft.shard.id).is_some_and(|slots| slots.binary_search(&slot).is_ok());
+        if is_declared && self.aside.job.own_databases().any(|number| number == draft.beneath().number) {
+            return Ok(());
+        }
         let locked = draft.lock(draft.beneath(), &Needs::Slot(slot), 0);
         let ends = command
             .key_positions(args)
@@ -276,10 +340,13 @@ impl Everywhere<'_> {
             .into_iter()
             .map(|at| args.at(at as usize))
             .filter_map(|key| locked.live(key).filter(|_| slot_of(key) == slot)?.lasts_until());
-        if ends.into_iter().any(|end| (locked.now() + 1..=*then).contains(&end)) {
-            self.wants = Some((draft.shard.id, slot));
+        let is_late = ends.into_iter().any(|end| (locked.now() + 1..=*then).contains(&end));
+        drop(locked);
+        let has_all = |draft: &Draft| self.aside.running.reserving(draft.beneath(), |own| own.has_all());
+        if is_late && self.drafts.values().all(has_all) {
             return Err(Halt::Elsewhere);
         }
+        self.is_late |= is_late;
         Ok(())
     }
 
@@ -295,8 +362,12 @@ impl Everywhere<'_> {
     }
 
     fn check_size(&self, (command, _): Resolved<'_>) -> Result<(), Halt> {
+        if !command.is_write() {
+            return Ok(());
+        }
+        self.aside.claim.set(self.bytes());
         let written = |draft: &Draft| draft.bytes() + draft.growth().max(0) as usize;
-        match command.is_write() && self.drafts.values().map(written).sum::<usize>() > MAX_WRITTEN {
+        match self.drafts.values().map(written).sum::<usize>() > MAX_WRITTEN {
             true => Err(Halt::Failed(TOO_MUCH)),
             false => Ok(()),
         }
@@ -306,10 +377,50 @@ impl Everywhere<'_> {
         self.drafts.get_mut(&self.home?)
     }
 
+    fn select(&mut self, database: u32) -> Result<Selection, Halt> {
+        let selection = Selection { database, count: self.aside.job.caller.databases() };
+        self.home().ok_or(Halt::Elsewhere)?.select(selection);
+        Ok(selection)
+    }
+
+    /// The slots whose keys a request is about without naming them.
+    fn walked(&self, (command, args): Resolved<'_>, needs: &Needs) -> Option<Walked> {
+        match needs {
+            Needs::Nothing | Needs::Everything if command.keys.is_empty() => {
+                walked(command, args, self.aside.view.topology.version)
+            }
+            Needs::Everything => Some(Walked::All),
+            _ => None,
+        }
+    }
+
+    /// The error for a request that would take some of the keys for all. At a cluster's port they are those that the node leads.
+    fn refusal(&mut self, request: Resolved<'_>, needs: &Needs) -> Result<Option<CommandError>, Halt> {
+        let Aside { view, leads, is_forwarded, job, .. } = self.aside;
+        let slots = match self.walked(request, needs) {
+            Some(_) if !leads => return Ok(Some(AT_A_REPLICA)),
+            Some(Walked::Slot(slot)) if *is_forwarded => slot..slot + 1,
+            Some(Walked::All) if *is_forwarded && !self.spans_all => 0..SLOTS as u16,
+            _ => return Ok(None),
+        };
+        let draft = |slot| view.topology.slots.owner(slot).and_then(|owner| self.drafts.get(&owner));
+        if slots.clone().any(|slot| draft(slot).is_none()) {
+            return Ok(Some(job.caller.with_remedy(SPANS_SHARDS)));
+        }
+        // The topology follows the shard's own log.
+        if slots.clone().any(|slot| draft(slot).is_some_and(|draft| !draft.shard.ownership.serves(slot))) {
+            return Err(self.unrouted());
+        }
+        self.spans_all |= slots.len() == SLOTS;
+        Ok(None)
+    }
+
     /// Executes a command without keys.
     fn execute_on_all(&mut self, (command, args): Resolved<'_>, reply: &mut Reply<'_>) -> Result<(), Halt> {
-        if command.group != "scripting" {
-            self.reserve_all()?;
+        match self.walked((command, args), &Needs::Nothing) {
+            Some(Walked::Slot(slot)) => _ = self.draft_of(slot)?,
+            Some(Walked::All) => self.reserve_all()?,
+            None => {}
         }
         let mark = reply.mark();
         match self.home.and_then(|home| self.drafts.get(&home)) {
@@ -335,6 +446,10 @@ impl Territory for Everywhere<'_> {
         }
         Some(draft.keyspace_of_all(slot))
     }
+
+    fn cover_of(&self, slot: u16) -> Option<&dyn Cover> {
+        self.drafts.get(&self.aside.view.topology.slots.owner(slot)?)?.cover_of(slot)
+    }
 }
 
 impl Texts for Everywhere<'_> {
@@ -343,8 +458,10 @@ impl Texts for Everywhere<'_> {
     }
 
     fn recall(&mut self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {
-        let caller = &*self.aside.job.caller;
-        self.home().map_or_else(|| caller.recall(sha), |home| home.recall(sha, caller))
+        let Aside { job, texts, .. } = self.aside;
+        let fetched = || texts.iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(sha)).cloned();
+        let elsewhere = || job.caller.recall(sha).or_else(fetched);
+        self.home().map_or_else(elsewhere, |home| home.recall(sha, elsewhere))
     }
 
     fn libraries(&self) -> Option<&Libraries> {
@@ -354,19 +471,27 @@ impl Texts for Everywhere<'_> {
 }
 
 impl Stage for Everywhere<'_> {
-    fn execute(&mut self, request: Resolved<'_>, needs: &Needs, reply: &mut Reply<'_>) -> Result<(), Halt> {
+    fn execute(
+        &mut self,
+        request: Resolved<'_>,
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<Lookups, Halt> {
         let is_keyed = matches!(needs, Needs::Slot(_) | Needs::Slots(_));
-        if is_keyed || matches!(needs, Needs::Everything) && !request.0.keys.is_empty() {
-            let (asker, slot) = (self.aside.asker, slots_of(needs).next().unwrap_or(0));
+        let mut lookups = Lookups::default();
+        if let Some(error) = self.refusal(request, needs)? {
+            reply.error(&error.0);
+        } else if is_keyed || matches!(needs, Needs::Everything) && !request.0.keys.is_empty() {
+            let (aside, slot) = (self.aside, slots_of(needs).next().unwrap_or(0));
             self.reserve(request, needs)?;
             match self.draft_of(slot)? {
-                Some(draft) => draft.execute(request, needs, asker, reply),
-                None => reply.error(&FOREIGN_KEY.0),
+                Some(draft) => lookups = draft.execute(request, needs, aside.asker, reply),
+                None => reply.error(&aside.job.caller.with_remedy(FOREIGN_KEY).0),
             }
         } else {
             self.execute_on_all(request, reply)?;
         }
-        self.check_size(request)
+        self.check_size(request).map(|()| lookups)
     }
 
     fn execute_among(
@@ -375,12 +500,10 @@ impl Stage for Everywhere<'_> {
         request: Resolved<'_>,
         needs: &Needs,
         reply: &mut Reply<'_>,
-    ) -> Result<(), Halt> {
-        let selection = Selection { database: among.selected, count: self.aside.job.caller.databases() };
-        let home = self.home().ok_or(Halt::Elsewhere)?;
-        home.select(selection);
-        let databases = home.among(among.named);
-        if databases.len() == 1 && !request.0.alone {
+    ) -> Result<Lookups, Halt> {
+        let selection = self.select(among.selected)?;
+        let databases = self.home().ok_or(Halt::Elsewhere)?.among(among.named);
+        if databases.len() == 1 && !request.0.alone || self.refusal(request, needs)?.is_some() {
             return self.execute(request, needs, reply);
         }
         for database in databases.iter().rev() {
@@ -390,7 +513,16 @@ impl Stage for Everywhere<'_> {
             self.reserve(request, needs)?;
         }
         self.home().into_iter().for_each(|home| home.execute_among(request, needs, &databases, reply));
-        self.check_size(request)
+        self.check_size(request).map(|()| Lookups::default())
+    }
+
+    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+        database.map(|database| self.select(database)).transpose()?;
+        Ok(self.draft_of(slot_of(key))?.and_then(|draft| draft.length(key)))
+    }
+
+    fn claim(&mut self, bytes: i64) -> i64 {
+        self.aside.claim.set(self.bytes() + bytes)
     }
 
     fn is_draft(&self) -> bool {

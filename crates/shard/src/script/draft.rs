@@ -7,13 +7,15 @@ use std::sync::Arc;
 use slotcast_base::codec::put_bytes;
 use slotcast_command::argument::is_word;
 use slotcast_command::execute::{execute, execute_across};
-use slotcast_command::script::run::Caller;
+use slotcast_command::keys::sort::{read_for_by, read_for_get};
+use slotcast_command::script::run::string_length;
 use slotcast_command::spec::{Find, Run};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
-use slotcast_keyspace::locked::{Execution, Locked, Needs};
+use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::overlay::{Fingerprint, Overlay, Spare};
+use slotcast_keyspace::territory::Cover;
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::{Sha, sha_of};
 use slotcast_wire::reply::Reply;
@@ -21,7 +23,7 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::Shard;
 use crate::asker::{Asker, Occasion};
-use crate::forwarding::outcome::Told;
+use crate::forwarding::outcome::{TALLY, TALLY_SINCE, Told};
 use crate::log::proposal::{DATABASE_BIT, Effects, put_answer, put_effects, put_unchanged};
 use crate::log::proposer::Head;
 use crate::log::selection::Selection;
@@ -139,15 +141,23 @@ impl Draft {
         if self.overlay().covers(slot, key) { self.overlay().keyspace() } else { self.beneath() }
     }
 
-    /// The same for all its keys.
+    /// Where a walk finds a slot's keys, but for those that [`Draft::cover_of`] has.
     pub fn keyspace_of_all(&self, slot: u16) -> &Keyspace {
         let (overlay, beneath) = (self.overlay(), &**self.beneath());
         overlay.look(beneath, slot);
-        if !overlay.is_written(slot) {
-            return beneath;
-        }
-        overlay.take_all(beneath, slot);
-        overlay.keyspace()
+        if overlay.is_whole(slot) { overlay.keyspace() } else { beneath }
+    }
+
+    /// What it has written to a slot of which other keys still count as they are.
+    pub fn cover_of(&self, slot: u16) -> Option<&dyn Cover> {
+        let overlay = self.overlay();
+        (overlay.is_written(slot) && !overlay.is_whole(slot)).then_some(overlay)
+    }
+
+    /// See [`string_length`].
+    pub fn length(&self, key: &[u8]) -> Option<usize> {
+        let slot = slot_of(key);
+        string_length(&self.lock(self.keyspace_of(slot, key), &Needs::Slot(slot), 0), key)
     }
 
     /// Whether keys of databases are as WATCH has seen them. Another one may be selected afterwards.
@@ -166,17 +176,18 @@ impl Draft {
         })
     }
 
-    /// Executes a request of the script that has keys.
+    /// Executes a request of the script that has keys; what it has looked up, if it is a read.
     pub fn execute(
         &mut self,
         (command, args): Resolved<'_>,
         needs: &Needs,
         asker: Asker,
         reply: &mut Reply<'_>,
-    ) {
+    ) -> Lookups {
         if command.may_change(args) {
             self.repeat((command, args), needs, seed_of(self.head.seed, self.count), reply);
-            return self.log((command, args));
+            self.log((command, args));
+            return Lookups::default();
         }
         let occasion = Occasion::local(self.head.time.millis(), self.shard.stamp.seed(), asker);
         self.shard.remember((command, args), occasion);
@@ -200,6 +211,7 @@ impl Draft {
         let mut locked = self.lock(keyspace, needs, occasion.seed);
         locked.counts_uses = !asker.no_touch;
         execute(command, &mut locked, args, reply);
+        locked.lookups()
     }
 
     /// Executes a write as the log will.
@@ -212,11 +224,25 @@ impl Draft {
     /// Brings the keys of a request to the overlay.
     fn take(&self, (command, args): Resolved<'_>, needs: &Needs) -> &Keyspace {
         let (overlay, beneath) = (self.overlay(), &**self.beneath());
-        if names_others((command, args)) || matches!(needs, Needs::Everything) {
+        let names_others = names_others((command, args));
+        if matches!(needs, Needs::Everything) && !names_others {
             slots_of(needs).for_each(|slot| overlay.take_all(beneath, slot));
         }
         for key in command.key_positions(args).unwrap_or_default().iter().map(|at| args.at(*at as usize)) {
             overlay.take(beneath, slot_among(needs, key), key);
+        }
+        if names_others {
+            let take = |key: Vec<u8>| overlay.take_if_present(beneath, slot_among(needs, &key), &key);
+            let lock = || {
+                let mut locked = self.lock(overlay.keyspace(), needs, 0);
+                locked.counts_uses = false;
+                locked
+            };
+            // Each lock is given back before keys are taken.
+            let weights = read_for_by(&lock(), args);
+            weights.into_iter().flatten().for_each(take);
+            let values = read_for_get(&lock(), args);
+            values.into_iter().flatten().for_each(take);
         }
         overlay.keyspace()
     }
@@ -341,15 +367,19 @@ impl Draft {
     }
 
     /// See [`Texts::recall`](slotcast_command::script::source::Texts::recall). SCRIPT LOAD reaches the shards that a node leads just
-    /// then, and leaderships move: so another shard's text will do.
-    pub fn recall(&mut self, sha: &[u8], caller: &dyn Caller) -> Option<(Sha, Arc<[u8]>)> {
+    /// then, and leaderships move: so a text from `elsewhere` will do.
+    pub fn recall(
+        &mut self,
+        sha: &[u8],
+        elsewhere: impl FnOnce() -> Option<(Sha, Arc<[u8]>)>,
+    ) -> Option<(Sha, Arc<[u8]>)> {
         let known = self.texts().scripts.find(sha, false);
         // Uses are not in the log, so one that is in use is brought again before it would go as the oldest.
         if self.has_own_texts || known.as_ref().is_some_and(|(sha, _)| !self.texts().scripts.is_aging(sha)) {
             return known;
         }
         let lent = || self.texts.iter().find(|(lent, _)| lent.as_bytes().eq_ignore_ascii_case(sha)).cloned();
-        let (sha, text) = known.or_else(lent).or_else(|| caller.recall(sha))?;
+        let (sha, text) = known.or_else(lent).or_else(elsewhere)?;
         self.lend(&sha, || text.clone());
         Some((sha, text))
     }
@@ -393,12 +423,20 @@ impl Draft {
     }
 }
 
-/// Appends what the sender of a forwarded job is to answer.
-pub fn put_told(job: &Job, answer: &Answer, has_effects: bool, out: &mut Vec<u8>) {
+/// Appends what the sender of a forwarded job is to answer and to count. `rules`: the version that all nodes know.
+pub fn put_told((job, answer): (&Job, &Answer), has_effects: bool, rules: u16, out: &mut Vec<u8>) {
+    let mut tally = Vec::new();
+    if rules < TALLY_SINCE {
+        answer.tally.report(&*job.caller);
+    } else if !answer.tally.is_empty() {
+        tally.push(TALLY);
+        answer.tally.put(&mut tally);
+    }
+    let tally = Some(&tally[..]).filter(|tally| !tally.is_empty());
     let told = Told {
         bytes: &answer.bytes,
         transaction: job.watched.is_some().then(|| answer.ends.clone()),
-        messages: answer.messages.iter().map(|message| message.encoded()).collect(),
+        messages: answer.messages.iter().map(|message| message.encoded()).chain(tally).collect(),
         read: answer.read.iter().map(|key| &**key).collect(),
     };
     put_answer(has_effects, &told, answer.took, out);

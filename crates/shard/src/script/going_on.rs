@@ -5,14 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use slotcast_command::script::run::{Among, Halt, Progress, Setting, Stage, killed, perform};
+use slotcast_command::script::run::{Among, Halt, Progress, Setting, Stage, killed, perform, string_length};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::journal::unit::Open;
-use slotcast_keyspace::locked::{Execution, Locked, Needs};
+use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
 use slotcast_keyspace::reservation::Reservation;
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::Sha;
 use slotcast_wire::reply::Reply;
+use slotcast_wire::slot::slot_of;
 
 use crate::Shard;
 use crate::across::Placed;
@@ -123,24 +124,32 @@ impl Texts for Reserving<'_, '_> {
 }
 
 impl Stage for Reserving<'_, '_> {
-    fn execute(&mut self, request: Resolved<'_>, needs: &Needs, reply: &mut Reply<'_>) -> Result<(), Halt> {
+    fn execute(
+        &mut self,
+        request: Resolved<'_>,
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<Lookups, Halt> {
         let occasion = self.begin(request)?;
-        if request.0.may_change(request.1) {
-            self.own.write_locked(self.own.lock_for(needs, occasion), request, occasion, reply);
-        } else {
-            self.own.read(request, needs, occasion, reply);
+        if !request.0.may_change(request.1) {
+            return Ok(self.own.read(request, needs, occasion, reply));
         }
-        Ok(())
+        self.own.write_locked(self.own.lock_for(needs, occasion), request, occasion, reply);
+        Ok(Lookups::default())
     }
 
     fn execute_among(
         &mut self,
         among: Among,
         request: Resolved<'_>,
-        _: &Needs,
+        needs: &Needs,
         reply: &mut Reply<'_>,
-    ) -> Result<(), Halt> {
+    ) -> Result<Lookups, Halt> {
         let occasion = self.begin(request)?;
+        if !request.0.may_change(request.1) {
+            self.reserve(among.selected);
+            return Ok(self.first.database(among.selected).read(request, needs, occasion, reply));
+        }
         let mut named = BTreeSet::from_iter(among.named.unwrap_or_else(|| self.reserve_all()));
         named.remove(&among.selected);
         let databases: Vec<u32> = [among.selected].into_iter().chain(named).collect();
@@ -148,7 +157,16 @@ impl Stage for Reserving<'_, '_> {
         let before = self.bytes_of_others();
         self.first.across_reserved(Placed { request, databases }, (self.setting, occasion), reply);
         self.added += self.bytes_of_others() - before;
-        Ok(())
+        Ok(Lookups::default())
+    }
+
+    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+        let number = database.unwrap_or(self.own.keyspace.number);
+        self.reserve(number);
+        Ok(string_length(
+            &self.first.database(number).lock_for(&Needs::Slot(slot_of(key)), self.occasion),
+            key,
+        ))
     }
 
     fn bytes(&self) -> i64 {

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage, perform};
 use slotcast_command::script::source::Texts;
+use slotcast_command::script::tally::Tally;
 use slotcast_keyspace::journal::unit::suspend;
-use slotcast_keyspace::locked::{Execution, Locked, Needs};
+use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reservation::Reservation;
 use slotcast_lua::libraries::Libraries;
@@ -27,8 +28,9 @@ const CANNOT_MOVE: CommandError = CommandError::text(
 
 /// How far requests with scripts have come on their connection's thread.
 pub enum Ran {
-    /// To their end: where each reply ends (`None`: a watched key has changed), and the index as of which they are true.
-    Through(Option<Vec<usize>>, u64),
+    /// To their end: where each reply ends (`None`: a watched key has changed), the index as of which they are true, and what is
+    /// to be reported if their replies count.
+    Through(Option<Vec<usize>>, u64, Tally),
     /// Nowhere: another script has the keys.
     Held,
     /// They have to begin again [aside](crate::script::aside).
@@ -54,7 +56,7 @@ impl Shard {
             return Ran::Held;
         }
         if watched.iter().any(|(key, version)| locked.stamp(key) != *version) {
-            return Ran::Through(None, self.history.applied());
+            return Ran::Through(None, self.history.applied(), Tally::default());
         }
         let mut progress = Progress::new(is_alone, occasion.asker.tracking);
         let setting = Setting { now: locked.now(), ..setting };
@@ -75,7 +77,7 @@ impl Shard {
                 drop(locked);
                 progress.messages.iter().for_each(|message| setting.caller.publish(message.as_args()));
                 self.attend();
-                Ran::Through(Some(progress.ends), index)
+                Ran::Through(Some(progress.ends), index, progress.tally)
             }
             Err(_) if !is_alone => Ran::Halted,
             Err(_) => {
@@ -131,12 +133,17 @@ impl Texts for Locking<'_, '_> {
 }
 
 impl Stage for Locking<'_, '_> {
-    fn execute(&mut self, request: Resolved<'_>, needs: &Needs, reply: &mut Reply<'_>) -> Result<(), Halt> {
-        self.locked.execute(request, needs, reply)?;
+    fn execute(
+        &mut self,
+        request: Resolved<'_>,
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<Lookups, Halt> {
+        let lookups = self.locked.execute(request, needs, reply)?;
         if !request.0.is_write() {
             self.shard.remember(request, self.occasion);
         }
-        Ok(())
+        Ok(lookups)
     }
 
     fn execute_among(
@@ -145,12 +152,16 @@ impl Stage for Locking<'_, '_> {
         request: Resolved<'_>,
         needs: &Needs,
         reply: &mut Reply<'_>,
-    ) -> Result<(), Halt> {
+    ) -> Result<Lookups, Halt> {
         // Where it has to stay, a command for all databases finds only this one.
         match !self.can_move && among.named.is_none() && among.selected == self.locked.keyspace().number {
             true => self.execute(request, needs, reply),
             false => Err(Halt::Elsewhere),
         }
+    }
+
+    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+        self.locked.length(database, key)
     }
 
     fn bytes(&self) -> i64 {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_command::script::run::{Caller, Halt, Memory, Progress, Setting, Stage, perform};
+use slotcast_command::script::tally::Tally;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_lua::sources::Sources;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
@@ -50,6 +52,11 @@ impl Job {
             .map(move |(nth, (key, version))| (database(nth).unwrap_or(0), &**key, *version))
     }
 
+    /// The first database, and those that its requests have selected.
+    pub fn own_databases(&self) -> impl Iterator<Item = u32> {
+        [0].into_iter().chain(self.databases.iter().flat_map(|databases| databases.requests.iter().copied()))
+    }
+
     /// Performs its requests on a draft, each in its database.
     pub fn perform(
         &self,
@@ -76,9 +83,18 @@ impl Job {
         self.requests.iter().map(|(command, args)| (*command, args.as_args())).collect()
     }
 
-    /// Its writes count: appends its replies and sends its messages. What a transaction says of the replies.
+    /// The SHA1s that its requests name whose texts are neither among these nor elsewhere on the node.
+    pub fn unknown_texts<'a>(&'a self, known: &'a Sources) -> impl Iterator<Item = &'a [u8]> {
+        let by_sha = self.requests.iter().filter(|(command, _)| command.name.starts_with("evalsha"));
+        by_sha
+            .map(|(_, args)| args.as_args().at(1))
+            .filter(|sha| known.find(sha, false).is_none() && self.caller.recall(sha).is_none())
+    }
+
+    /// Its writes count: appends its replies, counts its calls and sends its messages. What a transaction says of the replies.
     pub fn answer(&self, answer: Answer, out: &mut Vec<u8>) -> Option<Option<Vec<usize>>> {
         answer.messages.iter().for_each(|message| self.caller.publish(message.as_args()));
+        answer.tally.report(&*self.caller);
         out.extend_from_slice(&answer.bytes);
         self.watched.is_some().then_some(answer.ends)
     }
@@ -103,6 +119,8 @@ pub struct Answer {
     pub read: BTreeSet<Box<[u8]>>,
     /// How long it ran.
     pub took: Duration,
+    /// What it adds to the statistics.
+    pub tally: Tally,
 }
 
 impl Answer {
@@ -113,8 +131,12 @@ impl Answer {
     }
 
     /// Of requests that have come to their end, with these replies.
-    pub fn of(Progress { ends, messages, read, .. }: Progress, bytes: Vec<u8>, took: Duration) -> Answer {
-        Answer { bytes, ends: Some(ends), messages, read: read.unwrap_or_default(), took }
+    pub fn of(
+        Progress { ends, messages, read, tally, .. }: Progress,
+        bytes: Vec<u8>,
+        took: Duration,
+    ) -> Answer {
+        Answer { bytes, ends: Some(ends), messages, read: read.unwrap_or_default(), took, tally }
     }
 }
 

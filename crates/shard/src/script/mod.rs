@@ -6,6 +6,7 @@
 //! | a leader | in a `rehearsal` of its entry, on an overlay | runs [`aside`] |
 
 pub mod aside;
+pub mod claim;
 mod draft;
 pub mod going_on;
 pub mod in_place;

@@ -15,7 +15,7 @@ use slotcast_base::time::Millis;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
-use slotcast_keyspace::locked::{Execution, Needs};
+use slotcast_keyspace::locked::{Execution, Lookups, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_lua::libraries::Libraries;
@@ -325,6 +325,13 @@ impl Rehearsal {
             None if job.slot.is_some() || job.databases.is_some() => {}
             _ => return PieceStep::Cut,
         }
+        // With several shards, the leader of another may know the text.
+        if is_forwarded
+            && job.databases.is_none()
+            && job.unknown_texts(&self.draft.shard.keyspace.scripts).next().is_some()
+        {
+            return PieceStep::Cut;
+        }
         let mut answer = Answer::default();
         if self.draft.is_unchanged(job.watches()) {
             self.draft.select(Selection::default());
@@ -352,7 +359,7 @@ impl Rehearsal {
             }
         }
         if is_forwarded {
-            put_told(&job, &answer, self.draft.bytes() > 0, &mut self.units);
+            put_told((&job, &answer), self.draft.bytes() > 0, self.head.rules, &mut self.units);
         }
         let has_unit = self.draft.put_unit(&mut self.units);
         self.count += u64::from(is_forwarded) + u64::from(has_unit);
@@ -380,7 +387,7 @@ impl Texts for InSlot<'_> {
     }
 
     fn recall(&mut self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {
-        self.draft.recall(sha, self.caller)
+        self.draft.recall(sha, || self.caller.recall(sha))
     }
 
     fn libraries(&self) -> Option<&Libraries> {
@@ -388,8 +395,8 @@ impl Texts for InSlot<'_> {
     }
 }
 
-impl Stage for InSlot<'_> {
-    fn execute(&mut self, request: Resolved<'_>, needs: &Needs, reply: &mut Reply<'_>) -> Result<(), Halt> {
+impl InSlot<'_> {
+    fn check(&self, needs: &Needs) -> Result<(), Halt> {
         let shard = &self.draft.shard;
         let is_free = |slot| shard.ownership.serves(slot) && !shard.keyspace.reserved.has(slot);
         let may_run = match (needs, self.slot) {
@@ -397,11 +404,29 @@ impl Stage for InSlot<'_> {
             (Needs::Slot(_) | Needs::Slots(_), None) => slots_of(needs).all(is_free),
             _ => false,
         };
-        if !may_run || self.draft.bytes() > ENTRY_BYTES {
-            return Err(Halt::Elsewhere);
-        }
-        self.draft.execute(request, needs, self.asker, reply);
-        Ok(())
+        if may_run && self.draft.bytes() <= ENTRY_BYTES { Ok(()) } else { Err(Halt::Elsewhere) }
+    }
+
+    fn select(&mut self, database: u32) {
+        self.draft.select(Selection { database, count: self.caller.databases() });
+    }
+}
+
+impl Stage for InSlot<'_> {
+    fn execute(
+        &mut self,
+        request: Resolved<'_>,
+        needs: &Needs,
+        reply: &mut Reply<'_>,
+    ) -> Result<Lookups, Halt> {
+        self.check(needs)?;
+        Ok(self.draft.execute(request, needs, self.asker, reply))
+    }
+
+    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+        self.check(&Needs::Slot(slot_of(key)))?;
+        database.into_iter().for_each(|database| self.select(database));
+        Ok(self.draft.length(key))
     }
 
     fn execute_among(
@@ -410,8 +435,8 @@ impl Stage for InSlot<'_> {
         request: Resolved<'_>,
         needs: &Needs,
         reply: &mut Reply<'_>,
-    ) -> Result<(), Halt> {
-        self.draft.select(Selection { database: among.selected, count: self.caller.databases() });
+    ) -> Result<Lookups, Halt> {
+        self.select(among.selected);
         match among.named.is_some_and(|named| named.is_empty()) {
             true => self.execute(request, needs, reply),
             false => Err(Halt::Elsewhere),

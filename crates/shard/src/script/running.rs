@@ -75,6 +75,11 @@ impl Running {
         self.reservations.lock().iter().any(|own| own.is_in(keyspace) && own.has(slot))
     }
 
+    /// Whether it has any in this keyspace.
+    pub fn has_any(&self, keyspace: &Keyspace) -> bool {
+        self.reservations.lock().iter().any(|own| own.is_in(keyspace) && own.has_any())
+    }
+
     /// Gives all its slots back.
     pub fn release(&self) {
         self.reservations.lock().clear();
