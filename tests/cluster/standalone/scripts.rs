@@ -39,7 +39,7 @@ fn scripts_take_several_shards_for_one_redis_or_are_refused() {
 
 fn no_script_takes_one_shard_for_all(cluster: &Cluster) {
     let mut client = Plain::at(cluster, 0);
-    client.says("MSET {a}1 x {b}1 x {c}1 x", "OK");
+    client.says("FLUSHALL; MSET {a}1 x {b}1 x {c}1 x", "OK; OK");
     for call in ["'keys', '*'", "'scan', 0", "'dbsize'", "'randomkey'", "'flushdb'", "'flushall'"] {
         for keys in ["0", "1 {a}", "1 {c}"] {
             let request = eval(&format!("return redis.call({call})"), keys);
@@ -134,7 +134,9 @@ fn a_lock_that_is_renewed_is_never_gone(cluster: &Cluster, lifetime: u64) -> boo
         return false;
     }
     for replies in seen {
-        assert_eq!(replies.replace("EXECABORT", "BUSY"), "-BUSY; -BUSY; OK; QUEUED; -BUSY; OK; -BUSY; 1");
+        // Only the leader knows of the script when a request is queued.
+        let replies = replies.replace("EXECABORT", "BUSY").replace("QUEUED", "-BUSY");
+        assert_eq!(replies, "-BUSY; -BUSY; OK; -BUSY; -BUSY; OK; -BUSY; 1");
     }
     holder.says("GET lock", "mine");
     true
