@@ -20,6 +20,9 @@ use crate::memory::slot::{KeyVersion, Slot};
 /// Counters that spare most writes a look into the table.
 const FILTER: usize = 256;
 
+/// No key ever has this version: a slot's first change takes 1.
+const CHANGED: KeyVersion = KeyVersion::Present(0);
+
 /// A key's slot and hash. Keys that share both count as one, which can only fail a transaction.
 type Place = (u16, u64);
 
@@ -33,8 +36,10 @@ pub(crate) struct Absences {
 #[derive(Default)]
 struct Watches {
     count: usize,
-    /// Grows whenever the key may have been written.
+    /// How often the key has been written.
     writes: u64,
+    /// How often it may have been, out of this replica's sight.
+    gaps: u64,
 }
 
 impl Default for Absences {
@@ -62,7 +67,7 @@ impl Absences {
 
     /// A slot, which is locked, has a history that this replica does not see: it migrates, or comes from a snapshot.
     pub(crate) fn lose_track(&self, slot: u16) {
-        self.count_writes(slot, |_| true);
+        self.keys.lock().range_mut((slot, 0)..=(slot, u64::MAX)).for_each(|(_, watches)| watches.gaps += 1);
     }
 
     #[cold]
@@ -78,6 +83,7 @@ pub struct Absence {
     keyspace: Weak<Keyspace>,
     place: Place,
     writes: u64,
+    gaps: u64,
 }
 
 impl Absence {
@@ -91,15 +97,16 @@ impl Absence {
         let mut keys = absences.keys.lock();
         let watches = keys.entry(place).or_default();
         watches.count += 1;
-        Some(Self { keyspace: Arc::downgrade(keyspace), place, writes: watches.writes })
+        Some(Self { keyspace: Arc::downgrade(keyspace), place, writes: watches.writes, gaps: watches.gaps })
     }
 
-    /// The key's version now, if it has been absent all the time. `locked` holds its slot.
+    /// The version for `EXEC` to demand; `None`: this replica cannot tell, so that of `WATCH` holds. `locked` holds the key's slot.
+    /// A key that was written gets one that fails, because two `SWAPDB` would bring its old version back.
     pub fn version_now(&self, locked: &Locked<'_>, key: &[u8]) -> Option<KeyVersion> {
         let keyspace = locked.keyspace();
-        let is_unwritten = std::ptr::eq(self.keyspace.as_ptr(), keyspace)
-            && keyspace.absences.keys.lock().get(&self.place)?.writes == self.writes;
-        (is_unwritten && locked.is_absent(key)).then(|| locked.stamp(key))
+        let keys = std::ptr::eq(self.keyspace.as_ptr(), keyspace).then(|| keyspace.absences.keys.lock())?;
+        let watches = keys.get(&self.place).filter(|watches| watches.gaps == self.gaps)?;
+        Some(if watches.writes == self.writes && locked.is_absent(key) { locked.stamp(key) } else { CHANGED })
     }
 }
 
@@ -143,7 +150,7 @@ mod tests {
         assert!(absence.version_now(&lock(&keyspace.successor()), b"k").is_none(), "another replica");
         drop(absence);
         assert!(keyspace.absences.keys.lock().is_empty());
-        version.is_some()
+        version.is_some_and(|version| version != CHANGED)
     }
 
     #[test]
