@@ -267,7 +267,8 @@ impl Client {
         };
         let returned = clock::now();
         let is_down = matches!(&outcome, Outcome::Refused(error) if error.starts_with("CLUSTERDOWN"));
-        if is_down && Duration::from_nanos(returned - invoked) < PARKED {
+        // A standalone port that cannot serve says so at once, to send its clients away.
+        if is_down && !self.is_plain && Duration::from_nanos(returned - invoked) < PARKED {
             UNPARKED.fetch_add(1, Ordering::Relaxed);
         }
         Ok((read, Called { invoked, returned, outcome }))
