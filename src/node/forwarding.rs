@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{AbortHandle, abortable};
+use futures::future::{AbortHandle, abortable, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use slotcast_base::codec::{Malformed, put_short, read_short};
@@ -19,7 +20,9 @@ use slotcast_keyspace::Keyspace;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_net::bus::line::Line;
+use slotcast_shard::blocking::tickets::Tickets;
 use slotcast_shard::forwarding::outbound::{Message, Outbound};
+use slotcast_shard::forwarding::queue_update::QUEUES_SINCE;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::hosted::Hosted;
@@ -99,7 +102,8 @@ fn add_part(
 pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
     let Some(mut routes) = server.routes.clone() else { return };
     let (empty, mut carriers) = (Arc::new(Keyspace::new()), FuturesUnordered::new());
-    let mut carried = Vec::<(Arc<Outbound>, AbortHandle)>::new();
+    let mut carried = Vec::<(Arc<Outbound>, Arc<Tickets>, AbortHandle)>::new();
+    let has_queues = || server.context.view().is_some_and(|view| view.topology.version >= QUEUES_SINCE);
     while let Some(view) = server.context.view() {
         let before = server.stand_ins.load_full();
         if !before.keys().eq(view.topology.shards.keys()) {
@@ -113,13 +117,18 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
         for shard in server.shards.load_full().values().chain(server.stand_ins.load_full().values()) {
             carried.push(former.remove(&Arc::as_ptr(&shard.outbound).addr()).unwrap_or_else(|| {
                 let call = |leader, message| call(&server, &bus, leader, message);
-                let (carrier, stop) = abortable(carry(&server, shard.id, shard.outbound.clone(), call));
+                let (errands, tickets) =
+                    (carry(&server, shard.id, shard.outbound.clone(), call), shard.tickets.clone());
+                let (carrier, stop) = abortable(async move {
+                    select(pin!(tickets.follow_leaders(has_queues)), pin!(errands)).await;
+                });
                 carriers.push(carrier);
-                (shard.outbound.clone(), stop)
+                (shard.outbound.clone(), shard.tickets.clone(), stop)
             }));
         }
-        for (outbound, stop) in former.into_values() {
+        for (outbound, tickets, stop) in former.into_values() {
             stop.abort();
+            tickets.close();
             outbound.close();
         }
         tokio::select! {
@@ -194,7 +203,7 @@ async fn carry<Answer: Future<Output = Option<Bytes>>>(
             Some((numbers, answer)) = calls.next() => {
                 let (outbound, answer) = (outbound.clone(), answer.unwrap_or_default());
                 // Relayed replies are copied for their connections.
-                let is_long = answer.len() > PART_BYTES;
+                let is_long = answer.len() > PART_BYTES || outbound.fetches_more_than(&numbers, PART_BYTES);
                 let hear = move || outbound.hear(&numbers, &answer, Instant::now());
                 if is_long { server.workers.start(hear) } else { hear() }
             }

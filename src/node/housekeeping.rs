@@ -13,6 +13,7 @@ use slotcast_session::shared::clients::Patience;
 use tokio::time::Instant;
 use tracing::info;
 
+use crate::node::stall_watch::StallWatch;
 use crate::node::vouching::Vouching;
 use crate::server::Server;
 use crate::server::connection::STALL_LIMIT;
@@ -23,7 +24,7 @@ const CLIENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps house for ever.
 pub async fn keep(server: Arc<Server>) {
-    let mut vouching = Vouching::default();
+    let (mut vouching, mut stalls) = (Vouching::default(), StallWatch::default());
     let started = Instant::now();
     let (mut clients_seen, mut looked) = (started, started);
     server.follow_memory_settings();
@@ -41,6 +42,7 @@ pub async fn keep(server: Arc<Server>) {
         server.context.metrics.sample(server.context.clock.now(), server.context.used_memory());
         limit_logs(&server.context, started.elapsed());
         vouching.look(&server);
+        stalls.look(&server);
         note_leaderless(&server.context, begun - std::mem::replace(&mut looked, begun));
         server.close_largest_clients();
         if clients_seen.elapsed() >= CLIENT_INTERVAL {

@@ -22,9 +22,10 @@ pub mod salvage;
 mod saving;
 mod signals;
 mod single;
+pub mod stall_watch;
 mod supervision;
 mod threads;
-pub mod vouching;
+mod vouching;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

@@ -24,7 +24,7 @@ use crate::asker::{Held, Occasion};
 use crate::blocking::waiters::Waiters;
 use crate::migration::ownership::Ownership;
 use crate::stopwatch::Stopwatch;
-use crate::unit::{Resolved, begin_lookups, seed_of};
+use crate::unit::{Resolved, begin_lookups, is_affordable, seed_of};
 
 /// A request and the databases that it is about, the selected one first.
 pub struct Placed<'a> {
@@ -62,6 +62,9 @@ impl Shard {
             kept: Default::default(),
             arrived: Default::default(),
             waiters: Waiters::default(),
+            stalled: self.stalled.clone(),
+            remote_sessions: Default::default(),
+            tickets: self.tickets.clone(),
             spare: Default::default(),
             last_fulfilled: Default::default(),
             samples: Default::default(),
@@ -183,8 +186,12 @@ impl Shard {
     ) -> Vec<usize> {
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
-        let is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
+        let mut is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
         for (nth, Placed { request: (command, args), databases }) in requests.iter().enumerate() {
+            if let Some(selected) = databases.first().and_then(|number| held.get(number)) {
+                is_answered =
+                    is_answered && is_affordable(selected, (command, *args), occasion, reply.mark() - start);
+            }
             if !is_answered && !command.may_change(*args) {
                 continue;
             }
@@ -207,7 +214,7 @@ impl Shard {
             share_limit(reply, (start, mark), command.is_write());
             about.first_mut().into_iter().for_each(|selected| note_misses(command, selected, *args));
             held.extend(databases.iter().copied().zip(about));
-            ends.push(reply.mark() - start);
+            if is_answered { ends.push(reply.mark() - start) } else { reply.truncate(mark) }
         }
         held.iter_mut().for_each(|(number, locked)| _ = self.database(*number).conclude(locked, occasion));
         ends

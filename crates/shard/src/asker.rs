@@ -5,6 +5,9 @@ use slotcast_base::version::NEWEST;
 
 use crate::stopwatch::Times;
 
+/// The author of a relayed write batch, which every replica answers. No connection has this id.
+pub const RELAYED: u64 = 0;
+
 /// On whose behalf something executes. By default nobody's: upkeep, or a connection of another node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Asker {
@@ -49,6 +52,12 @@ impl Occasion<'_> {
     #[inline]
     pub fn local(now: Millis, seed: u64, asker: Asker) -> Self {
         Self { now, seed, asker, permit: &[], index: None, rules: NEWEST, here: true, repeated: None }
+    }
+
+    /// Whether its replies are made only in case the leader fails: see [`kept`](crate::forwarding::kept).
+    #[inline]
+    pub fn is_spare(&self) -> bool {
+        !self.here && self.asker.author == Some(RELAYED)
     }
 }
 

@@ -20,6 +20,7 @@ pub mod log;
 pub mod migration;
 pub mod observer;
 mod removal;
+pub mod reply_size;
 pub mod script;
 mod shift;
 pub mod stamp;
@@ -38,9 +39,12 @@ use slotcast_keyspace::databases::Databases;
 use slotcast_keyspace::effect::{Audience, Nobody};
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::overlay::Spare;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::apply::samples::Samples;
+use crate::blocking::remote::Sessions;
+use crate::blocking::tickets::Tickets;
 use crate::blocking::waiters::Waiters;
 use crate::forwarding::kept::Kept;
 use crate::forwarding::outbound::Outbound;
@@ -81,6 +85,12 @@ pub struct Shard {
     pub arrived: Mutex<(TransferId, i64)>,
     /// Who waits for elements of its keys.
     pub waiters: Waiters,
+    /// Wakes their connections while changes no longer reach this replica.
+    pub stalled: Arc<Notify>,
+    /// On a leader: which of them are other nodes'.
+    pub remote_sessions: Sessions,
+    /// On a stand-in: this node's requests that wait in the leader's queues.
+    pub tickets: Arc<Tickets>,
     /// On a leader: where the last scripts have run.
     spare: Mutex<Option<Spare>>,
     /// The seed of the last entry whose condition was fulfilled.
@@ -115,6 +125,7 @@ impl Shard {
         (id, observer): (GroupId, Arc<dyn Observer>),
         (clock, seed): (Clock, u64),
     ) -> Self {
+        let outbound = Arc::new(outbound);
         Self {
             id,
             observer,
@@ -124,11 +135,14 @@ impl Shard {
             departure: Mutex::default(),
             stamp: Arc::new(Stamper::new(clock, seed)),
             proposer: Arc::default(),
-            outbound: Arc::new(outbound),
+            tickets: Arc::new(Tickets::new(outbound.clone())),
+            outbound,
             marks: Mutex::default(),
             kept: Mutex::default(),
             arrived: Mutex::default(),
             waiters: Waiters::default(),
+            stalled: Arc::default(),
+            remote_sessions: Sessions::default(),
             spare: Mutex::default(),
             last_fulfilled: AtomicU64::default(),
             samples: Samples::default(),
@@ -149,6 +163,11 @@ impl Shard {
     /// Whether what was read here up to `now` is current, by the lease of its group.
     pub fn is_leased(&self, now: Instant) -> bool {
         self.proposer.load().as_ref().is_some_and(|proposer| proposer.lease().is_valid(now))
+    }
+
+    /// Whether its member has stopped for good: its disk has failed, or its state is wrong.
+    pub fn has_failed(&self) -> bool {
+        self.proposer().is_some_and(|proposer| proposer.group().state().borrow().failed.is_some())
     }
 
     /// The copy is given up. Its group knows the shard as the shard knows its group: neither would ever be freed.

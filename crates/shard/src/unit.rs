@@ -20,6 +20,8 @@ use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 
 use crate::Shard;
 use crate::asker::{Asker, Held, Occasion};
+use crate::forwarding::kept::MAX_SPARE;
+use crate::reply_size::estimate;
 use crate::stopwatch::Stopwatch;
 
 /// Since this [version](slotcast_base::version) each request of a transaction has its own random sequence. So its reads change
@@ -144,11 +146,13 @@ impl Shard {
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
         let are_apart = occasion.rules >= APART_SINCE;
-        let is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
+        let mut is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
         for (nth, (command, args)) in requests.iter().enumerate() {
             if are_apart {
                 locked.reseed(seed_of(occasion.seed, nth));
             }
+            is_answered =
+                is_answered && is_affordable(&locked, (command, *args), occasion, reply.mark() - start);
             // An entry's EVAL_RO changes which texts are known.
             if are_apart && !is_answered && !command.may_change(*args) && !command.runs_scripts() {
                 continue;
@@ -163,7 +167,7 @@ impl Shard {
             stopwatch.lap();
             share_limit(reply, (start, mark), command.is_write());
             note_misses(command, &mut locked, *args);
-            ends.push(reply.mark() - start);
+            if is_answered { ends.push(reply.mark() - start) } else { reply.truncate(mark) }
         }
         self.conclude(&mut locked, occasion);
         drop(locked);
@@ -256,6 +260,18 @@ impl Shard {
             self.observer.remember(author, args.at(position as usize));
         }
     }
+}
+
+/// Whether a request's reply is made behind so many bytes of others. Only spare ones are not, where they would be too long.
+#[inline]
+pub(crate) fn is_affordable(
+    locked: &Locked<'_>,
+    (command, args): Resolved<'_>,
+    occasion: Occasion,
+    written: usize,
+) -> bool {
+    let expected = || if command.may_change(args) { 0 } else { estimate(locked, command, args) };
+    !occasion.is_spare() || written.saturating_add(expected()) <= MAX_SPARE
 }
 
 /// Lets a read in a transaction use its keys as it would by itself. `None`: its lookups are not counted here.

@@ -14,12 +14,14 @@ use slotcast_command::spec::{Command, Flags};
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
 use slotcast_session::entry::Entry;
+use slotcast_session::table::entry_of;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::{UNIT_HEAD, put_permit, put_request, put_selection};
+use slotcast_shard::reply_size::{BATCH_REPLY_BYTES, estimate};
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use smallvec::SmallVec;
@@ -38,6 +40,8 @@ use crate::server::wait::pending::Run;
 const MAX_STEPS: usize = 1024;
 /// Bytes of its writes, unless one alone is larger.
 const MAX_BYTES: usize = 128 << 10;
+/// Reads of a piece that a write may follow without a look at the sizes of their keys.
+const UNWEIGHED_READS: usize = 8;
 
 /// What gathering takes.
 pub struct Gather<'a, 'd> {
@@ -53,6 +57,39 @@ struct Draft {
     steps: Vec<PieceStep>,
     units: Vec<u8>,
     sharers: Sharers,
+    /// How many of its steps are reads, and the bytes of its longest write.
+    reads: usize,
+    longest: usize,
+    /// So many steps were looked at for their replies, which add up to about so many bytes.
+    weighed: (usize, usize),
+}
+
+impl Draft {
+    /// Whether a read or a write may come next. Reads with a write behind them cannot be put off, so their replies are all held at once.
+    fn takes(&mut self, is_read: bool) -> bool {
+        match self.steps.first() {
+            // No replica here could execute reads between the writes, and they are not to go into the log.
+            Some(first) if self.shard.outbound.is_relayed => matches!(first, PieceStep::Read(_)) == is_read,
+            _ => is_read || self.reads <= UNWEIGHED_READS || self.reply_bytes() <= BATCH_REPLY_BYTES,
+        }
+    }
+
+    #[inline(never)]
+    fn reply_bytes(&mut self) -> usize {
+        let (from, mut bytes) = self.weighed;
+        for step in &self.steps[from..] {
+            let PieceStep::Read(args) = step else { continue };
+            let (args, Ok(Entry { command, .. })) = (args.as_args(), entry_of(args.as_args())) else {
+                continue;
+            };
+            let Ok(needs) = needs(command, args).map(Needs::closed) else { continue };
+            // The piece itself may bring the value.
+            bytes =
+                bytes.saturating_add(estimate(&self.shard.lock(&needs, 0), command, args).max(self.longest));
+        }
+        self.weighed = (self.steps.len(), bytes);
+        bytes
+    }
 }
 
 /// A run in the making.
@@ -103,7 +140,7 @@ impl<'d> Gather<'_, 'd> {
         }
         run.charge = self.dispatch.charge();
         let (session, looks_at_all) = (&*self.dispatch.session, self.dispatch.recorder.looks_at_all);
-        let submit = |Draft { shard, steps, units, sharers }| {
+        let submit = |Draft { shard, steps, units, sharers, .. }| {
             let asker = Asker { is_quick: sharers.slow == 0 && !looks_at_all, ..asker(session) };
             (shard.id, propose_as((session, asker), &shard, steps, units), sharers)
         };
@@ -118,6 +155,9 @@ impl<'d> Gather<'_, 'd> {
             steps: Vec::with_capacity(count),
             units: Vec::with_capacity(bytes.min(MAX_BYTES) + count * UNIT_HEAD),
             sharers: Sharers::default(),
+            reads: 0,
+            longest: 0,
+            weighed: (0, 0),
         }
     }
 
@@ -129,7 +169,7 @@ impl<'d> Gather<'_, 'd> {
         prepared: &Prepared,
         buf: &[u8],
     ) -> u16 {
-        let Draft { shard, steps, units, sharers } = &mut drafts.pieces[piece];
+        let Draft { shard, steps, units, sharers, reads, longest, .. } = &mut drafts.pieces[piece];
         *sharers = prepared.entry.map_or(*sharers, |entry| sharers.and(entry));
         if matches!(step, PieceStep::Logged) {
             let (permit, before) =
@@ -141,10 +181,12 @@ impl<'d> Gather<'_, 'd> {
             put_permit(permit.as_deref().unwrap_or_default(), units);
             put_request(prepared.encoded(buf), units);
             drafts.bytes += units.len() - before;
+            *longest = (*longest).max(units.len() - before);
         }
         if prepared.entry.is_some_and(|entry| entry.command.runs_scripts()) {
             drafts.scripts = Some(piece);
         }
+        *reads += usize::from(matches!(step, PieceStep::Read(_)));
         steps.push(step);
         piece as u16
     }
@@ -186,6 +228,9 @@ impl<'d> Gather<'_, 'd> {
                 return Some(None);
             }
             drafts.pieces.push(self.draft(shard, 0, buf.len() / (piece + 1)));
+        }
+        if !drafts.pieces[piece].takes(!entry.command.may_change(args)) {
+            return None;
         }
         let Some(step) = self.step((&drafts.pieces[piece].shard, slot), (entry, args)) else {
             drafts.pieces.truncate(if known.is_some() { usize::MAX } else { piece });

@@ -4,17 +4,20 @@
 
 pub mod limits;
 mod questions;
+mod queues;
 mod writes;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use slotcast_base::id::NodeId;
+use slotcast_shard::Shard;
 use slotcast_shard::forwarding::errand::Errand;
+use slotcast_shard::forwarding::fetching::{PART_BYTES, PARTS_SINCE};
 use slotcast_shard::forwarding::outcome::Outcome;
 
 use crate::server::Server;
-use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED};
+use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, SHORT_OUTCOME};
 
 /// The answer to a message.
 pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
@@ -29,22 +32,47 @@ pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
     proposer.group().hurry(from);
     let outcomes = match errands.first() {
         Some(Errand::Write(_)) => writes::take(&server, &shard, &message).await,
+        Some(Errand::Fetch(id, offset)) => return part(&shard, *id, *offset).into(),
         _ => questions::answer(&server, (&shard, proposer.group()), (&message, &errands)).await,
     };
-    joined(outcomes.unwrap_or_default())
+    let has_parts = server.context.view().is_some_and(|view| view.topology.version >= PARTS_SINCE);
+    joined(&shard, &errands, outcomes.unwrap_or_default(), has_parts)
 }
 
-/// What does not fit is asked for again, alone.
-fn joined(mut outcomes: Vec<Bytes>) -> Bytes {
-    if let [alone] = &mut outcomes[..] {
-        return if alone.len() > MAX_ANSWER { Outcome::Lost.bytes().into() } else { std::mem::take(alone) };
-    }
-    let mut all = Vec::new();
-    for outcome in outcomes {
-        match all.len() + outcome.len() > MAX_JOINED {
-            true => all.extend(Outcome::Running.bytes()),
-            false => all.extend_from_slice(&outcome),
+/// What does not fit is fetched in parts if it is kept here, and otherwise asked for again, alone.
+fn joined(shard: &Shard, errands: &[Errand<'_>], outcomes: Vec<Bytes>, has_parts: bool) -> Bytes {
+    let (mut all, is_alone) = (Vec::new(), outcomes.len() == 1);
+    for (errand, outcome) in errands.iter().zip(outcomes) {
+        let kept =
+            if let Errand::Write(write) = errand { write.tag.kept.map(|_| write.tag.id()) } else { None };
+        let is_fetchable = has_parts && kept.is_some();
+        let room = if is_alone && !is_fetchable { MAX_ANSWER } else { MAX_JOINED.saturating_sub(all.len()) };
+        if outcome.len() > room.max(SHORT_OUTCOME) {
+            let instead = match (is_fetchable, is_alone) {
+                (true, _) => Outcome::Part { length: outcome.len(), offset: 0, bytes: &[] },
+                (false, true) => Outcome::Lost,
+                (false, false) => Outcome::Running,
+            };
+            all.extend(instead.bytes());
+            continue;
         }
+        if let Some(id) = kept.filter(|_| outcome.len() > SHORT_OUTCOME) {
+            shard.kept.lock().note_sent(id);
+        }
+        if is_alone {
+            return outcome;
+        }
+        all.extend_from_slice(&outcome);
     }
     all.into()
+}
+
+/// The next part of a kept outcome.
+fn part(shard: &Shard, id: (u64, u64), offset: usize) -> Vec<u8> {
+    let Some(outcome) = shard.kept.lock().fetch(id, shard.stamp.now()) else { return Outcome::Lost.bytes() };
+    let rest = outcome.get(offset..).unwrap_or_default();
+    if rest.len() <= PART_BYTES {
+        shard.kept.lock().note_sent(id);
+    }
+    Outcome::Part { length: outcome.len(), offset, bytes: &rest[..rest.len().min(PART_BYTES)] }.bytes()
 }

@@ -24,11 +24,12 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::Server;
-use crate::server::forwarded::limits::{MAX_ANSWER, patience};
+use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, patience};
+use crate::server::forwarded::queues;
 use crate::server::script::spared::{SPARED_SINCE, Spared};
 use crate::server::wait::copies::Tally;
 
-/// Between two looks whether there is something for a waiter, while entries come.
+/// Between two looks whether there is something for a waiter of a version 5 node, while entries come.
 const LOOK: Duration = Duration::from_millis(2);
 const TOO_LONG: &str = "ERR The reply is too long to be relayed: ask a node that has a replica of the shard";
 
@@ -46,6 +47,10 @@ pub async fn answer(
         return Some(vec![Outcome::of(theirs as u64, &[mine.into()]).bytes().into()]);
     }
     let is_confirmed = !shard.is_leased(Instant::now()) && group.read_barrier().await.ok().map(|()| true)?;
+    if let [Errand::Queue(update)] = errands {
+        // Whose turn it is needs no lease: the request then goes through the log, or is read under one.
+        return Some(vec![queues::answer(server, shard, (message, update)).await?.into()]);
+    }
     let until = Instant::now() + patience(0);
     let outcomes = match errands.iter().all(|errand| *errand == Errand::Index) {
         true => vec![index(server, shard, group); errands.len()],
@@ -83,7 +88,7 @@ fn look(
     message: &[u8],
 ) -> Option<(Vec<Bytes>, bool)> {
     let mut is_final = true;
-    let each = |errand| match errand {
+    let mut each = |errand| match errand {
         Errand::Index => index(server, first, group),
         Errand::Read { proto, database, slots, requests } => {
             read(server, first.database(database), proto, &slots, &requests).into()
@@ -109,9 +114,18 @@ fn look(
                 .map_or_else(|error| format!("-{}\r\n", error.0), |()| "+OK\r\n".into());
             Outcome::of(0, reply.as_bytes()).bytes().into()
         }
-        Errand::Write(_) | Errand::Copies { .. } => Outcome::Again.bytes().into(),
+        Errand::Write(_) | Errand::Copies { .. } | Errand::Fetch(..) | Errand::Queue(_) => {
+            Outcome::Again.bytes().into()
+        }
     };
-    let outcomes = Errand::all_of(message).ok()?.1.into_iter().map(each).collect();
+    let (mut outcomes, mut length) = (Vec::<Bytes>::new(), 0);
+    for errand in Errand::all_of(message).ok()?.1 {
+        // A reply for which the answer has no room is not made.
+        let is_put_off = length > MAX_JOINED && matches!(errand, Errand::Read { .. });
+        let outcome = if is_put_off { Outcome::Running.bytes().into() } else { each(errand) };
+        length += outcome.len();
+        outcomes.push(outcome);
+    }
     Some((outcomes, is_final))
 }
 
@@ -155,7 +169,7 @@ fn read(server: &Server, shard: &Shard, proto: Proto, slots: &[(u16, u16)], requ
             reply.truncate(mark);
             reply.error(TOO_LONG);
         }
-        if bytes.len() > MAX_ANSWER / 4 || nth + 1 == requests.len() {
+        if bytes.len() > MAX_JOINED || nth + 1 == requests.len() {
             let is_gone = refused.len() == nth + 1;
             return if is_gone {
                 Outcome::Gone

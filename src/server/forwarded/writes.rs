@@ -190,7 +190,8 @@ fn examine<'w>(
     on_behalf(server, login, |dispatch| {
         let (mut steps, mut units, mut scripts) =
             (Vec::new(), Units::of(write.units), write.scripts.iter().peekable());
-        let (is_relayed, mut admitted) = (write.tag.kept.is_some(), write.units);
+        // An element that is put back has had its room.
+        let (is_relayed, mut admitted) = (write.tag.kept.is_some() && write.may_fail, write.units);
         for place in 0..write.tag.units {
             let before = write.units.len() - units.rest().len();
             let step = match scripts.next_if(|(at, _)| *at == place) {

@@ -85,6 +85,7 @@ impl Notifications {
                 .send(if everywhere { To::Without(shard) } else { To::StandaloneWithout(shard) }, batch);
         }
         if self.publisher.subscribers().listens()
+            && (here || !self.is_leaving(shard))
             && let Some(batch) = batch(here || everywhere)
         {
             self.publisher.hand_over(batch);
@@ -108,6 +109,12 @@ impl Notifications {
         let batch: Messages = batch.into();
         self.publisher.send(To::All, batch.clone());
         self.publisher.hand_over(batch);
+    }
+
+    /// Whether the replica here is to go. The proposer then sends its events, as to any node without one.
+    fn is_leaving(&self, shard: GroupId) -> bool {
+        let Some(view) = self.view.get().map(|view| view.load()) else { return false };
+        view.topology.shards.get(&shard).is_some_and(|shard| shard.leaving.contains_key(&view.me))
     }
 
     /// Whether some node that is to hear of a shard's events has no copy of it.

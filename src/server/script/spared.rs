@@ -9,7 +9,7 @@ use slotcast_command::error::CommandError;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_shard::Shard;
-use slotcast_shard::forwarding::errand::{put_list, read_list};
+use slotcast_shard::forwarding::fields::{put_list, read_list};
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::slot::slot_of;
 

@@ -33,7 +33,6 @@ impl Connection {
             Afar::Sweep => self.sweep(&request).await,
             Afar::Kill => self.kill_anywhere(&request).await,
             Afar::Watch => self.watch_afar(&request).await,
-            Afar::Block(shard, fixed) => self.block_afar(shard, (request, fixed)).await,
         };
         ended.map(|reply| self.send_later(reply)).err().unwrap_or(Deferred::Answered)
     }

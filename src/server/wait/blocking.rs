@@ -1,8 +1,9 @@
 //! A connection that waits for an element or an entry (BLPOP and its kin, XREAD, XREADGROUP): until it is served, its time
 //! is over, somebody unblocks it, the shard has another leader, its user loses the right, or it closes.
 //!
-//! Whose turn it is, the shard knows (`shard::blocking::waiters`). Whoever is asked just now awaits the outcome first, whatever else
-//! happens: an element that its client doesn't take any more is put back.
+//! Whose turn it is, the shard knows (`shard::blocking::waiters`), or its leader (`shard::blocking::tickets`).
+//! Whoever is asked just now awaits the outcome first, whatever else happens: an element that its client doesn't take any
+//! more is put back.
 
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
@@ -17,6 +18,7 @@ use slotcast_session::shared::clients::Unblocked;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::blocking::waiters::Waiter;
+use slotcast_shard::forwarding::queue_update::QUEUES_SINCE;
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
@@ -26,8 +28,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::step::{Obstacle, Step, Task};
+use crate::server::wait::frames::is_null;
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 use crate::server::wait::place::{End, Place};
 
@@ -42,16 +44,11 @@ impl<'a> Dispatch<'a> {
     ) -> Option<Step> {
         // With `$` among its ids it is not understood yet.
         if self.is_standalone() && !matches!(Awaited::by(command, args), Ok(None)) {
-            if shard.outbound.is_relayed {
-                let fixed = with_last_ids(command, args, &shard.lock(needs, 0));
-                let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
-                let checked = Awaited::by(command, args)
-                    .and_then(|_| check((command, args), needs))
-                    .and_then(|()| longest_wait(args));
-                return Some(checked.map_or_else(
-                    |error| self.error(&error),
-                    |_| Step::Wait(Task::Afar(Afar::Block(shard.clone(), None))),
-                ));
+            if let Some(stand_in) = self.stand_in_for(shard, command) {
+                return Some(match self.ticket(stand_in, (command, args), needs) {
+                    Ok(place) => Step::Wait(Task::Queue(Box::new(place?))),
+                    Err(error) => self.error(&error),
+                });
             }
             if let Err(step) = self.current(shard) {
                 return Some(step);
@@ -64,7 +61,9 @@ impl<'a> Dispatch<'a> {
         let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
         let place = match Awaited::by(command, args) {
             Ok(None) => return None,
-            Ok(Some(awaited)) => self.place(shard, (command, args), awaited, needs),
+            Ok(Some(awaited)) => self
+                .place(shard, (command, args), awaited, needs)
+                .and_then(|place| shard.join(&place.waiter).map(|()| place)),
             Err(error) => Err(error),
         };
         Some(match place {
@@ -73,6 +72,35 @@ impl<'a> Dispatch<'a> {
         })
     }
 
+    /// The stand-in, if a request has to wait at its shard's leader: there is no replica here, or it competes with other nodes' clients.
+    fn stand_in_for(&self, shard: &Arc<Shard>, command: &Command) -> Option<Arc<Shard>> {
+        if shard.outbound.is_relayed {
+            return Some(shard.clone());
+        }
+        let view = self.view.as_ref()?;
+        let competes = command.is_write() && view.topology.version >= QUEUES_SINCE && !view.serves(shard.id);
+        let stand_ins = self.server.stand_ins.load();
+        Some(stand_ins.get(&shard.id).filter(|_| competes)?.database(shard.keyspace.number).clone())
+    }
+
+    fn ticket(
+        &mut self,
+        stand_in: Arc<Shard>,
+        (command, args): Resolved<'_>,
+        needs: &Needs,
+    ) -> Result<Option<Place>, CommandError> {
+        // Only to check its words. The leader says what its `$` stand for.
+        let fixed = with_last_ids(command, args, &stand_in.lock(needs, 0));
+        let Some(awaited) = Awaited::by(command, fixed.as_ref().map_or(args, |fixed| fixed.as_args()))?
+        else {
+            return Ok(None);
+        };
+        let mut place = self.place(&stand_in, (command, args), awaited, needs)?;
+        place.take_ticket(stand_in, place.request());
+        Ok(Some(place))
+    }
+
+    /// One that has yet to join.
     fn place(
         &mut self,
         shard: &Arc<Shard>,
@@ -83,10 +111,7 @@ impl<'a> Dispatch<'a> {
         check((command, args), needs)?;
         let timeout = longest_wait(args)?;
         let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
-        let shard = shard.clone();
-        let place = Place { shard, waiter, asks, answer: None, timeout, end: None };
-        place.shard.join(&place.waiter)?;
-        Ok(place)
+        Ok(Place { shard: shard.clone(), waiter, asks, ticket: None, answer: None, timeout, end: None })
     }
 }
 
@@ -109,16 +134,21 @@ impl Connection {
         // What it has waited for a leader doesn't count the next time.
         self.deadlines.leader = None;
         let until = self.wait_until(place.timeout);
-        let (shard, waiter) = (place.shard.clone(), place.waiter.clone());
         loop {
+            let (shard, waiter) = (place.shard.clone(), place.waiter.clone());
             if let Some(answer) = &mut place.answer {
                 let answer = timeout(self.outcome_limit(0), answer).await;
                 place.answer = None;
                 match answer {
-                    // It can be asked again from here on, and may have been passed over.
-                    Ok(Ok(PieceReply::Nothing)) => place.shard.look_for(&place.waiter),
+                    Ok(Ok(PieceReply::Nothing)) => place.go_on(),
+                    // A relayed request is answered like one that does not wait.
+                    Ok(Ok(PieceReply::Applied { bytes, .. }))
+                        if place.ticket.is_some() && is_null(&bytes) =>
+                    {
+                        place.go_on()
+                    }
                     Ok(Ok(PieceReply::Applied { bytes, index, .. })) => {
-                        place.waiter.end();
+                        place.end();
                         return self.take_element(place, &bytes, index);
                     }
                     Ok(Ok(_)) => return Deferred::unrouted(),
@@ -140,29 +170,76 @@ impl Connection {
             }
             let stays = match place.end {
                 Some(End::Rerouted) => self.may_stay(&shard, &waiter),
+                Some(End::Stalled) => self.may_read_stale(&shard, &waiter) && self.is_bounded(&shard),
                 Some(End::UsersChanged) => self.is_admitted(place),
                 _ => false,
             };
             if stays {
                 place.end = None;
-                place.shard.look_for(&place.waiter);
+                if place.ticket.is_none() {
+                    shard.look_for(&waiter);
+                }
                 continue;
             }
-            if !place.shard.waiters.leave(&place.waiter) {
+            let moves = matches!(place.end, Some(End::Rerouted | End::Stalled));
+            let onward =
+                moves.then(|| self.way_on(place)).flatten().map(|stand_in| (stand_in, place.request()));
+            if !place.leave() {
                 // Asked in this moment.
                 place.answer = place.asks.recv().await;
                 continue;
             }
-            match place.end.take().unwrap_or(End::TimeOver) {
-                End::TimeOver | End::Unblocked(Unblocked::AsTimeout) => {
-                    Reply::new(&mut self.output, self.session.proto).null_array();
-                }
-                End::Unblocked(Unblocked::WithError) => self.answer_unblocked(),
-                End::Rerouted | End::UsersChanged | End::Stopping => return Deferred::Again,
-                End::Gone => return Deferred::Close,
+            let end = place.end.take().unwrap_or(End::TimeOver);
+            match onward {
+                Some((stand_in, request)) => place.take_ticket(stand_in, request),
+                None => return self.end_wait(end, &shard, &waiter),
             }
-            return Deferred::Answered;
         }
+    }
+
+    /// What becomes of a request that has left its queues without an element.
+    fn end_wait(&mut self, end: End, shard: &Shard, waiter: &Waiter) -> Deferred {
+        match end {
+            End::TimeOver | End::Unblocked(Unblocked::AsTimeout) => {
+                Reply::new(&mut self.output, self.session.proto).null_array();
+            }
+            End::Unblocked(Unblocked::WithError) => self.answer_unblocked(),
+            // It would be routed to the same replica.
+            End::Stalled if self.may_read_stale(shard, waiter) => return Deferred::Close,
+            End::Rerouted | End::Stalled | End::UsersChanged | End::Stopping => return Deferred::Again,
+            End::Gone => return Deferred::Close,
+        }
+        Deferred::Answered
+    }
+
+    /// The stand-in at whose leader an XREAD goes on waiting. Routed anew, it would skip the entries that its replica has missed.
+    fn way_on(&mut self, place: &Place) -> Option<Arc<Shard>> {
+        let is_read = !place.waiter.request().0.is_write();
+        let view = self
+            .server
+            .context
+            .view()
+            .filter(|_| is_read && self.session.port.standalone && !self.session.tracking.on)?;
+        let (keys, database) = (&place.waiter.awaited.keys, place.shard.keyspace.number);
+        let slot = slot_of(keys.first()?);
+        let is_of_one_slot = database == 0 && keys.iter().all(|key| slot_of(key) == slot);
+        let owner =
+            view.topology.undivided().or(view.topology.slots.owner(slot).filter(|_| is_of_one_slot))?;
+        self.routed_by = Some(view);
+        Some(self.server.stand_ins.load().get(&owner)?.database(database).clone())
+    }
+
+    /// Whether it reads a follower at a cluster's own ports, which `replica-max-staleness` still allows.
+    fn may_read_stale(&mut self, shard: &Shard, waiter: &Waiter) -> bool {
+        !self.session.port.standalone
+            && self.session.reads_replicas()
+            && !waiter.request().0.is_write()
+            && self.dispatching(|dispatch| dispatch.is_fresh(shard))
+    }
+
+    /// Whether that replica may yet catch up, and is read for a limited time if it does not.
+    fn is_bounded(&self, shard: &Shard) -> bool {
+        !self.server.context.config.live().replica_max_staleness.is_zero() && !shard.has_failed()
     }
 
     /// Whether its user may still have what is waited for.
@@ -175,7 +252,9 @@ impl Connection {
         let Some(view) = self.server.context.view() else { return true };
         let is_here = |here: &Arc<Shard>| Arc::ptr_eq(&here.outbound, &shard.outbound);
         let is_served = match self.session.port.standalone {
-            true => self.server.shards.load().get(&shard.id).is_some_and(is_here),
+            true => {
+                shard.outbound.is_relayed || self.server.shards.load().get(&shard.id).is_some_and(is_here)
+            }
             false => !waiter.request().0.is_write() && self.session.reads_replicas() || view.serves(shard.id),
         };
         is_served
@@ -214,6 +293,7 @@ impl Connection {
             () = self.draining() => End::Stopping,
             () = rerouted => End::Rerouted,
             () = time_over => End::TimeOver,
+            () = shard.stalled.notified() => End::Stalled,
             () = users_changed => End::UsersChanged,
         }
     }
@@ -234,7 +314,7 @@ impl Connection {
     /// Gives a place up for a connection that closes, and puts back what has just been taken out for it.
     pub(crate) async fn leave_queue(&mut self, place: &mut Place) {
         if place.answer.is_none() {
-            if place.shard.waiters.leave(&place.waiter) {
+            if place.leave() {
                 return;
             }
             place.answer = place.asks.recv().await;

@@ -11,7 +11,6 @@ mod journaled;
 mod migrating;
 pub(crate) mod pending;
 pub(crate) mod place;
-mod relayed;
 mod run;
 mod splitting;
 mod transaction;

@@ -105,7 +105,6 @@ impl Awaited {
         match task {
             Task::Session(Verdict::Wait(_) | Verdict::Read(_)) => Conduct { is_blocked: true, ..idle },
             Task::Queue(_) => Conduct { is_blocked: true, lets_pushes_pass: true, ..held },
-            Task::Afar(Afar::Block(..)) => Conduct { is_blocked: true, ..held },
             Task::Session(Verdict::Saved) => Conduct { lets_pushes_pass: true, ..work },
             Task::Script(_) => Conduct { has_begun: true, ..work },
             Task::Backup(_) => Conduct { has_begun: true, ..held },

@@ -7,6 +7,7 @@ use slotcast_session::shared::clients::Unblocked;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::blocking::waiters::{Asks, Waiter};
+use slotcast_wire::args::OwnedArgs;
 use tokio::sync::oneshot;
 
 /// A place in the queues of some keys. Given up when it is dropped.
@@ -14,6 +15,8 @@ pub struct Place {
     pub(crate) shard: Arc<Shard>,
     pub(crate) waiter: Arc<Waiter>,
     pub(crate) asks: Asks,
+    /// It stands in the leader's queues by this [ticket](slotcast_shard::blocking::tickets), and `shard` is a stand-in.
+    pub(crate) ticket: Option<u64>,
     /// It was asked: the answer comes here.
     pub(crate) answer: Option<oneshot::Receiver<PieceReply>>,
     /// How long it waits (zero: without limit).
@@ -22,9 +25,50 @@ pub struct Place {
     pub(crate) end: Option<End>,
 }
 
+impl Place {
+    /// It was asked and has found nothing: it can be asked again, and may have been passed over.
+    pub(crate) fn go_on(&self) {
+        match self.ticket {
+            Some(ticket) => self.shard.tickets.go_on(ticket),
+            None => self.shard.look_for(&self.waiter),
+        }
+    }
+
+    /// Gives it up; false: it was asked just now, and its answer is on its way.
+    pub(crate) fn leave(&self) -> bool {
+        match self.ticket {
+            Some(ticket) => self.shard.tickets.leave(ticket),
+            None => self.shard.waiters.leave(&self.waiter),
+        }
+    }
+
+    /// It has its element: the next waiter need not wait for this connection.
+    pub(crate) fn end(&self) {
+        match self.ticket {
+            Some(ticket) => self.shard.tickets.forget(ticket),
+            None => self.waiter.end(),
+        }
+    }
+
+    /// Its request, with the ids that its `$` stand for once those are known.
+    pub(crate) fn request(&self) -> Arc<OwnedArgs> {
+        let resolved = self.ticket.and_then(|ticket| self.shard.tickets.request(ticket));
+        resolved.unwrap_or_else(|| Arc::new(self.waiter.request().1.into()))
+    }
+
+    /// Joins the queues of a stand-in's leader. It has no other place.
+    pub(crate) fn take_ticket(&mut self, stand_in: Arc<Shard>, request: Arc<OwnedArgs>) {
+        self.ticket = Some(stand_in.tickets.join(&self.waiter, stand_in.keyspace.number, request));
+        self.shard = stand_in;
+    }
+}
+
 impl Drop for Place {
     fn drop(&mut self) {
-        self.shard.waiters.forget(&self.waiter);
+        match self.ticket {
+            Some(ticket) => self.shard.tickets.forget(ticket),
+            None => self.shard.waiters.forget(&self.waiter),
+        }
     }
 }
 
@@ -34,6 +78,8 @@ pub(crate) enum End {
     Unblocked(Unblocked),
     /// The shard may have another leader.
     Rerouted,
+    /// Changes no longer reach the replica.
+    Stalled,
     /// Its user may have other rights.
     UsersChanged,
     Gone,

@@ -25,7 +25,7 @@ impl Connection {
     pub(super) async fn carry_out(&mut self, verdict: &Verdict) -> Deferred {
         match verdict {
             Verdict::Wait(copies) => self.wait_for_copies(*copies).await,
-            Verdict::Read(reading) => self.read_log(reading).await,
+            Verdict::Read(reading) => return self.read_log(reading).await,
             Verdict::ChangeUsers(wish) => {
                 self.change_users(wish, first_request(&self.input).0.as_args()).await
             }
@@ -150,7 +150,7 @@ impl Wake for Bell {
 /// XREAD BLOCK: a connection that waits for news in invalidation logs.
 impl Connection {
     /// Waits until there is something new to read, or the client has waited long enough or has gone.
-    async fn read_log(&mut self, reading: &Reading) {
+    async fn read_log(&mut self, reading: &Reading) -> Deferred {
         let context = self.server.context.clone();
         let mut reading = reading.clone();
         let until = reading.block.and_then(|block| self.wait_until(block));
@@ -160,16 +160,26 @@ impl Connection {
             listening.reader().looks();
             self.session.renew_rights(&context);
             if let Err(error) = self.session.check_hearing(&context, &reading.prefixes) {
-                return Reply::new(&mut self.output, self.session.proto).error(&error.0);
+                Reply::new(&mut self.output, self.session.proto).error(&error.0);
+                return Deferred::Answered;
             }
             if reading.read(&context, &mut self.output) {
-                return;
+                return Deferred::Answered;
             }
+            let shards = self.server.shards.load_full();
+            let replicas = || reading.streams.iter().map(|(_, shard, _)| shards.get(shard));
+            if replicas().flatten().any(|replica| replica.has_failed()) {
+                return Deferred::Close;
+            }
+            // The client's next read is told where the log is now.
+            let is_gone = replicas().any(|replica| replica.is_none());
+            drop(shards);
             let look = Instant::now() + ABANDONED_CHECK;
             let next = until.map_or(look, |until| until.min(look));
-            let rung = timeout_at(next, bell.0.notified()).await.is_ok();
-            if !rung && (until == Some(next) || self.socket.is_abandoned()) {
-                return Reply::new(&mut self.output, self.session.proto).null_array();
+            let rung = !is_gone && timeout_at(next, bell.0.notified()).await.is_ok();
+            if !rung && (is_gone || until == Some(next) || self.socket.is_abandoned()) {
+                Reply::new(&mut self.output, self.session.proto).null_array();
+                return Deferred::Answered;
             }
         }
     }

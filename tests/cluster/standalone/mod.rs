@@ -4,10 +4,12 @@ mod failovers;
 mod merging;
 mod one_shard;
 mod outages;
+mod relaying;
 mod renames;
 mod requests;
 mod scripts;
 mod shards;
+mod stalled;
 mod together;
 mod watching;
 

@@ -31,8 +31,8 @@ enum What {
     Elements(&'static str),
     /// Entries of each stream behind an id.
     Entries(Vec<StreamId>),
-    /// Entries that this group has not read.
-    Unread(Box<[u8]>),
+    /// Entries that this group has not read, so many at a time.
+    Unread(Box<[u8]>, usize),
 }
 
 impl Awaited {
@@ -49,7 +49,9 @@ impl Awaited {
                 let ids = || reading.streams().map(|(_, after)| after);
                 match reading.group {
                     _ if reading.block.is_none() => return Ok(None),
-                    Some((group, _)) if ids().all(|after| after == b">") => What::Unread(group.into()),
+                    Some((group, _)) if ids().all(|after| after == b">") => {
+                        What::Unread(group.into(), reading.count)
+                    }
                     // What a consumer has been given already is there at once.
                     Some(_) => return Ok(None),
                     None => What::Entries(ids().map(|after| id(after, 0)).collect::<Result<_, _>>()?),
@@ -59,7 +61,7 @@ impl Awaited {
         let queue = match &what {
             What::Elements(type_name) => type_name.as_bytes().into(),
             What::Entries(_) => Box::default(),
-            What::Unread(group) => [b"group ", &**group].concat().into(),
+            What::Unread(group, _) => [b"group ", &**group].concat().into(),
         };
         let mut keys = SmallVec::<[Box<[u8]>; 1]>::new();
         for spec in command.keys.iter().filter(|spec| spec.flags != "RW INSERT") {
@@ -74,7 +76,7 @@ impl Awaited {
     pub fn served_by(&self, locked: &Locked<'_>, key: &[u8]) -> usize {
         let Some(value) = locked.live(key).map(|record| record.value()) else {
             // A group that is gone is an answer too.
-            return usize::from(matches!(self.what, What::Unread(_)));
+            return usize::from(matches!(self.what, What::Unread(..)));
         };
         match &self.what {
             What::Elements(type_name) if value.type_name() == *type_name => value.len(),
@@ -85,10 +87,18 @@ impl Awaited {
                 let has_more = |stream: &Stream| after.is_some_and(|after| has_behind(stream, *after));
                 if value.of::<Stream>().is_some_and(has_more) { usize::MAX } else { 0 }
             }
-            What::Unread(group) => {
-                let stream = value.of::<Stream>();
-                let state = stream.and_then(|stream| Some((stream, stream.group(group)?.last)));
-                usize::from(state.is_none_or(|(stream, last)| has_behind(stream, last)))
+            What::Unread(group, count) => {
+                let Some((stream, group)) =
+                    value.of::<Stream>().and_then(|stream| Some((stream, stream.group(group)?)))
+                else {
+                    return 1;
+                };
+                if !has_behind(stream, group.last) {
+                    return 0;
+                }
+                // At most: some may have been removed. Who finds nothing keeps its place.
+                let unread = group.read.map_or(1, |read| stream.marks().added.saturating_sub(read));
+                (unread as usize).min(value.len()).div_ceil((*count).max(1)).max(1)
             }
         }
     }

@@ -2,14 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
+use slotcast_keyspace::locked::Needs;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::apply::machine::{Entry, ShardMachine};
-use crate::asker::{Asker, PieceReply};
+use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
+use crate::forwarding::kept::MAX_SPARE;
 use crate::forwarding::outcome::{Outcome, Told, read_answer};
 use crate::forwarding::tag::Tag;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
+use crate::unit::{Resolved, is_affordable};
 
 impl ShardMachine {
     /// Executes the units behind a tag, unless they have counted before.
@@ -41,8 +44,9 @@ impl ShardMachine {
     }
 
     fn keep_replies(&self, entry: &mut Entry<'_>, tag: Tag, proto: Proto) {
-        // No connection has this id.
-        let asker = Asker { author: Some(0), ..Asker::default() };
+        self.shard.kept.lock().release(&tag);
+        entry.lacks_replies = false;
+        let asker = Asker { author: Some(RELAYED), ..Asker::default() };
         let steps = (0..tag.units).map(|_| PieceStep::Logged).collect();
         let (_, answer) =
             self.piece(Piece { asker, proto, ..Piece::of(ReturnAddress::here().0, steps) }, entry);
@@ -52,6 +56,11 @@ impl ShardMachine {
         };
         let messages = std::mem::take(&mut entry.messages);
         let outcome = match answer {
+            PieceReply::Applied { bytes, .. }
+                if !entry.here && (entry.lacks_replies || bytes.len() > MAX_SPARE) =>
+            {
+                return;
+            }
             PieceReply::Applied { bytes, transaction, index, refused, .. } => Outcome::Done {
                 index,
                 reached,
@@ -61,7 +70,24 @@ impl ShardMachine {
             .bytes(),
             _ => Outcome::Gone.bytes(),
         };
-        self.shard.kept.lock().keep(tag.id(), outcome, entry.now);
+        let mut kept = self.shard.kept.lock();
+        kept.keep(tag.id(), outcome, entry.now);
+        if !entry.here {
+            kept.note_sent(tag.id());
+        }
+    }
+
+    /// Whether a request behind a tag is a read whose reply is not worth making here. Senders of version 5 have put those into the log.
+    #[cold]
+    pub(super) fn skips_read(
+        &self,
+        (command, args): Resolved<'_>,
+        (database, needs): (u32, &Needs),
+        occasion: Occasion,
+    ) -> bool {
+        let locked = self.shard.database(database).lock(needs, occasion.now);
+        !command.runs_scripts()
+            && (occasion.asker.author.is_none() || !is_affordable(&locked, (command, args), occasion, 0))
     }
 
     /// Executes a script's effects, if it has any, and writes the replies that its leader has found.

@@ -27,8 +27,9 @@ use slotcast_wire::request::{self, Limits, Request, RequestParser};
 use crate::Shard;
 use crate::apply::lookahead::{Lookahead, Parsed};
 use crate::apply::snapshot;
-use crate::asker::{Asker, Occasion, PieceReply};
+use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::blocking::waiters::Waiter;
+use crate::forwarding::kept::MAX_SPARE;
 use crate::forwarding::outbound::publish;
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::parts::Unfinished;
@@ -38,6 +39,7 @@ use crate::log::proposer::refuse;
 use crate::log::selection::{Selection, Sorted};
 use crate::migration::departure::{Departure, SPANNED};
 use crate::migration::spanning::note_by_slot;
+use crate::reply_size::BATCH_REPLY_BYTES;
 use crate::stopwatch::Stopwatch;
 use crate::unit::{Resolved, parse_logged};
 
@@ -77,6 +79,8 @@ pub(crate) struct Entry<'a> {
     pub is_conditional: bool,
     /// Behind a tag: how many of its units are still to come.
     pub left: Option<u32>,
+    /// Behind a tag: a reply was not made, since it would have been a long spare one.
+    pub lacks_replies: bool,
     /// What the forwarded script that was answered last publishes.
     pub messages: Vec<&'a [u8]>,
     /// Whom to answer when all of it is applied, and what.
@@ -104,6 +108,7 @@ impl<'a> Entry<'a> {
             is_void: false,
             is_conditional: false,
             left: None,
+            lacks_replies: false,
             messages: Vec::new(),
             answers: Vec::new(),
             unknown,
@@ -115,6 +120,17 @@ impl<'a> Entry<'a> {
     pub fn stop_at(&mut self, what: String) {
         self.unknown = Some(TooNew(what));
         self.units.stop();
+    }
+
+    /// Passes on where the replies of a transaction with so many requests end.
+    fn note_ends(
+        &mut self,
+        ends: Option<Vec<usize>>,
+        requests: usize,
+        occasion: Occasion,
+    ) -> Option<Vec<usize>> {
+        self.lacks_replies |= occasion.is_spare() && ends.as_ref().is_some_and(|ends| ends.len() < requests);
+        ends
     }
 
     /// Of its next unit.
@@ -154,6 +170,13 @@ impl ShardMachine {
                 let request = (command, request.args(encoded));
                 entry.refused = self.shard.refused(&[request], occasion);
                 if entry.refused.is_some() {
+                    return None;
+                }
+                if entry.left.is_some()
+                    && !command.may_change(request.1)
+                    && self.skips_read(request, (selection.database, &needs), occasion)
+                {
+                    entry.lacks_replies = true;
                     return None;
                 }
                 if self.shard.reaches_others(command, selection.count) {
@@ -281,11 +304,9 @@ impl ShardMachine {
                 true,
             );
             entry.departure.iter_mut().for_each(|departure| departure.lose(SPANNED));
-            return Some(
-                self.shard
-                    .across(&sorted.watched, &placed, (None, occasion, &mut entry.stopwatch), reply)
-                    .unwrap_or_default(),
-            );
+            let ends =
+                self.shard.across(&sorted.watched, &placed, (None, occasion, &mut entry.stopwatch), reply);
+            return Some(entry.note_ends(ends.unwrap_or_default(), placed.len(), occasion));
         }
         let ends = self
             .shard
@@ -295,7 +316,7 @@ impl ShardMachine {
         if let (Some(departure), 0) = (&mut entry.departure, selection.database) {
             note_by_slot(departure, &self.shard.keyspace, (watched, requests, &resolved), occasion);
         }
-        Some(ends)
+        Some(entry.note_ends(ends, resolved.len(), occasion))
     }
 
     fn shift(&self, entry: &mut Entry<'_>, shift: Shift) {
@@ -323,13 +344,16 @@ impl ShardMachine {
         let mut bytes = Vec::with_capacity(SHORT_REPLY * piece.steps.len());
         let asker = piece.asker;
         let (mut transaction, mut refused, mut answered) = (None, Vec::new(), 0);
-        let count = piece.steps.len();
+        let (count, reads_from) = (piece.steps.len(), piece.last_reads());
+        let most = if !entry.here && asker.author == Some(RELAYED) { MAX_SPARE } else { usize::MAX };
         entry.stopwatch = asker.author.map(|_| Stopwatch::start()).unwrap_or_default();
         for step in piece.steps {
             let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
             let mut reply = Reply::new(&mut bytes, piece.proto);
             match step {
                 _ if entry.is_void || is_write && entry.left == Some(0) => break,
+                // Their connection executes them when it has sent these replies.
+                _ if mark > most || mark > BATCH_REPLY_BYTES && answered >= reads_from => break,
                 PieceStep::Tagged(_) => {
                     self.unit(entry, Asker::default(), &mut reply);
                     answered = count;
@@ -557,6 +581,7 @@ mod tests {
     use slotcast_wire::slot::SLOTS;
 
     use super::*;
+    use crate::forwarding::tag::Tag;
     use crate::log::parts::{PART_BYTES, cut as cut_units, stamp};
     use crate::observer::Observer;
 
@@ -698,6 +723,29 @@ mod tests {
         for (machine, shard) in [(&mut from, &origin), (&mut to, &copy)] {
             machine.apply(9, 1, &last, None).unwrap();
             assert!(text(shard, "long") == Some(value.clone()));
+        }
+    }
+
+    #[test]
+    fn reads_that_version_5_has_logged_are_replayed_without_their_replies() {
+        let request = |words: &[&str], entry: &mut Vec<u8>| {
+            proposal::put_request(OwnedArgs::from_iter(words).encoded(), entry)
+        };
+        let (many, one) = (vec![vec!["get", "page"]; 100], vec![[&["mget"][..], &["page"; 100]].concat()]);
+        for (reads, is_kept) in [(&many[..3], true), (&many[..], false), (&one[..], false)] {
+            let ((mut machine, shard, _), mut entry) = (machine(), Vec::new());
+            let tag =
+                Tag { life: 1, number: 0, floor: 0, units: reads.len() as u32 + 2, kept: Some(Proto::Resp2) };
+            proposal::begin(5, LogTime(1), 1, &mut entry);
+            proposal::put_tag(&tag, &mut entry);
+            request(&["setrange", "page", "1000000", "x"], &mut entry);
+            reads.iter().for_each(|read| request(read, &mut entry));
+            request(&["incr", "n"], &mut entry);
+            machine.replay(1, 1, &[&entry]).unwrap();
+            assert_eq!(
+                (text(&shard, "n").as_deref(), shard.kept.lock().find(tag.id()).is_some()),
+                (Some("1"), is_kept)
+            );
         }
     }
 

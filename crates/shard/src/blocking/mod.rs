@@ -1,4 +1,7 @@
 //! Blocked requests (BLPOP, XREAD and the like), and serving them in order of arrival.
 
 mod attending;
+pub mod remote;
+pub mod tickets;
+pub mod turns;
 pub mod waiters;

@@ -1,10 +1,10 @@
 //! Requests that wait for an element: BLPOP and its kin, first come, first served.
 //!
-//! A key that is waited for has a queue, kept by the replica on the waiter's node and not replicated. When it gets elements, as many
-//! of its first waiters are *asked*: their requests are executed like anybody's, which in a cluster means through the log,
-//! ahead of what else waits there. They find an element or nothing, and never wait themselves; who finds nothing, since
-//! somebody was faster, keeps its place. Keys are looked at when somebody joins, when somebody has been answered, and
-//! whenever they change.
+//! A key that is waited for has a queue, which is not replicated. A leader's has the [tickets](crate::blocking::tickets) of other
+//! nodes' clients among its own. When the key gets elements, as many of its first waiters are *asked*: their requests are executed
+//! like anybody's, which in a cluster means through the log, ahead of what else waits there. They find an element or nothing, and
+//! never wait themselves; who finds nothing, since somebody was faster, keeps its place. Keys are looked at when somebody joins,
+//! when somebody has been answered, and whenever they change.
 //!
 //! Joining and changes happen under the locks of the keys' slots, so nobody joins unseen behind an element that has just
 //! come. It doesn't know connections: whoever waits leaves the queue by itself.
@@ -26,6 +26,7 @@ use slotcast_wire::reply::Proto;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::asker::{Asker, PieceReply};
+use crate::blocking::turns::Turns;
 
 /// Of the filter, in bytes.
 const PLACES: usize = 4 << 10;
@@ -48,7 +49,15 @@ pub struct Waiter {
     pub awaited: Awaited,
     /// Changed with the queues locked.
     is_asked: AtomicBool,
-    asks: mpsc::Sender<oneshot::Receiver<PieceReply>>,
+    owner: Owner,
+}
+
+/// Who is told when a waiter is asked.
+enum Owner {
+    /// Its connection.
+    Here(mpsc::Sender<oneshot::Receiver<PieceReply>>),
+    /// The node that has this ticket for it, and sends its request itself.
+    Remote(Arc<Turns>, u64),
 }
 
 impl std::fmt::Debug for Waiter {
@@ -67,7 +76,30 @@ impl Waiter {
     ) -> (Arc<Self>, Asks) {
         let (asks, answers) = mpsc::channel(1);
         let (request, is_asked) = (OwnedArgs::from(args), AtomicBool::new(false));
-        (Arc::new(Self { command, request, asker, proto, awaited, is_asked, asks }), answers)
+        (
+            Arc::new(Self { command, request, asker, proto, awaited, is_asked, owner: Owner::Here(asks) }),
+            answers,
+        )
+    }
+
+    /// One that stands for another node's ticket.
+    pub fn remote(
+        (command, args): (&'static Command, Args<'_>),
+        awaited: Awaited,
+        turns: Arc<Turns>,
+        ticket: u64,
+    ) -> Arc<Self> {
+        let (request, is_asked, owner) =
+            (OwnedArgs::from(args), AtomicBool::new(false), Owner::Remote(turns, ticket));
+        Arc::new(Self {
+            command,
+            request,
+            asker: Asker::default(),
+            proto: Proto::Resp2,
+            awaited,
+            is_asked,
+            owner,
+        })
     }
 
     /// Its request.
@@ -87,7 +119,9 @@ impl Waiter {
 
     /// Tells it where the answer to its request will come. There is room: it is asked once at a time.
     pub fn ask(&self, answer: oneshot::Receiver<PieceReply>) {
-        let _ = self.asks.try_send(answer);
+        if let Owner::Here(asks) = &self.owner {
+            let _ = asks.try_send(answer);
+        }
     }
 
     /// It has its answer: there is nothing left to wait for.
@@ -206,9 +240,15 @@ impl Waiters {
                 queue.front().as_ref().map_or(0, served)
             };
             let first = queue.iter().take(count).filter(|waiter| count < usize::MAX || served(waiter) > 0);
-            // One that has not taken its last answer looks again when it does.
-            let first = first.filter(|waiter| waiter.asks.capacity() > 0);
-            asked.extend(first.filter(|waiter| !waiter.is_asked.swap(true, Relaxed)).cloned());
+            for waiter in first {
+                match &waiter.owner {
+                    // One that has not taken its last answer looks again when it does.
+                    Owner::Here(asks) if asks.capacity() == 0 => {}
+                    _ if waiter.is_asked.swap(true, Relaxed) => {}
+                    Owner::Here(_) => asked.push(waiter.clone()),
+                    Owner::Remote(turns, ticket) => turns.give(*ticket),
+                }
+            }
         }
         if !asked.is_empty() {
             self.due.lock().extend(asked);

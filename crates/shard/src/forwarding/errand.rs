@@ -12,6 +12,8 @@ use slotcast_base::id::GroupId;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_wire::reply::Proto;
 
+use crate::forwarding::fields::{put_list, read_flag, read_list, read_number};
+use crate::forwarding::queue_update::QueueUpdate;
 use crate::forwarding::tag::Tag;
 use crate::script::job::{Databases, Job};
 
@@ -38,7 +40,8 @@ pub enum Errand<'a> {
     },
     /// Say the version of a key in a database.
     Watch(u32, &'a [u8]),
-    /// Say whether there is something for a blocking request in a database, and the ids that its `$` stand for.
+    /// Say whether there is something for a blocking request in a database, and the ids that its `$` stand for. For version 5,
+    /// which knows no [`Errand::Queue`].
     Wake {
         /// The selected one.
         database: u32,
@@ -60,6 +63,10 @@ pub enum Errand<'a> {
     },
     /// End a script, or with true a function.
     Kill(bool),
+    /// Send a part of the outcome that is kept for a tag, from an offset on.
+    Fetch((u64, u64), usize),
+    /// Change the blocked requests that stand in the queues, or say whose turn has come. It travels alone.
+    Queue(QueueUpdate<'a>),
 }
 
 /// A write batch.
@@ -193,6 +200,11 @@ impl<'a> Errand<'a> {
                 );
             }
             Errand::Kill(of_functions) => numbers(out, &[6, (*of_functions).into()]),
+            Errand::Fetch((life, number), offset) => numbers(out, &[7, *life, *number, *offset as u64]),
+            Errand::Queue(update) => {
+                out.push(8);
+                update.put(out);
+            }
         }
     }
 
@@ -239,33 +251,11 @@ impl<'a> Errand<'a> {
                 millis: read_short(from)?,
             },
             [6] => Errand::Kill(read_flag(from)?),
+            [7] => Errand::Fetch((read_short(from)?, read_short(from)?), read_number(from)?),
+            [8] => Errand::Queue(QueueUpdate::read(from)?),
             _ => return Err(Malformed),
         })
     }
-}
-
-/// Appends how many things there are, and each.
-pub fn put_list<T>(out: &mut Vec<u8>, things: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
-    put_short(out, things.len() as u64);
-    things.iter().for_each(|thing| put(out, thing));
-}
-
-/// Takes them. Each takes a byte at least, so a wrong count reserves nothing.
-pub fn read_list<'a, T>(
-    from: &mut &'a [u8],
-    read: impl Fn(&mut &'a [u8]) -> Result<T, Malformed>,
-) -> Result<Vec<T>, Malformed> {
-    (0..read_short(from)?).map(|_| read(from)).collect()
-}
-
-/// Takes a number that has to fit.
-pub fn read_number<N: TryFrom<u64>>(from: &mut &[u8]) -> Result<N, Malformed> {
-    N::try_from(read_short(from)?).map_err(|_| Malformed)
-}
-
-/// Takes yes or no.
-pub fn read_flag(from: &mut &[u8]) -> Result<bool, Malformed> {
-    take(from).map(|[byte]| byte != 0)
 }
 
 /// Appends what WATCH has seen of a key.
@@ -312,6 +302,14 @@ mod tests {
             Errand::Wake { database: 1, waits: true, request: b"w" },
             Errand::Copies { index: u64::MAX, replicas: 2, on_disk: Some(false), millis: 5 },
             Errand::Kill(true),
+            Errand::Fetch((u64::MAX, 8), 1 << 20),
+            Errand::Queue(QueueUpdate {
+                session: (7, 1),
+                sequence: 2,
+                heard: 3,
+                leaving: vec![4],
+                waiting: vec![(5, 6, b"w")],
+            }),
         ];
         let message: Vec<u8> = errands.iter().flat_map(|errand| errand.bytes(GroupId(4))).collect();
         assert_eq!(message[TAG], tag.bytes());

@@ -4,7 +4,10 @@
 //! whenever it is in doubt: a [`tag`] sees to it that only the first that reaches the log counts. Nothing here knows the bus.
 
 pub mod errand;
+pub mod fetching;
+pub mod fields;
 pub mod kept;
 pub mod outbound;
 pub mod outcome;
+pub mod queue_update;
 pub mod tag;

@@ -16,12 +16,11 @@ use tokio::time::Instant;
 
 use crate::asker::PieceReply;
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
+use crate::forwarding::fetching::Fetching;
 use crate::forwarding::outcome::{Outcome, TALLY, Told};
 use crate::forwarding::tag::{Marks, Tag};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
-use crate::log::proposal::{Units, put_request, put_selection};
-use crate::log::selection::Selection;
 
 /// After a refusal, or a call that has failed.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -50,6 +49,9 @@ struct State {
     open: BTreeMap<u64, Open>,
     /// The numbers that are to be sent now.
     due: Vec<u64>,
+    /// The writes that are executed, and whose outcomes come in parts; when the last part of any came.
+    fetching: Fetching,
+    fetched: Option<Instant>,
     is_closed: bool,
 }
 
@@ -79,8 +81,14 @@ impl Outbound {
         Self { shard, life, is_relayed, news: Notify::new(), state: Mutex::default() }
     }
 
-    /// Takes a piece and the bytes of its logged units.
-    pub fn submit(&self, piece: Piece, mut units: Vec<u8>) {
+    /// What tells this sender from all others.
+    pub fn life(&self) -> u64 {
+        self.life
+    }
+
+    /// Takes a piece and the bytes of its logged units. One that is relayed has only reads, or none: no replica here could execute
+    /// them between its writes.
+    pub fn submit(&self, piece: Piece, units: Vec<u8>) {
         let reads = piece
             .steps
             .iter()
@@ -91,10 +99,8 @@ impl Outbound {
                 .bytes(self.shard);
             return self.open(piece, bytes, None, false);
         }
-        if self.is_relayed {
-            units = with_reads(&piece, &units);
-        }
-        let sent = piece.steps.iter().filter(|step| self.is_relayed || !matches!(step, PieceStep::Read(_)));
+        let sent = piece.steps.iter().filter(|step| !matches!(step, PieceStep::Read(_)));
+        debug_assert!(!self.is_relayed || sent.clone().count() == piece.steps.len());
         let kept = self.is_relayed.then_some(piece.proto);
         let tag = Tag { life: self.life, number: 0, floor: 0, units: sent.clone().count() as u32, kept };
         let write = Write {
@@ -118,7 +124,7 @@ impl Outbound {
     /// Takes a question. It is answered as if applied, or else with [`PieceReply::NotLeader`].
     pub fn ask(&self, question: &Errand<'_>) -> oneshot::Receiver<PieceReply> {
         let (reply, answer) = ReturnAddress::here();
-        let is_slow = matches!(question, Errand::Wake { .. } | Errand::Copies { .. } | Errand::Read { .. });
+        let is_slow = matches!(question, Errand::Queue(_) | Errand::Copies { .. } | Errand::Read { .. });
         self.open(Piece::of(reply, Vec::new()), question.bytes(self.shard), None, is_slow);
         answer
     }
@@ -153,12 +159,16 @@ impl Outbound {
 
     /// What is due, to be sent now. Questions do not travel with writes, whose answers wait for the log.
     pub fn messages(&self) -> Vec<Message> {
-        let State { open, due, .. } = &mut *self.state.lock();
+        let State { open, due, fetching, .. } = &mut *self.state.lock();
         let (mut messages, mut gathered) = (Vec::new(), <[(Vec<u64>, Vec<u8>); 2]>::default());
         let message = |(numbers, bytes): (Vec<u64>, Vec<u8>)| Message { numbers, bytes: bytes.into() };
         for number in due.drain(..) {
             let Some(errand) = open.get_mut(&number) else { continue };
             errand.was_sent = true;
+            if fetching.length(number).is_some() {
+                fetching.ask_again(number);
+                continue;
+            }
             if errand.is_slow || errand.bytes.len() > MESSAGE_BYTES {
                 messages.push(Message { numbers: vec![number], bytes: errand.bytes.clone() });
                 continue;
@@ -171,12 +181,23 @@ impl Outbound {
             }
         }
         messages.extend(gathered.into_iter().filter(|(numbers, _)| !numbers.is_empty()).map(message));
+        while let Some((number, offset)) = fetching.next_due() {
+            messages
+                .push(message((vec![number], Errand::Fetch((self.life, number), offset).bytes(self.shard))));
+        }
         messages
+    }
+
+    /// Whether the answer to a message may complete an outcome of more than so many bytes.
+    pub fn fetches_more_than(&self, numbers: &[u64], bytes: usize) -> bool {
+        self.is_relayed
+            && matches!(numbers, [alone] if self.state.lock().fetching.length(*alone) > Some(bytes))
     }
 
     /// Another node leads, and no answer of the last one will be heard: all is due.
     pub fn begin_again(&self) {
-        let State { open, due, .. } = &mut *self.state.lock();
+        let State { open, due, fetching, .. } = &mut *self.state.lock();
+        *fetching = Fetching::default();
         open.values_mut().for_each(|errand| errand.again = None);
         *due = open.keys().copied().collect();
     }
@@ -184,16 +205,19 @@ impl Outbound {
     /// Makes due what has paused, and gives up what has taken too long, and at least `patience`. A write that may have counted gets no
     /// answer at all.
     pub fn look(&self, now: Instant, patience: Duration) {
-        let State { open, due, .. } = &mut *self.state.lock();
+        let State { open, due, fetching, fetched, .. } = &mut *self.state.lock();
         let mut over = Vec::new();
         for (number, errand) in open.iter_mut() {
-            let until = errand.since + outcome_timeout(errand.bytes.len()).max(patience);
+            // An outcome may wait behind others for as long as parts come.
+            let since = fetching.length(*number).and(*fetched).unwrap_or(errand.since);
+            let until = since + outcome_timeout(errand.bytes.len()).max(patience);
             if until <= now || *number >= QUESTIONS && errand.piece.reply.is_closed() {
                 over.push(*number);
             } else if errand.again.take_if(|again| *again <= now).is_some() {
                 due.push(*number);
             }
         }
+        over.iter().for_each(|number| drop(fetching.remove(*number)));
         let over = over.into_iter().filter_map(|number| open.remove_entry(&number));
         let certain = over.filter(|(number, errand)| *number >= QUESTIONS || !errand.was_sent);
         send_all(certain.map(|(_, errand)| (errand.piece.reply, PieceReply::NotLeader)));
@@ -202,7 +226,7 @@ impl Outbound {
 
     /// Takes the answer to a message; none, if the call has failed.
     pub fn hear(&self, numbers: &[u64], mut answer: &[u8], now: Instant) {
-        let (mut state, mut over) = (self.state.lock(), Vec::new());
+        let (mut state, mut over, mut whole) = (self.state.lock(), Vec::new(), Vec::new());
         for number in numbers {
             let outcome = Outcome::read(&mut answer).unwrap_or(Outcome::Again);
             #[cfg(feature = "broken")]
@@ -215,10 +239,25 @@ impl Outbound {
                     (errand.is_slow, errand.since) = (true, now);
                     state.due.push(*number);
                 }
-                outcome => over.extend(state.open.remove(number).map(|errand| (errand.piece, outcome))),
+                Outcome::Part { length, offset, bytes } => {
+                    state.fetched = Some(now);
+                    if let Some(outcome) = state.fetching.add(*number, (length, offset), bytes) {
+                        whole.extend(state.open.remove(number).map(|errand| (errand.piece, outcome)));
+                    }
+                    self.news.notify_one();
+                }
+                outcome => {
+                    state.fetching.remove(*number);
+                    over.extend(state.open.remove(number).map(|errand| (errand.piece, outcome)));
+                }
             }
         }
         drop(state);
+        send_all(
+            whole
+                .into_iter()
+                .filter_map(|(piece, bytes)| answered(piece, Outcome::read(&mut &bytes[..]).ok()?)),
+        );
         send_all(over.into_iter().filter_map(|(piece, outcome)| answered(piece, outcome)));
     }
 
@@ -256,22 +295,6 @@ impl Outbound {
             .filter(|(number, errand)| *number >= QUESTIONS || !errand.was_sent);
         send_all(certain.map(|(_, errand)| (errand.piece.reply, PieceReply::NotLeader)));
     }
-}
-
-/// A piece's units with its reads among them. Without a replica here, only the log can say what they have found between the writes.
-fn with_reads(piece: &Piece, units: &[u8]) -> Vec<u8> {
-    let (mut all, mut logged) = (Vec::with_capacity(units.len()), Units::of(units));
-    for step in &piece.steps {
-        match step {
-            PieceStep::Read(args) => {
-                put_selection(Selection { database: piece.database, count: 1 }, &mut all);
-                put_request(args.encoded(), &mut all);
-            }
-            PieceStep::Script(_) => {}
-            _ => all.extend_from_slice(logged.next_whole().map_or(&[], |(bytes, ..)| bytes)),
-        }
-    }
-    all
 }
 
 /// What a connection is told of an outcome; `None`: nobody knows.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
 
-use crate::forwarding::errand::{put_list, read_flag, read_list, read_number};
+use crate::forwarding::fields::{put_list, read_flag, read_list, read_number};
 
 /// Among [`Told::messages`], the first byte of what is no request but a script's [`Tally`](slotcast_command::script::tally::Tally).
 pub const TALLY: u8 = 0;
@@ -79,6 +79,15 @@ pub enum Outcome<'a> {
         /// What the others have said.
         told: Told<'a>,
     },
+    /// The answer is kept, and has to be [fetched](crate::forwarding::fetching).
+    Part {
+        /// Of all of it.
+        length: usize,
+        /// Where `bytes` belong.
+        offset: usize,
+        /// None, where it only says the length.
+        bytes: &'a [u8],
+    },
 }
 
 impl<'a> Outcome<'a> {
@@ -102,6 +111,14 @@ impl<'a> Outcome<'a> {
                 told.put(&mut out);
                 out
             }
+            Outcome::Part { length, offset, bytes } => {
+                let mut out = Vec::with_capacity(bytes.len() + 32);
+                [6, *length as u64, *offset as u64]
+                    .into_iter()
+                    .for_each(|number| put_short(&mut out, number));
+                put_short_bytes(&mut out, bytes);
+                out
+            }
         }
     }
 
@@ -118,6 +135,11 @@ impl<'a> Outcome<'a> {
                 reached: read_number(from)?,
                 refused: read_list(from, read_number)?,
                 told: Told::read(from)?,
+            },
+            [6] => Outcome::Part {
+                length: read_number(from)?,
+                offset: read_number(from)?,
+                bytes: read_short_bytes(from)?,
             },
             _ => return Err(Malformed),
         })
@@ -146,6 +168,7 @@ mod tests {
             Outcome::Again,
             done(Some(None)),
             Outcome::Gone,
+            Outcome::Part { length: 9, offset: 2, bytes: b"part" },
             done(Some(Some(vec![]))),
             Outcome::of(1, b""),
         ];

@@ -76,6 +76,11 @@ impl Piece {
         Piece { asker: Asker::default(), proto: Proto::Resp2, database: 0, steps, reply }
     }
 
+    /// From which step on it only reads.
+    pub fn last_reads(&self) -> usize {
+        self.steps.iter().rposition(|step| !matches!(step, PieceStep::Read(_))).map_or(0, |last| last + 1)
+    }
+
     /// Its scripts that have yet to run.
     pub fn scripts(&self) -> impl Iterator<Item = &Job> {
         self.steps

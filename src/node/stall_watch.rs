@@ -1,0 +1,133 @@
+//! Standing requests on a replica that changes no longer reach: it has failed, halted, fallen behind, or is gone.
+//!
+//! Blocked requests are woken, and move to where their keys are served. What only a replica of this node can feed has its
+//! connection closed: keyspace notifications, and tracking at the standalone port.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_config::setting::NotifyScope;
+use slotcast_session::shared::clients::Client;
+use slotcast_shard::Shard;
+use slotcast_topology::view::View;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tracing::info;
+
+use crate::server::Server;
+use crate::server::dispatch::standalone::FRESH;
+
+/// A replica that only lags may still catch up and announce what it has missed. Its subscribers wait for so long.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Between two searches for connections to close, while a replica stays stalled.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// What the channels of keyspace notifications begin with.
+const NOTIFICATIONS: &[u8] = b"__key";
+
+/// The state between two looks.
+#[derive(Default)]
+pub struct StallWatch {
+    shards: BTreeMap<GroupId, Watched>,
+    /// Of replicas that were given up, for as long as anybody holds them.
+    retired: Vec<Weak<Notify>>,
+    /// When connections were last searched, and the topology's epoch then.
+    searched: Option<(Instant, u64)>,
+}
+
+struct Watched {
+    /// [`Shard::stalled`] of the replica here, if there is one.
+    replica: Option<Weak<Notify>>,
+    /// When it was last as new as its leader's, or this node needed none.
+    as_of: Instant,
+}
+
+impl StallWatch {
+    /// Looks at all shards; to be called a few times a second.
+    pub fn look(&mut self, server: &Server) {
+        let Some(view) = server.context.view() else { return };
+        let (now, replicas) = (Instant::now(), server.shards.load());
+        self.shards.retain(|id, watched| {
+            let is_there = view.topology.shards.contains_key(id);
+            self.retired.extend(watched.replica.take_if(|_| !is_there));
+            is_there
+        });
+        let (mut is_deaf, mut has_lost, mut lacks_one) = (false, false, false);
+        for (id, shard) in &view.topology.shards {
+            let (replica, is_wanted) = (replicas.get(id), shard.copies.contains_key(&view.me));
+            let watched = self.shards.entry(*id).or_insert(Watched { replica: None, as_of: now });
+            let signal = replica.map(|replica| Arc::downgrade(&replica.stalled));
+            if let Some(former) = std::mem::replace(&mut watched.replica, signal.clone())
+                && signal.is_none_or(|signal| !signal.ptr_eq(&former))
+            {
+                self.retired.push(former);
+                has_lost |= is_wanted;
+            }
+            let as_of = replica.map_or((!is_wanted).then_some(now), |replica| as_of(replica, now));
+            watched.as_of = watched.as_of.max(as_of.unwrap_or(watched.as_of));
+            let (age, has_failed) =
+                (now - watched.as_of, replica.is_some_and(|replica| replica.has_failed()));
+            if let Some(replica) = replica.filter(|_| has_failed || age > FRESH) {
+                replica.stalled.notify_waiters();
+            }
+            is_deaf |= is_wanted && (has_failed || age > PATIENCE && is_led_elsewhere(&view, *id));
+            lacks_one |= !is_wanted;
+        }
+        self.retired.retain(|signal| signal.upgrade().inspect(|signal| signal.notify_waiters()).is_some());
+        let is_time = self.searched.is_none_or(|(then, _)| now >= then + SEARCH_INTERVAL);
+        let is_rearranged = self.searched.is_none_or(|(_, epoch)| epoch != view.topology.epoch);
+        if has_lost || is_deaf && is_time || lacks_one && is_rearranged {
+            self.searched = Some((now, view.topology.epoch));
+            close_tracking(server);
+            // The leader sends them to a node that is to have no replica.
+            if has_lost || is_deaf {
+                close_notified(server);
+            }
+        }
+    }
+}
+
+fn as_of(replica: &Shard, now: Instant) -> Option<Instant> {
+    if replica.is_leased(now) { Some(now) } else { replica.proposer()?.group().as_of() }
+}
+
+/// Without a leader nothing changes, and nothing is missed.
+fn is_led_elsewhere(view: &View, shard: GroupId) -> bool {
+    view.leader(shard).is_some_and(|leader| leader != view.me)
+}
+
+fn close(client: &Client, what: &str) {
+    if !client.is_dismissed() {
+        info!(client = client.id, addr = %client.addr, "client closed: no replica here can feed its {what}");
+        client.dismiss();
+    }
+}
+
+/// At a cluster's own port a client tracks only what that node serves.
+fn close_tracking(server: &Server) {
+    let clients = &server.context.clients;
+    for client in clients.list() {
+        let profile = client.profile.lock();
+        let (tracking, redirect) = (&profile.tracking, profile.tracking.redirect);
+        let is_affected = profile.port.standalone && tracking.on;
+        drop(profile);
+        if is_affected {
+            clients.find(redirect).iter().chain([&client]).for_each(|client| close(client, "tracking"));
+        }
+    }
+}
+
+/// Those that count on this node for the keyspace notifications of all shards.
+fn close_notified(server: &Server) {
+    let live = server.context.config.live();
+    if !live.notify_keyspace_events.announces() {
+        return;
+    }
+    let ids = server.publisher.subscribers().under_prefix(NOTIFICATIONS);
+    for client in ids.into_iter().filter_map(|id| server.context.clients.find(id)) {
+        if live.notify_keyspace_scope == NotifyScope::Cluster || client.profile.lock().port.standalone {
+            close(&client, "keyspace notifications");
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! One shard on four nodes, so that one of them has no replica: long replies, and blocked requests on every way in.
+
+use std::net::Shutdown;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use slotcast_testkit::client::connect;
+use slotcast_wire::frame::Frame;
+
+use super::{OFFSET, Plain, leader, start};
+use crate::nodes::{Cluster, ask, is_arranged};
+
+const MEGABYTE: usize = 1 << 20;
+/// The node without a replica.
+const RELAY: usize = 3;
+
+fn with_a_relay(name: &str) -> Cluster {
+    let mut cluster = start(name, &["--cluster-shards", "1", "--durability", "memory"]);
+    assert_eq!(cluster.add(), RELAY);
+    cluster.eventually("it has joined", || is_arranged(cluster.ports[RELAY]));
+    cluster
+}
+
+/// The most memory that a node has had, in megabytes.
+fn peak(cluster: &Cluster, node: usize) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(node))).unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() >> 10
+}
+
+fn make_page(client: &mut Plain, key: &str) {
+    client.says(&format!("SETRANGE {key} {} x", MEGABYTE - 1), &MEGABYTE.to_string());
+}
+
+#[track_caller]
+fn assert_page(reply: Option<&Frame>) {
+    match reply {
+        Some(Frame::Bulk(bytes)) => assert_eq!((bytes.len(), bytes.last()), (MEGABYTE, Some(&b'x'))),
+        other => panic!("no page: {other:?}"),
+    }
+}
+
+#[test]
+fn reads_behind_a_write_take_little_memory_and_a_relayed_transaction_only_the_leaders() {
+    const READS: usize = 150;
+    let cluster = with_a_relay("read-memory");
+    let leads = leader(&cluster, "page");
+    let peaks = || Vec::from_iter((0..=RELAY).map(|node| peak(&cluster, node)));
+    let (before, reads) = (peaks(), ["GET page"; READS].join(";"));
+    let grown = || peaks().iter().zip(&before).filter(|(now, then)| **now > **then + READS * 2 / 3).count();
+    for node in [RELAY, (leads + 1) % RELAY, leads] {
+        let mut client = Plain::at(&cluster, node);
+        make_page(&mut client, "page");
+        client.send(&format!("SET seen 1; {reads}; DEL page; GET page"));
+        assert_eq!(client.next(), "OK");
+        (0..READS).for_each(|_| assert_page(client.0.next().as_ref()));
+        assert_eq!([client.next(), client.next()], ["1", "(nil)"]);
+        assert_eq!(grown(), 0, "at node {node}: from {before:?} to {:?}", peaks());
+    }
+    let mut client = Plain::at(&cluster, RELAY);
+    client.says(
+        &format!("MULTI; SETRANGE page {} x; MGET {}", MEGABYTE - 1, "page ".repeat(READS)),
+        "OK; QUEUED; QUEUED",
+    );
+    client.send("EXEC");
+    let Some(Frame::Array(replies)) = client.0.next() else { panic!("the transaction's replies") };
+    assert!(matches!(&replies[1], Frame::Array(pages) if pages.len() == READS));
+    (0..RELAY).for_each(|node| Plain::at(&cluster, node).says("EXISTS page", "1"));
+    assert_eq!(grown(), 2, "the leader and the relay: from {before:?} to {:?}", peaks());
+}
+
+#[test]
+fn relayed_writes_get_their_replies_however_many_and_long() {
+    const PAGES: usize = 70;
+    let cluster = with_a_relay("long-replies");
+    let mut clients = Vec::from_iter((0..PAGES).map(|_| Plain::at(&cluster, RELAY)));
+    let takes = Vec::from_iter((0..PAGES).map(|n| format!("GETDEL page{n}")));
+    let fill = || (0..PAGES).for_each(|n| make_page(&mut Plain::at(&cluster, RELAY), &format!("page{n}")));
+    fill();
+    clients.iter_mut().zip(&takes).for_each(|(client, take)| _ = client.send(take));
+    clients.iter_mut().for_each(|client| assert_page(client.0.next().as_ref()));
+    fill();
+    clients[0].send(&takes.join(";"));
+    (0..PAGES).for_each(|_| assert_page(clients[0].0.next().as_ref()));
+}
+
+pub(super) fn until_blocked(cluster: &Cluster, node: usize, count: usize) {
+    let line = format!("blocked_clients:{count}\r");
+    cluster.eventually(&line, || ask(cluster.ports[node], &["INFO", "clients"]).unwrap().contains(&line));
+}
+
+/// Sends a request that blocks, and returns when the leader knows of it: a node tells it of its waiters in order.
+fn block(cluster: &Cluster, node: usize, worker: &mut Plain, request: &str) {
+    worker.send(request);
+    until_blocked(cluster, node, 1);
+    Plain::at(cluster, node).says("BLPOP nothing 0.001", "(nil)");
+}
+
+fn has_reply(worker: &Plain) -> bool {
+    worker.0.stream.set_nonblocking(true).unwrap();
+    let has_reply = worker.0.stream.peek(&mut [0]).is_ok();
+    worker.0.stream.set_nonblocking(false).unwrap();
+    has_reply
+}
+
+/// Each node's worker gets its share of jobs that come one at a time. An election shuffles the order once.
+fn workers_take_turns(cluster: &Cluster, takes: &str, brings: &str) {
+    const EACH: usize = 8;
+    let (mut producer, mut jobs) = (Plain::at(cluster, 0), [0; RELAY + 1]);
+    let mut workers = Vec::from_iter((0..=RELAY).map(|node| Plain::at(cluster, node)));
+    workers.iter_mut().enumerate().for_each(|(node, worker)| block(cluster, node, worker, takes));
+    for _ in 0..EACH * workers.len() {
+        producer.ask(brings);
+        cluster.eventually("a worker has it", || workers.iter().any(has_reply));
+        let node = workers.iter().position(has_reply).unwrap();
+        assert!(workers[node].next().contains("job"));
+        jobs[node] += 1;
+        block(cluster, node, &mut workers[node], takes);
+    }
+    assert!(jobs.iter().all(|jobs| *jobs >= EACH / 2), "{takes}: {jobs:?}");
+    drop(workers);
+    (0..=RELAY).for_each(|node| until_blocked(cluster, node, 0));
+}
+
+/// Ticks of processor time that a node has used.
+fn ticks(cluster: &Cluster, node: usize) -> u64 {
+    let stat = std::fs::read_to_string(format!("/proc/{}/stat", cluster.pid(node))).unwrap();
+    stat.rsplit(')')
+        .next()
+        .unwrap()
+        .split_whitespace()
+        .skip(11)
+        .take(2)
+        .map(|ticks| ticks.parse::<u64>().unwrap())
+        .sum()
+}
+
+#[test]
+fn the_workers_of_all_nodes_take_turns_and_idle_ones_cost_the_leader_nothing() {
+    const IDLE: usize = 300;
+    let cluster = with_a_relay("turns");
+    workers_take_turns(&cluster, "BRPOP list 0", "LPUSH list job");
+    Plain::at(&cluster, 0).says("XGROUP CREATE stream g $ MKSTREAM", "OK");
+    workers_take_turns(
+        &cluster,
+        "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS stream >",
+        "XADD stream * f job",
+    );
+    let leads = leader(&cluster, "other");
+    let cost = || {
+        let (mut client, before) = (Plain::at(&cluster, leads), ticks(&cluster, leads));
+        for _ in 0..200 {
+            client.says("SET other 1", "OK");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        ticks(&cluster, leads) - before
+    };
+    let alone = cost();
+    let mut idle = Vec::from_iter((0..IDLE).map(|_| Plain::at(&cluster, RELAY)));
+    idle.iter_mut().for_each(|worker| _ = worker.send("BRPOP idle 0"));
+    until_blocked(&cluster, RELAY, IDLE);
+    let beside = cost();
+    assert!(beside < 3 * alone + 20, "{alone} ticks alone, {beside} beside idle workers");
+    Plain::at(&cluster, 0).ask(&format!("LPUSH idle {}", "job ".repeat(IDLE)));
+    idle.iter_mut().for_each(|worker| assert_eq!(worker.next(), "[idle job]"));
+}
+
+/// Waits that end by their timeout, by CLIENT UNBLOCK and by the client's leaving, while elements come. How many were delivered.
+fn end_waits_as_elements_come(port: u16, producer: &mut Plain, rounds: usize) -> usize {
+    let mut other = Plain(connect(port));
+    let mut one = |round: usize| {
+        let mut worker = Plain(connect(port));
+        let id = worker.ask("CLIENT ID");
+        worker.send(if round.is_multiple_of(3) { "BLPOP jobs 0.002" } else { "BLPOP jobs 0.5" });
+        std::thread::sleep(Duration::from_micros(round as u64 % 7 * 400));
+        producer.send("RPUSH jobs job");
+        std::thread::sleep(Duration::from_micros(round as u64 % 5 * 200));
+        match round % 3 {
+            0 => {}
+            1 => drop(other.ask(&format!("CLIENT UNBLOCK {id}"))),
+            _ => worker.0.stream.shutdown(Shutdown::Write).unwrap(),
+        }
+        assert!(!producer.next().starts_with('-'));
+        let is_delivered = matches!(worker.0.next(), Some(Frame::Array(_)));
+        usize::from(is_delivered) + usize::from(producer.ask("LPOP jobs") == "job")
+    };
+    (0..rounds).map(&mut one).sum()
+}
+
+#[test]
+fn an_element_is_delivered_or_stays_when_its_wait_ends_at_that_moment() {
+    const ROUNDS: usize = 60;
+    let cluster = with_a_relay("wait-ends");
+    let leads = leader(&cluster, "jobs");
+    let standalone = [leads, (leads + 1) % RELAY, RELAY].map(|node| cluster.ports[node] + OFFSET);
+    for port in standalone.into_iter().chain([cluster.ports[leads]]) {
+        let left = ROUNDS - end_waits_as_elements_come(port, &mut Plain::at(&cluster, leads), ROUNDS);
+        cluster.eventually("the others are in the list", || {
+            cluster.ask(&["LLEN", "jobs"]) == format!(":{left}")
+        });
+        cluster.ask(&["DEL", "jobs"]);
+    }
+}
+
+#[test]
+fn waiters_go_on_through_an_upgrade_and_the_death_of_a_leader_or_of_another_waiters_node() {
+    let mut cluster = Cluster::planned(RELAY + 1, "waiters-go-on", &["--cluster-shards", "1"]);
+    let run = |cluster: &mut Cluster, node: usize| {
+        cluster.run_with(node, &["--standalone-port", &(cluster.ports[node] + OFFSET).to_string()]);
+    };
+    (cluster.version, cluster.seeds) = (Some(5), RELAY);
+    (0..RELAY).for_each(|node| run(&mut cluster, node));
+    cluster.ask(&["SET", "probe", "1"]);
+    cluster.version = None;
+    run(&mut cluster, RELAY);
+    cluster.eventually("it has joined", || is_arranged(cluster.ports[RELAY]));
+    let [mut early, mut late, mut reader, mut producer] = [RELAY; 4].map(|node| Plain::at(&cluster, node));
+    block(&cluster, RELAY, &mut early, "BLPOP jobs 0");
+    producer.says("RPUSH jobs first", "1");
+    assert_eq!(early.next(), "[jobs first]");
+    late.send("BLPOP jobs 0");
+    reader.send("XREAD BLOCK 0 STREAMS stream $");
+    until_blocked(&cluster, RELAY, 2);
+    producer.says("BLPOP nothing 0.001", "(nil)");
+    for node in 0..RELAY {
+        cluster.kill(node);
+        run(&mut cluster, node);
+        cluster.eventually("it is back", || is_arranged(cluster.ports[node]));
+    }
+    producer.says("RPUSH jobs second; XADD stream 1-1 f v", "1; 1-1");
+    assert_eq!([late.next(), reader.next()], ["[jobs second]", "[[stream [[1-1 [f v]]]]]"]);
+    let dies = (leader(&cluster, "jobs") + 1) % RELAY;
+    let mut first_in_line = Plain::at(&cluster, dies);
+    block(&cluster, dies, &mut first_in_line, "BLPOP jobs 0");
+    block(&cluster, RELAY, &mut late, "BLPOP jobs 0");
+    cluster.kill(dies);
+    producer.says("RPUSH jobs third", "1");
+    assert_eq!(late.next(), "[jobs third]");
+}
+
+#[test]
+fn writes_get_their_replies_while_their_node_gives_its_replica_up() {
+    let cluster = start("replica-leaves", &["--cluster-shards", "1", "--durability", "memory"]);
+    cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
+    let (is_over, counted) = (AtomicBool::new(false), AtomicUsize::new(0));
+    std::thread::scope(|scope| {
+        for mut client in (0..6).map(|node| Plain::at(&cluster, node)) {
+            let (is_over, counted) = (&is_over, &counted);
+            scope.spawn(move || {
+                while !is_over.load(Relaxed) {
+                    let reply = client.ask("INCR n");
+                    assert!(!reply.starts_with('-'), "{reply}");
+                    counted.fetch_add(1, Relaxed);
+                }
+            });
+        }
+        let arranged = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            cluster.eventually("they count", || counted.load(Relaxed) > 100);
+            cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", "1"]);
+            let holds_it = |port: &&u16| ask(**port, &["INFO", "keyspace"]).unwrap().contains("db0:");
+            let holders = || cluster.ports.iter().filter(|port| holds_it(&&(**port + OFFSET))).count();
+            cluster.eventually("one replica is left", || holders() == 1);
+        }));
+        is_over.store(true, Relaxed);
+        arranged.unwrap();
+    });
+    assert_eq!(cluster.ask(&["GET", "n"]), counted.load(Relaxed).to_string());
+}
