@@ -186,12 +186,12 @@ impl Attendant {
                 }
                 Attempt::Unrouted => return None,
                 Attempt::Failed(error) => error,
-                Attempt::Done(..) if !running.commits(true) => kill.clone(),
+                Attempt::Done(..) if !running.proposes(true) => kill.clone(),
                 Attempt::Done(answer, entries) if self.forwarded.is_some() => {
                     if self.tell(aside.clone(), *answer, entries.into_iter().next()).await {
                         return Some(Ok(Default::default()));
                     }
-                    running.commits(false);
+                    running.proposes(false);
                     continue;
                 }
                 Attempt::Done(answer, entries) => match self.commit(&aside, entries).await {
@@ -204,7 +204,7 @@ impl Attendant {
                         return Some(Ok(((bytes, transaction), written)));
                     }
                     (Committed::None, _) => {
-                        running.commits(false);
+                        running.proposes(false);
                         continue;
                     }
                     (Committed::Perhaps, _) => CommandError::text(UNCERTAIN),

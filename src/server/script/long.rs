@@ -71,7 +71,8 @@ impl LongScripts {
 
     /// What a request is told that waits for one of those that fit, if that began before `then`.
     pub fn busy(&self, then: Millis, fits: impl Fn(&Running) -> bool) -> Option<CommandError> {
-        self.find(|running| running.since <= then && fits(running)).map(|running| busy(&running))
+        self.find(|running| running.since <= then && !running.is_in_the_log() && fits(running))
+            .map(|running| busy(&running))
     }
 
     /// SCRIPT KILL and FUNCTION KILL end the oldest of their kind: younger ones may be about to end by themselves.

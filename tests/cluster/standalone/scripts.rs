@@ -198,17 +198,23 @@ fn a_walk_copies_no_values(cluster: &Cluster) {
     client.says("FLUSHALL", "OK");
 }
 
+fn empty(cluster: &Cluster) {
+    Plain::at(cluster, 0).says("FLUSHALL", "OK");
+    let has_room = |node| Plain::at(cluster, node).ask("SET room 1") == "OK";
+    cluster.eventually("there is room again", || (0..NODES).all(has_room));
+}
+
 /// Each takes an eighth of `maxmemory`.
 fn scripts_that_come_together_share_the_room(cluster: &Cluster) {
     let mut clients = Vec::from_iter((0..24).map(|_| Plain::at(cluster, 0)));
-    let grow = "return redis.call('setbit', KEYS[1], 100000000, 1)";
+    clients[0].says("CONFIG SET maxmemory 24mb", "OK");
+    let grow = "return redis.call('setbit', KEYS[1], 24000000, 1)";
     let check = |replies: String| {
         let (done, refused) = (replies.matches('0').count(), replies.matches("-OOM").count());
         assert!((1..=10).contains(&done) && done + refused == 24, "{replies}");
-        (0..NODES).for_each(|node| Plain::at(cluster, node).says("FLUSHALL", "OK"));
-        let has_room = |node| Plain::at(cluster, node).ask("SET room 1") == "OK";
-        cluster.eventually("there is room again", || (0..NODES).all(has_room));
+        empty(cluster);
     };
+    empty(cluster);
     check(clients[0].ask(&Vec::from_iter((0..24).map(|n| eval(grow, &format!("1 k{n}")))).join(";")));
     // These leave the proposer, and run side by side.
     for (n, client) in clients.iter_mut().enumerate() {

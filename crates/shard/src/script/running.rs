@@ -20,6 +20,8 @@ pub struct Running {
     is_killed: Arc<AtomicBool>,
     /// Its writes cannot be taken back any more.
     is_unkillable: Mutex<bool>,
+    /// It has run, and waits for its entries.
+    is_in_the_log: AtomicBool,
     /// One for each keyspace.
     reservations: Mutex<Vec<Reservation>>,
 }
@@ -27,8 +29,8 @@ pub struct Running {
 impl Running {
     /// One that has no slots yet.
     pub fn new(since: Millis, request: (&'static Command, OwnedArgs)) -> Self {
-        let (is_killed, is_unkillable, reservations) = Default::default();
-        Self { since, request, is_killed, is_unkillable, reservations }
+        let (is_killed, is_unkillable, is_in_the_log, reservations) = Default::default();
+        Self { since, request, is_killed, is_unkillable, is_in_the_log, reservations }
     }
 
     /// That lasts until it is killed.
@@ -53,6 +55,17 @@ impl Running {
         let mut is_unkillable = self.is_unkillable.lock();
         *is_unkillable = does && !self.is_killed();
         !self.is_killed()
+    }
+
+    /// The same for a leader's script, whose writes go into the log when it has run.
+    pub fn proposes(&self, does: bool) -> bool {
+        self.is_in_the_log.store(does, Ordering::Release);
+        self.commits(does)
+    }
+
+    /// Whether only its entries are waited for. Its client may have the reply by now, and must not be told BUSY for its own script.
+    pub fn is_in_the_log(&self) -> bool {
+        self.is_in_the_log.load(Ordering::Acquire)
     }
 
     /// Does something with its reservation in a keyspace.
