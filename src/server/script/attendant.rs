@@ -236,6 +236,10 @@ impl Attendant {
         aside.running.release();
         aside.claim.set(0);
         while since.elapsed() < ROOM_PATIENCE {
+            if aside.running.is_killed() {
+                // Its next attempt ends with that error.
+                return Some(aside.job.memory);
+            }
             self.server.room_changed().await;
             let (home, login) = (aside.home()?, Login::begin(&self.server.context.users));
             let scripted = Scripted { requests: &aside.job.resolved(), watched: None, slot: aside.job.slot };
