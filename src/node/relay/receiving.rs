@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use slotcast_base::codec::put_short;
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
-use slotcast_base::time::{Clock, Millis};
+use slotcast_base::time::Clock;
 use slotcast_net::bus::Bus;
 use slotcast_topology::view::View;
 use tokio::sync::oneshot;
@@ -100,7 +100,7 @@ fn take(
 pub async fn deliver(mut incoming: Receiver<Incoming>, publisher: Arc<Publisher>) {
     while let Some(batches) = incoming.next(AT_ONCE).await {
         if incoming.take_loss() {
-            publisher.close_subscribers(Millis::MAX, "this node has had no room for messages");
+            publisher.close_keyspace_subscribers("this node has had no room for keyspace notifications");
         }
         for Incoming { messages, published, answer } in batches {
             if messages.is_empty() && answer.is_some() {

@@ -377,43 +377,47 @@ impl Connection {
                     }
                     false => ready!(self.poll_receive(task, scratch))?,
                 };
-                if !self.holds_pushes()
-                    && !matches!(&halt, Halt::Wait(pending) if pending.awaited.conduct().has_begun)
-                {
-                    self.outbox.drain(self.session.push_form(), &mut scratch.output);
-                }
-                self.note_replies();
-                if self.outbox.amendments.count() > 0 {
-                    return Poll::Ready(Ok(self.keep_replies(halt, scratch)));
-                }
-                self.send(task, scratch)?;
-                match halt {
-                    Halt::Starved => {}
-                    Halt::Full => self.runnable = true,
-                    Halt::Close => self.closing = true,
-                    // It may wait for ever, so the replies before it leave first.
-                    Halt::Wait(pending)
-                        if !self.output.is_empty() && pending.awaited.conduct().is_blocked =>
-                    {
-                        self.interrupted = Some(pending);
-                    }
-                    Halt::Wait(pending) => return Poll::Ready(Ok(Turn::Wait(pending))),
+                if let Some(turn) = self.end_turn(task, halt, scratch)? {
+                    return Poll::Ready(Ok(turn));
                 }
             }
         })
     }
 
-    /// Ends a turn whose replies are to be amended. The output is empty, so they keep their places.
-    fn keep_replies(&mut self, halt: Halt, scratch: &mut Scratch) -> Turn {
-        self.output.append(&mut scratch.output);
-        scratch.output.shrink_to(KEEP_BYTES);
+    /// Sends what a turn has answered, and the pushes behind it. `None`: there is nothing to wait for yet.
+    #[inline]
+    fn end_turn(
+        &mut self,
+        task: &mut TaskContext<'_>,
+        halt: Halt,
+        scratch: &mut Scratch,
+    ) -> io::Result<Option<Turn>> {
+        let has_begun = matches!(&halt, Halt::Wait(pending) if pending.awaited.conduct().has_begun);
+        if !self.holds_pushes() && !has_begun {
+            self.outbox.drain(self.session.push_form(), &mut scratch.output);
+        }
+        self.note_replies();
+        // What a script of a run that has begun has published by now is waited for behind that run.
+        let is_amended = !has_begun && self.outbox.amendments.count() > 0;
+        if is_amended {
+            // The output is empty, so the replies keep their places.
+            self.output.append(&mut scratch.output);
+            scratch.output.shrink_to(KEEP_BYTES);
+        }
+        self.send(task, scratch)?;
         match halt {
             Halt::Starved => {}
             Halt::Full => self.runnable = true,
             Halt::Close => self.closing = true,
-            Halt::Wait(pending) => self.interrupted = Some(pending),
+            // It may wait for ever, so the replies before it leave first.
+            Halt::Wait(pending)
+                if is_amended || !self.output.is_empty() && pending.awaited.conduct().is_blocked =>
+            {
+                self.interrupted = Some(pending);
+            }
+            Halt::Wait(pending) => return Ok(Some(Turn::Wait(pending))),
         }
-        Turn::Amend
+        Ok(is_amended.then_some(Turn::Amend))
     }
 
     /// Whether the node stops or sends this client away, and all that has executed is answered.
@@ -593,6 +597,7 @@ impl Connection {
         if !dispatch.out.is_empty() && dispatch.has_outlasted_a_lease() {
             debug!(client = dispatch.session.client.id, "closed: the lease ran out during its reads");
             dispatch.out.clear();
+            dispatch.outbox.amendments.take();
             return (at, Halt::Close);
         }
         (at, halt)

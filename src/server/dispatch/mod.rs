@@ -57,7 +57,6 @@ use smallvec::SmallVec;
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
 use crate::server::dispatch::admission::Position;
-use crate::server::dispatch::ports::needs_screening;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::budget::Intake;
 use crate::server::push::outbox::Outbox;
@@ -147,7 +146,7 @@ impl<'a> Dispatch<'a> {
         let now = server.context.clock.now();
         pace::follow_load(now);
         let (live, is_paused) = (server.context.config.live(), server.context.clients.pause.is_on(now));
-        let is_screened = is_paused || needs_screening(session, &server.context);
+        let is_screened = is_paused || Self::needs_screening(session, &server.context);
         // Time goes back for nobody, whichever thread asks.
         single.iter().for_each(|shard| _ = shard.stamp.advance(shard.stamp.clock.at(now)));
         Self {
@@ -318,8 +317,9 @@ impl<'a> Dispatch<'a> {
         self.follow_selection();
         self.recorder.follow(&live);
         self.is_paused = context.clients.pause.is_on(self.now);
-        self.is_screened =
-            self.is_paused || needs_screening(self.session, context) || self.outbox.amendments.count() > 0;
+        self.is_screened = self.is_paused
+            || Self::needs_screening(self.session, context)
+            || self.outbox.amendments.count() > 0;
         self.limits_memory = self.server.limits_memory(&live);
         (self.maxmemory, self.maxmemory_policy) = (live.maxmemory, live.maxmemory_policy);
     }

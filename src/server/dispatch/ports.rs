@@ -8,6 +8,7 @@ use slotcast_session::commands::client_tracking::NO_TARGET;
 use slotcast_session::context::Context;
 use slotcast_session::entry::Entry;
 use slotcast_session::shared::outage::Outage;
+use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
 
 use crate::server::admin::all_nodes::{CLIENTS_SINCE, is_error, is_for_all_nodes};
@@ -22,12 +23,6 @@ const MAX_MESSAGES: usize = 512;
 const NEED_THE_CLUSTER: [&str; 7] =
     ["publish", "spublish", "subscribe", "psubscribe", "ssubscribe", "watch", "exec"];
 
-/// Whether a connection's requests have to pass [`Dispatch::screen`].
-#[inline]
-pub(super) fn needs_screening(session: &Session, context: &Context) -> bool {
-    session.port.standalone && context.clients.outage.is_on() || is_named_replica(session, context)
-}
-
 /// Whether Sentinels may have sent the client here, and it has not shown that it knows clusters.
 #[inline]
 fn is_named_replica(session: &Session, context: &Context) -> bool {
@@ -38,6 +33,12 @@ fn is_named_replica(session: &Session, context: &Context) -> bool {
 }
 
 impl Dispatch<'_> {
+    /// Whether a connection's requests have to pass [`Dispatch::screen`].
+    #[inline]
+    pub(super) fn needs_screening(session: &Session, context: &Context) -> bool {
+        session.port.standalone && context.clients.outage.is_on() || is_named_replica(session, context)
+    }
+
     /// What becomes of a permitted request instead of its execution.
     #[cold]
     pub(super) fn screen(&mut self, entry: &Entry, args: Args<'_>) -> Option<Step> {
@@ -65,8 +66,18 @@ impl Dispatch<'_> {
     /// A cluster client says READONLY before it reads from a replica. A client that doesn't knows no slots, so its connection
     /// becomes one of the standalone port that cannot write, until it shows otherwise.
     fn as_named_replica(&mut self, entry: &Entry, args: Args<'_>) -> Option<Step> {
-        let writes = entry.command.flags.has(Flags::WRITE)
-            || entry.command.runs_scripts() && self.changes(entry, args);
+        let may_write = |entry: &Entry, args: Args<'_>| {
+            entry.command.flags.has(Flags::WRITE) || entry.command.runs_scripts() && self.changes(entry, args)
+        };
+        // A script may have been queued before the read that made this such a connection.
+        let writes = match entry.name {
+            "exec" => self
+                .session
+                .transaction
+                .requests()
+                .any(|args| entry_of(args).is_ok_and(|entry| may_write(entry, args))),
+            _ => may_write(entry, args),
+        };
         let changes_sides = match (self.is_standalone(), entry.name) {
             (true, _) if writes => return Some(self.reject(args, &READ_ONLY)),
             (true, name) => {

@@ -3,10 +3,11 @@
 //! The node that serves the reads tracks them as always. The target is represented there by a proxy: an outbox without a socket,
 //! whose task takes what is queued to the target's node. After a failed call the target is told to drop everything. If its node stays
 //! out of reach, the connections that redirect to it are closed, so that no cache goes on unaware.
+//! The target's node likewise tells it to drop everything when the calls end, since what was tracked for it may be gone.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -39,6 +40,14 @@ const PROBE: Duration = Duration::from_secs(1);
 /// After a failed call.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A target whose proxy has not called for so long is told to drop everything.
+const SILENCE: Duration = Duration::from_secs(3);
+/// It is told so often: until the connections that redirect to it have been closed, they may go on filling its cache.
+const WARNINGS: usize = 3;
+
+/// The proxies on other nodes, by node and target, and whether each has called since it was last looked at.
+type Callers = Arc<Mutex<BTreeMap<(NodeId, u64), bool>>>;
+
 /// A connection of another node.
 #[derive(Clone)]
 struct Target {
@@ -63,10 +72,11 @@ impl Redirects {
         (publisher, invalidation): (Arc<Publisher>, Arc<Invalidation>),
         bus: Bus,
     ) -> Arc<Self> {
-        let (asked, runtime) = (Arc::downgrade(&context), Handle::current());
+        let (asked, runtime, callers) = (Arc::downgrade(&context), Handle::current(), Callers::default());
         let answer = move |from: NodeId, body: Bytes| {
-            let (asked, publisher) = (asked.clone(), publisher.clone());
-            let answered = runtime.spawn(async move { take(&*asked.upgrade()?, &publisher, from, &body) });
+            let (asked, publisher, callers) = (asked.clone(), publisher.clone(), callers.clone());
+            let answered =
+                runtime.spawn(async move { take(&*asked.upgrade()?, &publisher, callers, from, &body) });
             answered.map(|answer| answer.ok().flatten().unwrap_or_default()).boxed()
         };
         bus.serve(REDIRECT_SERVICE, Arc::new(answer));
@@ -172,8 +182,33 @@ impl Redirects {
     }
 }
 
+/// Tells a target to drop everything once its proxy on some node has fallen silent.
+async fn watch_caller(callers: Callers, caller: (NodeId, u64), target: Weak<Outbox>) {
+    let mut warnings = 0;
+    loop {
+        callers.lock().insert(caller, false);
+        sleep(SILENCE).await;
+        let mut callers = callers.lock();
+        warnings = if callers.get(&caller) == Some(&true) { 0 } else { warnings + 1 };
+        match target.upgrade().filter(|_| warnings <= WARNINGS) {
+            Some(target) if warnings > 0 => target.invalidate_all(),
+            Some(_) => {}
+            None => {
+                callers.remove(&caller);
+                return;
+            }
+        }
+    }
+}
+
 /// Queues another node's invalidations for a connection here; `None`: there is no such connection.
-fn take(context: &Context, publisher: &Publisher, from: NodeId, mut body: &[u8]) -> Option<Bytes> {
+fn take(
+    context: &Context,
+    publisher: &Publisher,
+    callers: Callers,
+    from: NodeId,
+    mut body: &[u8],
+) -> Option<Bytes> {
     let (id, run) = (read_short(&mut body).ok()?, read_short_bytes(&mut body).ok()?);
     let is_meant = if run.is_empty() {
         context.view()?.topology.nodes.contains_key(&from)
@@ -181,6 +216,9 @@ fn take(context: &Context, publisher: &Publisher, from: NodeId, mut body: &[u8])
         run == context.run_id.as_bytes()
     };
     let (outbox, mut decoder) = (publisher.outbox(id).filter(|_| is_meant)?, FrameDecoder::default());
+    if callers.lock().insert((from, id), true).is_none() {
+        tokio::spawn(watch_caller(callers.clone(), (from, id), Arc::downgrade(&outbox)));
+    }
     while let Ok((length, Some(Frame::Push(push)))) = decoder.decode(body) {
         body = &body[length..];
         match &push[..] {

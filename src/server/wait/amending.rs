@@ -91,7 +91,10 @@ impl Connection {
     async fn until_in_majority(&mut self) -> Option<()> {
         let server = self.server.clone();
         while server.context.view().is_some_and(|view| is_cut_off(&view)) {
-            if server.context.outage().is_some() || server.drains(&self.session.client) {
+            // No push passes the reply, and a cache must learn in time that this node's replicas are out of date.
+            let holds_invalidations = self.session.tracking.on && self.outbox.is_waiting();
+            if holds_invalidations || server.context.outage().is_some() || server.drains(&self.session.client)
+            {
                 return None;
             }
             sleep(LOOK).await;

@@ -106,9 +106,14 @@ fn messages_and_clients_are_those_of_all_nodes() {
 
     let [mut publisher, subscriber, _] = at_each(&cluster);
     let mut subscriber = subscribed(subscriber, "news");
+    let mut target = Plain::at(&cluster, 0);
+    let (id, mut reader) = (target.ask("CLIENT ID"), Plain::at(&cluster, 2));
+    let mut target = subscribed(target, "__redis__:invalidate");
+    reader.says(&format!("CLIENT TRACKING ON REDIRECT {id}; GET hot"), "OK; 1");
     cluster.kill(2);
     publisher.says("PUBLISH news first; SET after 1; PUBLISH news second", "1; OK; 1");
     assert_eq!([subscriber.next(), subscriber.next()], ["[message news first]", "[message news second]"]);
+    assert_eq!(target.next(), "[message __redis__:invalidate (nil)]", "what was tracked for it is gone");
 }
 
 #[test]
@@ -144,6 +149,8 @@ fn sentinels_name_replicas_that_serve_clients_without_a_slot_map() {
         Plain(connect(*port)).says("MULTI; GET a; GET b; EXEC", "OK; QUEUED; QUEUED; [1 2]");
         Plain(connect(*port))
             .says("SELECT 3; GET a; EVAL return~redis.call('del','a') 0", "OK; 3; -READONLY");
+        let smuggled = "MULTI; EVAL return~redis.call('del','a') 0; GET a; EXEC; GET a";
+        Plain(connect(*port)).says(smuggled, "OK; QUEUED; QUEUED; -EXECABORT; 1");
         reader.says("READONLY; SET a 0; CLUSTER KEYSLOT a", "OK; -MOVED; 15495");
     }
     (1..NODES).for_each(|n| cluster.kill(n));
