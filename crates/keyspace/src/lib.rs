@@ -12,6 +12,7 @@
 //! A part of the slotcast server, without a stable API.
 
 pub mod absence;
+mod absence_table;
 mod across;
 pub mod brief_wait;
 mod containers;
@@ -46,7 +47,7 @@ use slotcast_lua::sources::Sources;
 use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
-use crate::absence::Absences;
+use crate::absence_table::Absences;
 use crate::databases::Databases;
 use crate::journal::queue::Journal;
 use crate::memory::discard::discard;
@@ -206,8 +207,8 @@ impl Keyspace {
             std::mem::swap(here, there);
             self.occupancy.set(number, !here.is_empty());
             other.occupancy.set(number, !there.is_empty());
-            self.absences.note_swap(self, number, here);
-            other.absences.note_swap(other, number, there);
+            self.absences.note_swap(number, here, |key| self.hash(key));
+            other.absences.note_swap(number, there, |key| other.hash(key));
             let number = number as usize % SLOTS;
             self.slots[number].hint.swap(&other.slots[number].hint);
         });

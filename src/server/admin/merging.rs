@@ -21,22 +21,27 @@ pub fn check(
     let size =
         |shard: &GroupId| nodes.keys().filter_map(|id| report(id)?.replica_bytes.get(shard).copied()).max();
     let total: u64 = topology.shards.keys().filter_map(size).sum();
-    // A node with a replica of every shard holds all keys already, however full it is.
-    let lacks_room = |Report { maxmemory, replica_bytes, .. }: &&Report| {
-        (1..total).contains(maxmemory)
-            && !topology.shards.keys().all(|shard| replica_bytes.contains_key(shard))
-    };
-    let mut staying = topology.staying().filter(|id| !leaving.contains(id));
-    match staying.find_map(|id| Some((topology.nodes.get(&id)?, report(&id).filter(lacks_room)?.maxmemory))) {
-        None => Ok(()),
-        Some((node, limit)) => Err(CommandError(
-            format!(
-                "ERR The keys do not fit into one shard: they take {total} bytes, and maxmemory of {}:{} is {limit}. Raise it \
-                 or remove keys. With FORCE the merge evicts keys, or under noeviction waits for room",
-                node.host,
-                node.client_port()
-            )
-            .into(),
-        )),
+    for (id, node) in topology
+        .staying()
+        .filter(|id| !leaving.contains(id))
+        .filter_map(|id| topology.nodes.get_key_value(&id))
+    {
+        // With a replica of every shard it holds all keys already, however full it is.
+        if topology.shards.values().all(|shard| shard.copies.contains_key(id)) {
+            continue;
+        }
+        let name = format!("{}:{}", node.host, node.client_port());
+        let why = match report(id) {
+            None => format!(
+                "{name} does not answer, so nobody knows whether the keys fit into it. Try again, or add FORCE"
+            ),
+            Some(Report { maxmemory, .. }) if (1..total).contains(maxmemory) => format!(
+                "The keys do not fit into one shard: they take {total} bytes, and maxmemory of {name} is {maxmemory}. Raise it \
+                 or remove keys. With FORCE the merge evicts keys, or under noeviction waits for room"
+            ),
+            Some(_) => continue,
+        };
+        return Err(CommandError(format!("ERR {why}").into()));
     }
+    Ok(())
 }

@@ -32,7 +32,6 @@ use crate::server::connection::batch::{Batch, MAX_BATCH, Prepared};
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::admission::Position;
 use crate::server::dispatch::scripts::Scripted;
-use crate::server::dispatch::standalone::is_about_databases;
 use crate::server::recorder::Sharers;
 use crate::server::wait::pending::Run;
 
@@ -206,7 +205,7 @@ impl<'d> Gather<'_, 'd> {
         let takes_long = entry.command.runs_scripts() && !entry.command.is_write();
         if entry.command.flags.has(Flags::BLOCKING)
             || takes_long
-            || is_about_databases(entry.command, args) && self.dispatch.is_standalone() && self.dispatch.undivided().is_none()
+            || self.dispatch.lacks_databases_for(entry.command, args)
             || self.dispatch.is_too_new(entry.command, args)
             || drafts.put_off.contains(&slot)
             || self.dispatch.is_screened

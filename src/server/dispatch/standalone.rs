@@ -41,7 +41,7 @@ const DIVIDED: CommandError =
     CommandError::text("ERR The cluster has several shards now, and only database 0");
 
 /// Whether a request is of no use where there is only database 0: MOVE, SWAPDB, and COPY to another database.
-pub(super) fn is_about_databases(command: &Command, args: Args<'_>) -> bool {
+fn is_about_databases(command: &Command, args: Args<'_>) -> bool {
     let Run::Across(beside, _) = command.run else { return false };
     command.alone || named(beside, args, u32::MAX).is_some_and(|named| named.iter().any(|number| *number > 0))
 }
@@ -75,6 +75,12 @@ impl<'a> Dispatch<'a> {
         } else {
             self.needs_one_shard(CommandError(Redirect::CrossSlot.to_string().into()))
         }
+    }
+
+    /// Whether the standalone port will refuse a request because there is only database 0.
+    #[inline]
+    pub(super) fn lacks_databases_for(&self, command: &Command, args: Args<'_>) -> bool {
+        is_about_databases(command, args) && self.is_standalone() && self.undivided().is_none()
     }
 
     /// Refuses what would work with one shard. The standalone port goes on to say how to get there.

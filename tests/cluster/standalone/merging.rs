@@ -71,6 +71,16 @@ fn count(cluster: &Cluster, node: usize, (rounds, is_over): (&AtomicUsize, &Atom
     }
 }
 
+/// The reply at a standalone port, once all nodes have told it in time how much room they have.
+fn merge(cluster: &Cluster, node: usize) -> String {
+    let reply = std::cell::RefCell::new(String::new());
+    cluster.eventually("all nodes answer", || {
+        reply.replace(Plain::at(cluster, node).0.ask("CLUSTER ARRANGE SHARDS 1"));
+        !reply.borrow().contains("does not answer")
+    });
+    reply.take()
+}
+
 fn has_one_shard(port: u16) -> bool {
     ask(port, &["CLUSTER", "INFO"]).is_ok_and(|info| info.contains("cluster_shards:1\r\n"))
 }
@@ -101,7 +111,7 @@ fn merge_under_load(cluster: &Cluster) {
             cluster.eventually("all clients count", || (0..3).all(goes_on));
         };
         all_go_on();
-        Plain::at(cluster, 1).says("CLUSTER ARRANGE SHARDS 1", "OK");
+        assert_eq!(merge(cluster, 1), "OK");
         cluster.eventually("it is merged", || cluster.ports.iter().all(|port| has_one_shard(*port)));
         all_go_on();
     });
@@ -163,9 +173,9 @@ fn keys_that_would_not_fit_into_a_node_are_not_merged() {
     fill(&cluster);
     let mut client = Plain::at(&cluster, 0);
     client.says("CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru", "OK");
-    let refusal = last_error(&mut client, "CLUSTER ARRANGE SHARDS 1");
+    let refusal = merge(&cluster, 0);
     assert!(
-        refusal.starts_with("ERR The keys do not fit into one shard") && refusal.contains("2097152"),
+        refusal.starts_with("(error) ERR The keys do not fit into one shard") && refusal.contains("2097152"),
         "{refusal}"
     );
     client.says("CLUSTER ARRANGE; CONFIG SET maxmemory 8mb", "[]; OK");
