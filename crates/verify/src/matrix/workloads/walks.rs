@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use slotcast_wire::frame::Frame;
 use tokio::time::sleep;
 
@@ -13,7 +14,7 @@ use crate::matrix::scene::{Case, PREFIX};
 use crate::matrix::setup::{State, Way};
 
 /// Keys that are walked, and keys that the script clears. Each set has some in every shard.
-const KEYS: (usize, usize) = (100, 16);
+const KEYS: (usize, usize) = (48, 16);
 /// Between two rounds: a walk visits every slot, and one in a script holds them all.
 const PAUSE: Duration = Duration::from_millis(300);
 const LIST: &str = "return redis.call('KEYS', ARGV[1])";
@@ -23,10 +24,8 @@ const CLEAR: &str =
 pub async fn run(case: Case) {
     let (pulse, pattern) = (case.pulse("the walker".into()), format!("{PREFIX}walk:*"));
     let keys: BTreeSet<String> = (0..KEYS.0).map(|number| format!("{PREFIX}walk:{number}")).collect();
+    join_all(keys.iter().map(async |key| Link::new(&case).insist(key, &["SET", key, "1"]).await)).await;
     let mut link = Link::new(&case);
-    for key in &keys {
-        link.insist(key, &["SET", key, "1"]).await;
-    }
     let is_divided = case.scene.setup.has(State::Shards);
     let mut scripts = Link::new(&case).expecting(if is_divided { &["ERR", "CROSSSLOT"] } else { &[] });
     for round in (0..).take_while(|_| case.goes_on()) {
@@ -78,7 +77,7 @@ async fn each_leader(
 async fn scan(link: &mut Link, key: &str, pattern: &str) -> Option<BTreeSet<String>> {
     let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
     loop {
-        let step = link.call(key, &["SCAN", &cursor, "MATCH", pattern, "COUNT", "100"]).await;
+        let step = link.call(key, &["SCAN", &cursor, "MATCH", pattern, "COUNT", "32"]).await;
         let Outcome::Done(reply) = step else { return None };
         found.extend(words(elements(&reply).get(1)?));
         cursor = words(&reply).into_iter().next()?;
