@@ -146,6 +146,19 @@ fn the_workers_of_all_nodes_take_turns_and_idle_ones_cost_the_leader_nothing() {
         "XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS stream >",
         "XADD stream * f job",
     );
+    let [mut stuck, mut next, mut producer] = [RELAY; 3].map(|node| Plain::at(&cluster, node));
+    producer.says("SETRANGE huge 30000000 x", "30000001");
+    stuck.send("GET huge; BRPOP held 0");
+    cluster.eventually("its reply has begun", || has_reply(&stuck));
+    next.send("BRPOP held 0");
+    producer.says("LPUSH held job; DEL huge", "1; 1");
+    cluster.eventually("a client that reads nothing holds up nobody", || {
+        if cluster.ask(&["LLEN", "held"]) == ":0" {
+            cluster.ask(&["LPUSH", "held", "job"]);
+        }
+        has_reply(&next)
+    });
+    drop((stuck, next));
     let leads = leader(&cluster, "other");
     let cost = || {
         let (mut client, before) = (Plain::at(&cluster, leads), ticks(&cluster, leads));

@@ -13,7 +13,7 @@ use slotcast_command::spec::Flags;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::asker::PieceReply;
 use crate::blocking::waiters::Waiter;
@@ -29,6 +29,8 @@ use crate::log::selection::Selection;
 const UPDATE_BYTES: usize = 256 << 10;
 /// During an upgrade, while leaders keep no queues for other nodes: how often they are asked about each ticket.
 const RECHECK: Duration = Duration::from_millis(50);
+/// Between two looks for tickets that hold a turn. One that does so at both leaves the leader's queues until its connection goes on.
+const HOLD: Duration = Duration::from_millis(500);
 
 /// One for each blocked connection at most.
 pub struct Tickets {
@@ -58,6 +60,8 @@ struct Ticket {
     standing: Standing,
     /// Its connection has an answer to take, or to wait for.
     is_asked: bool,
+    /// It held its turn at the last look: see [`HOLD`].
+    is_holding: bool,
     /// Where the first answer goes. That is waited for whatever the timeout: the element may be there.
     first: Option<ReturnAddress>,
 }
@@ -130,7 +134,7 @@ impl State {
                     bytes += request.encoded().len();
                     waiting.push((number, *database, request.clone()));
                 }
-                Some(_) => {}
+                Some(ticket) => leaving.extend(ticket.is_holding.then_some(number)),
             }
         }
         (leaving, waiting)
@@ -158,6 +162,19 @@ impl State {
         }
     }
 
+    /// A client that does not read its replies must not keep elements from the waiters behind it. Whether any has to leave.
+    fn withdraw_holders(&mut self) -> bool {
+        for (number, ticket) in
+            self.tickets.iter_mut().filter(|(_, ticket)| ticket.standing != Standing::Waits)
+        {
+            if std::mem::replace(&mut ticket.is_holding, true) {
+                ticket.standing = Standing::Spent;
+                self.changed.insert(*number);
+            }
+        }
+        !self.changed.is_empty()
+    }
+
     fn refuse_all(&mut self) {
         self.tickets
             .values_mut()
@@ -175,7 +192,8 @@ impl Tickets {
     /// Takes a ticket. The waiter is asked at once, and answered with nothing if it has to wait.
     pub fn join(&self, waiter: &Arc<Waiter>, database: u32, request: Arc<OwnedArgs>) -> u64 {
         let (waiter, standing) = (waiter.clone(), Standing::Waits);
-        let mut ticket = Ticket { waiter, database, request, standing, is_asked: false, first: None };
+        let mut ticket =
+            Ticket { waiter, database, request, standing, is_asked: false, is_holding: false, first: None };
         ticket.first = ticket.address();
         let mut state = self.state.lock();
         if state.is_closed {
@@ -192,7 +210,7 @@ impl Tickets {
     pub fn go_on(&self, number: u64) {
         let state = &mut *self.state.lock();
         let Some(ticket) = state.tickets.get_mut(&number) else { return };
-        ticket.is_asked = false;
+        (ticket.is_asked, ticket.is_holding) = (false, false);
         match ticket.standing {
             _ if state.is_closed => ticket.refuse(),
             Standing::Waits => {}
@@ -275,9 +293,18 @@ impl Tickets {
             while self.exchange(session, 0, &Changes::default()).await? && !is_idle(&self.state.lock()) {}
             Ok(())
         };
+        let looks = async {
+            loop {
+                sleep(HOLD).await;
+                if self.state.lock().withdraw_holders() {
+                    self.news.notify_one();
+                }
+            }
+        };
         tokio::select! {
             biased;
             ended = updates => ended,
+            ended = looks => ended,
             ended = polls => ended,
         }
     }
