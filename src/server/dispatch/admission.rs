@@ -7,21 +7,12 @@ use slotcast_shard::Shard;
 use slotcast_shard::unit::Resolved;
 
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::step::{Obstacle, Refusal, Step};
+use crate::server::dispatch::step::{Obstacle, Position, Refusal, Step};
 use crate::server::memory::budget::{Charge, Intake};
 use crate::server::memory::room::Shortage;
 
 /// What a write takes besides the bytes of its words, about.
 const A_WRITE: usize = 64;
-
-/// Where a request stands in the write batch that will execute it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Position {
-    /// All that its connection has sent before has executed.
-    First,
-    /// Those that were admitted since the first have not taken their memory yet.
-    Further,
-}
 
 impl Dispatch<'_> {
     /// Admits requests that execute as one.

@@ -56,8 +56,7 @@ use smallvec::SmallVec;
 
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
-use crate::server::dispatch::admission::Position;
-use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
+use crate::server::dispatch::step::{Obstacle, Position, Refusal, Step, Task};
 use crate::server::memory::budget::Intake;
 use crate::server::push::outbox::Outbox;
 use crate::server::recorder::{Ended, Recorded, Recorder};

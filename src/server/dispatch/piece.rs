@@ -30,8 +30,8 @@ use tokio::sync::oneshot;
 use crate::server::asker;
 use crate::server::connection::batch::{Batch, MAX_BATCH, Prepared};
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::admission::Position;
 use crate::server::dispatch::scripts::Scripted;
+use crate::server::dispatch::step::Position;
 use crate::server::recorder::Sharers;
 use crate::server::wait::pending::Run;
 

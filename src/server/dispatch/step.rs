@@ -53,6 +53,15 @@ pub enum Obstacle {
     Turn,
 }
 
+/// Where a request stands in the write batch that will execute it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Position {
+    /// All that its connection has sent before has executed.
+    First,
+    /// Those that were admitted since the first have not taken their memory yet.
+    Further,
+}
+
 /// Why a request is not admitted.
 pub enum Refusal {
     /// Not yet.

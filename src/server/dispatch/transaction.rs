@@ -29,9 +29,8 @@ use slotcast_wire::request::BESIDE;
 use slotcast_wire::slot::slot_of;
 
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::admission::Position;
 use crate::server::dispatch::scripts::{Scripted, Unfinished};
-use crate::server::dispatch::step::{Obstacle, Plan, Refusal, Step, Task};
+use crate::server::dispatch::step::{Obstacle, Plan, Position, Refusal, Step, Task};
 use crate::server::recorder::{Ended, Sharers};
 
 /// A transaction's replies are written at once.

@@ -25,10 +25,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::admission::Position;
 use crate::server::dispatch::remote::on_behalf;
 use crate::server::dispatch::scripts::Scripted;
-use crate::server::dispatch::step::{Obstacle, Refusal};
+use crate::server::dispatch::step::{Obstacle, Position, Refusal};
 use crate::server::forwarded::limits::patience;
 use crate::server::memory::budget::Charge;
 use crate::server::script::attendant::{Attendant, failed};
