@@ -19,7 +19,8 @@ use crate::slots::{self, Lead};
 /// A Sentinel that takes longer to answer is passed over.
 const SENTINEL_PATIENCE: Duration = Duration::from_secs(1);
 /// What a node says to a tracking client if it has no replica of the shard.
-const NO_REPLICA: &str = "ERR This takes a replica of the shard on this node";
+const NO_REPLICA: [&str; 2] =
+    ["ERR This takes a replica of the shard", "ERR CLIENT TRACKING at the standalone port needs a replica"];
 
 /// What came of a request.
 #[derive(Clone, Debug, PartialEq)]
@@ -254,7 +255,7 @@ impl Link {
             "MISCONF" => scene.has_failure() && scene.setup.way == Way::Journal,
             // Evictions need a leader too.
             "OOM" => scene.has_failure() && scene.setup.has(State::Full),
-            _ if error.starts_with(NO_REPLICA) => {
+            _ if NO_REPLICA.iter().any(|refusal| error.starts_with(refusal)) => {
                 (self.offset, self.connections[self.node]) = (self.offset + 1, None);
                 self.is_standing && (scene.nodes.len() > 3 || scene.has_failure())
             }

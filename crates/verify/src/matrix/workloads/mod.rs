@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 
 use crate::matrix::scene::Case;
-use crate::matrix::setup::{Setup, Way};
+use crate::matrix::setup::Setup;
 
 type Start = fn(Case) -> LocalBoxFuture<'static, ()>;
 
@@ -43,10 +43,7 @@ pub static WORKLOADS: [Workload; 8] = [
     },
     row("streams", |case| streams::run(case).boxed_local()),
     row("pubsub", |case| pubsub::run(case).boxed_local()),
-    Workload {
-        suits: |setup| setup.way != Way::Relay,
-        ..row("tracking", |case| tracking::run(case).boxed_local())
-    },
+    Workload { suits: tracking::suits, ..row("tracking", |case| tracking::run(case).boxed_local()) },
     row("walks", |case| walks::run(case).boxed_local()),
     Workload {
         burst: Some(|case| pipelines::burst(case).boxed_local()),

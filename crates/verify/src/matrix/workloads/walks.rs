@@ -25,6 +25,9 @@ pub async fn run(case: Case) {
     let (pulse, pattern) = (case.pulse("the walker".into()), format!("{PREFIX}walk:*"));
     let keys: BTreeSet<String> = (0..KEYS.0).map(|number| format!("{PREFIX}walk:{number}")).collect();
     join_all(keys.iter().map(async |key| Link::new(&case).insist(key, &["SET", key, "1"]).await)).await;
+    if case.has_hung() {
+        return;
+    }
     let mut link = Link::new(&case);
     let is_divided = case.scene.setup.has(State::Shards);
     let mut scripts = Link::new(&case).expecting(if is_divided { &["ERR", "CROSSSLOT"] } else { &[] });
