@@ -20,7 +20,7 @@ const GATE: [&str; 14] = [
     "follower-stop-db-user",
     "follower-disk",
     "follower-add-db",
-    "relay-none-huge",
+    "relay-none-huge-counters-sums-queues-streams-pubsub-walks",
     "relay-kill-shards",
     "sentinel-cutoff",
 ];
