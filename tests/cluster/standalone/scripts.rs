@@ -206,8 +206,8 @@ fn empty(cluster: &Cluster) {
 
 /// Each takes an eighth of `maxmemory`.
 fn scripts_that_come_together_share_the_room(cluster: &Cluster) {
-    let mut clients = Vec::from_iter((0..24).map(|_| Plain::at(cluster, 0)));
-    clients[0].says("CONFIG SET maxmemory 24mb", "OK");
+    let mut client = Plain::at(cluster, 0);
+    client.says("CONFIG SET maxmemory 24mb", "OK");
     let grow = "return redis.call('setbit', KEYS[1], 24000000, 1)";
     let check = |replies: String| {
         let (done, refused) = (replies.matches('0').count(), replies.matches("-OOM").count());
@@ -215,13 +215,15 @@ fn scripts_that_come_together_share_the_room(cluster: &Cluster) {
         empty(cluster);
     };
     empty(cluster);
-    check(clients[0].ask(&Vec::from_iter((0..24).map(|n| eval(grow, &format!("1 k{n}")))).join(";")));
-    // These leave the proposer, and run side by side.
-    for (n, client) in clients.iter_mut().enumerate() {
-        client.send(&eval(&format!("redis.call('keys', KEYS[1]) {grow}"), &format!("1 {{k{n}}}")));
+    check(client.ask(&Vec::from_iter((0..24).map(|n| eval(grow, &format!("1 k{n}")))).join(";")));
+    // At the leader's own port, scripts without keys run side by side on threads of their own.
+    let port = cluster.ports[leader(cluster, "k")];
+    let mut others = Vec::from_iter((0..24).map(|_| Plain(connect(port))));
+    for (n, other) in others.iter_mut().enumerate() {
+        other.send(&eval(&grow.replace("KEYS", "ARGV"), &format!("0 k{n}")));
     }
-    check(clients.iter_mut().map(Plain::next).collect());
-    clients[0].says(
+    check(others.iter_mut().map(Plain::next).collect());
+    client.says(
         &eval(
             "return redis.call('setbit', 'k', 500000000, 1) + redis.call('setbit', 'l', 500000000, 1)",
             "0",
