@@ -225,8 +225,13 @@ fn waiters_go_on_through_an_upgrade_and_the_death_of_a_leader_or_of_another_wait
     (0..RELAY).for_each(|node| run(&mut cluster, node));
     cluster.ask(&["SET", "probe", "1"]);
     cluster.version = None;
+    // Health remarks on mixed versions, so it cannot tell when a node is back.
+    let serves = |cluster: &Cluster, node: usize| {
+        let finds = || ask(cluster.ports[node] + OFFSET, &["EXISTS", "probe"]).is_ok_and(|n| n == ":1");
+        cluster.eventually("it serves", finds);
+    };
     run(&mut cluster, RELAY);
-    cluster.eventually("it has joined", || is_arranged(cluster.ports[RELAY]));
+    serves(&cluster, RELAY);
     let [mut early, mut late, mut reader, mut producer] = [RELAY; 4].map(|node| Plain::at(&cluster, node));
     block(&cluster, RELAY, &mut early, "BLPOP jobs 0");
     producer.says("RPUSH jobs first", "1");
@@ -238,8 +243,9 @@ fn waiters_go_on_through_an_upgrade_and_the_death_of_a_leader_or_of_another_wait
     for node in 0..RELAY {
         cluster.kill(node);
         run(&mut cluster, node);
-        cluster.eventually("it is back", || is_arranged(cluster.ports[node]));
+        serves(&cluster, node);
     }
+    cluster.eventually("all are upgraded", || is_arranged(cluster.ports[RELAY]));
     producer.says("RPUSH jobs second; XADD stream 1-1 f v", "1; 1-1");
     assert_eq!([late.next(), reader.next()], ["[jobs second]", "[[stream [[1-1 [f v]]]]]"]);
     let dies = (leader(&cluster, "jobs") + 1) % RELAY;
