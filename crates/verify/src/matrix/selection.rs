@@ -16,7 +16,8 @@ const GATE: [&str; 14] = [
     "cluster-reshard-shards",
     "cluster-kill-full",
     "leader-remove-db-counters-queues-streams-pubsub-tracking-pipelines",
-    "leader-rebuild-user",
+    // Scripts that walk see the slot which the event damages, and entries that depend on it count on some replicas only.
+    "leader-rebuild-user-counters-sums-queues-streams-pubsub-tracking-pipelines",
     "follower-stop-db-user",
     "follower-disk",
     "follower-add-db",
