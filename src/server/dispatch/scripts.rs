@@ -33,7 +33,7 @@ use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::room::Shortage;
 use crate::server::script::caller::{Client, used_bytes};
-use crate::server::script::spared::lapses_between;
+use slotcast_shard::script::renewal::lapses_between;
 
 /// For so long a single node's script may hold its connection's thread. To go on on another, it does that much again.
 const ON_ITS_THREAD: Duration = Duration::from_secs(1);

@@ -15,13 +15,14 @@ use slotcast_shard::forwarding::outcome::Outcome;
 use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
-use slotcast_shard::log::piece::{Piece, PieceStep};
+use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, Piece, PieceStep};
 use slotcast_shard::log::proposal::{Unit, Units, put_tag};
 use slotcast_shard::script::job::Job;
+use slotcast_shard::script::renewal::ReadsBetween;
 use slotcast_shard::unit::parse_logged;
 use slotcast_wire::request::Request;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
@@ -61,17 +62,22 @@ pub async fn take(server: &Arc<Server>, shard: &Arc<Shard>, message: &Bytes) -> 
         outcomes.push(match taken {
             Taken::Over(outcome) => outcome,
             Taken::Waits => Outcome::Running.bytes().into(),
-            Taken::Submitted(tag, answer, script, _charge) => match (timeout_at(until, answer).await, script)
-            {
-                (Ok(Ok(PieceReply::Aside)), Some(script)) => {
-                    match run_aside(server, tag, *script, script_until).await {
-                        true => afterwards(shard, &tag),
-                        false => Outcome::Running.bytes().into(),
+            Taken::Submitted(tag, mut answer, script, _charge) => {
+                match (timeout_at(until, &mut answer).await, script) {
+                    (Ok(Ok(PieceReply::Aside)), Some(script)) => {
+                        match run_aside(server, tag, *script, script_until).await {
+                            true => afterwards(shard, &tag),
+                            false => Outcome::Running.bytes().into(),
+                        }
                     }
+                    (Ok(Ok(PieceReply::Applied { .. } | PieceReply::Nothing)), _) => afterwards(shard, &tag),
+                    (Err(_), Some(script)) => {
+                        tokio::spawn(run_aside_later(server.clone(), tag, answer, *script));
+                        Outcome::Again.bytes().into()
+                    }
+                    _ => Outcome::Again.bytes().into(),
                 }
-                (Ok(Ok(PieceReply::Applied { .. } | PieceReply::Nothing)), _) => afterwards(shard, &tag),
-                _ => Outcome::Again.bytes().into(),
-            },
+            }
         });
     }
     Some(outcomes)
@@ -113,6 +119,18 @@ async fn run_aside(
     timeout_at(until, script).await.is_ok()
 }
 
+/// The proposer has not come to a script within its message's time. Each repeat would wait as long, and so never begin.
+async fn run_aside_later(
+    server: Arc<Server>,
+    tag: Tag,
+    answer: oneshot::Receiver<PieceReply>,
+    script: (Attendant, Job),
+) {
+    if let Ok(Ok(PieceReply::Aside)) = timeout(OUTCOME_TIMEOUT, answer).await {
+        run_aside(&server, tag, script, None).await;
+    }
+}
+
 /// Hands a message's batches to the proposer, together.
 fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Vec<Taken>> {
     let (proposer, mut pieces) = (shard.proposer()?, Vec::new());
@@ -122,7 +140,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
         on_behalf(server, Login::begin(&server.context.users), |dispatch| _ = dispatch.room(shard));
     }
     let each = |errand| {
-        let Errand::Write(write @ Write { tag, proto, .. }) = errand else {
+        let Errand::Write(mut write @ Write { tag, proto, .. }) = errand else {
             return Taken::Over(Outcome::Again.bytes().into());
         };
         if let Some(outcome) = known(shard, &tag) {
@@ -131,9 +149,13 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
         // A sender with a replica has admitted it, and knows all but what scripts have reserved here.
         let is_plain = write.scripts.is_empty() && !shard.keyspace.reserved.is_any() && tag.kept.is_none();
         let mut charge = None;
-        let steps = match is_plain {
-            true => Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units)),
-            false => examine(server, shard, &write, &mut charge),
+        let steps = match ReadsBetween::take(&mut write.units) {
+            None => Err(Refusal::Lasting(UNREADABLE)),
+            Some(_) if is_plain => Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units)),
+            Some(reads) => {
+                write.tag.units = reads.first_reserved(shard).unwrap_or(tag.units);
+                examine(server, shard, &write, &mut charge)
+            }
         };
         let (steps, units) = match steps {
             Ok((steps, units)) => tagged(tag, steps, units),
@@ -190,9 +212,8 @@ fn examine<'w>(
         let (mut steps, mut units, mut scripts) =
             (Vec::new(), Units::of(write.units), write.scripts.iter().peekable());
         // An element that is put back has had its room.
-        let (is_relayed, mut admitted) = (write.tag.kept.is_some() && write.may_fail, write.units);
+        let (is_relayed, mut admitted) = (write.tag.kept.is_some() && write.may_fail, 0);
         for place in 0..write.tag.units {
-            let before = write.units.len() - units.rest().len();
             let step = match scripts.next_if(|(at, _)| *at == place) {
                 Some((_, script)) => {
                     let database = script.databases.as_ref().and_then(|databases| databases.requests.first());
@@ -218,14 +239,12 @@ fn examine<'w>(
             match step {
                 Ok(step) => steps.push(step),
                 Err(refusal) if steps.is_empty() => return Err(refusal),
-                Err(_) => {
-                    admitted = &write.units[..before];
-                    break;
-                }
+                Err(_) => break,
             }
+            admitted = write.units.len() - units.rest().len();
         }
         *charge = dispatch.charge();
-        Ok((steps, admitted))
+        Ok((steps, &write.units[..admitted]))
     })
 }
 

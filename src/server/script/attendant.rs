@@ -122,9 +122,11 @@ impl Attendant {
     async fn tell(&self, aside: Arc<Aside>, answer: Answer, entry: Option<Proposed>) -> bool {
         let Some((tag, shard)) = &self.forwarded else { return false };
         let tag = Tag { units: 1 + u32::from(entry.as_ref().is_some_and(|entry| entry.has_effects)), ..*tag };
-        let steps = entry.as_ref().map(|_| PieceStep::Logged).into_iter().chain([PieceStep::Tagged(tag)]);
+        let (condition, drafted) = entry.map(|entry| (entry.condition, entry.units)).unzip();
+        let steps = condition.map(PieceStep::Condition).into_iter().chain([PieceStep::Tagged(tag)]);
         let steps = steps.chain((0..tag.units).map(|_| PieceStep::Logged)).collect();
-        let Some(units) = self.server.workers.call(move || aside.tagged(tag, &answer, entry.as_ref())).await
+        let Some(units) =
+            self.server.workers.call(move || aside.tagged(tag, &answer, &drafted.unwrap_or_default())).await
         else {
             return true;
         };
@@ -296,8 +298,9 @@ impl Attendant {
     }
 
     async fn propose_each(&self, entries: Vec<Proposed>, indexes: &mut BTreeMap<GroupId, u64>) -> Committed {
-        let one = async |Proposed { shard, units, has_effects }| {
-            let steps = (0..=usize::from(has_effects)).map(|_| PieceStep::Logged).collect();
+        let one = async |Proposed { shard, condition, units, has_effects }| {
+            let effects = has_effects.then_some(PieceStep::Logged);
+            let steps = [PieceStep::Condition(condition)].into_iter().chain(effects).collect();
             (shard.id, self.submit(&shard, steps, units).await)
         };
         let each =

@@ -6,12 +6,10 @@
 use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
-use slotcast_keyspace::effect::Nobody;
-use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_shard::Shard;
 use slotcast_shard::forwarding::fields::{put_list, read_list};
+use slotcast_shard::script::renewal::lapses_between;
 use slotcast_shard::unit::Resolved;
-use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
 
@@ -70,20 +68,4 @@ impl Spared {
             busy: read_list(from, error)?.pop(),
         })
     }
-}
-
-/// Whether a key of a request, in one of these slots, is still there after `since` but not as it is by `now`.
-pub fn lapses_between(
-    shard: &Shard,
-    (command, args): Resolved<'_>,
-    (since, now): (Millis, Millis),
-    is_meant: impl Fn(u16) -> bool,
-) -> bool {
-    let lapses = |key: &[u8]| {
-        let slot = slot_of(key);
-        let until =
-            || Locked::new(&shard.keyspace, &Needs::Slot(slot), since, 0, &Nobody).live(key)?.lasts_until();
-        is_meant(slot) && until().is_some_and(|until| until <= now)
-    };
-    command.key_positions(args).unwrap_or_default().iter().any(|at| lapses(args.at(*at as usize)))
 }

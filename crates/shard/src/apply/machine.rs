@@ -1,7 +1,7 @@
 //! The shard's replicated state machine: takes committed entries into the keyspace.
 //!
 //! The same entries make the same keyspace on every copy; the piece that comes beside an entry on the node that
-//! proposed it only decides who is answered. Snapshots of it are [`snapshot`]'s.
+//! proposed it only decides who is answered. That is `answering`'s job, and snapshots are [`snapshot`]'s.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,42 +12,30 @@ use slotcast_base::codec::Malformed;
 use slotcast_base::log_clock::{LogClock, Shift};
 use slotcast_base::time::Millis;
 use slotcast_base::version::FIRST;
-use slotcast_command::needs::needs;
-use slotcast_command::reply_limit::share_limit;
-use slotcast_command::table;
-use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_raft::machine::{Cut, Local, Machine, Stager, TooNew, apply_each};
 use slotcast_raft::recovery::continuity::Continuity;
-use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
 
 use crate::Shard;
 use crate::apply::lookahead::{Lookahead, Parsed};
 use crate::apply::snapshot;
-use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
-use crate::blocking::waiters::Waiter;
-use crate::forwarding::kept::MAX_SPARE;
-use crate::forwarding::outbound::publish;
+use crate::asker::{Asker, Occasion, PieceReply};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::parts::Unfinished;
-use crate::log::piece::{Piece, PieceStep, Pieces};
+use crate::log::piece::Pieces;
 use crate::log::proposal::{self, Unit};
 use crate::log::proposer::refuse;
 use crate::log::selection::{Selection, Sorted};
 use crate::migration::departure::{Departure, SPANNED};
 use crate::migration::spanning::note_by_slot;
-use crate::reply_size::BATCH_REPLY_BYTES;
 use crate::stopwatch::Stopwatch;
 use crate::unit::{Resolved, parse_logged};
 
 /// Of the buffer for replies that nobody reads so much is kept.
 const KEEP_BYTES: usize = 1 << 20;
-
-/// Bytes that most replies to writes fit in.
-const SHORT_REPLY: usize = 8;
 
 /// See the module's documentation.
 pub struct ShardMachine {
@@ -134,7 +122,7 @@ impl<'a> Entry<'a> {
     }
 
     /// Of its next unit.
-    fn occasion(&mut self, asker: Asker) -> Occasion<'static> {
+    pub fn occasion(&mut self, asker: Asker) -> Occasion<'static> {
         self.seed = self.seed.wrapping_add(1);
         self.left = self.left.map(|left| left.saturating_sub(1));
         let Entry { now, seed, rules, here, repeated, .. } = *self;
@@ -235,11 +223,12 @@ impl ShardMachine {
             Unit::Transfer(step) => self.transfer(entry, step),
             Unit::Shift(shift) => self.shift(entry, *shift),
             Unit::Unchanged { shifts, slots } => {
-                (entry.is_conditional, entry.is_void) = (true, !self.shard.is_unchanged(*shifts, slots));
-                if !entry.is_void {
-                    // The entry's own, which its first unit has counted up.
-                    self.shard.last_fulfilled.store(occasion.seed.wrapping_sub(1), Ordering::Release);
-                }
+                self.note_condition(entry, self.shard.is_unchanged(*shifts, slots))
+            }
+            Unit::Follows { unseen, shifts } => {
+                // The last entry that its leader had applied may be missing here, skipped or lost.
+                let follows = self.shard.history.applied() < *unseen;
+                self.note_condition(entry, follows && *shifts == self.shard.stamp.applied().shifts());
             }
             Unit::Effects(effects) => {
                 let Ok(requests) = effects.requests() else {
@@ -319,6 +308,14 @@ impl ShardMachine {
         Some(entry.note_ends(ends, resolved.len(), occasion))
     }
 
+    fn note_condition(&self, entry: &mut Entry<'_>, holds: bool) {
+        (entry.is_conditional, entry.is_void) = (true, !holds);
+        if holds {
+            // The entry's own, which its first unit has counted up.
+            self.shard.last_fulfilled.store(entry.seed.wrapping_sub(1), Ordering::Release);
+        }
+    }
+
     fn shift(&self, entry: &mut Entry<'_>, shift: Shift) {
         if self.shard.shift(self.shard.stamp.applied(), shift) {
             entry.now = self.shard.stamp.applied().millis();
@@ -337,119 +334,6 @@ impl ShardMachine {
                 departure.note_removed(&self.shard.keyspace, key, cause, occasion);
             }
         });
-    }
-
-    /// Executes a piece; whom to answer, and what.
-    pub(super) fn piece(&self, piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
-        let mut bytes = Vec::with_capacity(SHORT_REPLY * piece.steps.len());
-        let asker = piece.asker;
-        let (mut transaction, mut refused, mut answered) = (None, Vec::new(), 0);
-        let (count, reads_from) = (piece.steps.len(), piece.last_reads());
-        let most = if !entry.here && asker.author == Some(RELAYED) { MAX_SPARE } else { usize::MAX };
-        entry.stopwatch = asker.author.map(|_| Stopwatch::start()).unwrap_or_default();
-        for step in piece.steps {
-            let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
-            let mut reply = Reply::new(&mut bytes, piece.proto);
-            match step {
-                _ if entry.is_void || is_write && entry.left == Some(0) => break,
-                // Their connection executes them when it has sent these replies.
-                _ if mark > most || mark > BATCH_REPLY_BYTES && answered >= reads_from => break,
-                PieceStep::Tagged(_) => {
-                    self.unit(entry, Asker::default(), &mut reply);
-                    answered = count;
-                    break;
-                }
-                PieceStep::Logged => transaction = self.unit(entry, asker, &mut reply).or(transaction),
-                PieceStep::Awaited(waiter) => {
-                    if !self.awaited(&waiter, entry, asker, &mut reply) {
-                        return (piece.reply, PieceReply::Nothing);
-                    }
-                }
-                PieceStep::Read(args) => {
-                    self.read((args.as_args(), piece.database), entry, asker, &mut reply)
-                }
-                PieceStep::Rehearsed(performed) => {
-                    entry.stopwatch.add(performed.answer.took);
-                    if performed.has_unit {
-                        self.unit(entry, asker, &mut reply);
-                    }
-                    self.shard.remember_all(&performed.answer.read, asker);
-                    self.shard.put_stamp(&performed.job, (asker, entry.index), &mut bytes);
-                    transaction = performed.job.answer(performed.answer, &mut bytes);
-                }
-                PieceStep::Refused(slot) => entry.refused = Some(slot),
-                PieceStep::Script(job) if entry.left.is_some() => {
-                    transaction = self.unit(entry, asker, &mut reply);
-                    publish(&*job.caller, &std::mem::take(&mut entry.messages));
-                    let mut stamp = Vec::new();
-                    self.shard.database(piece.database).put_stamp(&job, (asker, entry.index), &mut stamp);
-                    bytes.splice(mark..mark, stamp.into_iter().filter(|_| entry.refused.is_none()));
-                }
-                PieceStep::Script(_) | PieceStep::Cut => break,
-            }
-            share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
-            refused.extend(entry.refused.take().map(|_| answered));
-            answered += 1;
-            if count > 1 && !asker.is_quick {
-                entry.stopwatch.lap();
-            }
-        }
-        let times = std::mem::take(&mut entry.stopwatch).stop();
-        // A condition stands at the beginning of a piece.
-        if entry.is_void || count > 0 && refused.len() == answered {
-            return (piece.reply, PieceReply::NotLeader);
-        }
-        let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused, times };
-        (piece.reply, if answered < count { PieceReply::Partly(answered, Box::new(reply)) } else { reply })
-    }
-
-    /// Executes the request of somebody who has waited for an element; false: there was none.
-    fn awaited(
-        &self,
-        waiter: &Arc<Waiter>,
-        entry: &mut Entry<'_>,
-        asker: Asker,
-        reply: &mut Reply<'_>,
-    ) -> bool {
-        let occasion = entry.occasion(asker);
-        let (request, unit) = (waiter.request(), Unit::Request(waiter.encoded()));
-        let database =
-            entry.units.next(&self.shard.keyspace).map_or(0, |(parsed, _)| parsed.selection.database);
-        let shard = self.shard.database(database);
-        entry.refused = self.shard.refused(&[request], occasion);
-        if entry.refused.is_some() {
-            shard.waiters.answered(waiter, false);
-            return true;
-        }
-        let is_served = shard.serve(waiter, occasion, reply);
-        if let (Some(departure), 0) = (&mut entry.departure, database) {
-            departure.note(&self.shard.keyspace, &unit, &[request], occasion);
-        }
-        is_served
-    }
-
-    /// Executes a read that stands between writes.
-    fn read(
-        &self,
-        (args, database): (Args<'_>, u32),
-        entry: &mut Entry<'_>,
-        asker: Asker,
-        reply: &mut Reply<'_>,
-    ) {
-        let Some(command) = table::row_of(args) else { return };
-        let occasion =
-            Occasion { rules: entry.rules, ..Occasion::local(entry.now, self.shard.stamp.seed(), asker) };
-        if let Ok(needs) = needs(command, args).map(Needs::closed) {
-            entry.refused = self.shard.ownership.missing(&needs);
-            if entry.refused.is_none() {
-                self.shard.observer.looked_up(self.shard.database(database).read(
-                    (command, args),
-                    &needs,
-                    occasion,
-                    reply,
-                ));
-            }
-        }
     }
 }
 
@@ -582,7 +466,8 @@ mod tests {
 
     use super::*;
     use crate::forwarding::tag::Tag;
-    use crate::log::parts::{PART_BYTES, cut as cut_units, stamp};
+    use crate::log::parts::{PART_BYTES, cut as cut_units, put_unseen, stamp};
+    use crate::log::piece::{Piece, PieceStep};
     use crate::observer::Observer;
 
     /// Notes what it is told.
@@ -723,6 +608,31 @@ mod tests {
         for (machine, shard) in [(&mut from, &origin), (&mut to, &copy)] {
             machine.apply(9, 1, &last, None).unwrap();
             assert!(text(shard, "long") == Some(value.clone()));
+        }
+    }
+
+    #[test]
+    fn a_scripts_entry_counts_unless_one_that_its_leader_has_not_seen_precedes_it() {
+        // Index 2 is missing, as after a skip.
+        for (unseen, shifts, counts) in
+            [(2, 0, true), (3, 0, true), (1, 0, false), (0, 0, false), (2, 1, false)]
+        {
+            for is_part in [false, true] {
+                let ((mut machine, shard, _), mut units, mut entry) = (machine(), Vec::new(), Vec::new());
+                apply(&mut machine, 1, &["set", "a", "1"]);
+                proposal::put_follows(0, shifts, &mut units);
+                proposal::put_request(OwnedArgs::from_iter(["del", "a"]).encoded(), &mut units);
+                if is_part {
+                    entry = cut_units(NEWEST, &units).pop_back().unwrap();
+                    put_unseen(unseen, &mut entry);
+                } else {
+                    proposal::begin(NEWEST, LogTime(1), 1, &mut entry);
+                    proposal::set_unseen(&mut units, unseen);
+                    entry.extend(units);
+                }
+                machine.replay(3, 1, &[&entry]).unwrap();
+                assert_eq!(text(&shard, "a").is_none(), counts, "{unseen} {shifts} {is_part}");
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! The shard's state machine: committed entries and snapshots into the keyspace.
 
+mod answering;
 mod forwarded;
 pub(crate) mod lookahead;
 pub mod machine;

@@ -1,5 +1,6 @@
 //! The way of writes into a shard's log, and of their replies back to the connections.
 
+pub mod condition;
 pub mod mailbox;
 mod pace;
 pub mod parts;

@@ -4,6 +4,7 @@
 //! part = 7 u8 | leader's time u64 | seed u64 | rules u16 | offset u32 | length u32 of all units | bytes of them
 //!      | 2 u8 | the same without rules, before version 4: those of version 2 hold
 //! ```
+//! If the units begin with a [condition](crate::log::condition), its `unseen` is known last: a u64 behind the bytes of the last part.
 //!
 //! A value of 64 MB as one entry would hold everything up on its way: the thread that carries heartbeats, the disk, the
 //! writes of others. Its parts are entries like all others, with others' writes between them; with the last one all of it
@@ -19,7 +20,7 @@ use slotcast_base::codec::{Malformed, put_u32, read_u32, take};
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::version::understood;
 
-use crate::log::proposal::{begin, header_len};
+use crate::log::proposal::{FOLLOWS_SINCE, begin, header_len, set_unseen};
 
 /// Bytes of units in one part, but the last; entries of more than that are cut. Who reads them counts on it.
 pub const PART_BYTES: usize = 1 << 20;
@@ -66,6 +67,12 @@ pub fn stamp(part: &mut [u8], time: LogTime, seed: u64) {
     }
 }
 
+/// Ends the last part of units that begin with a condition.
+pub fn put_unseen(unseen: u64, last: &mut Vec<u8>) {
+    last.reserve_exact(size_of::<u64>());
+    last.extend_from_slice(&unseen.to_le_bytes());
+}
+
 /// The entry whose parts are coming in; empty between two.
 #[derive(Debug, Default)]
 pub struct Unfinished {
@@ -105,7 +112,11 @@ impl Unfinished {
             return Err(Malformed);
         }
         let (offset, length) = (read_u32(&mut part)? as usize, read_u32(&mut part)? as usize);
-        if offset % PART_BYTES != 0 || part.len() != PART_BYTES.min(length.saturating_sub(offset)) {
+        let left = length.saturating_sub(offset);
+        let (part, mut rest) = part.split_at_checked(PART_BYTES.min(left)).ok_or(Malformed)?;
+        let has_unseen = !rest.is_empty() && left <= PART_BYTES && understood() >= FOLLOWS_SINCE;
+        let unseen = has_unseen.then(|| take(&mut rest).map(u64::from_le_bytes)).transpose()?;
+        if offset % PART_BYTES != 0 || !rest.is_empty() {
             return Err(Malformed);
         }
         if offset == 0 {
@@ -124,6 +135,9 @@ impl Unfinished {
         begin(rules, LogTime(u64::from_le_bytes(time)), u64::from_le_bytes(seed), &mut header);
         let mut whole = std::mem::take(&mut self.entry);
         whole[..header.len()].copy_from_slice(&header);
+        if let Some(unseen) = unseen {
+            set_unseen(&mut whole[header.len()..], unseen);
+        }
         Ok(Some(whole.into()))
     }
 

@@ -15,6 +15,7 @@ use slotcast_wire::reply::Proto;
 use crate::asker::Asker;
 use crate::blocking::waiters::Waiter;
 use crate::forwarding::tag::Tag;
+use crate::log::condition::Condition;
 use crate::log::mailbox::ReturnAddress;
 use crate::script::job::{Job, Performed};
 
@@ -34,6 +35,8 @@ pub fn outcome_timeout(length: usize) -> Duration {
 pub enum PieceStep {
     /// The entry's next unit.
     Logged,
+    /// The first unit of a script that has run aside. The proposer checks it, and gives the piece an entry of its own.
+    Condition(Box<Condition>),
     /// On a leader: this tag, behind which the other steps are their sender's to answer.
     Tagged(Tag),
     /// A read between writes of the same connection: executed here where its turn comes, never logged.
@@ -79,6 +82,16 @@ impl Piece {
     /// From which step on it only reads.
     pub fn last_reads(&self) -> usize {
         self.steps.iter().rposition(|step| !matches!(step, PieceStep::Read(_))).map_or(0, |last| last + 1)
+    }
+
+    /// What it begins with, if it is of a script that has run aside.
+    pub fn condition(&self) -> Option<&Condition> {
+        if let Some(PieceStep::Condition(condition)) = self.steps.first() { Some(condition) } else { None }
+    }
+
+    /// Whether it has a script, which has yet to run or has run aside.
+    pub fn is_scripted(&self) -> bool {
+        self.condition().is_some() || self.scripts().next().is_some()
     }
 
     /// Its scripts that have yet to run.

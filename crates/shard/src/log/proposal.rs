@@ -18,6 +18,7 @@
 //!         | 12 | length u32 | selection       the database of the next unit (see `selection`)
 //!         | 13 | length u32 | life u64 | number u64 | floor u64 | units u32 | kept u8   so many units count once (see `forwarding/tag`)
 //!         | 14 | length u32 | has effects u8 | told   among those: the replies of a script, before its writes (see `forwarding/outcome`)
+//!         | 15 | length u32 | unseen u64 | shifts u64   the rest of the entry is void if one from `unseen` on precedes it (see `condition`)
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
@@ -77,6 +78,11 @@ const TAG: u8 = 13;
 const ANSWER: u8 = 14;
 /// Nodes know [`Unit::Selection`], [`Unit::Tag`] and [`Unit::Answer`] since this version.
 pub const FORWARDING_SINCE: u16 = 5;
+const FOLLOWS: u8 = 15;
+/// Nodes know [`Unit::Follows`] since this version, and write it in place of [`Unit::Unchanged`].
+pub const FOLLOWS_SINCE: u16 = 6;
+/// No unit has this kind: see [`crate::script::renewal`].
+pub(crate) const READS_BETWEEN: u8 = 16;
 /// Among the slots of [`Unit::Unchanged`], this bit makes a number that of a database.
 pub const DATABASE_BIT: u16 = 1 << 15;
 const HEADER: usize = 1 + 8 + 8;
@@ -120,6 +126,13 @@ pub enum Unit<'a> {
         shifts: u64,
         /// The slots that they have looked at.
         slots: Vec<(u16, Fingerprint)>,
+    },
+    /// Nothing behind this in the entry is executed unless it follows the entries that its leader had applied.
+    Follows {
+        /// The index behind the last of those; 0: it is void in any case.
+        unseen: u64,
+        /// How often the log's time had been shifted.
+        shifts: u64,
     },
     /// What a script has done.
     Effects(Effects<'a>),
@@ -258,9 +271,18 @@ pub fn put_unchanged(shifts: u64, slots: &[(u16, Fingerprint)], out: &mut Vec<u8
     });
 }
 
-/// Whether units begin with such a condition: nobody else's may follow them in their entry.
-pub fn is_conditional(units: &[u8]) -> bool {
-    units.first() == Some(&UNCHANGED)
+/// Appends which entries the rest of an entry has to follow.
+pub fn put_follows(unseen: u64, shifts: u64, out: &mut Vec<u8>) {
+    put_unit(FOLLOWS, out, |out| out.extend([unseen.to_le_bytes(), shifts.to_le_bytes()].as_flattened()));
+}
+
+/// Sets `unseen`, if units begin with [`Unit::Follows`].
+pub fn set_unseen(units: &mut [u8], unseen: u64) {
+    if units.first() == Some(&FOLLOWS)
+        && let Some(place) = units.get_mut(UNIT_HEAD..UNIT_HEAD + size_of::<u64>())
+    {
+        place.copy_from_slice(&unseen.to_le_bytes());
+    }
 }
 
 /// Appends what a script has done.
@@ -292,6 +314,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
         Unit::Shift(shift) => put_shift(*shift, out),
         Unit::Unchanged { shifts, slots } => put_unchanged(*shifts, slots, out),
+        Unit::Follows { unseen, shifts } => put_follows(*unseen, *shifts, out),
         Unit::Effects(effects) => put_effects(effects, out),
         Unit::Selection(selection) => put_unit(SELECTION, out, |out| out.extend(selection.bytes())),
         Unit::Tag(tag) => put_tag(tag, out),
@@ -427,6 +450,10 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             Ok(Unit::Shift(Shift { after, by: i64::from_le_bytes(take(&mut body)?) }))
         }
         UNCHANGED if understood() >= EFFECTS_SINCE => read_unchanged(body),
+        FOLLOWS if understood() >= FOLLOWS_SINCE => {
+            let mut next = || take(&mut body).map(u64::from_le_bytes);
+            Ok(Unit::Follows { unseen: next()?, shifts: next()? })
+        }
         EFFECTS if understood() >= EFFECTS_SINCE => {
             let (now, seed) = (u64::from_le_bytes(take(&mut body)?), u64::from_le_bytes(take(&mut body)?));
             let texts = (0..read_u32(&mut body)?).map(|_| read_bytes(&mut body)).collect::<Result<_, _>>()?;

@@ -7,7 +7,7 @@
 //! waits for all of it.
 //!
 //! Scripts run when their entry is formed, on the state that it will find. So no entry may be under way then: while scripts wait,
-//! entries go one at a time.
+//! entries go one at a time. The same holds when the [`Condition`] of a script that has run aside is checked.
 //!
 //! Every connection has at most one piece under way, so what waits here is bounded by the connections' query
 //! buffers.
@@ -31,6 +31,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::asker::PieceReply;
 use crate::history::History;
+use crate::log::condition::{Condition, VOID};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::pace::Pace;
 use crate::log::parts::{self, PART_BYTES};
@@ -62,6 +63,9 @@ pub struct Head {
 pub trait Rehearse: Send + Sync {
     /// Takes the first of them, at least one. The entry and its pieces; `None`: they needed none, and are answered.
     fn rehearse(self: Arc<Self>, pieces: &mut Waiting, head: Head) -> Option<(Vec<Piece>, Vec<u8>)>;
+
+    /// The index behind the last entry applied if a condition holds, or else [`VOID`].
+    fn check(&self, condition: &Condition) -> u64;
 }
 
 /// See the module's documentation.
@@ -109,6 +113,12 @@ impl Queue {
             0 => None,
             waiting => self.pace.due(waiting),
         }
+    }
+
+    /// Whether the next entry may depend on the keys, so that none may be under way.
+    fn needs_idle(&self) -> bool {
+        let is_to_be_checked = |long: &Long| long.parts.len() == 1 && long.piece.condition().is_some();
+        self.has_scripts || self.long.front().is_some_and(is_to_be_checked)
     }
 
     fn may_send_part(&self) -> bool {
@@ -196,8 +206,8 @@ impl Proposer {
             true => self.queue_long(piece, units),
             false => {
                 let mut queue = self.queue.lock();
+                queue.has_scripts |= has_scripts || piece.condition().is_some();
                 queue.waiting.push_back((piece, units));
-                queue.has_scripts |= has_scripts;
             }
         }
         has_scripts
@@ -263,7 +273,7 @@ impl Proposer {
     fn propose_waiting(self: &Arc<Self>, mut rehearsals: usize) {
         loop {
             let mut queue = self.queue.lock();
-            if queue.is_proposing || queue.has_scripts && !queue.pace.is_idle() {
+            if queue.is_proposing || queue.needs_idle() && !queue.pace.is_idle() {
                 return;
             }
             let now = Instant::now();
@@ -292,18 +302,20 @@ impl Proposer {
             let (pieces, bytes) = match part {
                 Some((mut part, piece)) => {
                     parts::stamp(&mut part, time, self.stamp.seed());
-                    (Vec::from_iter(piece), part)
+                    match piece {
+                        Some(piece) if piece.condition().is_some_and(Condition::is_positional) => {
+                            drop(queue);
+                            return self.on_worker(move |this| this.propose_last_part(piece, part, time));
+                        }
+                        piece => (Vec::from_iter(piece), part),
+                    }
                 }
                 None if queue.has_scripts => {
                     let fitting = fitting(&queue.waiting, least);
-                    let (this, pieces) = (self.clone(), queue.waiting.drain(..fitting).collect());
+                    let pieces = queue.waiting.drain(..fitting).collect();
                     drop(queue);
                     let Some(left) = rehearsals.checked_sub(1) else {
-                        let workers = self.rehearser.get().map(|(_, workers)| workers.clone());
-                        return workers.unwrap_or_default().start(move || {
-                            this.rehearse(pieces, time, part_fits);
-                            this.propose_waiting(usize::MAX);
-                        });
+                        return self.on_worker(move |this| this.rehearse(pieces, time, part_fits));
                     };
                     rehearsals = left;
                     self.rehearse(pieces, time, part_fits);
@@ -315,6 +327,27 @@ impl Proposer {
             self.propose(pieces, bytes, time, part_fits);
             self.queue.lock().is_proposing = false;
         }
+    }
+
+    /// Goes on proposing on a thread that may touch keys, beginning with `first`.
+    fn on_worker(self: &Arc<Self>, first: impl FnOnce(&Arc<Self>) + Send + 'static) {
+        let (this, workers) = (self.clone(), self.rehearser.get().map(|(_, workers)| workers.clone()));
+        workers.unwrap_or_default().start(move || {
+            first(&this);
+            this.propose_waiting(usize::MAX);
+        });
+    }
+
+    fn shard(&self) -> Option<Arc<dyn Rehearse>> {
+        self.rehearser.get()?.0.upgrade()
+    }
+
+    /// Of a piece with a condition. It goes even if that has failed, so that the replicas free the other parts.
+    fn propose_last_part(self: &Arc<Self>, piece: Piece, mut part: Vec<u8>, time: LogTime) {
+        let unseen = self.shard().zip(piece.condition()).map(|(shard, condition)| shard.check(condition));
+        parts::put_unseen(unseen.unwrap_or(VOID), &mut part);
+        self.propose(vec![piece], part, time, true);
+        self.queue.lock().is_proposing = false;
     }
 
     /// Takes the pieces that fit into an entry, and `least` of them in any case.
@@ -335,7 +368,7 @@ impl Proposer {
     /// Runs the scripts of pieces and proposes their entry. Those that it does not come to wait again.
     fn rehearse(self: &Arc<Self>, mut pieces: Waiting, time: LogTime, for_part: bool) {
         let (head, count) = (Head { rules: self.version(), time, seed: self.stamp.seed() }, pieces.len());
-        let entry = match self.rehearser.get().and_then(|(shard, _)| shard.upgrade()) {
+        let entry = match self.shard() {
             Some(shard) => shard.rehearse(&mut pieces, head),
             None => {
                 refuse(pieces.drain(..).map(|(piece, _)| piece));
@@ -345,7 +378,7 @@ impl Proposer {
         let taken = count - pieces.len();
         let mut queue = self.queue.lock();
         pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
-        queue.has_scripts = queue.waiting.iter().any(|(piece, _)| piece.scripts().next().is_some());
+        queue.has_scripts = queue.waiting.iter().any(|(piece, _)| piece.is_scripted());
         drop(queue);
         match entry {
             Some((pieces, bytes)) => self.propose(pieces, bytes, time, for_part),
@@ -406,13 +439,11 @@ impl Proposer {
 
 /// How many pieces fit into an entry; `least` in any case.
 fn fitting(waiting: &Waiting, least: usize) -> usize {
-    let (mut units, mut len, mut is_open) = (0, proposal::header_len(), true);
+    let (mut units, mut len) = (0, proposal::header_len());
     let fitting = waiting.iter().take_while(|(piece, more)| {
         units += piece.steps.len();
         len += more.len();
-        std::mem::replace(&mut is_open, !proposal::is_conditional(more))
-            && len <= ENTRY_BYTES
-            && units <= ENTRY_UNITS
+        len <= ENTRY_BYTES && units <= ENTRY_UNITS
     });
     fitting.count().max(least).min(waiting.len())
 }

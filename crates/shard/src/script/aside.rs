@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::{answer_nowhere, execute};
@@ -30,7 +31,8 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 use crate::Shard;
 use crate::asker::Asker;
 use crate::forwarding::tag::Tag;
-use crate::log::proposal::{Unit, Units, put_tag};
+use crate::log::condition::{Condition, VOID};
+use crate::log::proposal::{Units, put_tag};
 use crate::log::proposer::Head;
 use crate::log::selection::Selection;
 use crate::script::claim::Claim;
@@ -97,7 +99,9 @@ pub enum Attempt {
 pub struct Proposed {
     /// The shard.
     pub shard: Arc<Shard>,
-    /// The condition, and perhaps effects.
+    /// What the script has seen of it.
+    pub condition: Box<Condition>,
+    /// That of the condition, which is void until the proposer has checked it, and perhaps effects.
     pub units: Vec<u8>,
     /// Whether there are effects.
     pub has_effects: bool,
@@ -106,14 +110,14 @@ pub struct Proposed {
 impl Proposed {
     /// Whether its condition holds now.
     pub fn is_fulfilled(&self) -> bool {
-        matches!(Units::of(&self.units).next(), Some(Ok(Unit::Unchanged { shifts, slots })) if self.shard.is_unchanged(shifts, &slots))
+        self.shard.is_unchanged(self.condition.shifts, &self.condition.slots)
     }
 }
 
 impl Aside {
-    /// The units of a forwarded script, whose one shard has this entry or needs none. Its condition stands before the tag.
-    pub fn tagged(&self, tag: Tag, answer: &Answer, entry: Option<&Proposed>) -> Vec<u8> {
-        let mut drafted = Units::of(entry.map_or(&[], |entry| &entry.units));
+    /// The units of a forwarded script, whose one shard has these [units](Proposed::units) or none. Its condition stands before the tag.
+    pub fn tagged(&self, tag: Tag, answer: &Answer, drafted: &[u8]) -> Vec<u8> {
+        let mut drafted = Units::of(drafted);
         let mut units = drafted.next_whole().map_or_else(Vec::new, |(condition, ..)| condition.to_vec());
         let has_effects = !drafted.is_done();
         put_tag(&tag, &mut units);
@@ -178,7 +182,7 @@ impl Aside {
     pub fn attempt(&self, memory: Memory) -> Attempt {
         let draft = |shard: &Arc<Shard>| {
             let (stamp, rules) = (&shard.stamp, self.view.topology.version);
-            let time = stamp.clock.at(stamp.clock.clock().now()).max(stamp.applied());
+            let time = latest_time(shard);
             (shard.id, Draft::new(shard.clone(), Head { rules, time, seed: stamp.seed() }))
         };
         let (drafts, home) = (self.led().map(draft).collect(), self.home().map(|shard| shard.id));
@@ -204,9 +208,9 @@ impl Aside {
                 let drafts =
                     stage.drafts.into_values().filter(|draft| draft.has_looked() || draft.bytes() > 0);
                 let proposed = drafts.map(|mut draft| {
-                    let mut units = Vec::new();
-                    draft.put_condition(&mut units);
-                    Proposed { has_effects: draft.put_unit(&mut units), shard: draft.shard, units }
+                    let (mut units, condition) = (Vec::new(), Box::new(draft.condition()));
+                    condition.put(VOID, &mut units);
+                    Proposed { has_effects: draft.put_unit(&mut units), shard: draft.shard, condition, units }
                 });
                 Attempt::Done(Box::new(answer), proposed.collect())
             }
@@ -222,6 +226,11 @@ impl Aside {
         self.want(more, &mut wanted);
         wanted
     }
+}
+
+/// No read and no entry under way has a later one.
+fn latest_time(Shard { stamp, .. }: &Shard) -> LogTime {
+    stamp.clock.at(stamp.clock.clock().now()).max(stamp.applied())
 }
 
 /// The stage of one attempt.
@@ -296,7 +305,7 @@ impl Everywhere<'_> {
                 self.wants = Some(slot);
                 return Err(Halt::Elsewhere);
             }
-            self.reserved_at.insert(id, shard.stamp.now());
+            self.reserved_at.insert(id, latest_time(shard).millis());
         }
         Ok(self.drafts.get_mut(&id))
     }
@@ -314,7 +323,7 @@ impl Everywhere<'_> {
                     .all(|keyspace| running.reserving(keyspace, Reservation::take_all))
                     .then_some(())
                     .ok_or(Halt::Elsewhere)?;
-                self.reserved_at.insert(shard.id, shard.stamp.now());
+                self.reserved_at.insert(shard.id, latest_time(shard).millis());
             }
         }
         Ok(())

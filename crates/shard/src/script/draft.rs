@@ -24,7 +24,8 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 use crate::Shard;
 use crate::asker::{Asker, Occasion};
 use crate::forwarding::outcome::{TALLY, TALLY_SINCE, Told};
-use crate::log::proposal::{DATABASE_BIT, Effects, put_answer, put_effects, put_unchanged};
+use crate::log::condition::Condition;
+use crate::log::proposal::{DATABASE_BIT, Effects, put_answer, put_effects};
 use crate::log::proposer::Head;
 use crate::log::selection::Selection;
 use crate::script::job::{Answer, Job};
@@ -395,8 +396,8 @@ impl Draft {
         self.made().any(|(_, overlay)| overlay.has_looked())
     }
 
-    /// Appends the condition under which its units are right.
-    pub fn put_condition(&self, out: &mut Vec<u8>) {
+    /// The condition under which its units are right.
+    pub fn condition(&self) -> Condition {
         let mut slots = Vec::new();
         for (database, overlay) in self.made() {
             slots.extend(
@@ -405,7 +406,7 @@ impl Draft {
             );
             slots.extend(overlay.fingerprints());
         }
-        put_unchanged(self.head.time.shifts(), &slots, out);
+        Condition { rules: self.head.rules, shifts: self.head.time.shifts(), slots }
     }
 
     /// Appends what was done since the last time; false: nothing was.

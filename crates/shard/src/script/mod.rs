@@ -12,6 +12,7 @@ pub mod going_on;
 pub mod in_place;
 pub mod job;
 mod rehearsal;
+pub mod renewal;
 pub mod running;
 
 use std::time::{Duration, Instant};

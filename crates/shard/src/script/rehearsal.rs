@@ -1,7 +1,7 @@
 //! Making an entry of pieces that have scripts.
 //!
 //! Nothing is under way, so the shard is as the entry will find it. The pieces are gone through in order: scripts run on one overlay,
-//! and the other writes to their slots are executed there too. The entry begins with the condition that those slots are unchanged,
+//! and the other writes to their slots are executed there too. The entry begins with the condition that no other comes before it,
 //! which fails only if the leader has changed meanwhile.
 //!
 //! A script keeps to its slot here (where keys are undivided, to commands with keys in one database at a time), and to a few milliseconds. One that does not ends the rehearsal, and runs
@@ -30,9 +30,10 @@ use tokio::time::Instant;
 use crate::Shard;
 use crate::asker::{Asker, PieceReply};
 use crate::forwarding::tag::Tag;
+use crate::log::condition::{Condition, VOID};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, Waiting};
-use crate::log::proposal::{self, UNIT_HEAD, Unit, Units};
+use crate::log::proposal::{self, DATABASE_BIT, UNIT_HEAD, Unit, Units};
 use crate::log::proposer::{ENTRY_BYTES, Head, Proposer, Rehearse};
 use crate::log::selection::{Selection, Sorted};
 use crate::script::draft::{Draft, put_told, slots_of};
@@ -59,6 +60,11 @@ impl Shard {
         drop(spare);
     }
 
+    /// The first entry that is not applied as a whole. To be asked before keys are read: another leader's entry may be under way.
+    fn unseen(&self) -> u64 {
+        self.history.applied() + 1
+    }
+
     /// Of a piece whose scripts have only read, under the lease.
     fn answer_read(&self, piece: Piece) -> (ReturnAddress, PieceReply) {
         let (mut bytes, mut transaction, index) = (Vec::new(), None, self.history.applied());
@@ -80,10 +86,21 @@ impl Shard {
 
 impl Rehearse for Shard {
     fn rehearse(self: Arc<Self>, waiting: &mut Waiting, head: Head) -> Option<(Vec<Piece>, Vec<u8>)> {
+        if let Some(condition) = waiting.front()?.0.condition() {
+            let unseen = self.check(condition);
+            let (piece, mut units) = waiting.pop_front()?;
+            let mut entry = Vec::with_capacity(proposal::header_len() + units.len());
+            proposal::begin(head.rules, head.time, head.seed, &mut entry);
+            proposal::set_unseen(&mut units, unseen);
+            entry.extend_from_slice(&units);
+            return Some((vec![piece], entry));
+        }
+        let unseen = self.unseen();
         let mut rehearsal = Rehearsal::begin(&self, waiting, head);
         // The first is that of the condition.
         let mut pieces = vec![Piece::unasked()];
         while rehearsal.is_open
+            && waiting.front().is_some_and(|(piece, _)| piece.condition().is_none())
             && let Some((piece, units)) = waiting.pop_front()
         {
             pieces.extend(rehearsal.piece(piece, &units));
@@ -102,11 +119,20 @@ impl Rehearse for Shard {
         }
         let mut entry = Vec::with_capacity(rehearsal.units.len() + 64);
         proposal::begin(head.rules, head.time, head.seed, &mut entry);
-        rehearsal.draft.put_condition(&mut entry);
+        let condition = rehearsal.draft.condition();
+        // A watched key's slot may have gone.
+        let is_served =
+            condition.slots.iter().all(|(slot, _)| slot & DATABASE_BIT != 0 || self.ownership.serves(*slot));
+        condition.put(if is_served { unseen } else { VOID }, &mut entry);
         entry.extend_from_slice(&rehearsal.units);
         proposal::mark(&mut entry, &rehearsal.units[rehearsal.last_piece..]);
         rehearsal.end(true);
         Some((pieces, entry))
+    }
+
+    fn check(&self, condition: &Condition) -> u64 {
+        let unseen = self.unseen();
+        if self.is_unchanged(condition.shifts, &condition.slots) { unseen } else { VOID }
     }
 }
 

@@ -1,0 +1,155 @@
+//! Answering a connection's write batch while its entry is applied: the replies to its writes, and the reads between them.
+
+use std::sync::Arc;
+
+use slotcast_command::needs::needs;
+use slotcast_command::reply_limit::share_limit;
+use slotcast_command::table;
+use slotcast_keyspace::locked::Needs;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::Reply;
+
+use crate::apply::machine::{Entry, ShardMachine};
+use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
+use crate::blocking::waiters::Waiter;
+use crate::forwarding::kept::MAX_SPARE;
+use crate::forwarding::outbound::publish;
+use crate::log::mailbox::ReturnAddress;
+use crate::log::piece::{Piece, PieceStep};
+use crate::log::proposal::Unit;
+use crate::reply_size::BATCH_REPLY_BYTES;
+use crate::script::renewal::lapses_between;
+use crate::stopwatch::Stopwatch;
+
+/// Bytes that most replies to writes fit in.
+const SHORT_REPLY: usize = 8;
+
+impl ShardMachine {
+    /// Executes a piece; whom to answer, and what.
+    pub(super) fn piece(&self, piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
+        let mut bytes = Vec::with_capacity(SHORT_REPLY * piece.steps.len());
+        let asker = piece.asker;
+        let (mut transaction, mut refused, mut answered) = (None, Vec::new(), 0);
+        let (count, reads_from) = (piece.steps.len(), piece.last_reads());
+        let most = if !entry.here && asker.author == Some(RELAYED) { MAX_SPARE } else { usize::MAX };
+        entry.stopwatch = asker.author.map(|_| Stopwatch::start()).unwrap_or_default();
+        for step in piece.steps {
+            let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
+            let mut reply = Reply::new(&mut bytes, piece.proto);
+            match step {
+                _ if entry.is_void || is_write && entry.left == Some(0) => break,
+                // Their connection executes them when it has sent these replies.
+                _ if mark > most || mark > BATCH_REPLY_BYTES && answered >= reads_from => break,
+                PieceStep::Tagged(_) => {
+                    self.unit(entry, Asker::default(), &mut reply);
+                    answered = count;
+                    break;
+                }
+                PieceStep::Logged | PieceStep::Condition(_) => {
+                    transaction = self.unit(entry, asker, &mut reply).or(transaction)
+                }
+                PieceStep::Awaited(waiter) => {
+                    if !self.awaited(&waiter, entry, asker, &mut reply) {
+                        return (piece.reply, PieceReply::Nothing);
+                    }
+                }
+                PieceStep::Read(args) => {
+                    let read = (args.as_args(), piece.database);
+                    let can_wait = answered >= reads_from || entry.left == Some(0);
+                    if can_wait && self.may_be_renewed(read, entry) {
+                        break;
+                    }
+                    self.read(read, entry, asker, &mut reply);
+                }
+                PieceStep::Rehearsed(performed) => {
+                    entry.stopwatch.add(performed.answer.took);
+                    if performed.has_unit {
+                        self.unit(entry, asker, &mut reply);
+                    }
+                    self.shard.remember_all(&performed.answer.read, asker);
+                    self.shard.put_stamp(&performed.job, (asker, entry.index), &mut bytes);
+                    transaction = performed.job.answer(performed.answer, &mut bytes);
+                }
+                PieceStep::Refused(slot) => entry.refused = Some(slot),
+                PieceStep::Script(job) if entry.left.is_some() => {
+                    transaction = self.unit(entry, asker, &mut reply);
+                    publish(&*job.caller, &std::mem::take(&mut entry.messages));
+                    let mut stamp = Vec::new();
+                    self.shard.database(piece.database).put_stamp(&job, (asker, entry.index), &mut stamp);
+                    bytes.splice(mark..mark, stamp.into_iter().filter(|_| entry.refused.is_none()));
+                }
+                PieceStep::Script(_) | PieceStep::Cut => break,
+            }
+            share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
+            refused.extend(entry.refused.take().map(|_| answered));
+            answered += 1;
+            if count > 1 && !asker.is_quick {
+                entry.stopwatch.lap();
+            }
+        }
+        let times = std::mem::take(&mut entry.stopwatch).stop();
+        // A condition stands at the beginning of a piece.
+        if entry.is_void || count > 0 && refused.len() == answered {
+            return (piece.reply, PieceReply::NotLeader);
+        }
+        let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused, times };
+        (piece.reply, if answered < count { PieceReply::Partly(answered, Box::new(reply)) } else { reply })
+    }
+
+    /// Executes the request of somebody who has waited for an element; false: there was none.
+    fn awaited(
+        &self,
+        waiter: &Arc<Waiter>,
+        entry: &mut Entry<'_>,
+        asker: Asker,
+        reply: &mut Reply<'_>,
+    ) -> bool {
+        let occasion = entry.occasion(asker);
+        let (request, unit) = (waiter.request(), Unit::Request(waiter.encoded()));
+        let database =
+            entry.units.next(&self.shard.keyspace).map_or(0, |(parsed, _)| parsed.selection.database);
+        let shard = self.shard.database(database);
+        entry.refused = self.shard.refused(&[request], occasion);
+        if entry.refused.is_some() {
+            shard.waiters.answered(waiter, false);
+            return true;
+        }
+        let is_served = shard.serve(waiter, occasion, reply);
+        if let (Some(departure), 0) = (&mut entry.departure, database) {
+            departure.note(&self.shard.keyspace, &unit, &[request], occasion);
+        }
+        is_served
+    }
+
+    /// Whether a read would find a key expired that a script [may still renew](crate::script::renewal). Only the leader knows its scripts.
+    fn may_be_renewed(&self, (args, database): (Args<'_>, u32), entry: &Entry<'_>) -> bool {
+        let lapses = |command| {
+            lapses_between(self.shard.database(database), (command, args), (0, entry.now), |_| true)
+        };
+        (!entry.here || self.shard.keyspace.reserved.is_any()) && table::row_of(args).is_some_and(lapses)
+    }
+
+    /// Executes a read that stands between writes.
+    fn read(
+        &self,
+        (args, database): (Args<'_>, u32),
+        entry: &mut Entry<'_>,
+        asker: Asker,
+        reply: &mut Reply<'_>,
+    ) {
+        let Some(command) = table::row_of(args) else { return };
+        let occasion =
+            Occasion { rules: entry.rules, ..Occasion::local(entry.now, self.shard.stamp.seed(), asker) };
+        if let Ok(needs) = needs(command, args).map(Needs::closed) {
+            entry.refused = self.shard.ownership.missing(&needs);
+            if entry.refused.is_none() {
+                self.shard.observer.looked_up(self.shard.database(database).read(
+                    (command, args),
+                    &needs,
+                    occasion,
+                    reply,
+                ));
+            }
+        }
+    }
+}
