@@ -134,12 +134,12 @@ impl<'a> Recorder<'a> {
 
     /// A request has its reply.
     pub fn finish(&mut self, session: &Session, Ended { entry, args, reply, took, weight }: Ended<'_>) {
-        let (context, error) = (&self.server.context, error_of(reply));
+        let context = &self.server.context;
         // A script that passes on the refusal of one of its calls has executed.
         let is_rejection = |line: &String| {
             REJECTIONS.iter().any(|start| line.starts_with(start)) && !line.contains(" script: ")
         };
-        if error.as_ref().is_some_and(is_rejection) {
+        if error_of(reply).as_ref().is_some_and(is_rejection) {
             return self.reject(Some(entry), reply);
         }
         if let (Some(weight), None) = (weight, entry.session) {
@@ -151,13 +151,18 @@ impl<'a> Recorder<'a> {
             return;
         }
         self.count(entry, took);
-        if let Some(line) = error {
-            context.metrics.note_error(&line);
-            Calls::of(self.calls, entry.number).fail();
-        }
+        self.note_failure(entry, reply);
         self.note_slow(session, (entry, args), took.unwrap_or_default());
         if !self.recorded.is_shown {
             self.show(session, entry, args);
+        }
+    }
+
+    /// Counts the reply of an executed request, if it is an error.
+    pub fn note_failure(&self, entry: &Entry, reply: &[u8]) {
+        if let Some(line) = error_of(reply) {
+            self.server.context.metrics.note_error(&line);
+            Calls::of(self.calls, entry.number).fail();
         }
     }
 

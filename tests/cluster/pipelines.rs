@@ -1,4 +1,4 @@
-//! One connection's pipeline over several shards that one node leads.
+//! One connection's pipeline over several shards that one node leads, or over one that nobody leads.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -58,4 +58,24 @@ fn nothing_overtakes_a_script_and_no_write_passes_a_pause_behind_one() {
     client.send("EVAL \"#!lua flags=no-writes\\nreturn 7\" 1 a\r\nINCR a\r\n");
     assert_eq!((client.line(), operator.ask("EXISTS a")), (":7".into(), ":0".into()));
     assert_eq!((operator.ask("CLIENT UNPAUSE"), client.line()), ("+OK".into(), ":1".into()));
+}
+
+#[test]
+fn a_long_pipeline_waits_for_a_leader_once() {
+    // Each takes two reads of the socket. A wait for each would take twice the limit.
+    let writes = LIMIT.as_secs() as usize;
+    let mut cluster = Cluster::start("parked-once", &["--cluster-shards", "1", "--durability", "memory"]);
+    cluster.write(0..1);
+    (1..3).for_each(|n| cluster.kill(n));
+    let mut client = Connection::open(cluster.ports[0]);
+    let is_down =
+        || ask(cluster.ports[0], &["GET", "a"]).is_ok_and(|reply| reply.starts_with("-CLUSTERDOWN"));
+    cluster.eventually("nobody leads", is_down);
+    let write = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$100000\r\n{}\r\n", "x".repeat(100_000));
+    let begun = Instant::now();
+    client.send(&write.repeat(writes));
+    for n in 0..writes {
+        assert!(client.line().starts_with("-CLUSTERDOWN"));
+        assert!(begun.elapsed() < LIMIT, "only {n} are answered");
+    }
 }

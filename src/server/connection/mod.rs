@@ -428,10 +428,15 @@ impl Connection {
         let is_drained = self.server.drains(&self.session.client) && !self.input.has_replies();
         // An exit with unread requests in the socket would reset it, and discard the replies that are on their way. So a client that
         // pipelines is waited for until it has closed its end.
-        if is_drained && first_request(&self.input).1 == self.received() && !self.socket.has_unread() {
+        if is_drained && !self.is_pipelining() {
             self.serving = None;
         }
         is_drained
+    }
+
+    /// Whether anything has arrived behind the first unanswered request.
+    pub(super) fn is_pipelining(&self) -> bool {
+        first_request(&self.input).1 < self.received() || self.socket.has_unread()
     }
 
     /// Whether replies wait for their turn that a push might invalidate.
@@ -463,11 +468,16 @@ impl Connection {
 
     /// Takes what has arrived and executes what is whole.
     fn poll_receive(&mut self, task: &mut TaskContext<'_>, scratch: &mut Scratch) -> Poll<io::Result<Halt>> {
-        let count = ready!(self.poll_read(task, scratch))?;
+        let Poll::Ready(count) = self.poll_read(task, scratch)? else {
+            // A pipeline may take many reads. It is over when nothing more comes, and no part of a request is left.
+            if self.waited_in_vain.is_some() && self.received() == 0 && !self.socket.has_unread() {
+                self.waited_in_vain = None;
+            }
+            return Poll::Pending;
+        };
         if count == 0 {
             return Poll::Ready(Ok(Halt::Close));
         }
-        self.waited_in_vain = None;
         if self.gathering {
             // What a change has queued that was acknowledged before this was sent goes before the answer.
             self.outbox.drain(self.session.push_form(), &mut scratch.output);

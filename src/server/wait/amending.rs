@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use slotcast_base::metrics::calls::Calls;
 use slotcast_session::Replies;
 use slotcast_session::commands::client_tracking::{redirect_target, tracking_among};
 use slotcast_session::shared::outage::is_cut_off;
@@ -78,11 +77,7 @@ impl Connection {
                 request
             }
         };
-        if let (Some(error), Ok(entry)) = (out[mark..].strip_prefix(b"-"), entry_of(request.as_args())) {
-            let metrics = &self.server.context.metrics;
-            metrics.note_error(String::from_utf8_lossy(error).trim_end());
-            Calls::of(metrics.calls.here(), entry.number).fail();
-        }
+        self.recorder().note_failure(entry_of(request.as_args()).ok()?, &out[mark..]);
         Some(())
     }
 

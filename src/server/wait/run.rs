@@ -14,7 +14,7 @@ use crate::server::connection::Connection;
 use crate::server::connection::input::Early;
 use crate::server::dispatch::piece::{first_request, with_first_request};
 use crate::server::dispatch::step::Task;
-use crate::server::recorder::{Ended, Recorder};
+use crate::server::recorder::Ended;
 use crate::server::wait::frames::reply_length;
 use crate::server::wait::pending::{Awaited, Deferred, Run, UNCERTAIN};
 
@@ -129,7 +129,7 @@ impl Connection {
 
     /// Records the requests that were executed. They are sampled together, so the others cost nothing each.
     fn record_run(&self, run: &Run, outcomes: &mut [Outcome], sent: Instant) {
-        let mut recorder = Recorder::new(&self.server, &self.server.context.config.live(), self.recorded);
+        let mut recorder = self.recorder();
         let (weight, mut at) = (pace::pick(), 0);
         let is_ordinary = |outcome: &Outcome| {
             outcome.is_whole() && recorder.are_ordinary(outcome.times.total, &outcome.replies)

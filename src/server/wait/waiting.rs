@@ -97,13 +97,17 @@ impl Connection {
         }
     }
 
+    /// For requests that end outside a turn.
+    pub(super) fn recorder(&self) -> Recorder<'_> {
+        Recorder::new(&self.server, &self.server.context.config.live(), self.recorded)
+    }
+
     /// The request has its reply at `mark`.
     fn record(&self, &Pending { entry, took, .. }: &Pending, mark: usize, may_be_sampled: bool) {
-        let mut recorder = Recorder::new(&self.server, &self.server.context.config.live(), self.recorded);
         let (reply, weight) =
             (self.output.get(mark..).unwrap_or_default(), may_be_sampled.then(pace::pick).flatten());
         with_first_request(&self.input, |args| {
-            recorder.finish(&self.session, Ended { entry, args, reply, took, weight });
+            self.recorder().finish(&self.session, Ended { entry, args, reply, took, weight });
         });
     }
 
@@ -190,7 +194,7 @@ impl Connection {
             Task::Transaction(planned) => {
                 self.execute(&mut planned.0, &mut planned.1, &mut pending.took).await
             }
-            Task::Queue(place) => self.wait_in_queue(place).await,
+            Task::Queue(place) => self.wait_in_queue(place, &mut pending.length).await,
             Task::Aside(job) => {
                 let Some((bytes, _)) = self.run_aside(job).await else { return Deferred::unrouted() };
                 self.send_later(bytes);
@@ -211,8 +215,7 @@ impl Connection {
             Obstacle::Leader => {
                 let routes = self.waited_in_vain.as_ref().zip(self.routed_by.as_ref());
                 if routes.is_some_and(|(then, now)| Arc::ptr_eq(then, now)) || !self.park().await {
-                    self.waited_in_vain =
-                        self.routed_by.clone().filter(|_| self.input.len() > first_request(&self.input).1);
+                    self.waited_in_vain = self.routed_by.clone().filter(|_| self.is_pipelining());
                     return self.give_up(name);
                 }
             }
