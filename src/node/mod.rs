@@ -183,7 +183,10 @@ impl Node {
                 Some(cluster) => {
                     tell_stopping(startup);
                     let server = self.server.clone();
-                    let drain = async move { server.drain.run(&server.context.clients).await };
+                    let drain = async move {
+                        server.drain.run(&server.context.clients).await;
+                        server.publisher.flush().await;
+                    };
                     return cluster.stop(Box::pin(drain)).await;
                 }
                 None => match single::end(&self.server).await {
@@ -243,9 +246,7 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterThread) {
     server.context.users.replicate(cluster.changes.clone());
     forwarding::serve(server, &cluster.bus);
     tokio::spawn(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
-    if server.context.config.startup.serves_standalone() {
-        cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
-    }
+    cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
     tokio::spawn(follow_users(server.context.clone(), cluster.changed.clone(), cluster.caught_up.clone()));
 }
 

@@ -73,7 +73,8 @@ async fn carry(mut outgoing: Receiver<Outgoing>, bus: Bus, view: Arc<ArcSwap<Vie
             if view.topology.version >= STREAM_SINCE {
                 let stream = streams.entry(id).or_insert_with(|| Stream::open(bus.clone(), metrics.clone()));
                 let notice = has_lost.then(|| Batch::notice(batch.peer, Instant::now()));
-                for batch in notice.into_iter().chain((!batch.messages.is_empty()).then_some(batch)) {
+                let is_wanted = !batch.messages.is_empty() || !batch.receipts.is_empty();
+                for batch in notice.into_iter().chain(is_wanted.then_some(batch)) {
                     // The stream's task takes it at once, and ends only when this end is dropped.
                     let _ = stream.send(batch).await;
                 }

@@ -2,7 +2,10 @@
 
 use std::time::Instant;
 
-use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
+use slotcast_testkit::client::connect;
+use slotcast_wire::args::OwnedArgs;
+
+use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask, is_arranged};
 
 /// The elements of the next RESP2 array of bulk strings and integers.
 fn array(connection: &mut Connection) -> Vec<String> {
@@ -92,4 +95,38 @@ fn shard_channels_belong_to_the_nodes_with_a_copy() {
     assert!(crossing.ask("SPUBLISH news hi").starts_with(":0"));
     let elsewhere = cluster.ports.iter().find(|port| **port != home).unwrap();
     assert!(ask(*elsewhere, &["SPUBLISH", "news", "hi"]).unwrap().starts_with("-MOVED"));
+}
+
+#[test]
+fn a_node_that_stops_first_passes_on_the_messages_that_it_has_acknowledged() {
+    let cluster = Cluster::of(4, "pubsub-stop", &["--durability", "memory", "--cluster-shards", "1"]);
+    cluster.eventually("all are members", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    let (mut publisher, mut listener) = (connect(cluster.ports[3]), connect(cluster.ports[1]));
+    listener.ask("SUBSCRIBE news");
+    // More than the sockets between the nodes hold. The receiver stands still only from the last byte to the end of the drain.
+    let message = OwnedArgs::from_iter(["PUBLISH", "news", &"x".repeat(24 << 20)]);
+    let (most, last) = message.encoded().split_at(message.encoded().len() - 1);
+    publisher.send(most);
+    cluster.signal(1, "STOP");
+    publisher.send(last);
+    assert_eq!(publisher.next().expect("a reply").to_string(), "(integer) 0");
+    cluster.signal(3, "TERM");
+    assert!(publisher.next().is_none());
+    cluster.signal(1, "CONT");
+    assert!(listener.next().is_some());
+}
+
+#[test]
+fn a_node_that_leaves_acknowledges_no_message_that_the_others_would_refuse() {
+    let cluster = Cluster::of(4, "pubsub-leave", &["--durability", "memory", "--cluster-shards", "1"]);
+    cluster.eventually("all are members", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    let mut listener = subscriber(cluster.ports[0], "SUBSCRIBE news");
+    let (mut publisher, id) =
+        (Connection::open(cluster.ports[3]), ask(cluster.ports[3], &["CLUSTER", "MYID"]).unwrap());
+    assert_eq!(publisher.ask("PUBLISH news first"), ":0");
+    assert_eq!(array(&mut listener), ["message", "news", "first"]);
+    assert_eq!(cluster.ask(&["CLUSTER", "FORGET", &id]), "+OK");
+    cluster.says(3, "this node begins anew");
+    let reply = publisher.ask("PUBLISH news last");
+    assert!(reply.starts_with("-MOVED") || reply.starts_with("-CLUSTERDOWN"), "{reply}");
 }

@@ -35,7 +35,7 @@ const KEEP: Duration = Duration::from_secs(5);
 pub struct Batch {
     /// Whom they are for.
     pub peer: Peer,
-    /// None: it is a notice.
+    /// None: it is a notice, or only brings receipts that wait for the batches before it.
     pub messages: Bytes,
     /// When the newest was published.
     pub published: Instant,
@@ -106,6 +106,12 @@ impl Stream {
     }
 
     fn add(&mut self, mut batch: Batch) {
+        if batch.messages.is_empty() && !batch.receipts.is_empty() {
+            if let Some(last) = self.waiting.iter_mut().rfind(|last| !last.is_notice()) {
+                last.receipts.extend(batch.receipts.into_iter().map(|(_, receipt)| (usize::MAX, receipt)));
+            }
+            return self.release_if_hopeless();
+        }
         let fits = self.bytes == 0
             || self.bytes + batch.messages.len() <= MAX_BYTES && self.waiting.len() < MAX_WAITING;
         if !fits || !self.is_worth_waiting(batch.peer) {

@@ -242,7 +242,10 @@ impl<'a> Dispatch<'a> {
         }
         match entry.session {
             _ if self.session.transaction.is_open() && !entry.at_once => self.queue(entry, args),
-            Some(_) => self.session_command(entry, args),
+            Some(_) => match self.route_channels(entry.command, args) {
+                Ok(()) => self.session_command(entry, args),
+                Err(step) => step,
+            },
             None => self.on_keys(entry, args, None),
         }
     }
@@ -258,9 +261,6 @@ impl<'a> Dispatch<'a> {
 
     fn session_command(&mut self, entry: &Entry, args: Args<'_>) -> Step {
         let Some(run) = entry.session_at(self.session.port) else { return Step::Done };
-        if let Err(step) = self.shard_channels(entry.command, args) {
-            return step;
-        }
         let (before, mark) = (self.listening(), self.out.len());
         let mut reply = Reply::new(self.out, self.session.proto);
         let verdict = run(self.session, &self.server.context, args, &mut reply);
@@ -328,7 +328,7 @@ impl<'a> Dispatch<'a> {
         if entry.command.flags.has(Flags::NO_MULTI) {
             return self.reject(args, &CommandError::text("ERR Command not allowed inside a transaction"));
         }
-        let shard = self.shard_channels(entry.command, args).and_then(|()| match entry.session {
+        let shard = self.route_channels(entry.command, args).and_then(|()| match entry.session {
             Some(_) => Ok(None),
             None => Ok(self.target(entry.command, args, None)?.0),
         });

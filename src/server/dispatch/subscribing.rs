@@ -8,11 +8,13 @@ use slotcast_keyspace::locked::Needs;
 use slotcast_session::commands::pubsub::SUBSCRIBING;
 use slotcast_session::entry::Entry;
 use slotcast_session::pubsub::message::Message;
+use slotcast_session::shared::outage::Outage;
 use slotcast_topology::route::{Route, route};
 use slotcast_tracking::backlog::Form;
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::reply::Proto;
+use slotcast_wire::slot::slot_of;
 
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::Step;
@@ -84,16 +86,19 @@ impl Dispatch<'_> {
 
     /// Shard channels are served by every node with a copy of the shard, as Redis has it with replicas: messages go to
     /// all of them. So subscribers stay where they are when the leadership moves.
-    pub(crate) fn shard_channels(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Step> {
-        if self.is_standalone() {
-            return Ok(());
-        }
-        if !command.flags.has(Flags::PUBSUB) || command.keys.is_empty() {
+    ///
+    /// A node that leaves its cluster routes every message like a write of its channel: the others take none from a former member.
+    pub(crate) fn route_channels(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), Step> {
+        if self.is_standalone() || !command.flags.has(Flags::PUBSUB) {
             return Ok(());
         }
         let (Some(view), Ok(needs)) = (&self.view, needs(command, args)) else { return Ok(()) };
-        match needs {
-            Needs::Slot(slot) => match route(view, slot, true, self.session.port) {
+        let outage = &self.server.context.clients.outage;
+        let is_passed_on = outage.is_on()
+            && matches!(command.name, "publish" | "spublish")
+            && matches!(outage.current(view), Some(Outage::Leaving | Outage::Removed));
+        match if is_passed_on { Needs::Slot(slot_of(args.at(1))) } else { needs } {
+            Needs::Slot(slot) => match route(view, slot, !is_passed_on, self.session.port) {
                 Route::Lead(_) | Route::Follow(_) => Ok(()),
                 Route::Redirect(leader) => Err(self.moved(slot, leader)),
                 Route::Park => Err(Step::PARK),

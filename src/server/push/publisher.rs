@@ -71,7 +71,7 @@ pub enum To {
 pub struct Outgoing {
     /// Which.
     pub to: To,
-    /// Only one, if there is a receipt.
+    /// At most one, if there is a receipt. With none, the receipt waits for all earlier messages.
     pub messages: Messages,
     /// Its publisher waits.
     pub receipt: Option<Receipt>,
@@ -179,6 +179,13 @@ impl Publisher {
     /// Takes messages to other nodes only.
     pub fn send(&self, to: To, batch: Messages) {
         self.queue(Outgoing { to, messages: batch, receipt: None });
+    }
+
+    /// Ends when the other nodes have all that was queued for them, or are not waited for any more.
+    pub async fn flush(&self) {
+        let (receipt, confirmation) = Receipt::new();
+        self.queue(Outgoing { to: To::All, messages: Messages::new(), receipt: Some(receipt) });
+        let _ = confirmation.await;
     }
 
     fn queue(&self, outgoing: Outgoing) {
