@@ -93,5 +93,9 @@ pub async fn burst(case: Case) {
             .await;
         let delete: Vec<&str> = ["DEL"].into_iter().chain(names.iter().map(String::as_str)).collect();
         link.insist(&key, &delete).await;
+        // The other shards' leaders learn of the room from their replicas, or with the next report.
+        for key in (1..LANES).map(|lane| case.scene.tagged(lane, "room")) {
+            link.insist(&key, &["SET", &key, "1"]).await;
+        }
     }
 }
