@@ -135,7 +135,9 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
             biased;
             Some(_) = carriers.next() => {}
             Ok(()) = routes.changed() => {}
-            () = sleep(SURVEY) => {}
+            // Without that port only stand-ins have errands: the elements that are put back.
+            () = sleep(SURVEY), if server.context.config.startup.serves_standalone() => {}
+            else => return,
         }
     }
 }
@@ -185,6 +187,7 @@ async fn carry<Answer: Future<Output = Option<Bytes>>>(
     let (mut calls, mut leader, mut alarm, mut look) =
         (FuturesUnordered::new(), None, Alarm::default(), Instant::now());
     while let Some(view) = server.context.view() {
+        outbound.version.store(view.topology.version, Relaxed);
         let peer = |node| Some(Peer { node: Some(node), addr: view.topology.nodes.get(&node)?.bus });
         if std::mem::replace(&mut leader, view.leader(shard).and_then(peer)) != leader {
             calls.clear();

@@ -76,6 +76,7 @@ impl StallWatch {
         }
         self.retired.retain(|signal| signal.upgrade().inspect(|signal| signal.notify_waiters()).is_some());
         let is_time = self.searched.is_none_or(|(then, _)| now >= then + SEARCH_INTERVAL);
+        // A node that lacks a replica refuses tracking, so only clients from before the loss are found.
         let is_rearranged = self.searched.is_none_or(|(_, epoch)| epoch != view.topology.epoch);
         if has_lost || is_deaf && is_time || lacks_one && is_rearranged {
             self.searched = Some((now, view.topology.epoch));

@@ -184,7 +184,6 @@ fn keys_expire_whose_names_together_are_too_long_for_an_entry() {
 
 #[test]
 fn elements_are_put_back_that_together_are_too_long_for_an_entry() {
-    // Only a leader that stays puts back.
     let cluster = Cluster::start("large-put-back", &[]);
     cluster.is_led_at_home();
     let port = leader(&cluster, "{tag}");

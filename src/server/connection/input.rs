@@ -68,6 +68,12 @@ impl Input {
         }
     }
 
+    /// Puts a request in place of the first, which has `length` bytes and is part of no run.
+    pub fn replace_first(&mut self, length: usize, request: &[u8]) {
+        debug_assert!(self.early.is_empty());
+        self.bytes.splice(self.start..self.start + length.min(self.len()), request.iter().copied());
+    }
+
     /// Keeps replies until their turn. They are in order, and in front of all that are kept.
     pub fn keep(&mut self, early: Vec<Early>) {
         self.early.extend(early.into_iter().rev());

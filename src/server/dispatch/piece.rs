@@ -68,7 +68,9 @@ impl Draft {
     fn takes(&mut self, is_read: bool) -> bool {
         match self.steps.first() {
             // No replica here could execute reads between the writes, and they are not to go into the log.
-            Some(first) if self.shard.outbound.is_relayed => matches!(first, PieceStep::Read(_)) == is_read,
+            Some(first) if self.shard.outbound.is_relayed => {
+                matches!(first, PieceStep::Read(_)) == is_read && !self.shard.outbound.is_query(&self.steps)
+            }
             _ => is_read || self.reads <= UNWEIGHED_READS || self.reply_bytes() <= BATCH_REPLY_BYTES,
         }
     }

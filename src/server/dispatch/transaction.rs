@@ -76,12 +76,13 @@ impl<'a> Dispatch<'a> {
             let allowed = all.filter(|(at, _)| !queued.denied.contains_key(at));
             self.recorder.show_ahead(self.session, allowed.map(|(_, request)| request));
         }
-        if self.walks_beyond(shard, data) {
+        let writes = data.iter().any(|(command, _)| command.is_write());
+        if !writes && shard.outbound.sends_queries() || self.walks_beyond(shard, data) {
             return self.performed(shard, queued, scripted, selections);
         }
         let is_forwarded =
             self.is_standalone() && (has_scripts || selections.is_some() || shard.outbound.is_relayed);
-        if is_forwarded || self.view.is_some() && data.iter().any(|(command, _)| command.is_write()) {
+        if is_forwarded || self.view.is_some() && writes {
             return match has_scripts && self.runs_scripts_once() {
                 true => self.performed(shard, queued, scripted, selections),
                 false => self.logged(shard, queued, scripted, selections),

@@ -3,6 +3,7 @@
 //! This runs on the Raft thread, so whatever touches keys or copies much goes to a worker. An empty answer means: send it all again.
 
 pub mod limits;
+mod queries;
 mod questions;
 mod queues;
 mod writes;
@@ -31,6 +32,9 @@ pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
     let Some(proposer) = shard.proposer() else { return Bytes::new() };
     proposer.group().hurry(from);
     let outcomes = match errands.first() {
+        Some(Errand::Write(write)) if write.tag.is_query() => {
+            return queries::answer(&server, &shard, (&message, write)).await.unwrap_or_default();
+        }
         Some(Errand::Write(_)) => writes::take(&server, &shard, &message).await,
         Some(Errand::Fetch(id, offset)) => return part(&shard, *id, *offset).into(),
         _ => questions::answer(&server, (&shard, proposer.group()), (&message, &errands)).await,

@@ -194,7 +194,7 @@ fn tagged(tag: Tag, mut steps: Vec<PieceStep>, units: &[u8]) -> (Vec<PieceStep>,
 }
 
 /// The steps of a batch up to the first that cannot go now, and their units; or what is in the way of the first.
-fn examine<'w>(
+pub(super) fn examine<'w>(
     server: &Arc<Server>,
     shard: &Arc<Shard>,
     write: &Write<'w>,

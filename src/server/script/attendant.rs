@@ -69,7 +69,7 @@ pub struct Attendant {
     pub proto: Proto,
     /// See [`Aside::leads`].
     pub leads: bool,
-    /// Its tag and the one shard that it may come to, if it was forwarded. Then its replies go into the log.
+    /// Its tag and the one shard that it may come to, if it was forwarded. Then its replies go into the log, unless it is a query.
     pub forwarded: Option<(Tag, Arc<Shard>)>,
 }
 
@@ -81,7 +81,8 @@ pub fn failed(tag: Tag, error: Option<&CommandError>) -> (Vec<PieceStep>, Vec<u8
     ([PieceStep::Tagged(tag)].into_iter().chain(error.map(|_| PieceStep::Logged)).collect(), units)
 }
 
-fn bytes_of(error: &CommandError) -> Vec<u8> {
+/// An error as a reply.
+pub fn bytes_of(error: &CommandError) -> Vec<u8> {
     let mut bytes = Vec::new();
     Reply::new(&mut bytes, Proto::Resp2).error(&error.0);
     bytes
@@ -95,7 +96,7 @@ impl Attendant {
     pub async fn attend_to(&self, job: Job) -> Option<(Replies, Written)> {
         let slot = job.slot;
         let ended = self.run(job).await;
-        let Some((tag, shard)) = &self.forwarded else {
+        let Some((tag, shard)) = self.answered_by_log() else {
             return Some(ended?.unwrap_or_else(|error| ((bytes_of(&error), None), Vec::new())));
         };
         let has_gone = shard.ownership.is_partial() && slot.is_none_or(|slot| !shard.ownership.serves(slot));
@@ -108,8 +109,12 @@ impl Attendant {
         None
     }
 
+    fn answered_by_log(&self) -> Option<&(Tag, Arc<Shard>)> {
+        self.forwarded.as_ref().filter(|(tag, _)| !tag.is_query())
+    }
+
     /// The answer to a piece, if one comes in time.
-    async fn submit(&self, shard: &Shard, steps: Vec<PieceStep>, units: Vec<u8>) -> Option<PieceReply> {
+    pub async fn submit(&self, shard: &Shard, steps: Vec<PieceStep>, units: Vec<u8>) -> Option<PieceReply> {
         let Some(proposer) = shard.proposer() else { return Some(PieceReply::NotLeader) };
         let ((reply, answer), limit) = (ReturnAddress::here(), outcome_timeout(units.len()));
         let pieces = vec![(Piece { asker: self.asker, proto: self.proto, ..Piece::of(reply, steps) }, units)];
@@ -189,7 +194,7 @@ impl Attendant {
                 Attempt::Unrouted => return None,
                 Attempt::Failed(error) => error,
                 Attempt::Done(..) if !running.proposes(true) => kill.clone(),
-                Attempt::Done(answer, entries) if self.forwarded.is_some() => {
+                Attempt::Done(answer, entries) if self.answered_by_log().is_some() => {
                     if self.tell(aside.clone(), *answer, entries.into_iter().next()).await {
                         return Some(Ok(Default::default()));
                     }

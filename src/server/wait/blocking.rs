@@ -8,7 +8,7 @@
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
-use slotcast_command::blocking::awaited::{Awaited, longest_wait, undo, with_last_ids};
+use slotcast_command::blocking::awaited::{Awaited, longest_wait, with_last_ids};
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::Keyspace;
@@ -32,6 +32,7 @@ use crate::server::dispatch::step::{Obstacle, Step, Task};
 use crate::server::wait::frames::is_null;
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 use crate::server::wait::place::{End, Place};
+use crate::server::wait::put_back::put_back;
 
 impl<'a> Dispatch<'a> {
     /// Takes a place in the queues of a request's keys; none: it is one that doesn't wait.
@@ -111,7 +112,16 @@ impl<'a> Dispatch<'a> {
         check((command, args), needs)?;
         let timeout = longest_wait(args)?;
         let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
-        Ok(Place { shard: shard.clone(), waiter, asks, ticket: None, answer: None, timeout, end: None })
+        Ok(Place {
+            shard: shard.clone(),
+            waiter,
+            asks,
+            ticket: None,
+            answer: None,
+            timeout,
+            has_waited: false,
+            end: None,
+        })
     }
 }
 
@@ -129,8 +139,8 @@ fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandErro
 }
 
 impl Connection {
-    /// Waits for an element, or for the end of the wait. May be dropped, and called again.
-    pub(crate) async fn wait_in_queue(&mut self, place: &mut Place) -> Deferred {
+    /// Waits for an element, or for the end of the wait. May be dropped, and called again. `length`: the request's in the input.
+    pub(crate) async fn wait_in_queue(&mut self, place: &mut Place, length: &mut usize) -> Deferred {
         // What it has waited for a leader doesn't count the next time.
         self.deadlines.leader = None;
         let until = self.wait_until(place.timeout);
@@ -151,7 +161,7 @@ impl Connection {
                         place.end();
                         return self.take_element(place, &bytes, index);
                     }
-                    Ok(Ok(_)) => return Deferred::unrouted(),
+                    Ok(Ok(_)) => return self.route_again(place, length),
                     Ok(Err(_)) | Err(_) => {
                         Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
                         return Deferred::Answered;
@@ -182,6 +192,9 @@ impl Connection {
                 continue;
             }
             let moves = matches!(place.end, Some(End::Rerouted | End::Stalled));
+            if moves {
+                self.keep_ids(place, length);
+            }
             let onward =
                 moves.then(|| self.way_on(place)).flatten().map(|stand_in| (stand_in, place.request()));
             if !place.leave() {
@@ -194,6 +207,21 @@ impl Connection {
                 Some((stand_in, request)) => place.take_ticket(stand_in, request),
                 None => return self.end_wait(end, &shard, &waiter),
             }
+        }
+    }
+
+    /// What becomes of a request that is refused. A ticket that has stood in the queues may only have lost a poll, and then no other
+    /// route will come.
+    fn route_again(&mut self, place: &Place, length: &mut usize) -> Deferred {
+        self.keep_ids(place, length);
+        if place.ticket.is_some() && place.has_waited { Deferred::Again } else { Deferred::unrouted() }
+    }
+
+    /// Writes the ids that an XREAD's `$` stand for into the input. Routed anew with `$`, it would skip the entries that have come since.
+    fn keep_ids(&mut self, place: &Place, length: &mut usize) {
+        if !place.waiter.request().0.is_write() {
+            let request = place.request();
+            self.input.replace_first(std::mem::replace(length, request.encoded().len()), request.encoded());
         }
     }
 
@@ -212,7 +240,7 @@ impl Connection {
         Deferred::Answered
     }
 
-    /// The stand-in at whose leader an XREAD goes on waiting. Routed anew, it would skip the entries that its replica has missed.
+    /// The stand-in at whose leader an XREAD goes on waiting. Routed anew, it might come to the replica that has just stopped.
     fn way_on(&mut self, place: &Place) -> Option<Arc<Shard>> {
         let is_read = !place.waiter.request().0.is_write();
         let view = self
@@ -301,9 +329,7 @@ impl Connection {
     /// Answers with the element, or puts it back if the client has gone or lost the right meanwhile.
     fn take_element(&mut self, place: &Place, bytes: &[u8], index: u64) -> Deferred {
         if !self.is_admitted(place) || self.session.client.is_killed() || self.socket.is_abandoned() {
-            if let Some(request) = undo(place.waiter.request().1, bytes) {
-                place.shard.put_back(&request, place.waiter.asker);
-            }
+            put_back(&self.server, place, bytes);
             return Deferred::Close;
         }
         self.note_write(place.shard.id, index);
@@ -321,9 +347,8 @@ impl Connection {
         }
         if let Some(answer) = place.answer.take()
             && let Ok(Ok(PieceReply::Applied { bytes, .. })) = timeout(self.outcome_limit(0), answer).await
-            && let Some(request) = undo(place.waiter.request().1, &bytes)
         {
-            place.shard.put_back(&request, place.waiter.asker);
+            put_back(&self.server, place, &bytes);
         }
     }
 }

@@ -11,6 +11,7 @@ mod journaled;
 mod migrating;
 pub(crate) mod pending;
 pub(crate) mod place;
+mod put_back;
 mod run;
 mod splitting;
 mod transaction;

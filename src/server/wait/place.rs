@@ -21,13 +21,16 @@ pub struct Place {
     pub(crate) answer: Option<oneshot::Receiver<PieceReply>>,
     /// How long it waits (zero: without limit).
     pub(crate) timeout: Duration,
+    /// It has been told that there is nothing for it.
+    pub(crate) has_waited: bool,
     /// Why it is about to end.
     pub(crate) end: Option<End>,
 }
 
 impl Place {
     /// It was asked and has found nothing: it can be asked again, and may have been passed over.
-    pub(crate) fn go_on(&self) {
+    pub(crate) fn go_on(&mut self) {
+        self.has_waited = true;
         match self.ticket {
             Some(ticket) => self.shard.tickets.go_on(ticket),
             None => self.shard.look_for(&self.waiter),

@@ -1,6 +1,8 @@
 //! One shard on four nodes, so that one of them has no replica: long replies, and blocked requests on every way in.
 
 mod large;
+mod queries;
+mod rerouted;
 
 use std::net::Shutdown;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

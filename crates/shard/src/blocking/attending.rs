@@ -123,11 +123,8 @@ impl Shard {
         waiter.ask(answer);
     }
 
-    /// Puts back what was taken out for somebody who has gone, ahead of all writes that wait unless it is long.
-    pub fn put_back(self: &Arc<Self>, request: &OwnedArgs, asker: Asker) {
-        if asker.is_forwarded {
-            return self.outbound.submit(Piece::unasked(), self.unit_of(request.encoded()));
-        }
+    /// Puts back what was taken out for somebody who has gone, where that cannot be forwarded: on a single node, or before version 5.
+    pub fn put_back(self: &Arc<Self>, request: &OwnedArgs) {
         if let Some(proposer) = self.proposer() {
             return proposer.submit_upkeep(self.unit_of(request.encoded()));
         }
@@ -197,7 +194,7 @@ mod tests {
     async fn an_element_is_not_put_back_in_the_middle_of_a_script() {
         let shard = Arc::new(Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1));
         let script = Reservation::new(shard.keyspace.clone());
-        shard.put_back(&OwnedArgs::from_iter(["LPUSH", "jobs", "job"]), Asker::default());
+        shard.put_back(&OwnedArgs::from_iter(["LPUSH", "jobs", "job"]));
         sleep(10 * GLANCE).await;
         assert_eq!(shard.keyspace.slot_len(slot_of(b"jobs")), 0);
         drop(script);

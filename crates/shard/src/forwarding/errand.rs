@@ -23,7 +23,7 @@ pub const TAG: std::ops::Range<usize> = 9..9 + Tag::LENGTH;
 /// See the module's documentation. All but a write can be done any number of times.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Errand<'a> {
-    /// Bring a write batch into the log.
+    /// Bring a write batch into the log; or execute a [query](Tag::is_query), which travels alone.
     Write(Write<'a>),
     /// Say the read index, and the time of a read.
     Index,

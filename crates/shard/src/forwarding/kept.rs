@@ -84,7 +84,8 @@ impl Kept {
         self.find(id)
     }
 
-    fn remove(&mut self, id: Id) {
+    /// Lets an outcome go.
+    pub fn remove(&mut self, id: Id) {
         if let Some(Held { outcome, place: Some(place), .. }) = self.outcomes.remove(&id) {
             self.expendable.remove(&place);
             self.bytes -= outcome.len() + OVERHEAD;

@@ -3,6 +3,7 @@
 //! It is told the time and what comes back. A connection has one errand open for each shard at most, which bounds them.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use crate::asker::PieceReply;
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
 use crate::forwarding::fetching::Fetching;
 use crate::forwarding::outcome::{Outcome, TALLY, Told};
-use crate::forwarding::tag::{Marks, Tag};
+use crate::forwarding::tag::{Marks, QUESTIONS, Tag};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
 
@@ -28,8 +29,10 @@ const PAUSE: Duration = Duration::from_millis(20);
 const ARRIVAL: Duration = Duration::from_secs(1);
 /// Bytes of a message, unless one errand is longer.
 const MESSAGE_BYTES: usize = 256 << 10;
-/// The numbers of questions begin here, so that those of writes have no gaps.
-const QUESTIONS: u64 = 1 << 63;
+/// For so long a popped element is offered to its shard's leaders, since no client could repeat that write. Then it is lost.
+pub const PUT_BACK_PATIENCE: Duration = Duration::from_secs(60);
+/// Leaders know [queries](Tag::is_query) since this [version](slotcast_base::version).
+const QUERIES_SINCE: u16 = 6;
 
 /// See the module's documentation.
 pub struct Outbound {
@@ -39,6 +42,8 @@ pub struct Outbound {
     pub is_relayed: bool,
     /// Tells whoever sends that errands are due.
     pub news: Notify,
+    /// The [version](slotcast_base::version) that all nodes know, as whoever sends has last seen it.
+    pub version: AtomicU16,
     state: Mutex<State>,
 }
 
@@ -78,12 +83,30 @@ pub struct Message {
 impl Outbound {
     /// With nothing open. `life`: random.
     pub fn new(shard: GroupId, life: u64, is_relayed: bool) -> Self {
-        Self { shard, life, is_relayed, news: Notify::new(), state: Mutex::default() }
+        Self {
+            shard,
+            life,
+            is_relayed,
+            news: Notify::new(),
+            version: AtomicU16::default(),
+            state: Mutex::default(),
+        }
     }
 
     /// What tells this sender from all others.
     pub fn life(&self) -> u64 {
         self.life
+    }
+
+    /// Whether a job that only reads is sent as a [query](Tag::is_query).
+    pub fn sends_queries(&self) -> bool {
+        self.is_relayed && self.version.load(Relaxed) >= QUERIES_SINCE
+    }
+
+    /// Whether these steps are one.
+    pub fn is_query(&self, steps: &[PieceStep]) -> bool {
+        let [PieceStep::Script(job)] = steps else { return false };
+        self.sends_queries() && !job.requests.iter().any(|(command, _)| command.is_write())
     }
 
     /// Takes a piece and the bytes of its logged units. One that is relayed has only reads, or none: no replica here could execute
@@ -102,7 +125,8 @@ impl Outbound {
         let sent = piece.steps.iter().filter(|step| !matches!(step, PieceStep::Read(_)));
         debug_assert!(!self.is_relayed || sent.clone().count() == piece.steps.len());
         let kept = self.is_relayed.then_some(piece.proto);
-        let tag = Tag { life: self.life, number: 0, floor: 0, units: sent.clone().count() as u32, kept };
+        let number = if self.is_query(&piece.steps) { QUESTIONS } else { 0 };
+        let tag = Tag { life: self.life, number, floor: 0, units: sent.clone().count() as u32, kept };
         let write = Write {
             tag,
             proto: piece.proto,
@@ -118,7 +142,7 @@ impl Outbound {
                 .collect(),
         };
         let bytes = Errand::Write(write).bytes(self.shard);
-        self.open(piece, bytes, Some(tag), false);
+        self.open(piece, bytes, Some(tag), tag.is_query());
     }
 
     /// Takes a question. It is answered as if applied, or else with [`PieceReply::NotLeader`].
@@ -135,8 +159,9 @@ impl Outbound {
         if state.is_closed {
             return piece.reply.send(PieceReply::NotLeader);
         }
-        let counter = if tag.is_some() { &mut state.writes } else { &mut state.questions };
-        let number = std::mem::replace(counter, *counter + 1) | if tag.is_some() { 0 } else { QUESTIONS };
+        let is_write = tag.is_some_and(|tag| !tag.is_query());
+        let counter = if is_write { &mut state.writes } else { &mut state.questions };
+        let number = std::mem::replace(counter, *counter + 1) | if is_write { 0 } else { QUESTIONS };
         if let Some(tag) = tag {
             let floor = state.open.keys().next().map_or(number, |first| number.min(*first));
             bytes[TAG].copy_from_slice(&Tag { number, floor, ..tag }.bytes());
@@ -210,6 +235,8 @@ impl Outbound {
         for (number, errand) in open.iter_mut() {
             // An outcome may wait behind others for as long as parts come.
             let since = fetching.length(*number).and(*fetched).unwrap_or(errand.since);
+            let is_put_back = *number < QUESTIONS && errand.piece.asker.author.is_none();
+            let patience = if is_put_back { PUT_BACK_PATIENCE } else { patience };
             let until = since + outcome_timeout(errand.bytes.len()).max(patience);
             if until <= now || *number >= QUESTIONS && errand.piece.reply.is_closed() {
                 over.push(*number);
@@ -238,6 +265,11 @@ impl Outbound {
                 Outcome::Running => {
                     (errand.is_slow, errand.since) = (true, now);
                     state.due.push(*number);
+                }
+                // A query whose kept outcome has gone is executed again.
+                Outcome::Lost if *number >= QUESTIONS && errand.piece.scripts().next().is_some() => {
+                    errand.again = Some(now + PAUSE);
+                    state.fetching.remove(*number);
                 }
                 Outcome::Part { length, offset, bytes } => {
                     state.fetched = Some(now);
@@ -339,7 +371,9 @@ mod tests {
 
     fn write(outbound: &Outbound) -> oneshot::Receiver<PieceReply> {
         let (reply, answer) = ReturnAddress::here();
-        outbound.submit(Piece::of(reply, vec![PieceStep::Logged]), b"units".to_vec());
+        let mut piece = Piece::of(reply, vec![PieceStep::Logged]);
+        piece.asker.author = Some(1);
+        outbound.submit(piece, b"units".to_vec());
         answer
     }
 

@@ -12,6 +12,9 @@ const MAX_SENDERS: usize = 1024;
 /// Runs of executed numbers of one sender. Beyond it the oldest gap is closed: those writes never count, and end as uncertain.
 const MAX_RUNS: usize = 4096;
 
+/// A sender numbers its questions from here on, so that the numbers of its writes have no gaps.
+pub const QUESTIONS: u64 = 1 << 63;
+
 /// Names a write batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag {
@@ -53,6 +56,11 @@ impl Tag {
             _ => return Err(Malformed),
         };
         Ok(Tag { life, number, floor, units, kept })
+    }
+
+    /// Whether it names a *query*: a relayed script or transaction that only reads. Neither such a tag nor its reply is ever logged.
+    pub fn is_query(&self) -> bool {
+        self.number >= QUESTIONS
     }
 
     /// What tells it from all others.

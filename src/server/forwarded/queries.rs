@@ -1,0 +1,111 @@
+//! [Queries](Tag::is_query): relayed scripts and transactions that only read. They run like the scripts of the leader's own clients.
+//!
+//! One may outlast its call, or have a long reply. So its outcome is kept under its tag, for a repeat to find or to be fetched in parts.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use slotcast_command::error::CommandError;
+use slotcast_shard::Shard;
+use slotcast_shard::asker::{Asker, PieceReply};
+use slotcast_shard::forwarding::errand::{Errand, Write};
+use slotcast_shard::forwarding::outcome::{Outcome, Told};
+use slotcast_shard::forwarding::tag::Tag;
+use slotcast_shard::log::piece::PieceStep;
+use slotcast_shard::script::job::Job;
+use slotcast_wire::reply::Proto;
+use tokio::time::{Instant, timeout_at};
+
+use crate::server::Server;
+use crate::server::dispatch::step::Refusal;
+use crate::server::forwarded::limits::{MAX_JOINED, patience};
+use crate::server::forwarded::writes::examine;
+use crate::server::script::attendant::{Attendant, bytes_of};
+use crate::server::wait::pending::UNCERTAIN;
+
+/// The outcome of a query, which is all that `message` holds.
+pub async fn answer(
+    server: &Arc<Server>,
+    shard: &Arc<Shard>,
+    (message, &Write { tag, proto, .. }): (&Bytes, &Write<'_>),
+) -> Option<Bytes> {
+    let until = Instant::now() + patience(message.len());
+    while Instant::now() < until {
+        let there = (server.clone(), shard.clone(), message.clone());
+        let admitted = server.workers.call(move || admit(&there.0, &there.1, &there.2)).await??;
+        // Asked behind the wait, in which an earlier sending may have ended.
+        if let Some(outcome) = collect(shard, tag) {
+            return Some(outcome);
+        }
+        match admitted {
+            Ok(job) if server.forwarded_scripts.lock().insert(tag.id()) => {
+                let running = tokio::spawn(execute(server.clone(), shard.clone(), (tag, proto), job));
+                if timeout_at(until, running).await.is_ok() {
+                    return collect(shard, tag);
+                }
+            }
+            Err(Refusal::Lasting(error)) => return Some(Outcome::of(0, &bytes_of(&error)).bytes().into()),
+            _ => server.scripts.released().await,
+        }
+    }
+    Some(Outcome::Running.bytes().into())
+}
+
+/// Its job twice: for a rehearsal, and in case that it has to run aside. Blocking.
+fn admit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Result<[Box<Job>; 2], Refusal>> {
+    let Some(Errand::Write(write)) = Errand::all_of(message).ok()?.1.pop() else { return None };
+    match examine(server, shard, &write, &mut None).map(|(mut steps, _)| steps.pop()) {
+        Ok(Some(PieceStep::Script(job))) => Some(Ok([job.clone(), job])),
+        Ok(_) => None,
+        Err(refusal) => Some(Err(refusal)),
+    }
+}
+
+/// A kept outcome, or where to fetch it. A short one is not kept any longer: a repeat can be executed again.
+fn collect(shard: &Shard, tag: Tag) -> Option<Bytes> {
+    let mut kept = shard.kept.lock();
+    let outcome = kept.find(tag.id())?;
+    if outcome.len() > MAX_JOINED {
+        return Some(Outcome::Part { length: outcome.len(), offset: 0, bytes: &[] }.bytes().into());
+    }
+    kept.remove(tag.id());
+    Some(outcome)
+}
+
+/// Runs it, and keeps its outcome.
+async fn execute(
+    server: Arc<Server>,
+    shard: Arc<Shard>,
+    (tag, proto): (Tag, Proto),
+    [job, again]: [Box<Job>; 2],
+) {
+    let (forwarded, slot) = (Some((tag, shard.clone())), job.slot);
+    let attendant =
+        Attendant { server: server.clone(), asker: Asker::default(), proto, leads: true, forwarded };
+    // With several shards, the leader of another may know the text.
+    let lacks_text = job.databases.is_none() && job.unknown_texts(&shard.keyspace.scripts).next().is_some();
+    let rehearsed = match lacks_text {
+        true => Some(PieceReply::Aside),
+        false => attendant.submit(&shard, vec![PieceStep::Script(job)], Vec::new()).await,
+    };
+    let replies = match rehearsed {
+        Some(PieceReply::Applied { bytes, transaction, .. }) => Some((bytes, transaction)),
+        Some(PieceReply::Aside) => attendant.attend_to(*again).await.map(|(replies, _)| replies),
+        _ => None,
+    };
+    // Its condition's entry was not confirmed. It has written nothing, so it can be sent again.
+    let replies = replies.filter(|(bytes, _)| *bytes != bytes_of(&CommandError::text(UNCERTAIN)));
+    let has_gone = shard.ownership.is_partial() && slot.is_none_or(|slot| !shard.ownership.serves(slot));
+    let encode = move || match replies {
+        Some((bytes, transaction)) => {
+            let told = Told { transaction, ..Told::of(&bytes) };
+            Outcome::Done { index: 0, reached: 1, refused: Vec::new(), told }.bytes()
+        }
+        None if has_gone => Outcome::Gone.bytes(),
+        None => Outcome::Again.bytes(),
+    };
+    if let Some(outcome) = server.workers.call(encode).await {
+        shard.kept.lock().keep(tag.id(), outcome, shard.stamp.now());
+    }
+    server.forwarded_scripts.lock().remove(&tag.id());
+}
