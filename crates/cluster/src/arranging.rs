@@ -20,23 +20,33 @@ const GLANCE: Duration = Duration::from_secs(1);
 /// A shard without slots lives on for so long, if there are standalone ports. Writes that were forwarded to it just before are
 /// refused in its log, and their senders have to read that there: otherwise they could not tell whether to send them elsewhere.
 const DRAIN: Duration = Duration::from_secs(1);
+/// A removed node with a standalone port stays in the topology for as long as a write is waited for. It needs no replica to have writes
+/// under way, and once it is forgotten they end as UNCERTAIN.
+const NODE_DRAIN: Duration = Duration::from_secs(5);
 
-/// The shards that are to end next, and since when.
+/// The shards or the node that are to end next, and when.
 #[derive(Default)]
-struct Ending(Option<(BTreeSet<GroupId>, Instant)>);
+struct Ending(Option<(BTreeSet<GroupId>, Option<NodeId>, Instant)>);
 
 impl Ending {
-    /// How much longer the next change has to wait. See [`DRAIN`].
+    /// How much longer the next change has to wait. See [`DRAIN`] and [`NODE_DRAIN`].
     fn delay(&mut self, change: Option<&Change>, topology: &Topology, now: Instant) -> Duration {
-        let forwards = topology.nodes.values().any(|node| !node.standalone.are_none());
-        self.0 = match change {
-            Some(Change::Arrange(next)) if forwards && !next.ended.is_empty() => {
-                let known = self.0.take().filter(|(ended, _)| *ended == next.ended);
-                known.or_else(|| Some((next.ended.clone(), now)))
+        let forwards = |node: &Node| !node.standalone.are_none();
+        let next = match change {
+            Some(Change::Arrange(next))
+                if topology.nodes.values().any(forwards) && !next.ended.is_empty() =>
+            {
+                Some((next.ended.clone(), None, now + DRAIN))
+            }
+            Some(Change::Forget { id }) if topology.nodes.get(id).is_some_and(forwards) => {
+                Some((BTreeSet::new(), Some(*id), now + NODE_DRAIN))
             }
             _ => None,
         };
-        self.0.as_ref().map_or(Duration::ZERO, |(_, since)| (*since + DRAIN).saturating_duration_since(now))
+        self.0 = next.map(|next| {
+            self.0.take().filter(|(shards, node, _)| *shards == next.0 && *node == next.1).unwrap_or(next)
+        });
+        self.0.as_ref().map_or(Duration::ZERO, |(.., until)| until.saturating_duration_since(now))
     }
 }
 
@@ -64,7 +74,7 @@ impl Cluster {
             tokio::select! {
                 biased;
                 changed = topology.changed() => if changed.is_err() { return },
-                () = sleep(if delay.is_zero() { GLANCE } else { delay }) => {}
+                () = sleep(if delay.is_zero() { GLANCE } else { delay.min(GLANCE) }) => {}
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Blocked requests whose leader changes or does not answer.
+//! Requests under way whose leader changes or does not answer, or whose node is removed.
 
 use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_testkit::client::connect;
@@ -38,4 +38,20 @@ fn an_xread_that_is_routed_again_skips_no_entry() {
     Plain::at(&cluster, 0).says("XADD stream 1-1 f v", "1-1");
     cluster.signal(RELAY, "CONT");
     assert_eq!([reader.next(), reader.next()], ["[[stream [[1-1 [f v]]]]]", "PONG"]);
+}
+
+#[test]
+fn a_node_without_a_replica_finishes_its_writes_when_it_is_removed() {
+    let cluster = with_a_relay("relay-removed");
+    let (mut client, port) = (Plain::at(&cluster, RELAY), cluster.ports[leader(&cluster, "n")]);
+    let id = ask(cluster.ports[RELAY], &["CLUSTER", "MYID"]).unwrap();
+    ask(port, &["CONFIG", "SET", "busy-reply-threshold", "10"]).unwrap();
+    client.send("EVAL while~true~do~end 1 n");
+    cluster.eventually("it runs", || ask(port, &["GET", "n"]).unwrap().starts_with("-BUSY"));
+    assert_eq!(cluster.ask(&["CLUSTER", "FORGET", &id]), "+OK");
+    // The call that was open by then ends, and the node has to ask again.
+    ask(port, &["BLPOP", "nothing", "1.2"]).unwrap();
+    assert_eq!(ask(port, &["SCRIPT", "KILL"]).unwrap(), "+OK");
+    assert_eq!(client.next(), "-ERR");
+    cluster.eventually("it has left", || !ask(port, &["CLUSTER", "NODES"]).unwrap().contains(&id));
 }
