@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use slotcast_base::codec::{Malformed, put_short, read_short};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Alarm;
+use slotcast_cluster::draining;
 use slotcast_keyspace::Keyspace;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
@@ -55,6 +56,8 @@ type Unfinished = Mutex<BTreeMap<(NodeId, u64), (Instant, Vec<u8>)>>;
 /// Does other nodes' errands from now on.
 pub fn serve(server: &Arc<Server>, bus: &Bus) {
     let server = Arc::downgrade(server);
+    let there = server.clone();
+    draining::serve(bus, move |shard| there.upgrade().is_some_and(|server| needs_replica(&server, shard)));
     let whole = move |from: NodeId, message: Bytes| {
         let is_member = |server: &Arc<Server>| {
             server.context.view().is_some_and(|view| view.topology.nodes.contains_key(&from))
@@ -72,6 +75,15 @@ pub fn serve(server: &Arc<Server>, bus: &Bus) {
         Err(Malformed) => std::future::ready(Bytes::new()).boxed(),
     };
     bus.serve(PART_SERVICE, Arc::new(part));
+}
+
+/// Whether requests would miss their replies if this node's replica of a shard went now. A node that is being removed goes with its
+/// last replica, so there relayed ones count too.
+fn needs_replica(server: &Server, shard: GroupId) -> bool {
+    let is_removed =
+        server.context.view().is_some_and(|view| view.topology.staying().all(|id| id != view.me));
+    server.shards.load().get(&shard).is_some_and(|replica| replica.outbound.is_busy())
+        || is_removed && server.stand_ins.load().values().any(|stand_in| stand_in.outbound.is_busy())
 }
 
 /// The message, if this was its last part.

@@ -9,6 +9,7 @@
 mod announcing;
 mod arranging;
 pub mod directory;
+pub mod draining;
 mod finding;
 mod founders;
 mod leaving;

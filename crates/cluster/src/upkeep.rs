@@ -15,6 +15,7 @@ use slotcast_topology::{Leadership, Topology};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::draining::Draining;
 use crate::leaving::hand_over;
 use crate::meta::identity::NodeIdentity;
 use crate::meta::proposer::propose;
@@ -27,27 +28,29 @@ const TICK: Duration = Duration::from_millis(250);
 const FULL_PACE: Duration = Duration::from_secs(1);
 /// After a step that failed, or a change that is not visible yet.
 const PAUSE: Duration = Duration::from_millis(200);
-/// A replica that is to go stays a member for so long, if its node has a standalone port. The node relays new requests from the start;
-/// those that are under way get their replies from that replica.
-const DRAIN: Duration = Duration::from_secs(1);
 
 /// Brings the group's members to what the topology wants, whenever this node leads it. Until it is shut down.
 pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
     let (mut state, mut topology) = (group.state(), identity.topology());
     let mut reachability = identity.bus.reachability();
-    let (mut home, mut draining) = (HomeWatch::default(), None);
+    let (mut home, mut draining) = (HomeWatch::default(), Draining::default());
     loop {
         let leads = state.borrow_and_update().am_leader;
         let now = topology.borrow_and_update().clone();
         let silent = if group.id() == GroupId::META { identity.silent(&now) } else { BTreeSet::new() };
         let wanted = wanted(&now, group.id(), &silent);
-        let is_draining = is_draining(&now, group.id(), &mut draining, Instant::now());
-        let step = match next(&group, &mut home, &wanted, &identity) {
-            MembershipStep::ChangeVoters(_) | MembershipStep::RemoveLearner(_) if is_draining => {
-                MembershipStep::Nothing
+        draining.note(&now, group.id());
+        let mut step = next(&group, &mut home, &wanted, &identity);
+        if matches!(step, MembershipStep::ChangeVoters(_) | MembershipStep::RemoveLearner(_)) {
+            // Asking takes time, in which the step may become outdated.
+            let waits = draining.goes_on(&now, group.id(), &identity.bus).await;
+            if waits
+                || !Arc::ptr_eq(&now, &topology.borrow())
+                || step != next(&group, &mut home, &wanted, &identity)
+            {
+                step = MembershipStep::Nothing;
             }
-            step => step,
-        };
+        }
         if let Err(error) = perform(&group, &step, &wanted).await {
             tracing::debug!("{}: {step:?} failed: {error}", group.id());
             home.restart();
@@ -71,21 +74,6 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
             sleep_until(next_look).await;
         }
     }
-}
-
-/// See [`DRAIN`]. `since`: the arrangement in which replicas were last seen to go, and from when on.
-fn is_draining(
-    topology: &Topology,
-    group: GroupId,
-    since: &mut Option<(u64, Instant)>,
-    now: Instant,
-) -> bool {
-    let forwards = |node| topology.nodes.get(node).is_some_and(|node| !node.standalone.are_none());
-    let shard = topology.shards.get(&group).filter(|shard| shard.leaving.keys().any(forwards));
-    *since = shard.map(|shard| {
-        since.filter(|(arranged, _)| *arranged == shard.arranged).unwrap_or((shard.arranged, now))
-    });
-    since.is_some_and(|(_, then)| now < then + DRAIN)
 }
 
 fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIdentity) -> MembershipStep {
