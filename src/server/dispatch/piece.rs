@@ -22,6 +22,7 @@ use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::{UNIT_HEAD, put_permit, put_request, put_selection};
 use slotcast_shard::reply_size::{BATCH_REPLY_BYTES, estimate};
+use slotcast_shard::script::renewal::ReadsBetween;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use smallvec::SmallVec;
@@ -279,10 +280,7 @@ impl<'d> Gather<'_, 'd> {
             return Some(PieceStep::Script(Box::new(self.dispatch.job(scripted, memory))));
         }
         self.dispatch.lend_script(shard, entry.command, args);
-        if entry.command.may_change(args) {
-            return Some(PieceStep::Logged);
-        }
-        (!self.dispatch.may_be_renewed(shard, (entry.command, args))).then(|| PieceStep::Read(args.into()))
+        Some(if entry.command.may_change(args) { PieceStep::Logged } else { PieceStep::Read(args.into()) })
     }
 }
 
@@ -326,7 +324,10 @@ fn propose_as(
     let (reply, receiver) = ReturnAddress::here();
     let piece = Piece { asker, proto: session.proto, database: shard.keyspace.number, steps, reply };
     match shard.proposer() {
-        _ if piece.asker.is_forwarded => shard.outbound.submit(piece, units),
+        _ if piece.asker.is_forwarded => {
+            let units = ReadsBetween::prepend(shard, &piece, units);
+            shard.outbound.submit(piece, units);
+        }
         Some(proposer) => proposer.submit(piece, units),
         // Its group is not attached yet; the connection tries again, and is surely still there.
         None => piece.reply.send(PieceReply::NotLeader),

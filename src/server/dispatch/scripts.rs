@@ -33,7 +33,6 @@ use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::room::Shortage;
 use crate::server::script::caller::{Client, used_bytes};
-use slotcast_shard::script::renewal::lapses_between;
 
 /// For so long a single node's script may hold its connection's thread. To go on on another, it does that much again.
 const ON_ITS_THREAD: Duration = Duration::from_secs(1);
@@ -41,8 +40,6 @@ const ON_ITS_THREAD: Duration = Duration::from_secs(1);
 pub(super) const AT_MOST: Duration = Duration::from_secs(5);
 /// Bytes by which a script may exceed `maxmemory`: like any write, it is let in while there is room, and not cut off for a little.
 const LEEWAY: u64 = 16 << 20;
-/// Milliseconds within which a forwarded write usually has its place in the log.
-const UNTIL_APPLIED: u64 = 20;
 
 const NOT_YET: CommandError = CommandError::text(
     "ERR Script was ended: until all nodes are upgraded it cannot run for long, ask about the server, or access a non local key in a cluster node",
@@ -271,15 +268,6 @@ impl<'a> Dispatch<'a> {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Whether a read behind a forwarded write may be such a one. It would be executed at apply, where nothing can wait, and a follower
-    /// hears of scripts only when it asks.
-    pub(super) fn may_be_renewed(&self, shard: &Shard, request: Resolved<'_>) -> bool {
-        self.is_standalone()
-            && !shard.outbound.is_relayed
-            && self.view.as_ref().is_some_and(|view| !view.serves(shard.id))
-            && lapses_between(shard, request, (0, self.time_of(shard) + UNTIL_APPLIED), |_| true)
     }
 
     /// Whether a transaction for one shard walks the keys of all that this node leads, which are others. Then it runs as a script does.

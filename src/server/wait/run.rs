@@ -99,6 +99,10 @@ impl Connection {
         for (shard, reply, _) in &mut run.pieces {
             let answer = self.alarm.before(until, reply).await.and_then(Result::ok);
             aside = aside.or((outcomes.is_empty() && answer == Some(PieceReply::Aside)).then_some(*shard));
+            if matches!(answer, Some(PieceReply::Partly(..))) {
+                // A read that apply has left has to hear of the scripts that run by now.
+                self.confirmed.remove(*shard);
+            }
             outcomes.push(Outcome::of(answer, sent));
         }
         let last = run.requests.iter().rev().find_map(|(piece, ..)| *piece).map(usize::from);

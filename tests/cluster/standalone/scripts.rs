@@ -1,9 +1,11 @@
 //! Scripts at the standalone port: one Redis, as far as the shards allow.
 
+use std::time::Duration;
+
 use slotcast_testkit::client::connect;
 
 use super::{Plain, leader, start};
-use crate::nodes::{Cluster, NODES, is_arranged};
+use crate::nodes::{Cluster, NODES, ask, is_arranged};
 
 /// Of three different shards.
 const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
@@ -216,11 +218,10 @@ fn scripts_that_come_together_share_the_room(cluster: &Cluster) {
     };
     empty(cluster);
     check(client.ask(&Vec::from_iter((0..24).map(|n| eval(grow, &format!("1 k{n}")))).join(";")));
-    // At the leader's own port, scripts without keys run side by side on threads of their own.
-    let port = cluster.ports[leader(cluster, "k")];
-    let mut others = Vec::from_iter((0..24).map(|_| Plain(connect(port))));
+    // These leave the proposer, and run side by side.
+    let mut others = Vec::from_iter((0..24).map(|_| Plain::at(cluster, 0)));
     for (n, other) in others.iter_mut().enumerate() {
-        other.send(&eval(&grow.replace("KEYS", "ARGV"), &format!("0 k{n}")));
+        other.send(&eval(&format!("redis.call('keys', KEYS[1]) {grow}"), &format!("1 {{k{n}}}")));
     }
     check(others.iter_mut().map(Plain::next).collect());
     client.says(
@@ -230,4 +231,89 @@ fn scripts_that_come_together_share_the_room(cluster: &Cluster) {
         ),
         "-OOM",
     );
+}
+
+/// Runs until somebody subscribes to `ARGV[1]` at its leader.
+const HOLD: &str = "repeat until redis.call('pubsub', 'numsub', ARGV[1])[2] > 0";
+
+fn one_shard(name: &str, flags: &[&str]) -> Cluster {
+    let cluster = start(name, &[&["--cluster-shards", "1", "--durability", "memory"], flags].concat());
+    cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
+    cluster
+}
+
+/// Ends [`HOLD`] for as long as the connections are kept.
+fn release(cluster: &Cluster, channel: &str) -> Vec<Plain> {
+    let mut all = Vec::from_iter(cluster.ports.iter().map(|port| Plain(connect(*port))));
+    all.iter_mut().for_each(|client| _ = client.send(&format!("SUBSCRIBE {channel}")));
+    all
+}
+
+#[test]
+fn a_node_that_is_removed_answers_its_long_scripts() {
+    for behind_leader in [1, 0] {
+        let cluster =
+            one_shard(&format!("removed-script-{behind_leader}"), &["--busy-reply-threshold", "50"]);
+        let leader = leader(&cluster, "n");
+        let node = (leader + behind_leader) % NODES;
+        let id = Plain(connect(cluster.ports[node])).ask("CLUSTER MYID");
+        let (mut client, other) = (Plain::at(&cluster, node), cluster.ports[(node + 1) % NODES]);
+        client.send(&eval(&format!("{HOLD} return redis.call('incr', KEYS[1])"), "1 n go"));
+        cluster.eventually("it runs", || Plain::at(&cluster, leader).ask("GET n") == "-BUSY");
+        assert_eq!(ask(other, &["CLUSTER", "FORGET", &id]).unwrap(), "+OK");
+        // A replica that nobody waits for has gone by then.
+        std::thread::sleep(Duration::from_millis(2_500));
+        let _released = release(&cluster, "go");
+        assert_eq!(client.next(), "1");
+        cluster.eventually("the node has left", || !Plain(connect(other)).ask("CLUSTER NODES").contains(&id));
+    }
+}
+
+#[test]
+fn a_scripts_entry_counts_on_a_replica_whose_keys_differ() {
+    // Two replicas have no majority that would have one of them rebuilt.
+    let cluster = one_shard("differing-script", &["--cluster-copies", "2"]);
+    let leader = leader(&cluster, "{a}");
+    let mut client = Plain::at(&cluster, leader);
+    client.says("SET {a}lost 1", "OK");
+    assert_eq!(ask(cluster.ports[leader], &["DEBUG", "DIVERGE", "{a}lost"]).unwrap(), ":1");
+    // In the proposer, on a thread of its own, and with an entry in parts.
+    for before in ["", "redis.call('dbsize')", "redis.call('set', 'long', string.rep('x', 3e6))"] {
+        let script = eval(&format!("{before} redis.call('incr', KEYS[1])"), "1 {a}n");
+        client.says(&format!("{script}; SET plain 1"), "(nil); OK");
+    }
+    (0..NODES).for_each(|node| Plain::at(&cluster, node).says("MGET {a}n plain", "[3 1]"));
+}
+
+#[test]
+fn a_read_behind_a_slow_write_waits_for_a_lock_that_is_renewed() {
+    let cluster = one_shard("renewed-behind", &["--busy-reply-threshold", "60000"]);
+    let leader = leader(&cluster, "lock");
+    let mut monitor = connect(cluster.ports[leader]);
+    assert_eq!(monitor.ask("MONITOR"), "OK");
+    let [mut holder, mut blocker] = [0; 2].map(|_| Plain::at(&cluster, leader));
+    holder.says("SET lock mine PX 2000; SET clock x PX 2000", "OK; OK");
+    // KEYS takes a script out of the proposer, so it has its slot when it echoes.
+    let script = format!(
+        "redis.call('keys', '{{' .. KEYS[1] .. '}}') redis.call('echo', 'begun') {HOLD} return redis.call('persist', KEYS[1])"
+    );
+    holder.send(&eval(&script, "1 lock second"));
+    blocker.send(&eval(&script, "1 gate first"));
+    let lines = std::iter::repeat_with(|| monitor.next().unwrap().to_string());
+    lines.filter(|line| line.contains(" lua] ") && line.contains("begun")).nth(1);
+    drop(monitor);
+    // They are sent while the lock lasts, and applied when its time is over.
+    let mut readers = ["", "; SET other 1"].map(|rest| {
+        let mut reader = Plain::at(&cluster, leader + 1);
+        reader.send(&format!("INCR gate; GET lock{rest}"));
+        reader
+    });
+    cluster.eventually("its time is over", || Plain::at(&cluster, leader).ask("EXISTS clock") == "0");
+    let _first = release(&cluster, "first");
+    cluster.eventually("the writes count", || Plain::at(&cluster, leader).ask("GET gate") == "2");
+    let _second = release(&cluster, "second");
+    // On a slow machine it may have expired before the script began.
+    let expected = if holder.next() == "1" { "mine" } else { "(nil)" };
+    assert_eq!(readers.each_mut().map(|reader| (reader.next(), reader.next()).1), [expected; 2]);
+    assert_eq!(readers[1].next(), "OK");
 }
