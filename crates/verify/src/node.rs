@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -94,6 +94,8 @@ pub struct Node {
     pub disk: Option<Disk>,
     launch: Launch,
     child: RefCell<Option<Child>>,
+    /// How its last process has ended.
+    pub exit: Cell<Option<ExitStatus>>,
 }
 
 impl Node {
@@ -123,6 +125,7 @@ impl Node {
             disk: None,
             launch,
             child: RefCell::new(None),
+            exit: Cell::new(None),
         }
     }
 
@@ -200,7 +203,8 @@ impl Node {
     pub fn is_running(&self) -> bool {
         let mut child = self.child.borrow_mut();
         let ended = child.as_mut().is_none_or(|child| !matches!(child.try_wait(), Ok(None)));
-        if let Some(child) = child.take_if(|_| ended) {
+        if let Some(mut child) = child.take_if(|_| ended) {
+            self.exit.set(child.try_wait().ok().flatten());
             self.tidy_after(&child);
         }
         !ended

@@ -70,6 +70,11 @@ impl Director<'_> {
             }
             progress(self.cases).await;
         }
+        if scene.has_failure() {
+            scene.has_recovered.set(true);
+            *scene.phase.borrow_mut() = "after the recovery".into();
+            progress(self.cases).await;
+        }
         Ok(())
     }
 
@@ -105,7 +110,9 @@ impl Director<'_> {
         self.fleet.weigh(victim);
         self.fleet.scene.avoided.borrow_mut().insert(victim);
         if gracefully {
-            return node.terminate().await;
+            node.terminate().await?;
+            let failure = node.exit.get().filter(|exit| !exit.success());
+            return failure.map_or(Ok(()), |exit| Err(format!("node {} stops with {exit}", node.number)));
         }
         node.kill().await;
         Ok(())

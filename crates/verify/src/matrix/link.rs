@@ -49,7 +49,7 @@ pub struct Link {
     greeting: Vec<Vec<String>>,
     /// Whether it blocks, subscribes or tracks: any event may close such a connection, to make it follow its keys.
     is_standing: bool,
-    /// Beginnings of errors that its workload provokes.
+    /// Words of errors that its workload provokes.
     expected: &'static [&'static str],
     /// Pushes that came before a reply.
     pushes: Vec<Frame>,
@@ -188,7 +188,7 @@ impl Link {
         let Some(mut connection) = self.connections[self.node].take() else {
             return vec![Outcome::Refused; requests.len()];
         };
-        let was_starting = self.is_starting();
+        let (was_starting, had_recovered) = (self.is_starting(), self.case.scene.has_recovered.get());
         let mut replies = Vec::new();
         let exchange = async {
             // A node that closes the connection may have answered some.
@@ -212,7 +212,9 @@ impl Link {
                 self.case.hangs(format!("{command} hangs at node {node}, after {got} of {of} replies"));
             }
         }
-        let judge = |(reply, words): (Frame, &Vec<String>)| self.judge(reply, &words[0], was_starting);
+        let may_fail = self.case.scene.has_failure() && !had_recovered;
+        let judge =
+            |(reply, words): (Frame, &Vec<String>)| self.judge(reply, &words[0], was_starting, may_fail);
         let mut outcomes: Vec<Outcome> = replies.into_iter().zip(requests).map(judge).collect();
         outcomes.resize(requests.len(), rest);
         outcomes
@@ -239,22 +241,22 @@ impl Link {
         Outcome::Refused
     }
 
-    fn judge(&mut self, reply: Frame, command: &str, was_starting: bool) -> Outcome {
+    fn judge(&mut self, reply: Frame, command: &str, was_starting: bool, may_fail: bool) -> Outcome {
         let Some(error) = reply.as_error() else { return Outcome::Done(reply) };
         let scene = self.case.scene.clone();
         let code = error.split(' ').next().unwrap_or_default();
         let is_allowed = match code {
-            _ if self.expected.iter().any(|expected| error.starts_with(expected)) => true,
+            _ if self.expected.iter().any(|expected| error.contains(expected)) => true,
             "MOVED" => scene.setup.way == Way::Cluster,
             // The error that has caused it is judged.
             "EXECABORT" => true,
             "CLUSTERDOWN" | "LOADING" if was_starting || self.is_starting() => true,
-            "CLUSTERDOWN" | "UNCERTAIN" => scene.has_failure() && !scene.setup.way.is_single(),
+            "CLUSTERDOWN" | "UNCERTAIN" => may_fail && !scene.setup.way.is_single(),
             // A script holds its keys for as long as its writes find no majority.
-            "BUSY" => scene.has_failure() && !scene.setup.way.is_single(),
-            "MISCONF" => scene.has_failure() && scene.setup.way == Way::Journal,
+            "BUSY" => may_fail && !scene.setup.way.is_single(),
+            "MISCONF" => may_fail && scene.setup.way == Way::Journal,
             // Evictions need a leader too.
-            "OOM" => scene.has_failure() && scene.setup.has(State::Full),
+            "OOM" => may_fail && scene.setup.has(State::Full),
             _ if NO_REPLICA.iter().any(|refusal| error.starts_with(refusal)) => {
                 (self.offset, self.connections[self.node]) = (self.offset + 1, None);
                 self.is_standing && (scene.nodes.len() > 3 || scene.has_failure())

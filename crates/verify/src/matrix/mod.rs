@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tokio::task::{JoinSet, spawn_local};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::matrix::events::Director;
 use crate::matrix::fleet::{Fleet, MAX_NODES, MAXMEMORY, Site};
@@ -101,8 +101,10 @@ async fn perform(run: &Run, site: &Site<'_>, folder: &Path, seed: u64) -> Verdic
 async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network>) -> Result<(), String> {
     fleet.form().await?;
     for (workload, case) in run.workloads.iter().zip(cases) {
-        if let Some(burst) = workload.burst {
-            burst(case.clone()).await;
+        if let Some(burst) = workload.burst
+            && timeout(3 * HANG, burst(case.clone())).await.is_err()
+        {
+            case.hangs("its burst does not end");
         }
     }
     // Dropping a set ends its tasks.

@@ -49,6 +49,8 @@ pub struct Scene {
     pub victims: RefCell<BTreeSet<usize>>,
     /// A node that was started and is not known to be ready.
     pub starting: Cell<Option<usize>>,
+    /// The nodes are well again after a failure, and every client has got on. Later requests may get no error.
+    pub has_recovered: Cell<bool>,
     /// Until when clients hurry.
     pub rush: Cell<Instant>,
     /// What is going on, for findings.
@@ -75,6 +77,7 @@ impl Scene {
             avoided: RefCell::default(),
             victims: RefCell::default(),
             starting: Cell::new(None),
+            has_recovered: Cell::new(false),
             rush: Cell::new(Instant::now()),
             phase: RefCell::new("before the event".into()),
             is_over: Cell::new(false),

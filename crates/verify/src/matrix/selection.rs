@@ -1,4 +1,4 @@
-//! Which cells run: the gate's, enough for every pair of values, or those that are named.
+//! Which cells run: the gate's, with further ones for every pair of values, or those that are named.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,12 @@ const GATE: [&str; 14] = [
     "cluster-stop-shards-user",
     "cluster-reshard-shards",
     "cluster-kill-full",
-    "leader-remove-db-counters-queues-streams-pubsub-tracking-pipelines",
-    // Scripts that walk see the slot which the event damages, and entries that depend on it count on some replicas only.
-    "leader-rebuild-user-counters-sums-queues-streams-pubsub-tracking-pipelines",
+    "leader-remove-db",
+    "leader-rebuild-user",
     "follower-stop-db-user",
     "follower-disk",
-    "follower-add-db",
-    "relay-none-huge-counters-sums-queues-streams-pubsub-walks",
+    "follower-add-shards-full",
+    "relay-none-huge",
     "relay-kill-shards",
     "sentinel-cutoff",
 ];
@@ -96,27 +95,28 @@ fn parse<T: ValueEnum>(given: Option<&str>, name: &str) -> Result<T, String> {
 pub fn select(names: &[String]) -> Result<Vec<Run>, String> {
     match names {
         [] => GATE.into_iter().map(Run::named).collect(),
-        [only] if only == "pairs" => Ok(every_pair()),
+        [only] if only == "pairs" => select(&[]).map(with_every_pair),
         names => names.iter().map(|name| Run::named(name)).collect(),
     }
 }
 
 /// Greedy: the next run is the one that covers most of the pairs that are left. Among equals it is one whose states have
 /// been chosen least often, so that the runs that only add a way and an event still differ in their states.
-fn every_pair() -> Vec<Run> {
+fn with_every_pair(mut chosen: Vec<Run>) -> Vec<Run> {
     let whole = Setup::all().into_iter().map(Run::whole);
     let mut candidates: Vec<_> = whole.map(|run| (run.pairs(), run)).collect();
-    let mut chosen: Vec<Run> = Vec::new();
+    let mut covered: BTreeSet<_> = chosen.iter().flat_map(Run::pairs).collect();
     loop {
-        let repeats =
-            |run: &Run| chosen.iter().filter(|other| other.setup.states == run.setup.states).count();
-        let best = candidates.iter().min_by_key(|(pairs, run)| (usize::MAX - pairs.len(), repeats(run)));
-        let Some((covered, run)) = best.cloned() else { return chosen };
-        chosen.push(run);
         candidates.retain_mut(|(pairs, _)| {
             pairs.retain(|pair| !covered.contains(pair));
             !pairs.is_empty()
         });
+        let repeats =
+            |run: &Run| chosen.iter().filter(|other| other.setup.states == run.setup.states).count();
+        let best = candidates.iter().min_by_key(|(pairs, run)| (usize::MAX - pairs.len(), repeats(run)));
+        let Some((pairs, run)) = best.cloned() else { return chosen };
+        chosen.push(run);
+        covered = pairs;
     }
 }
 

@@ -30,7 +30,8 @@ pub async fn run(case: Case) {
     }
     let mut link = Link::new(&case);
     let is_divided = case.scene.setup.has(State::Shards);
-    let mut scripts = Link::new(&case).expecting(if is_divided { &["ERR", "CROSSSLOT"] } else { &[] });
+    let mut scripts =
+        Link::new(&case).expecting(if is_divided { &["CLUSTER ARRANGE SHARDS 1"] } else { &[] });
     for round in (0..).take_while(|_| case.goes_on()) {
         let began = Instant::now();
         let walks = match case.scene.setup.way {
