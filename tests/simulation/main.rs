@@ -109,20 +109,26 @@ fn a_seed_replays_exactly() {
 /// What the wire to the clients falsifies ([`wire`]).
 #[test]
 fn lies_are_noticed() {
-    Lie::ALL.iter().for_each(|(name, _, words)| assert_noticed(Broken::Wire(name), words));
+    assert!(Lie::ALL.iter().all(|(name, _, words)| is_noticed(Broken::Wire(name), words)));
 }
 
 /// Rules of the server's own code. With `--features broken` only: `scripts/verify --prove`.
 #[test]
 #[cfg(feature = "broken")]
 fn broken_rules_of_the_server_are_noticed() {
-    slotcast_base::broken::ALL.iter().for_each(|(name, _)| assert_noticed(Broken::Server(name), ""));
+    let rules = slotcast_base::broken::ALL.iter();
+    assert_eq!(rules.filter(|(name, _)| !is_noticed(Broken::Server(name), "")).count(), 0);
 }
 
-/// Some seed fails, and says these words.
-fn assert_noticed(broken: Broken, words: &str) {
-    let says = |run: &Run| !run.passed && run.output.contains(words);
-    let noticed = (1..=NOTICED_WITHIN).map(|seed| run(seed, broken)).find(says);
-    let Some(run) = noticed else { panic!("{broken:?} is not noticed within {NOTICED_WITHIN} seeds") };
-    println!("{broken:?} is noticed with seed {}: {}", run.seed, run.violation());
+/// Whether some seed fails and says these words, although it passes when nothing is broken.
+fn is_noticed(broken: Broken, words: &str) -> bool {
+    let shows = |tried: &Run| {
+        !tried.passed && tried.output.contains(words) && run(tried.seed, Broken::Nothing).passed
+    };
+    let noticed = (1..=NOTICED_WITHIN).map(|seed| run(seed, broken)).find(shows);
+    match &noticed {
+        Some(run) => println!("{broken:?} is noticed with seed {}: {}", run.seed, run.violation()),
+        None => println!("{broken:?} is not noticed within {NOTICED_WITHIN} seeds"),
+    }
+    noticed.is_some()
 }

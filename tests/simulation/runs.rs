@@ -24,7 +24,7 @@ impl Run {
 
     /// What was found, if something was.
     pub fn violation(&self) -> &str {
-        let at = self.output.find("VIOLATION").unwrap_or(0);
+        let at = self.output.find("VIOLATION").or(self.output.find("panicked")).unwrap_or(0);
         self.output[at..].lines().next().unwrap_or_default()
     }
 
