@@ -220,7 +220,8 @@ async fn carry<Answer: Future<Output = Option<Bytes>>>(
                 // Relayed replies are copied for their connections.
                 let is_long = answer.len() > PART_BYTES || outbound.fetches_more_than(&numbers, PART_BYTES);
                 let hear = move || outbound.hear(&numbers, &answer, Instant::now());
-                if is_long { server.workers.start(hear) } else { hear() }
+                // Waited for, or a part of the last leader's reply to a query could join those of the next leader's.
+                if is_long { server.workers.call(hear).await.unwrap_or_default() } else { hear() }
             }
             () = outbound.news.notified() => {}
             Ok(()) = routes.changed() => {}

@@ -31,3 +31,18 @@ fn a_node_accepts_expires_and_reports_while_a_write_holds_a_slot() {
     assert!(connect(port).ask("MEMORY STATS").contains("dataset.bytes"));
     assert!(is_under_way());
 }
+
+#[test]
+fn a_script_of_slow_calls_holds_up_no_other_shard() {
+    let flags =
+        "--cluster-shards 2 --cluster-copies 1 --durability memory --io-threads 1 --busy-reply-threshold 100";
+    let cluster = Cluster::of(1, "slow-script", &Vec::from_iter(flags.split(' ')));
+    cluster.write(0..10);
+    let (mut caller, mut other) = (connect(cluster.ports[0]), connect(cluster.ports[0]));
+    assert_eq!(caller.ask("SETRANGE a 2999 x"), "(integer) 3000");
+    caller.send(b"EVAL \"while true do redis.call('lcs', KEYS[1], KEYS[1], 'len') end\" 1 a\r\n");
+    let is_busy = || ask(cluster.ports[0], &["STRLEN", "a"]).is_ok_and(|reply| reply.starts_with("-BUSY"));
+    cluster.eventually("the script runs", is_busy);
+    (1..=20).for_each(|n| assert_eq!(other.ask("INCR b"), format!("(integer) {n}")));
+    assert!(is_busy());
+}

@@ -1,7 +1,7 @@
 //! SYNC, by which `redis-cli --cluster backup` asks each node for the keys that it serves, as a file of Redis.
 //!
-//! Each slot is written as it is at one moment. In a cluster nothing is atomic across slots, so that will do, and it needs no cut:
-//! a slow reader holds up no snapshot. The next part is made when the socket has taken the last one. No changes follow the file.
+//! Each slot is written as it is at one moment. That needs no cut, so a slow reader holds up no snapshot; but with one shard, a write
+//! across slots may be there in part. The next part is made when the socket has taken the last one. No changes follow the file.
 
 use std::sync::Arc;
 

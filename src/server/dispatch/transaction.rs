@@ -77,7 +77,9 @@ impl<'a> Dispatch<'a> {
             self.recorder.show_ahead(self.session, allowed.map(|(_, request)| request));
         }
         let writes = data.iter().any(|(command, _)| command.is_write());
-        if !writes && shard.outbound.sends_queries() || self.walks_beyond(shard, data) {
+        // As a query, a walk would reserve every slot.
+        let walks = || data.iter().any(|(command, _)| command.keys.is_empty());
+        if !writes && shard.outbound.sends_queries() && !walks() || self.walks_beyond(shard, data) {
             return self.performed(shard, queued, scripted, selections);
         }
         let is_forwarded =

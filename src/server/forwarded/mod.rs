@@ -16,6 +16,7 @@ use slotcast_shard::Shard;
 use slotcast_shard::forwarding::errand::Errand;
 use slotcast_shard::forwarding::fetching::{PART_BYTES, PARTS_SINCE};
 use slotcast_shard::forwarding::outcome::Outcome;
+use slotcast_shard::forwarding::tag::QUESTIONS;
 
 use crate::server::Server;
 use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, SHORT_OUTCOME};
@@ -75,8 +76,11 @@ fn joined(shard: &Shard, errands: &[Errand<'_>], outcomes: Vec<Bytes>, has_parts
 fn part(shard: &Shard, id: (u64, u64), offset: usize) -> Vec<u8> {
     let Some(outcome) = shard.kept.lock().fetch(id, shard.stamp.now()) else { return Outcome::Lost.bytes() };
     let rest = outcome.get(offset..).unwrap_or_default();
-    if rest.len() <= PART_BYTES {
-        shard.kept.lock().note_sent(id);
+    match rest.len() <= PART_BYTES {
+        // No later tag would release a query's, and a repeat can be executed again.
+        true if id.1 >= QUESTIONS => shard.kept.lock().remove(id),
+        true => shard.kept.lock().note_sent(id),
+        false => {}
     }
     Outcome::Part { length: outcome.len(), offset, bytes: &rest[..rest.len().min(PART_BYTES)] }.bytes()
 }

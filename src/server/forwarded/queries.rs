@@ -90,7 +90,10 @@ async fn execute(
     };
     let replies = match rehearsed {
         Some(PieceReply::Applied { bytes, transaction, .. }) => Some((bytes, transaction)),
-        Some(PieceReply::Aside) => attendant.attend_to(*again).await.map(|(replies, _)| replies),
+        Some(PieceReply::Aside) => attendant.attend_to(*again).await.and_then(|(replies, entries)| {
+            // One that has looked at no key has no entry, and may have run a function that a new leader has replaced.
+            (!entries.is_empty() || shard.is_leased(Instant::now())).then_some(replies)
+        }),
         _ => None,
     };
     // Its condition's entry was not confirmed. It has written nothing, so it can be sent again.

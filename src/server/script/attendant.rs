@@ -174,6 +174,10 @@ impl Attendant {
             }
             self.reserve(&aside, std::mem::take(&mut wanted)).await;
             self.catch_up(&aside, nth > 0).await?;
+            // Another sending of it has counted, so every entry of this one would be void.
+            if self.answered_by_log().is_some_and(|(tag, shard)| !shard.marks.lock().would_admit(tag)) {
+                return Some(Ok(Default::default()));
+            }
             nth += 1;
             let error = match self.attempt(&aside, memory).await? {
                 Attempt::Wants(slots) => {
