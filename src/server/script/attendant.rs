@@ -174,10 +174,6 @@ impl Attendant {
             }
             self.reserve(&aside, std::mem::take(&mut wanted)).await;
             self.catch_up(&aside, nth > 0).await?;
-            // Another sending of it has counted, so every entry of this one would be void.
-            if self.answered_by_log().is_some_and(|(tag, shard)| !shard.marks.lock().would_admit(tag)) {
-                return Some(Ok(Default::default()));
-            }
             nth += 1;
             let error = match self.attempt(&aside, memory).await? {
                 Attempt::Wants(slots) => {
@@ -262,8 +258,8 @@ impl Attendant {
         None
     }
 
-    /// Waits for the writes that were submitted before slots were reserved; `None`: this node does not lead any more.
-    /// A first attempt does not ask idle shards.
+    /// Waits for the writes that were submitted before slots were reserved. A first attempt does not ask idle shards.
+    /// `None`: this node does not lead any more, or another sending of the script has counted.
     async fn catch_up(&self, aside: &Aside, asks_all: bool) -> Option<()> {
         let is_behind = |shard: &&Arc<Shard>| {
             asks_all
@@ -271,11 +267,10 @@ impl Attendant {
                     && shard.proposer().is_some_and(|proposer| !proposer.is_idle())
         };
         let asked = aside.led().filter(is_behind).map(|shard| self.submit(shard, Vec::new(), Vec::new()));
-        join_all(asked)
-            .await
-            .iter()
-            .all(|answer| matches!(answer, Some(PieceReply::Applied { .. })))
-            .then_some(())
+        let leads =
+            join_all(asked).await.iter().all(|answer| matches!(answer, Some(PieceReply::Applied { .. })));
+        let is_open = self.answered_by_log().is_none_or(|(tag, shard)| shard.marks.lock().would_admit(tag));
+        (leads && is_open).then_some(())
     }
 
     /// Runs it once; `None`: this node has ceased to lead one of the shards meanwhile.
