@@ -118,15 +118,13 @@ impl<'a> Dispatch<'a> {
                     || proposer.group().is_within(FRESH, Instant::now())
             })
         };
-        // One that is to go would miss the replies to its last writes.
-        let stays = view.topology.shards.get(&id).is_some_and(|shard| !shard.leaving.contains_key(&view.me));
+        // One that is to go would miss the replies to its last writes. It is still open for a moment when the topology has forgotten it.
+        let stays = view.topology.shards.get(&id).is_some_and(|shard| shard.copies.contains_key(&view.me));
         let holder = shards.get(&id).filter(|_| stays).filter(can_serve).or_else(|| stand_ins.get(&id));
         let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Step::PARK)?;
         if holder.outbound.is_relayed && self.session.tracking.on {
             // After a start it takes a while to open.
-            let is_coming =
-                view.topology.shards.get(&id).is_some_and(|shard| shard.copies.contains_key(&view.me));
-            return Err(if is_coming { Step::PARK } else { self.error(&NO_REPLICA) });
+            return Err(if stays { Step::PARK } else { self.error(&NO_REPLICA) });
         }
         self.holders.push(holder);
         Ok(holder.database(self.session.database))

@@ -1,6 +1,7 @@
 //! With several shards, also those of which a node has no replica.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::{Plain, leader, serves_one_slot, start};
 use crate::nodes::{ask, is_arranged};
@@ -75,4 +76,25 @@ fn pipelines_and_split_commands_follow_slots_that_move() {
             break;
         }
     }
+}
+
+#[test]
+fn writes_are_answered_while_their_nodes_replicas_go_to_a_new_one() {
+    let mut cluster = start("giving-up", &["--durability", "memory"]);
+    cluster.is_led_at_home();
+    let (running, mut counters) = (Arc::new(()), Vec::new());
+    // Several clients for each shard, so that one of them writes in any millisecond.
+    for (n, tag) in (0..9).flat_map(|n| ["a", "b", "c"].map(|tag| (n, tag))) {
+        let (mut client, running) = (Plain::at(&cluster, n % 3), Arc::downgrade(&running));
+        counters.push(std::thread::spawn(move || {
+            for round in (1..).take_while(|_| running.strong_count() > 0) {
+                client.says(&format!("INCR {{{tag}}}{n}"), &round.to_string());
+            }
+        }));
+    }
+    cluster.add();
+    let given_up = || (0..3).filter(|n| cluster.log(*n).contains("no copy here any more")).count();
+    cluster.eventually("two replicas have gone", || given_up() >= 2);
+    drop(running);
+    counters.into_iter().for_each(|counter| counter.join().unwrap());
 }
