@@ -60,11 +60,13 @@ impl Director<'_> {
         for victim in victims {
             scene.rush.set(Instant::now() + 2 * RUSH);
             sleep(RUSH).await;
+            scene.calm_since.set(None);
             scene.victims.borrow_mut().insert(victim);
             *scene.phase.borrow_mut() = format!("at {} of node {}", word(&event), victim + 1);
             self.hit(event, victim).await?;
             *scene.phase.borrow_mut() = format!("after {} of node {}", word(&event), victim + 1);
             fleet.settled().await?;
+            scene.calm_since.set(Some(Instant::now()));
             if fleet.members().contains(&victim) {
                 scene.avoided.borrow_mut().remove(&victim);
             }

@@ -41,6 +41,8 @@ pub struct Link {
     node: usize,
     /// How far behind the run's entry node its preferred node is.
     offset: usize,
+    /// Whether it goes to the leaders of its keys, as a cluster client does.
+    is_routed: bool,
     /// The leaders as it knows them, at a cluster's port.
     leads: Vec<Lead>,
     /// Connections that it has opened.
@@ -66,6 +68,7 @@ impl Link {
             connections: case.scene.nodes.iter().map(|_| None).collect(),
             node: case.scene.entry.get(),
             offset: 0,
+            is_routed: setup.way == Way::Cluster,
             leads: Vec::new(),
             opened: 0,
             greeting,
@@ -83,6 +86,11 @@ impl Link {
     /// The same client behind a load balancer, which sends it so many nodes further.
     pub fn elsewhere(self, offset: usize) -> Link {
         Link { offset, ..self }
+    }
+
+    /// The same client for requests that any node serves. With an offset it goes there also at a cluster's port.
+    pub fn keyless(self) -> Link {
+        Link { is_routed: self.is_routed && self.offset == 0, ..self }
     }
 
     /// The same client with a standing request.
@@ -114,7 +122,7 @@ impl Link {
     /// Makes sure of a connection to a node that should serve the key; whether there is one.
     pub async fn connect(&mut self, key: &str) -> bool {
         let node = match self.case.scene.setup.way {
-            Way::Cluster => self.leader_of(key).await,
+            _ if self.is_routed => self.leader_of(key).await,
             Way::Sentinel if self.offset == 0 => self.master().await,
             _ => Some(self.balanced()),
         };
@@ -171,7 +179,7 @@ impl Link {
             address = standalone_address(address);
         }
         let Ok(connection) = Connection::open(address).await else { return false };
-        if self.case.scene.setup.way != Way::Cluster {
+        if !self.is_routed {
             self.connections[self.node] = None;
         }
         (self.node, self.connections[node]) = (node, Some(connection));

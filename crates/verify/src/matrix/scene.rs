@@ -51,6 +51,8 @@ pub struct Scene {
     pub starting: Cell<Option<usize>>,
     /// The nodes are well again after a failure, and every client has got on. Later requests may get no error.
     pub has_recovered: Cell<bool>,
+    /// Since when the nodes are at rest. `None`: an event is under way.
+    pub calm_since: Cell<Option<Instant>>,
     /// Until when clients hurry.
     pub rush: Cell<Instant>,
     /// What is going on, for findings.
@@ -78,6 +80,7 @@ impl Scene {
             victims: RefCell::default(),
             starting: Cell::new(None),
             has_recovered: Cell::new(false),
+            calm_since: Cell::new(Some(Instant::now())),
             rush: Cell::new(Instant::now()),
             phase: RefCell::new("before the event".into()),
             is_over: Cell::new(false),
@@ -94,6 +97,16 @@ impl Scene {
     /// Whether something has failed, so that clients may see errors.
     pub fn has_failure(&self) -> bool {
         self.has_begun() && !self.setup.event.is_planned()
+    }
+
+    /// Whether this node has failed, now or earlier.
+    pub fn has_failed(&self, node: usize) -> bool {
+        self.has_failure() && self.victims.borrow().contains(&node)
+    }
+
+    /// Whether no event has been under way from this time on.
+    pub fn is_calm_since(&self, time: Instant) -> bool {
+        self.calm_since.get().is_some_and(|since| since <= time)
     }
 
     /// A key in its lane's slot.

@@ -76,7 +76,7 @@ pub async fn burst(case: Case) {
         let mut requests = vec![request(&["GET", &key]); reads];
         requests.insert(0, request(&["SET", &format!("{key}:seen"), "1"]));
         let is_wrong = |outcome: &&Outcome| match outcome {
-            Outcome::Done(Frame::Bulk(read)) => read.len() < bytes,
+            Outcome::Done(Frame::Bulk(read)) => read.len() < bytes || number(read) != Some(1),
             other => **other != Outcome::Refused,
         };
         let wrong = link.send(&requests).await[1..].iter().filter(is_wrong).count();

@@ -1,5 +1,6 @@
 //! Walks over keys that nobody changes, by SCAN, by KEYS and in a script, and a script that clears a prefix. Each spans
-//! all keys or is refused; none gives a part as the whole.
+//! all keys or is refused; none gives a part as the whole. At a cluster's port the leaders' walks together span all keys,
+//! unless a shard or a slot changes hands meanwhile.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use crate::connection::request;
 use crate::matrix::link::{Link, Outcome, elements, words};
 use crate::matrix::scene::{Case, PREFIX};
 use crate::matrix::setup::{State, Way};
+use crate::slots::{self, Lead};
 
 /// Keys that are walked, and keys that the script clears. Each set has some in every shard.
 const KEYS: (usize, usize) = (48, 16);
@@ -34,47 +36,71 @@ pub async fn run(case: Case) {
         Link::new(&case).expecting(if is_divided { &["CLUSTER ARRANGE SHARDS 1"] } else { &[] });
     for round in (0..).take_while(|_| case.goes_on()) {
         let began = Instant::now();
-        let walks = match case.scene.setup.way {
-            Way::Cluster => each_leader(&mut link, &keys, &pattern).await,
-            _ => vec![scan(&mut link, "", &pattern).await, list(&mut link, "", &["KEYS", &pattern]).await],
+        let walks = if case.scene.setup.way == Way::Cluster {
+            let before = leaders_at_rest(&case, began).await;
+            let walks = each_leader(&mut link, &keys, &pattern).await.unwrap_or_default();
+            // A cluster client misses a shard whose leader changes while it goes from node to node.
+            if before.is_some() && before == leaders_at_rest(&case, began).await {
+                judge(&case, "SCAN at every leader", &walks[0], &keys);
+                judge(&case, "KEYS at every leader", &walks[1], &keys);
+            }
+            walks
+        } else {
+            let walks = [scan(&mut link, "", &pattern).await, list(&mut link, "", &["KEYS", &pattern]).await];
+            let scripted = list(&mut scripts, "", &["EVAL", LIST, "0", &pattern]).await;
+            judge(&case, "SCAN", &walks[0], &keys);
+            judge(&case, "KEYS", &walks[1], &keys);
+            judge(&case, "KEYS in a script", &scripted, &keys);
+            walks
         };
         if walks.iter().all(|walk| walk.as_ref() == Some(&keys)) {
             pulse.beat(began);
         }
-        // A cluster client misses a shard whose leader changes while it goes from node to node. It must see all at some time.
         if case.scene.setup.way != Way::Cluster {
-            let scripted = list(&mut scripts, "", &["EVAL", LIST, "0", &pattern]).await;
-            for (how, walk) in
-                ["SCAN", "KEYS", "KEYS in a script"].iter().zip(walks.iter().chain([&scripted]))
-            {
-                if let Some(walk) = walk.as_ref().filter(|walk| **walk != keys) {
-                    case.fail(format!("{how} gives {} keys instead of the {}", walk.len(), keys.len()));
-                }
-            }
             clear(&case, &mut link, &mut scripts, round).await;
         }
         sleep(PAUSE).await;
     }
 }
 
-/// What SCAN and KEYS give at the nodes that lead some of `keys`.
+fn judge(case: &Case, how: &str, walk: &Option<BTreeSet<String>>, keys: &BTreeSet<String>) {
+    if let Some(walk) = walk.as_ref().filter(|walk| *walk != keys) {
+        case.fail(format!("{how} gives {} keys instead of the {}", walk.len(), keys.len()));
+    }
+}
+
+/// The leaders, if no event has been under way from `since` on and all nodes name the same. A busy machine can cause an
+/// election without an event.
+async fn leaders_at_rest(case: &Case, since: Instant) -> Option<Vec<Lead>> {
+    let scene = &case.scene;
+    if !scene.is_calm_since(since) {
+        return None;
+    }
+    let members = (0..scene.nodes.len()).filter(|node| !scene.avoided.borrow().contains(node));
+    let mut views = join_all(members.map(|node| slots::leads(scene.nodes[node]))).await;
+    views.dedup();
+    views.pop().filter(|_| views.is_empty() && scene.is_calm_since(since))?
+}
+
+/// What SCAN and KEYS give at the nodes that lead some of `keys`. `None`: a step has failed.
 async fn each_leader(
     link: &mut Link,
     keys: &BTreeSet<String>,
     pattern: &str,
-) -> Vec<Option<BTreeSet<String>>> {
+) -> Option<[Option<BTreeSet<String>>; 2]> {
     let (mut scanned, mut listed, mut visited) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for key in keys {
         if scanned.contains(key) {
             continue;
         }
         // Follows the redirect, if the key is elsewhere by now.
-        if link.insist(key, &["EXISTS", key]).await.is_some() && visited.insert(link.node()) {
-            scanned.extend(scan(link, key, pattern).await.unwrap_or_default());
-            listed.extend(list(link, key, &["KEYS", pattern]).await.unwrap_or_default());
+        link.insist(key, &["EXISTS", key]).await?;
+        if visited.insert(link.node()) {
+            scanned.extend(scan(link, key, pattern).await?);
+            listed.extend(list(link, key, &["KEYS", pattern]).await?);
         }
     }
-    vec![Some(scanned), Some(listed)]
+    Some([Some(scanned), Some(listed)])
 }
 
 /// A whole SCAN at the node of `key`. `None`: a step has failed.
