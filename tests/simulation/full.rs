@@ -15,7 +15,7 @@ use crate::world::World;
 
 /// Each node's `maxmemory`.
 const LIMITS: [u64; 3] = [64 << 10, 48 << 10, 64 << 10];
-/// Keys of a hash tag. So few that their table's size does not depend on its random seed, and a run replays.
+/// Keys of a hash tag. So few that their table's size does not depend on its hash seed.
 const KEYS_A_TAG: usize = 7;
 const VALUE_BYTES: usize = 1500;
 /// Short enough to be over when the run is at rest (ms).
@@ -34,7 +34,6 @@ pub fn is_full(seed: u64) -> bool {
 
 /// What it adds to a node's configuration.
 pub fn configuration(seed: u64, node: usize) -> String {
-    // Which evicted keys the adaptive one remembers depends on a hash that no seed fixes, so its runs do not replay exactly.
     let policy =
         ["volatile-lfu", "volatile-lru", "volatile-ttl", "volatile-adaptive"][seed as usize / 15 % 4];
     if is_full(seed) {

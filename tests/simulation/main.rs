@@ -47,8 +47,9 @@ const SEEDS: u64 = 6;
 const ONCE_FAILED: [u64; 14] = [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010];
 /// Always these, for one shard and for nodes that lack a copy, both with logs on disks.
 const LAYOUTS: [u64; 2] = [11, 13];
-/// Those that are run twice, to see that they replay: one of each durability.
-const REPLAYED: [u64; 3] = [3, 4, 5];
+/// Those that are run twice, to see that they replay: one of each durability. The second has a full cache under the adaptive
+/// policy, whose memory of evicted keys depends on the keys' hashes.
+const REPLAYED: [u64; 3] = [3, 49, 5];
 /// A broken rule is noticed within so many seeds.
 const NOTICED_WITHIN: u64 = 100;
 /// A millisecond that takes so long never ends.

@@ -36,9 +36,9 @@ pub mod territory;
 pub mod types;
 mod walk;
 
-use std::hash::BuildHasher;
-use std::sync::Arc;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -78,7 +78,7 @@ const _: () = assert!(size_of::<Guarded>() == 64);
 pub struct Keyspace {
     slots: Box<[Guarded]>,
     occupancy: Occupancy,
-    hasher: foldhash::fast::RandomState,
+    hasher: foldhash::fast::SeedableRandomState,
     /// What records remember of their uses.
     pub uses: Uses,
     /// Which records expire soon.
@@ -148,10 +148,14 @@ impl Keyspace {
     /// An empty keyspace. Its hash seed is drawn at random, against crafted collisions; nothing that replicas must
     /// agree on depends on it.
     pub fn new() -> Self {
-        Self::with_hasher(foldhash::fast::RandomState::default())
+        // From the system's entropy, which the simulation replaces. foldhash's own seeds come from addresses and the time.
+        let draw = || RandomState::new().hash_one(0);
+        static SHARED: OnceLock<foldhash::SharedSeed> = OnceLock::new();
+        let shared = SHARED.get_or_init(|| foldhash::SharedSeed::from_u64(draw()));
+        Self::with_hasher(foldhash::fast::SeedableRandomState::with_seed(draw(), shared))
     }
 
-    fn with_hasher(hasher: foldhash::fast::RandomState) -> Self {
+    fn with_hasher(hasher: foldhash::fast::SeedableRandomState) -> Self {
         Self {
             slots: (0..SLOTS).map(|_| Guarded::default()).collect(),
             occupancy: Occupancy::default(),
