@@ -3,7 +3,7 @@
 use slotcast_testkit::client::connect;
 
 use crate::nodes::{Cluster, NODES};
-use crate::operator_cases::{self, ask, elements, field};
+use crate::operator_cases::{self, ask, elements, field, next};
 
 /// From a node's port to its `replica-port`.
 const OFFSET: u16 = 5000;
@@ -32,8 +32,23 @@ fn a_leader_shows_what_a_single_node_shows_and_each_address_its_own_clients() {
         [peers, peers, 2 * peers, 2 * peers]
     );
 
-    let mut other = connect(*cluster.ports.iter().find(|other| **other != port).expect("another node"));
-    assert!(other.ask("APPEND {a} x").contains("MOVED"));
+    a_redirected_request_has_not_run(
+        *cluster.ports.iter().find(|other| **other != port).expect("another node"),
+    );
+    cluster.is_led_at_home();
+    crate::pipeline_cases::a_long_pipeline_is_answered(port);
+}
+
+/// At a node that does not lead `{a}`.
+fn a_redirected_request_has_not_run(port: u16) {
+    let (mut monitor, mut other) = (connect(port), connect(port));
+    assert_eq!(monitor.ask("MONITOR"), "OK");
+    for request in ["APPEND {a} x", "GET {a}", "EVAL return 1 {a}"] {
+        assert!(other.ask(request).contains("MOVED"), "{request}");
+    }
+    assert_eq!(ask(&mut other, &["ECHO", "end"]), "end");
+    let first = next(&mut monitor).replace('"', "");
+    assert!(first.ends_with("] ECHO end"), "{first}");
     let counted = field(&mut other, "cmdstat_append");
     assert!(
         counted.starts_with("calls=0,") && counted.ends_with("rejected_calls=1,failed_calls=0"),

@@ -11,6 +11,7 @@ pub fn all(port: u16) {
     let cases = [
         each_request_is_counted_once,
         all_bytes_that_leave_are_counted,
+        pushes_to_an_idle_subscriber_are_counted,
         the_slow_log_has_what_was_slow_wherever_it_executed,
         a_monitor_sees_what_has_run_and_sees_it_once,
         strings_stay_within_their_limit,
@@ -37,6 +38,19 @@ fn all_bytes_that_leave_are_counted(_: u16, admin: &mut Client) {
     (0..100).for_each(|_| drop(each(admin, "SET {a}k v,MULTI,SET {a}k v,EXEC")));
     let round = "+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n".len();
     assert_eq!(field(admin, "total_net_output_bytes"), ("+OK\r\n".len() + 100 * round).to_string());
+}
+
+fn pushes_to_an_idle_subscriber_are_counted(port: u16, admin: &mut Client) {
+    let (mut subscriber, message) = (connect(port), "x".repeat(10_000));
+    assert!(subscriber.ask("SUBSCRIBE {a}news").contains("subscribe"));
+    for _ in 0..10 {
+        assert_eq!(ask(admin, &["PUBLISH", "{a}news", &message]), "(integer) 1");
+        assert!(next(&mut subscriber).contains(&message));
+    }
+    // Bytes are counted after they have left. With this reply, the last push has been.
+    assert!(subscriber.ask("UNSUBSCRIBE {a}news").contains("unsubscribe"));
+    let sent: usize = field(admin, "total_net_output_bytes").parse().expect("a number");
+    assert_eq!(sent / (10 * message.len()), 1, "{sent} bytes");
 }
 
 fn the_slow_log_has_what_was_slow_wherever_it_executed(_: u16, admin: &mut Client) {

@@ -238,6 +238,8 @@ fn check(script: &str) {
             let same = script.split(OURS).next().unwrap_or_default();
             assert_same(&played(same, redis.port), same, "redis-server")
         }
-        None => println!("redis-server is not installed: compared with the script only"),
+        // Not `eprintln!`, which a test that passes keeps to itself.
+        None => std::io::Write::write_all(&mut std::io::stderr(), b"SKIPPED a comparison: no redis-server\n")
+            .unwrap(),
     }
 }

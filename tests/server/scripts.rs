@@ -1,5 +1,9 @@
 //! Scripts on a single node: they run in place, for as long as they take.
 
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
 use slotcast_testkit::client::Client;
 use slotcast_wire::args::OwnedArgs;
 
@@ -54,6 +58,47 @@ fn requests_for_a_database_that_a_script_holds_wait_and_are_then_told_so() {
     assert_eq!(other.ask("SCRIPT KILL"), "OK");
     assert!(next(&mut script).contains("killed by user"));
     assert_eq!(queued.ask("GET a"), "\"1\"");
+}
+
+/// The processor time of a process or thread, by its folder in `/proc`, in hundredths of a second. 0 if it has ended.
+fn processor_time(folder: &Path) -> i64 {
+    let stat = fs::read_to_string(folder.join("stat")).unwrap_or_default();
+    let behind_name = stat.rsplit(')').next().unwrap_or_default();
+    behind_name.split_whitespace().skip(11).take(2).map(|ticks| ticks.parse::<i64>().unwrap()).sum()
+}
+
+#[test]
+fn flushall_uses_no_processor_while_it_waits_for_a_script() {
+    // So long that nobody is answered BUSY instead of waiting.
+    let node = Node::start(&["--busy-reply-threshold", "3600000"]);
+    let [mut script, mut flusher, mut other] = [(); 3].map(|()| node.connect());
+    assert_eq!([script.ask("SELECT 3"), script.ask("SET a 1")], ["OK", "OK"]);
+    let process = PathBuf::from(format!("/proc/{}", node.child.id()));
+    let busiest = || {
+        let threads = fs::read_dir(process.join("task")).unwrap().flatten().map(|thread| thread.path());
+        threads.max_by_key(|thread| processor_time(thread)).unwrap()
+    };
+    let at_start = processor_time(&process);
+    send(&mut script, "while true do end");
+    // For its first second a script keeps a thread of the connections, which might be the one that has to read FLUSHALL.
+    until("the script has a thread of its own", || processor_time(&busiest()) > at_start + 130);
+
+    // The script's own processor time is the measure, so a busy machine changes nothing: a request that spins gets as much.
+    let thread = busiest();
+    let (all_before, script_before) = (processor_time(&process), processor_time(&thread));
+    flusher.send(b"FLUSHALL\r\n");
+    until("the script runs on", || processor_time(&thread) > script_before + 60);
+    let all = processor_time(&process) - all_before;
+    let by_script = processor_time(&thread) - script_before;
+    assert!(all - by_script < by_script / 3, "the node has used {all}, and the script {by_script} of that");
+
+    flusher.stream.set_nonblocking(true).unwrap();
+    let early = flusher.stream.peek(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(early, Err(ErrorKind::WouldBlock), "FLUSHALL has not waited");
+    flusher.stream.set_nonblocking(false).unwrap();
+    assert_eq!(other.ask("SCRIPT KILL"), "OK");
+    assert!(next(&mut script).contains("killed by user"));
+    assert_eq!([next(&mut flusher), script.ask("DBSIZE")], ["OK", "(integer) 0"]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The operator's commands: `status`, `backup`, `restore`, `cluster` and `completions`, and the logins of `--load --to`.
 
 use std::fs;
+use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
@@ -121,7 +122,11 @@ fn a_single_node_is_backed_up_and_restored_with_its_users() {
 
 #[test]
 fn status_reads_a_single_redis_too() {
-    let Some(redis) = Redis::start() else { return println!("redis-server is not installed") };
+    let Some(redis) = Redis::start() else {
+        // Not `eprintln!`, which a test that passes keeps to itself.
+        let line = "SKIPPED tools::status_reads_a_single_redis_too: redis-server is not installed\n";
+        return std::io::stderr().write_all(line.as_bytes()).expect("it is said");
+    };
     connect(redis.port).ask("SET k v");
     assert!(
         succeeds(&["status", &format!("127.0.0.1:{}", redis.port)]).contains("a single node with 1 keys")
@@ -194,7 +199,9 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     assert!(code == Some(1) && said.contains("ended at its start") && said.contains("maxmemory"), "{said}");
     let (code, said) = cluster(&[&up[..], &["--metrics-port", &console]].concat());
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("3 shards suit") && said.contains(" CLUSTER ARRANGE SHARDS 1\n"), "{said}");
+    for words in ["3 shards suit cluster clients", "need one shard", " CLUSTER ARRANGE SHARDS 1\n"] {
+        assert!(said.contains(words), "no {words:?} in {said}");
+    }
     let is_named =
         |(code, said): (_, String)| code == Some(0) && said.contains(&format!("http://127.0.0.1:{console}/"));
     until("the console is named", || is_named(cluster(&["status"])));

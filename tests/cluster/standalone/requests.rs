@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use slotcast_testkit::client::{Client, connect};
 use slotcast_wire::frame::Frame;
+use slotcast_wire::slot::slot_of;
 
 use super::{OFFSET, Plain, leader, start};
 use crate::nodes::{Cluster, ask, is_arranged};
-use crate::operator_cases::{self, calls, slow_log};
+use crate::operator_cases::{self, calls, field, slow_log};
 use crate::{pipeline_cases, request_cases};
 
 /// One shard on four nodes: its leader, a follower, and the node without a replica.
@@ -33,6 +34,40 @@ fn requests_begin_and_end_once_at_every_node() {
         pipeline_cases::replies_leave_before_a_blocked_request_waits(port);
     }
     [leads, follows].into_iter().for_each(request_cases::reads_in_a_transaction_are_hits_and_misses);
+
+    assert_eq!(connect(leads).ask("FLUSHALL"), "OK");
+    for port in &cluster.ports {
+        assert_eq!(connect(*port).ask("CONFIG SET maxmemory-policy allkeys-lru maxmemory 64mb"), "OK");
+    }
+    [leads, follows, relays].into_iter().for_each(a_full_write_behind_queue_takes_no_more);
+}
+
+/// With `maxmemory 64mb`, of which a queue may take 2 MiB.
+fn a_full_write_behind_queue_takes_no_more(port: u16) {
+    let (mut client, mut early) = (connect(port), connect(port));
+    let put = "EVAL redis.call('hincrby',KEYS[1],'puts',1) 1 {views:0}";
+    // With this read, a follower has dropped the queue that another node's client has deleted.
+    assert_eq!(client.ask("EXISTS {views:0}"), "(integer) 0");
+    assert_eq!(client.ask(put), "(nil)", "at {port}");
+    assert_eq!([early.ask("MULTI"), early.ask(put)], ["OK", "QUEUED"]);
+    // A queue is recognised by the slots of its fields.
+    let keys =
+        (0..).map(|n: u32| format!("page{n}")).filter(|key| slot_of(key.as_bytes()).is_multiple_of(16));
+    let value = "x".repeat(100_000);
+    for key in keys.take(25) {
+        assert_eq!(client.ask(&format!("HSET {{views:0}} {key} {value}")), "(integer) 1");
+    }
+    // After this read, a follower's copy is full too.
+    assert_eq!(client.ask("HLEN {views:0}"), "(integer) 26");
+    let alone = client.ask(put);
+    // A node without a replica learns of it only with EXEC.
+    let in_a_transaction = ["MULTI", put, "EXEC"].map(|request| client.ask(request)).join("; ");
+    for (way, replies) in
+        [("alone", alone), ("in MULTI", in_a_transaction), ("queued before", early.ask("EXEC"))]
+    {
+        assert!(replies.contains("queue is full"), "{way} at {port}: {replies}");
+    }
+    assert_eq!([client.ask("HGET {views:0} puts"), client.ask("DEL {views:0}")], ["\"1\"", "(integer) 1"]);
 }
 
 #[test]
@@ -44,6 +79,17 @@ fn a_request_over_several_shards_is_recorded_as_one() {
     let mut log = slow_log(&mut client.0);
     log.retain(|entry| ["MSET", "MGET", "KEYS"].contains(&&entry[..4.min(entry.len())]));
     assert_eq!(log, ["MSET a 1 b 2 c 3", "MGET a b c", "KEYS a"]);
+
+    // So far a request was listed even if nobody took its time. This pattern is tried at each of 8 million bytes.
+    for batch in 0..40 {
+        let pairs = Vec::from_iter((0..50).map(|n| format!("{:04000} v", batch * 50 + n)));
+        assert_eq!(client.ask(&format!("MSET {}", pairs.join(" "))), "OK");
+    }
+    client.says("CONFIG SET slowlog-log-slower-than 1000", "OK");
+    client.says("SLOWLOG RESET", "OK");
+    client.says("KEYS *[xy]*", "[]");
+    let log = slow_log(&mut client.0);
+    assert_eq!(log.iter().filter(|entry| *entry == "KEYS *[xy]*").count(), 1, "{log:?}");
 }
 
 #[test]
@@ -143,17 +189,34 @@ fn short_requests_that_take_much_memory_stop_at_maxmemory() {
 
 #[test]
 fn a_node_that_does_not_know_its_cluster_yet_refuses_no_keys_for_their_slots() {
-    let mut cluster =
-        Cluster::planned(3, "starting", &["--cluster-shards", "1", "--cluster-park-timeout", "60000"]);
+    // With one thread, INFO has counted every request that has its reply.
+    let flags = ["--cluster-shards", "1", "--cluster-park-timeout", "60000", "--io-threads", "1"];
+    let mut cluster = Cluster::planned(3, "starting", &flags);
     let port = cluster.ports[0] + OFFSET;
     cluster.run_with(0, &["--standalone-port", &port.to_string()]);
     cluster.eventually("it listens", || ask(port, &["PING"]).is_ok());
-    let mut clients = ["BRPOP a b 0.01", "MOVE a 1", "MULTI; RENAME a b; DISCARD"].map(|requests| {
+    let (mut admin, mut monitor) = (connect(port), connect(port));
+    assert_eq!(monitor.ask("MONITOR"), "OK");
+    let processed = |admin: &mut Client| field(admin, "total_commands_processed").parse::<u64>().unwrap();
+    let before = processed(&mut admin);
+    let requests = ["BRPOP a b 0.01", "MOVE a 1", "MULTI; RENAME a b; DISCARD", "GET a", "INCR n"];
+    let mut clients = requests.map(|requests| {
         let mut client = Plain(connect(port));
         (client.send(requests), client)
     });
     (1..3).for_each(|node| cluster.run(node));
     let replies =
         clients.each_mut().map(|(sent, client)| Vec::from_iter((0..*sent).map(|_| client.next())).join(" "));
-    assert_eq!(replies, ["(nil)", "0", "OK QUEUED OK"]);
+    assert_eq!(replies, ["(nil)", "0", "OK QUEUED OK", "(nil)", "1"]);
+
+    // They were parked, and tried again whenever the node learnt something. Each has run once, but for the discarded one.
+    let ran = ["BRPOP", "DISCARD", "GET", "INCR", "INFO", "MOVE", "MULTI"];
+    assert_eq!(processed(&mut admin) - before, ran.len() as u64);
+    admin.ask("ECHO end");
+    let names =
+        std::iter::repeat_with(|| operator_cases::next(&mut monitor).split('"').nth(1).unwrap().to_owned());
+    let mut shown = Vec::from_iter(names.take_while(|name| name != "ECHO"));
+    assert_eq!(shown.pop().as_deref(), Some("INFO"));
+    shown.sort();
+    assert_eq!(shown, ran);
 }
