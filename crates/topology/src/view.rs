@@ -88,11 +88,15 @@ impl View {
         (leader == self.me || !self.unreachable.contains(&leader)).then_some(leader)
     }
 
+    /// Whether this node is to have a replica of the shard. One that is to go may still be open.
+    pub fn keeps_copy(&self, shard: GroupId) -> bool {
+        self.topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(&self.me))
+    }
+
     /// Whether this node has the copy of the shard that it should have. One that was started again has not, until it has read
     /// what it had on disk: then it only knows who led once, and the cluster could not do without another node.
     pub fn has_copy(&self, shard: GroupId) -> bool {
-        let is_wanted = |shard: &Shard| shard.copies.contains_key(&self.me);
-        self.observed.contains_key(&shard) || !self.topology.shards.get(&shard).is_some_and(is_wanted)
+        self.observed.contains_key(&shard) || !self.keeps_copy(shard)
     }
 
     /// Whether some node may be naming this one to clients as the master of a shard that it does not serve: it is that shard's last

@@ -151,12 +151,9 @@ impl Dispatch<'_> {
             answer_nowhere(command, args, &mut Reply::new(self.out, self.session.proto));
             return Step::Done;
         };
-        let is_copy =
-            |group| view.topology.shards.get(group).is_some_and(|shard| shard.copies.contains_key(&view.me));
-        let is_shown =
-            |group| if replica { is_copy(group) && !view.serves(*group) } else { view.serves(*group) };
+        let is_shown = |id| if replica { view.keeps_copy(id) && !view.serves(id) } else { view.serves(id) };
         let mut shown = Shown { view: &view, shards: BTreeMap::new() };
-        for (group, shard) in shards.iter().filter(|(group, _)| is_shown(group)) {
+        for (group, shard) in shards.iter().filter(|(group, _)| is_shown(**group)) {
             if replica && (self.session.linearizable || !has_all(&view, shard) || !self.is_fresh(shard)) {
                 return self.error(&MASTER_DOWN);
             }

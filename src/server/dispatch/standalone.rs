@@ -119,7 +119,7 @@ impl<'a> Dispatch<'a> {
             })
         };
         // One that is to go would miss the replies to its last writes. It is still open for a moment when the topology has forgotten it.
-        let stays = view.topology.shards.get(&id).is_some_and(|shard| shard.copies.contains_key(&view.me));
+        let stays = view.keeps_copy(id);
         let holder = shards.get(&id).filter(|_| stays).filter(can_serve).or_else(|| stand_ins.get(&id));
         let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Step::PARK)?;
         if holder.outbound.is_relayed && self.session.tracking.on {

@@ -37,6 +37,8 @@ impl Step {
 pub enum Obstacle {
     /// Nobody is known to lead its slot. It waits for other routes, for a while.
     Leader,
+    /// The log has not taken it. Most often its leader or its slot is moving; but an entry can also be void under the same routes.
+    Rejection,
     /// This node has just started, and does not know yet whether one shard has all keys.
     Layout,
     /// CLUSTER SETSLOT and GETKEYSINSLOT wait for a slot to move, for a long while.

@@ -214,7 +214,7 @@ impl Connection {
     /// route will come.
     fn route_again(&mut self, place: &Place, length: &mut usize) -> Deferred {
         self.keep_ids(place, length);
-        if place.ticket.is_some() && place.has_waited { Deferred::Again } else { Deferred::unrouted() }
+        if place.ticket.is_some() && place.has_waited { Deferred::Again } else { Deferred::rejected() }
     }
 
     /// Writes the ids that an XREAD's `$` stand for into the input. Routed anew with `$`, it would skip the entries that have come since.
@@ -280,8 +280,11 @@ impl Connection {
         let Some(view) = self.server.context.view() else { return true };
         let is_here = |here: &Arc<Shard>| Arc::ptr_eq(&here.outbound, &shard.outbound);
         let is_served = match self.session.port.standalone {
+            // A replica that is to go would miss the entry that pops an element for it.
             true => {
-                shard.outbound.is_relayed || self.server.shards.load().get(&shard.id).is_some_and(is_here)
+                shard.outbound.is_relayed
+                    || view.keeps_copy(shard.id)
+                        && self.server.shards.load().get(&shard.id).is_some_and(is_here)
             }
             false => !waiter.request().0.is_write() && self.session.reads_replicas() || view.serves(shard.id),
         };

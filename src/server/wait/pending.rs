@@ -94,6 +94,7 @@ impl Awaited {
             Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Turn) => return held,
             Awaited::Obstacle(
                 Obstacle::Leader
+                | Obstacle::Rejection
                 | Obstacle::Layout
                 | Obstacle::Move
                 | Obstacle::Pause
@@ -143,5 +144,10 @@ impl Deferred {
     /// Nothing was done, or nothing that a repeat would harm: route it again once the routes are other ones.
     pub fn unrouted() -> Self {
         Deferred::Instead(Box::new(Awaited::Obstacle(Obstacle::Leader)))
+    }
+
+    /// Its leader has done nothing with it: route it again once the routes are other ones, or in a moment.
+    pub fn rejected() -> Self {
+        Deferred::Instead(Box::new(Awaited::Obstacle(Obstacle::Rejection)))
     }
 }

@@ -127,7 +127,7 @@ impl Connection {
                 Deferred::Ran(first.requests.end)
             }
             (None, Some(shard)) => self.run_first_aside(shard),
-            (None, None) => Deferred::unrouted(),
+            (None, None) => Deferred::rejected(),
         }
     }
 

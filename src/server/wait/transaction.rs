@@ -59,7 +59,7 @@ impl Connection {
         };
         let Some(((bytes, ends), times)) = executed else {
             self.session.transaction.restore(std::mem::take(queued));
-            return Deferred::unrouted();
+            return Deferred::rejected();
         };
         let Some(ends) = ends else {
             self.send_later(bytes);

@@ -24,7 +24,7 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::request::{Request, RequestParser};
 use tokio::sync::oneshot::error::RecvError;
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::admin::backup::Backup;
 use crate::server::asker;
@@ -38,6 +38,9 @@ use crate::server::wait::pending::{Awaited, Deadlines, Deferred, Pending, Replie
 
 /// How long `redis-cli` is kept waiting for a slot that it moves; a large one takes its time.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A request that the log has not taken is tried again after so long, until it has waited `cluster-park-timeout`.
+const AFTER_REJECTION: Duration = Duration::from_millis(50);
 
 /// What is forwarded is given up by its sender, which knows whether a script still runs.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -196,7 +199,7 @@ impl Connection {
             }
             Task::Queue(place) => self.wait_in_queue(place, &mut pending.length).await,
             Task::Aside(job) => {
-                let Some((bytes, _)) = self.run_aside(job).await else { return Deferred::unrouted() };
+                let Some((bytes, _)) = self.run_aside(job).await else { return Deferred::rejected() };
                 self.send_later(bytes);
                 Deferred::Answered
             }
@@ -212,9 +215,12 @@ impl Connection {
     /// Waits until an obstacle may be gone. A request that has waited for a leader long enough is answered that nobody leads.
     pub(super) async fn overcome(&mut self, obstacle: &Obstacle, name: &str) -> Deferred {
         match obstacle {
-            Obstacle::Leader => {
+            Obstacle::Leader | Obstacle::Rejection => {
                 let routes = self.waited_in_vain.as_ref().zip(self.routed_by.as_ref());
-                if routes.is_some_and(|(then, now)| Arc::ptr_eq(then, now)) || !self.park().await {
+                let limit = if matches!(obstacle, Obstacle::Rejection) { AFTER_REJECTION } else { NEVER };
+                if routes.is_some_and(|(then, now)| Arc::ptr_eq(then, now))
+                    || timeout(limit, self.park()).await == Ok(false)
+                {
                     self.waited_in_vain = self.routed_by.clone().filter(|_| self.is_pipelining());
                     return self.give_up(name);
                 }
@@ -399,6 +405,6 @@ impl Connection {
         let led =
             shards.values().filter(|shard| Some(shard.id) != but && self.server.context.leads(shard.id));
         let asked = led.map(|shard| propose(&self.session, shard, vec![PieceStep::Logged], units.clone()));
-        join_all(asked.map(|reply| tokio::time::timeout(OUTCOME_TIMEOUT, reply))).await
+        join_all(asked.map(|reply| timeout(OUTCOME_TIMEOUT, reply))).await
     }
 }
