@@ -196,7 +196,8 @@ impl Giver<'_> {
         slots: Slots,
     ) -> Result<bool, String> {
         self.turn += 1;
-        let state = giver.proposer().ok_or("its group is not open")?.group().state().borrow().clone();
+        let proposer = giver.proposer().ok_or("its group is not open")?;
+        let state = proposer.group().state().borrow().clone();
         if !(state.am_leader && state.ready) {
             return Err("another node leads it".into());
         }
@@ -224,8 +225,11 @@ impl Giver<'_> {
         if giver.due_shift().is_some() {
             return Err("its time is about to be put right".into());
         }
+        // A script that commits to several shards holds this too: a freeze between its entries would void some of them.
+        let exclusion = proposer.group().exclude_handovers().await;
         let (count, begun) = (frozen.iter().count(), Instant::now());
         log(giver, id, &TransferStep::Freeze(frozen), ANSWER).await?;
+        drop(exclusion);
         if giver.ownership.giving() != Some(id) {
             return Err("it does not freeze them".into());
         }

@@ -1,9 +1,11 @@
 //! What follows from scripts running once, on the leader: they may take their time, do what they like, and be ended.
 
+use std::time::Instant;
+
 use slotcast_testkit::client::{Client, connect};
 use slotcast_wire::args::OwnedArgs;
 
-use crate::nodes::{Cluster, PATIENT};
+use crate::nodes::{Cluster, LIMIT, PATIENT, is_arranged};
 
 /// Three nodes, of which one leads all keys; a connection to it, and its port.
 fn one_shard(name: &str, flags: &[&str]) -> (Cluster, Client, u16) {
@@ -217,4 +219,65 @@ fn a_script_over_two_shards_counts_whole_beside_writes_to_its_keys() {
         }
     });
     assert_eq!([cluster.ask(&["GET", "a"]), cluster.ask(&["GET", "b"])], ["100", "100"]);
+}
+
+#[test]
+fn a_script_over_two_shards_counts_whole_or_not_at_all_while_one_is_handed_over() {
+    // Any two nodes share one shard, so a failover takes only one of the two that the first node leads.
+    let cluster = Cluster::start("two-handed", &["--cluster-copies", "2", "--durability", "memory"]);
+    cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
+    let take_over = |node: usize| {
+        cluster.eventually("it takes over", || connect(cluster.ports[node]).ask("CLUSTER FAILOVER") == "OK")
+    };
+    let mut client = connect(cluster.ports[0]);
+    let led = || {
+        let is_led = |key: &&str| connect(cluster.ports[0]).ask(&format!("EXISTS {key}")) == "(integer) 0";
+        Vec::from_iter(["a", "b", "c"].into_iter().filter(is_led))
+    };
+    take_over(0);
+    cluster.eventually("it leads two", || led().len() == 2);
+    let (one, other) = (led()[0], led()[1]);
+    // A key of another node ends it before its first write.
+    let both = format!(
+        "redis.call('get', '{one}') redis.call('get', '{other}') for i = 1, 1e6 do end
+        redis.call('incr', '{one}') return redis.call('incr', '{other}')"
+    );
+    let mut counted = 0;
+    for round in 0..8 {
+        let (begun, is_to_count) = (Instant::now(), round % 2 == 1);
+        std::thread::scope(|scope| {
+            scope.spawn(|| take_over(if is_to_count { 0 } else { 1 }));
+            loop {
+                let reply = eval(&mut client, &both, &[]);
+                let counts = reply == format!("(integer) {}", counted + 1);
+                assert!((counts || reply.contains("non local key")) && begun.elapsed() < LIMIT, "{reply}");
+                counted += usize::from(counts);
+                if counts == is_to_count {
+                    break;
+                }
+            }
+        });
+    }
+    assert_eq!([one, other].map(|key| cluster.ask(&["GET", key])), [0; 2].map(|_| counted.to_string()));
+}
+
+#[test]
+fn a_script_over_two_shards_counts_whole_while_their_slots_move() {
+    let cluster = Cluster::of(1, "two-moving", &["--cluster-shards", "3"]);
+    let port = cluster.ports[0];
+    let keys = Vec::from_iter((0..24).map(|n| format!("k{n}")));
+    let all = "for n = 0, 23 do redis.call('incr', 'k' .. n) end return redis.call('get', 'k0')";
+    let (mut client, mut counted) = (connect(port), 0);
+    for shards in ["6", "2", "5", "3"] {
+        assert_eq!(cluster.ask(&["CLUSTER", "ARRANGE", "SHARDS", shards]), "+OK");
+        let begun = Instant::now();
+        while connect(port).ask("CLUSTER ARRANGE") != "(empty array)" {
+            assert!(begun.elapsed() < LIMIT, "there are not {shards} shards");
+            for _ in 0..20 {
+                counted += 1;
+                assert_eq!(eval(&mut client, all, &[]), format!("\"{counted}\""));
+            }
+        }
+    }
+    keys.iter().for_each(|key| assert_eq!(cluster.ask(&["GET", key]), counted.to_string()));
 }

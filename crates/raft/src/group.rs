@@ -265,6 +265,11 @@ impl Group {
         Ok(())
     }
 
+    /// Waits until no handover is under way, and lets none begin while the result lives. It has one holder at a time.
+    pub async fn exclude_handovers(&self) -> impl Send + use<'_> {
+        self.0.transfer.lock().await
+    }
+
     /// Hands the leadership to another voter: ends the lease, holds proposals back until that voter has the whole
     /// log, then asks it to stand for election at once. Returns when somebody else leads.
     pub async fn transfer_leader(&self, to: MemberId) -> Result<(), GroupError> {

@@ -81,6 +81,11 @@ pub fn failed(tag: Tag, error: Option<&CommandError>) -> (Vec<PieceStep>, Vec<u8
     ([PieceStep::Tagged(tag)].into_iter().chain(error.map(|_| PieceStep::Logged)).collect(), units)
 }
 
+/// Whether a job that has not run may have been sent to a shard which no longer has its keys.
+pub fn has_gone(shard: &Shard, slot: Option<u16>) -> bool {
+    shard.ownership.is_partial() && slot.is_none_or(|slot| !shard.ownership.serves(slot))
+}
+
 /// An error as a reply.
 pub fn bytes_of(error: &CommandError) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -99,10 +104,9 @@ impl Attendant {
         let Some((tag, shard)) = self.answered_by_log() else {
             return Some(ended?.unwrap_or_else(|error| ((bytes_of(&error), None), Vec::new())));
         };
-        let has_gone = shard.ownership.is_partial() && slot.is_none_or(|slot| !shard.ownership.serves(slot));
         let (steps, units) = match &ended {
             Some(Err(error)) => failed(*tag, Some(error)),
-            None if has_gone => failed(*tag, None),
+            None if has_gone(shard, slot) => failed(*tag, None),
             _ => return None,
         };
         self.submit(shard, steps, units).await;
@@ -292,9 +296,17 @@ impl Attendant {
     async fn commit(&self, aside: &Aside, entries: Vec<Proposed>) -> (Committed, BTreeMap<GroupId, u64>) {
         let (writes, reads): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.has_effects);
         let mut indexes = BTreeMap::new();
-        // One entry must not count while another is void: so what was under way when its slots were reserved is waited for.
-        let is_overtaken = writes.len() > 1
-            && (self.catch_up(aside, false).await.is_none() || !writes.iter().all(Proposed::is_fulfilled));
+        // One entry must not count while another is void. So handovers and migrations are kept out, shard by shard in ascending order,
+        // and what was under way when its slots were reserved is waited for.
+        let several = if writes.len() > 1 { &writes[..] } else { &[] };
+        let proposers = Vec::from_iter(several.iter().filter_map(|entry| entry.shard.proposer()));
+        let mut exclusions = Vec::new();
+        for proposer in &proposers {
+            exclusions.push(proposer.group().exclude_handovers().await);
+        }
+        let will_count = |entry: &Proposed| entry.is_fulfilled() && entry.shard.is_leased(Instant::now());
+        let is_overtaken = !several.is_empty()
+            && (self.catch_up(aside, false).await.is_none() || !several.iter().all(will_count));
         if is_overtaken || self.propose_each(reads, &mut indexes).await != Committed::All {
             return (Committed::None, indexes);
         }

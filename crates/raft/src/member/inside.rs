@@ -51,7 +51,8 @@ pub struct Inside {
     /// The term in which the lease must not be extended any more: its leadership is being handed over, or (the
     /// last term there is) the member stops. Locked while the lease is changed.
     pub lease_ends: Mutex<Option<u64>>,
-    /// Held while the leadership is handed over. The last term in which the followers were told to let go of their promises.
+    /// Held while the leadership is handed over, or must not be. The last term in which the followers were told to let go of their
+    /// promises.
     pub transfer: tokio::sync::Mutex<Option<u64>>,
     pub queue: Mutex<Queue>,
     /// Wakes the driver.
