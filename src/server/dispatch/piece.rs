@@ -69,9 +69,7 @@ impl Draft {
     fn takes(&mut self, is_read: bool) -> bool {
         match self.steps.first() {
             // No replica here could execute reads between the writes, and they are not to go into the log.
-            Some(first) if self.shard.outbound.is_relayed => {
-                matches!(first, PieceStep::Read(_)) == is_read && !self.shard.outbound.is_query(&self.steps)
-            }
+            Some(first) if self.shard.outbound.is_relayed => matches!(first, PieceStep::Read(_)) == is_read,
             _ => is_read || self.reads <= UNWEIGHED_READS || self.reply_bytes() <= BATCH_REPLY_BYTES,
         }
     }
@@ -121,6 +119,8 @@ impl<'d> Gather<'_, 'd> {
                     let step = self.first_step(shard, prepared, rest);
                     Some(self.add(&mut drafts, (0, step), prepared, rest))
                 }
+                // A query travels alone.
+                false if drafts.scripts.is_some() && self.is_query(&drafts.pieces[0]) => break,
                 // A piece with scripts cannot go in parts.
                 false if drafts.scripts.is_some() && run.consumed + prepared.consumed() > MAX_BYTES => break,
                 false => match self.place(&mut drafts, prepared, rest) {
@@ -148,6 +148,10 @@ impl<'d> Gather<'_, 'd> {
         };
         run.pieces.extend(drafts.pieces.into_iter().map(submit));
         run
+    }
+
+    fn is_query(&self, Draft { shard, steps, .. }: &Draft) -> bool {
+        shard.outbound.is_query(steps, asker(self.dispatch.session))
     }
 
     /// With memory for about so many requests and bytes.

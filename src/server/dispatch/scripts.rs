@@ -209,6 +209,7 @@ impl<'a> Dispatch<'a> {
             databases,
             caller: self.caller.get_or_insert_with(|| Client::shared(self.server, self.session)).clone(),
             memory,
+            for_sender: None,
         }
     }
 

@@ -28,6 +28,7 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::request::BESIDE;
 use slotcast_wire::slot::slot_of;
 
+use crate::server::asker;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::scripts::{Scripted, Unfinished};
 use crate::server::dispatch::step::{Obstacle, Plan, Position, Refusal, Step, Task};
@@ -77,13 +78,12 @@ impl<'a> Dispatch<'a> {
             self.recorder.show_ahead(self.session, allowed.map(|(_, request)| request));
         }
         let writes = data.iter().any(|(command, _)| command.is_write());
-        // As a query, a walk would reserve every slot.
-        let walks = || data.iter().any(|(command, _)| command.keys.is_empty());
-        if !writes && shard.outbound.sends_queries() && !walks() || self.walks_beyond(shard, data) {
-            return self.performed(shard, queued, scripted, selections);
-        }
         let is_forwarded =
             self.is_standalone() && (has_scripts || selections.is_some() || shard.outbound.is_relayed);
+        let is_query = is_forwarded && !writes && shard.outbound.sends_queries(asker(self.session));
+        if is_query || self.walks_beyond(shard, data) {
+            return self.performed(shard, queued, scripted, selections);
+        }
         if is_forwarded || self.view.is_some() && writes {
             return match has_scripts && self.runs_scripts_once() {
                 true => self.performed(shard, queued, scripted, selections),

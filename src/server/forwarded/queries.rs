@@ -1,4 +1,4 @@
-//! [Queries](Tag::is_query): relayed scripts and transactions that only read. They run like the scripts of the leader's own clients.
+//! [Queries](Tag::is_query): forwarded scripts and transactions that only read. They run like those of the leader's own clients.
 //!
 //! One may outlast its call, or have a long reply. So its outcome is kept under its tag, for a repeat to find or to be fetched in parts.
 
@@ -9,7 +9,7 @@ use slotcast_command::error::CommandError;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Write};
-use slotcast_shard::forwarding::outcome::{Outcome, Told};
+use slotcast_shard::forwarding::outcome::Outcome;
 use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::script::job::Job;
@@ -20,7 +20,7 @@ use crate::server::Server;
 use crate::server::dispatch::step::Refusal;
 use crate::server::forwarded::limits::{MAX_JOINED, patience};
 use crate::server::forwarded::writes::examine;
-use crate::server::script::attendant::{Attendant, bytes_of};
+use crate::server::script::attendant::{Attendant, bytes_of, has_gone};
 use crate::server::wait::pending::UNCERTAIN;
 
 /// The outcome of a query, which is all that `message` holds.
@@ -52,10 +52,13 @@ pub async fn answer(
 }
 
 /// Its job twice: for a rehearsal, and in case that it has to run aside. Blocking.
-fn admit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Result<[Box<Job>; 2], Refusal>> {
+fn admit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Result<[Job; 2], Refusal>> {
     let Some(Errand::Write(write)) = Errand::all_of(message).ok()?.1.pop() else { return None };
     match examine(server, shard, &write, &mut None).map(|(mut steps, _)| steps.pop()) {
-        Ok(Some(PieceStep::Script(job))) => Some(Ok([job.clone(), job])),
+        Ok(Some(PieceStep::Script(job))) => {
+            let job = Job { for_sender: Some(Arc::default()), ..*job };
+            Some(Ok([job.clone(), job]))
+        }
         Ok(_) => None,
         Err(refusal) => Some(Err(refusal)),
     }
@@ -73,39 +76,37 @@ fn collect(shard: &Shard, tag: Tag) -> Option<Bytes> {
 }
 
 /// Runs it, and keeps its outcome.
-async fn execute(
-    server: Arc<Server>,
-    shard: Arc<Shard>,
-    (tag, proto): (Tag, Proto),
-    [job, again]: [Box<Job>; 2],
-) {
-    let (forwarded, slot) = (Some((tag, shard.clone())), job.slot);
+async fn execute(server: Arc<Server>, shard: Arc<Shard>, (tag, proto): (Tag, Proto), [job, again]: [Job; 2]) {
+    let forwarded = Some((tag, shard.clone()));
     let attendant =
         Attendant { server: server.clone(), asker: Asker::default(), proto, leads: true, forwarded };
+    let (slot, left, is_transaction) = (job.slot, job.for_sender.clone(), job.watched.is_some());
     // With several shards, the leader of another may know the text.
     let lacks_text = job.databases.is_none() && job.unknown_texts(&shard.keyspace.scripts).next().is_some();
     let rehearsed = match lacks_text {
         true => Some(PieceReply::Aside),
-        false => attendant.submit(&shard, vec![PieceStep::Script(job)], Vec::new()).await,
+        false => attendant.submit(&shard, vec![PieceStep::Script(Box::new(job))], Vec::new()).await,
     };
-    let replies = match rehearsed {
-        Some(PieceReply::Applied { bytes, transaction, .. }) => Some((bytes, transaction)),
-        Some(PieceReply::Aside) => attendant.attend_to(*again).await.and_then(|(replies, entries)| {
+    // These are empty unless it has been ended with an error.
+    let bytes = match rehearsed {
+        Some(PieceReply::Applied { bytes, .. }) => Some(bytes),
+        Some(PieceReply::Aside) => attendant.attend_to(again).await.and_then(|((bytes, _), entries)| {
             // One that has looked at no key has no entry, and may have run a function that a new leader has replaced.
-            (!entries.is_empty() || shard.is_leased(Instant::now())).then_some(replies)
+            (!entries.is_empty() || shard.is_leased(Instant::now())).then_some(bytes)
         }),
         _ => None,
     };
     // Its condition's entry was not confirmed. It has written nothing, so it can be sent again.
-    let replies = replies.filter(|(bytes, _)| *bytes != bytes_of(&CommandError::text(UNCERTAIN)));
-    let has_gone = shard.ownership.is_partial() && slot.is_none_or(|slot| !shard.ownership.serves(slot));
-    let encode = move || match replies {
-        Some((bytes, transaction)) => {
-            let told = Told { transaction, ..Told::of(&bytes) };
-            Outcome::Done { index: 0, reached: 1, refused: Vec::new(), told }.bytes()
+    let bytes = bytes.filter(|bytes| *bytes != bytes_of(&CommandError::text(UNCERTAIN)));
+    let has_gone = has_gone(&shard, slot);
+    let encode = move || match (bytes, left.and_then(|left| left.lock().take())) {
+        (Some(_), Some(answer)) => {
+            Outcome::Ran { told: answer.told(is_transaction, &answer.sent_tally()), took: answer.took }
+                .bytes()
         }
-        None if has_gone => Outcome::Gone.bytes(),
-        None => Outcome::Again.bytes(),
+        (Some(error), None) => Outcome::of(0, &error).bytes(),
+        (None, _) if has_gone => Outcome::Gone.bytes(),
+        (None, _) => Outcome::Again.bytes(),
     };
     if let Some(outcome) = server.workers.call(encode).await {
         shard.kept.lock().keep(tag.id(), outcome, shard.stamp.now());

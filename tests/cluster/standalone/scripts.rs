@@ -88,6 +88,10 @@ fn calls_are_counted_once_where_the_client_is(cluster: &Cluster) {
             client.says(&eval(script, &format!("1 {tag}1")), "(nil)");
             expected[0].iter_mut().for_each(|figure| *figure += 1);
             assert_eq!(figures(), expected, "{tag}: {script}");
+            let query = eval(&script.replace("'set', KEYS[1], 'x'", "'ping'"), &format!("1 {tag}1"));
+            client.says(&query.replace("EVAL", "EVAL_RO"), "(nil)");
+            expected[0].iter_mut().for_each(|figure| *figure += 1);
+            assert_eq!(figures(), expected, "{tag}: {query}");
         }
     }
 }

@@ -15,7 +15,7 @@ use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::asker::PieceReply;
+use crate::asker::{Asker, PieceReply};
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
 use crate::forwarding::fetching::Fetching;
 use crate::forwarding::outcome::{Outcome, TALLY, Told};
@@ -98,15 +98,17 @@ impl Outbound {
         self.life
     }
 
-    /// Whether a job that only reads is sent as a [query](Tag::is_query).
-    pub fn sends_queries(&self) -> bool {
-        self.is_relayed && self.version.load(Relaxed) >= QUERIES_SINCE
+    /// Whether a job that only reads is sent as a [query](Tag::is_query). Not for a client that tracks its keys or wants a stamp: its
+    /// reply needs a place among this replica's entries.
+    pub fn sends_queries(&self, asker: Asker) -> bool {
+        let needs_place = !self.is_relayed && (asker.tracking || asker.stamped);
+        asker.is_forwarded && !needs_place && self.version.load(Relaxed) >= QUERIES_SINCE
     }
 
     /// Whether these steps are one.
-    pub fn is_query(&self, steps: &[PieceStep]) -> bool {
+    pub fn is_query(&self, steps: &[PieceStep], asker: Asker) -> bool {
         let [PieceStep::Script(job)] = steps else { return false };
-        self.sends_queries() && !job.requests.iter().any(|(command, _)| command.is_write())
+        self.sends_queries(asker) && !job.requests.iter().any(|(command, _)| command.is_write())
     }
 
     /// Takes a piece and the bytes of its logged units. One that is relayed has only reads, or none: no replica here could execute
@@ -125,7 +127,7 @@ impl Outbound {
         let sent = piece.steps.iter().filter(|step| !matches!(step, PieceStep::Read(_)));
         debug_assert!(!self.is_relayed || sent.clone().count() == piece.steps.len());
         let kept = self.is_relayed.then_some(piece.proto);
-        let number = if self.is_query(&piece.steps) { QUESTIONS } else { 0 };
+        let number = if self.is_query(&piece.steps, piece.asker) { QUESTIONS } else { 0 };
         let tag = Tag { life: self.life, number, floor: 0, units: sent.clone().count() as u32, kept };
         let write = Write {
             tag,
@@ -215,8 +217,7 @@ impl Outbound {
 
     /// Whether the answer to a message may complete an outcome of more than so many bytes.
     pub fn fetches_more_than(&self, numbers: &[u64], bytes: usize) -> bool {
-        self.is_relayed
-            && matches!(numbers, [alone] if self.state.lock().fetching.length(*alone) > Some(bytes))
+        matches!(numbers, [alone] if self.state.lock().fetching.length(*alone) > Some(bytes))
     }
 
     /// Another node leads, and no answer of the last one will be heard: all is due.
@@ -337,6 +338,11 @@ fn answered(piece: Piece, outcome: Outcome<'_>) -> Option<(ReturnAddress, PieceR
             let applied =
                 PieceReply::Applied { bytes: bytes.to_vec(), transaction, index, refused, times: None };
             if reached < piece.steps.len() { PieceReply::Partly(reached, Box::new(applied)) } else { applied }
+        }
+        Outcome::Ran { told: Told { bytes, transaction, messages, .. }, took } => {
+            piece.scripts().take(1).for_each(|job| publish(&*job.caller, &messages));
+            let (bytes, times) = (bytes.to_vec(), Some(took.into()));
+            PieceReply::Applied { bytes, transaction, index: 0, refused: Vec::new(), times }
         }
         Outcome::Gone => PieceReply::NotLeader,
         _ => return None,

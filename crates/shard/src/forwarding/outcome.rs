@@ -79,6 +79,13 @@ pub enum Outcome<'a> {
         /// What the others have said.
         told: Told<'a>,
     },
+    /// The answer to a [query](crate::forwarding::tag::Tag::is_query) that has run: what the log would have told.
+    Ran {
+        /// Its replies, and what is left to its sender.
+        told: Told<'a>,
+        /// How long it ran.
+        took: Duration,
+    },
     /// The answer is kept, and has to be [fetched](crate::forwarding::fetching).
     Part {
         /// Of all of it.
@@ -111,6 +118,13 @@ impl<'a> Outcome<'a> {
                 told.put(&mut out);
                 out
             }
+            Outcome::Ran { told, took } => {
+                let mut out = Vec::with_capacity(told.bytes.len() + 32);
+                out.push(7);
+                told.put(&mut out);
+                put_short(&mut out, took.as_micros() as u64);
+                out
+            }
             Outcome::Part { length, offset, bytes } => {
                 let mut out = Vec::with_capacity(bytes.len() + 32);
                 [6, *length as u64, *offset as u64]
@@ -141,6 +155,7 @@ impl<'a> Outcome<'a> {
                 offset: read_number(from)?,
                 bytes: read_short_bytes(from)?,
             },
+            [7] => Outcome::Ran { told: Told::read(from)?, took: Duration::from_micros(read_short(from)?) },
             _ => return Err(Malformed),
         })
     }
@@ -168,6 +183,7 @@ mod tests {
             Outcome::Again,
             done(Some(None)),
             Outcome::Gone,
+            Outcome::Ran { told: Told::of(b":1"), took: Duration::from_micros(300) },
             Outcome::Part { length: 9, offset: 2, bytes: b"part" },
             done(Some(Some(vec![]))),
             Outcome::of(1, b""),

@@ -58,7 +58,7 @@ impl Tag {
         Ok(Tag { life, number, floor, units, kept })
     }
 
-    /// Whether it names a *query*: a relayed script or transaction that only reads. Neither such a tag nor its reply is ever logged.
+    /// Whether it names a *query*: a forwarded script or transaction that only reads. Neither such a tag nor its reply is ever logged.
     pub fn is_query(&self) -> bool {
         self.number >= QUESTIONS
     }

@@ -23,7 +23,7 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::Shard;
 use crate::asker::{Asker, Occasion};
-use crate::forwarding::outcome::{TALLY, TALLY_SINCE, Told};
+use crate::forwarding::outcome::TALLY_SINCE;
 use crate::log::condition::Condition;
 use crate::log::proposal::{DATABASE_BIT, Effects, put_answer, put_effects};
 use crate::log::proposer::Head;
@@ -426,21 +426,13 @@ impl Draft {
 
 /// Appends what the sender of a forwarded job is to answer and to count. `rules`: the version that all nodes know.
 pub fn put_told((job, answer): (&Job, &Answer), has_effects: bool, rules: u16, out: &mut Vec<u8>) {
-    let mut tally = Vec::new();
-    if rules < TALLY_SINCE {
+    let tally = if rules < TALLY_SINCE {
         answer.tally.report(&*job.caller);
-    } else if !answer.tally.is_empty() {
-        tally.push(TALLY);
-        answer.tally.put(&mut tally);
-    }
-    let tally = Some(&tally[..]).filter(|tally| !tally.is_empty());
-    let told = Told {
-        bytes: &answer.bytes,
-        transaction: job.watched.is_some().then(|| answer.ends.clone()),
-        messages: answer.messages.iter().map(|message| message.encoded()).chain(tally).collect(),
-        read: answer.read.iter().map(|key| &**key).collect(),
+        Vec::new()
+    } else {
+        answer.sent_tally()
     };
-    put_answer(has_effects, &told, answer.took, out);
+    put_answer(has_effects, &answer.told(job.watched.is_some(), &tally), answer.took, out);
 }
 
 /// The slots that a request needs.

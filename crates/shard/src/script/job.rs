@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use slotcast_command::script::run::{Caller, Halt, Memory, Progress, Setting, Stage, perform};
 use slotcast_command::script::tally::Tally;
 use slotcast_command::spec::Command;
@@ -13,6 +14,8 @@ use slotcast_lua::sources::Sources;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
+
+use crate::forwarding::outcome::{TALLY, Told};
 
 /// See the module's documentation.
 #[derive(Clone)]
@@ -29,6 +32,8 @@ pub struct Job {
     pub caller: Arc<dyn Caller + Send + Sync>,
     /// How much room it has.
     pub memory: Memory,
+    /// Of a [query](crate::forwarding::tag::Tag::is_query): where its answer is left, for its sender to carry out.
+    pub for_sender: Option<Arc<Mutex<Option<Answer>>>>,
 }
 
 /// The database of each part of a job.
@@ -93,6 +98,10 @@ impl Job {
 
     /// Its writes count: appends its replies, counts its calls and sends its messages. What a transaction says of the replies.
     pub fn answer(&self, answer: Answer, out: &mut Vec<u8>) -> Option<Option<Vec<usize>>> {
+        if let Some(left) = &self.for_sender {
+            *left.lock() = Some(answer);
+            return None;
+        }
         answer.messages.iter().for_each(|message| self.caller.publish(message.as_args()));
         answer.tally.report(&*self.caller);
         out.extend_from_slice(&answer.bytes);
@@ -128,6 +137,27 @@ impl Answer {
     pub fn memory(&self) -> usize {
         let messages = self.messages.iter().map(OwnedArgs::heap_bytes);
         self.bytes.len() + messages.chain(self.read.iter().map(|key| key.len())).sum::<usize>()
+    }
+
+    /// What the sender of a forwarded job is to answer, send and count. `tally`: [`Answer::sent_tally`], or nothing.
+    pub fn told<'a>(&'a self, is_transaction: bool, tally: &'a [u8]) -> Told<'a> {
+        let tally = Some(tally).filter(|tally| !tally.is_empty());
+        Told {
+            bytes: &self.bytes,
+            transaction: is_transaction.then(|| self.ends.clone()),
+            messages: self.messages.iter().map(|message| message.encoded()).chain(tally).collect(),
+            read: self.read.iter().map(|key| &**key).collect(),
+        }
+    }
+
+    /// Its tally as one of [`Told::messages`]; empty if there is nothing to count.
+    pub fn sent_tally(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        if !self.tally.is_empty() {
+            bytes.push(TALLY);
+            self.tally.put(&mut bytes);
+        }
+        bytes
     }
 
     /// Of requests that have come to their end, with these replies.
