@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::migrations::id;
-use crate::nodes::{Cluster, LIMIT, PATIENT, ask, is_arranged};
+use crate::nodes::{Cluster, LIMIT, ask, is_arranged};
 use crate::writer::Writer;
 
 /// Waits until a node says so.
@@ -30,7 +30,7 @@ fn slots(port: u16, of: u16) -> usize {
 
 #[test]
 fn a_fourth_node_gets_its_part_while_clients_write_and_leaves_by_redis_cli() {
-    let mut cluster = Cluster::start("growing", &PATIENT);
+    let mut cluster = Cluster::start("growing", &[]);
     let function =
         "#!lua name=l\nredis.register_function('read', function(keys) return redis.call('get', keys[1]) end)";
     cluster

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Cluster, LIMIT, PATIENT, ask};
+use crate::nodes::{Cluster, LIMIT, ask};
 use crate::writer::{MOVED, Writer, Written, keys};
 
 /// Large keys, so that it takes a while.
@@ -43,7 +43,7 @@ pub fn migrate(cluster: &Cluster, from: usize, to: usize) {
 
 #[test]
 fn slots_move_while_clients_write_and_whoever_leads_them_is_killed() {
-    let mut cluster = Cluster::start("migrations", &PATIENT);
+    let mut cluster = Cluster::start("migrations", &[]);
     let large: Vec<String> = keys("large", LARGE, MOVED);
     let value = "x".repeat(50_000);
     large.iter().for_each(|key| assert_eq!(cluster.ask(&["SET", key, &value]), "+OK"));
@@ -65,7 +65,7 @@ fn slots_move_while_clients_write_and_whoever_leads_them_is_killed() {
 
 #[test]
 fn redis_cli_reshards_while_clients_write_and_none_sees_an_error() {
-    let cluster = Cluster::start("reshard", &PATIENT);
+    let cluster = Cluster::start("reshard", &[]);
     let (writer, any) = (Writer::start(&cluster), format!("127.0.0.1:{}", cluster.ports[2]));
     let [one, other] = [0, 1].map(|n| id(cluster.ports[n]));
     for (from, to) in [(&one, &other), (&other, &one)] {

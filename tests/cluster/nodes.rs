@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 use slotcast_testkit::ports::ports;
 
 pub const LIMIT: Duration = Duration::from_secs(60);
-/// For clusters whose clients may see no error: a slow disk's elections take longer than requests are usually parked.
-pub const PATIENT: [&str; 2] = ["--cluster-park-timeout", "4000"];
 pub const NODES: usize = 3;
 
 /// Nodes below a directory of their own, killed when dropped.

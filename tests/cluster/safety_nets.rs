@@ -1,6 +1,6 @@
 //! A replica that differs is rebuilt, and an entry that panics stops only its shard's replicas.
 
-use crate::nodes::{Cluster, Connection, NODES, PATIENT, ask};
+use crate::nodes::{Cluster, Connection, NODES, ask};
 
 /// What a node says of the cluster's health, as one text.
 fn health(port: u16) -> String {
@@ -50,7 +50,7 @@ fn a_leader_that_differs_from_its_followers_is_rebuilt_from_them() {
 
 #[test]
 fn an_entry_that_panics_everywhere_stops_its_shard_until_it_is_skipped() {
-    let mut cluster = Cluster::start("panics", &PATIENT);
+    let mut cluster = Cluster::start("panics", &[]);
     for words in [["SET", "a", "1"], ["SET", "{a}x", "poison"], ["SET", "{a}y", "1"], ["SET", "{a}z", "1"]] {
         assert_eq!(cluster.ask(&words), "+OK");
     }
@@ -76,7 +76,7 @@ fn an_entry_that_panics_everywhere_stops_its_shard_until_it_is_skipped() {
 
 #[test]
 fn an_entry_that_other_replicas_have_applied_is_not_skipped() {
-    let mut cluster = Cluster::planned(NODES, "skip-refused", &PATIENT);
+    let mut cluster = Cluster::planned(NODES, "skip-refused", &[]);
     poison(&mut cluster, 0..1);
     (0..NODES).for_each(|n| cluster.run(n));
     cluster.serves();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::nodes::{Cluster, Connection, LIMIT, PATIENT, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
 /// What a node itself answers, as soon as it can.
 fn answer(port: u16, words: &[&str]) -> String {
@@ -148,7 +148,7 @@ pub fn as_limited_user(cluster: &Cluster, requests: &[&str], lines: usize) -> Ve
 
 #[test]
 fn what_a_script_s_user_might_not_do_when_it_asked_is_done_on_no_copy() {
-    let mut cluster = Cluster::start("permits", &PATIENT);
+    let mut cluster = Cluster::start("permits", &[]);
     assert_eq!(cluster.ask(&["SET", "{a}secret", "1"]), "+OK");
     let call = |eval, words| format!("{eval} \"return redis.call(unpack(ARGV))\" 1 {{a}}mine {words}");
     let (own, foreign) = (call("EVAL", "incr {a}mine"), call("EVAL", "incr {a}secret"));

@@ -5,11 +5,11 @@ use std::time::Instant;
 use slotcast_testkit::client::{Client, connect};
 use slotcast_wire::args::OwnedArgs;
 
-use crate::nodes::{Cluster, LIMIT, PATIENT, is_arranged};
+use crate::nodes::{Cluster, LIMIT, is_arranged};
 
 /// Three nodes, of which one leads all keys; a connection to it, and its port.
 fn one_shard(name: &str, flags: &[&str]) -> (Cluster, Client, u16) {
-    let cluster = Cluster::start(name, &[&PATIENT[..], &["--cluster-shards", "1"], flags].concat());
+    let cluster = Cluster::start(name, &[&["--cluster-shards", "1"], flags].concat());
     cluster.is_led_at_home();
     let leads = |port: &u16| connect(*port).ask("EXISTS a") == "(integer) 0";
     cluster.eventually("a node leads", || cluster.ports.iter().any(leads));

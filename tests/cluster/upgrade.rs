@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use slotcast_base::version::NEWEST;
 
-use crate::nodes::{Cluster, Connection, LIMIT, NODES, PATIENT, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
 use crate::scripts::as_limited_user;
 
 /// A write that version 1 does not know.
@@ -84,7 +84,7 @@ fn a_rolling_upgrade_from_version_3_has_no_errors_either() {
 
 #[test]
 fn a_full_cache_goes_on_evicting_through_an_upgrade_from_version_4() {
-    let flags = [&PATIENT[..], &["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"]].concat();
+    let flags = ["--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"];
     let mut cluster = Cluster::of_version(Some(4), NODES, "upgrade-full", &flags);
     cluster.version = None;
     let value = "x".repeat(20_000);
@@ -105,7 +105,7 @@ fn a_full_cache_goes_on_evicting_through_an_upgrade_from_version_4() {
 
 /// `new` is a request that gets the `refusal` until the last node is upgraded.
 fn upgrade_under_load(from: u16, new: &[&str], refusal: &str) {
-    let mut cluster = Cluster::of_version(Some(from), NODES, &format!("upgrade-{from}"), &PATIENT);
+    let mut cluster = Cluster::of_version(Some(from), NODES, &format!("upgrade-{from}"), &[]);
     let over = Arc::new(AtomicBool::new(false));
     let writing = load(cluster.ports.clone(), over.clone());
     let long = "x".repeat(3 << 20);
@@ -164,7 +164,7 @@ fn an_old_version_stops_at_what_it_does_not_know_and_a_new_one_goes_on_from_ther
 
 #[test]
 fn scripts_keep_to_the_rules_of_version_2_until_the_last_node_is_upgraded() {
-    let mut cluster = Cluster::of_version(Some(2), NODES, "upgrade-scripts", &PATIENT);
+    let mut cluster = Cluster::of_version(Some(2), NODES, "upgrade-scripts", &[]);
     assert_eq!(cluster.ask(&["RPUSH", "list", "a", "b"]), ":2");
     let pop = ["EVAL", "return #redis.call('blpop', KEYS[1], 0)", "1", "list"];
     let limited = |cluster: &Cluster| as_limited_user(cluster, &["EVAL \"return 1\" 1 {a}mine"], 1).remove(0);
@@ -184,7 +184,7 @@ fn scripts_keep_to_the_rules_of_version_2_until_the_last_node_is_upgraded() {
 
 #[test]
 fn a_queue_of_scripts_loses_no_job_while_they_go_from_the_log_to_the_leader() {
-    let mut cluster = Cluster::of_version(Some(4), NODES, "upgrade-queue", &PATIENT);
+    let mut cluster = Cluster::of_version(Some(4), NODES, "upgrade-queue", &[]);
     // Doing it twice changes nothing, so it can be sent again until it is answered.
     let add = "if redis.call('hsetnx', KEYS[1], ARGV[1], redis.call('time')[2]) == 1 then redis.call('rpush', KEYS[2], ARGV[1]) end return 1";
     let (ports, is_upgraded) = (cluster.ports.clone(), AtomicBool::new(false));

@@ -23,10 +23,7 @@ use crate::nodes::{Cluster, ask};
 const OFFSET: u16 = 5_000;
 
 fn start(name: &str, flags: &[&str]) -> Cluster {
-    // Where the disk is slow, an election may take so long that caches would be told to drop all.
-    Cluster::start_each(name, &[flags, &["--replica-max-staleness", "20000"]].concat(), |port| {
-        vec!["--standalone-port".into(), (port + OFFSET).to_string()]
-    })
+    Cluster::start_each(name, flags, |port| vec!["--standalone-port".into(), (port + OFFSET).to_string()])
 }
 
 /// The node that leads a key's shard.
