@@ -1,6 +1,6 @@
 //! What follows from scripts running once, on the leader: they may take their time, do what they like, and be ended.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use slotcast_testkit::client::{Client, connect};
 use slotcast_wire::args::OwnedArgs;
@@ -280,4 +280,32 @@ fn a_script_over_two_shards_counts_whole_while_their_slots_move() {
         }
     }
     keys.iter().for_each(|key| assert_eq!(cluster.ask(&["GET", key]), counted.to_string()));
+}
+
+#[test]
+fn a_script_over_two_shards_counts_whole_or_not_at_all_when_its_client_is_killed() {
+    let cluster = Cluster::of(1, "two-killed", &["--cluster-shards", "3", "--durability", "memory"]);
+    let port = cluster.ports[0];
+    let both = OwnedArgs::from_iter(["EVAL", "redis.call('incr', 'a') redis.call('incr', 'b')", "0"]);
+    std::thread::scope(|scope| {
+        let scripts = scope.spawn(|| {
+            let mut killer = connect(port);
+            for round in 0..600 {
+                let mut client = connect(port);
+                let id = client.ask("CLIENT ID").replace("(integer) ", "");
+                client.send(&both.encoded().repeat(4));
+                std::thread::sleep(Duration::from_micros(round % 40 * 50));
+                assert_eq!(killer.ask(&format!("CLIENT KILL ID {id}")), "(integer) 1");
+            }
+        });
+        // It voids the entry of one shard, if it gets between that and the script.
+        let mut client = connect(port);
+        while !scripts.is_finished() {
+            assert!(client.ask("INCR {b}other").starts_with("(integer)"));
+        }
+    });
+    let counts =
+        eval(&mut connect(port), "return redis.call('get', 'a') .. ' ' .. redis.call('get', 'b')", &[]);
+    let (a, b) = counts.trim_matches('"').split_once(' ').unwrap();
+    assert!(a == b && a.parse::<u32>().is_ok(), "{counts}");
 }

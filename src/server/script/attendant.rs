@@ -33,6 +33,7 @@ use slotcast_wire::reply::Proto;
 use crate::server::Server;
 use crate::server::dispatch::remote::on_behalf;
 use crate::server::dispatch::scripts::Scripted;
+use crate::server::script::long::Entered;
 use crate::server::script::texts::fetch;
 use crate::server::wait::pending::{Replies, UNCERTAIN};
 
@@ -40,6 +41,8 @@ use crate::server::wait::pending::{Replies, UNCERTAIN};
 const MAX_ATTEMPTS: usize = 32;
 /// After so many it takes all slots before it begins: those that it needs are others each time.
 const ALL_SLOTS_AFTER: usize = 6;
+/// For so long it first keeps its slots while it waits for a further one.
+const HOLDING: Duration = Duration::from_millis(20);
 /// For so long it waits for room that other scripts have taken, and that evictions or their end may give back.
 const ROOM_PATIENCE: Duration = Duration::from_secs(10);
 /// Between two looks whether this node still leads what a script runs on.
@@ -63,6 +66,7 @@ enum Committed {
 }
 
 /// Who runs a script, and for whom.
+#[derive(Clone)]
 pub struct Attendant {
     pub server: Arc<Server>,
     pub asker: Asker,
@@ -168,7 +172,7 @@ impl Attendant {
             job.requests.iter().find(|(command, _)| command.runs_scripts()).or(job.requests.first())?.clone();
         let (kill, running) =
             (killed(request.0), server.scripts.enter(Running::new(server.context.clock.now(), request)));
-        let aside = Arc::new(self.place(job, texts, running.clone())?);
+        let (aside, running) = (Arc::new(self.place(job, texts, running.clone())?), Arc::new(running));
         let (mut wanted, mut memory, mut crowded_since, mut nth) =
             (aside.declared(), aside.job.memory, None, 0);
         while nth < MAX_ATTEMPTS {
@@ -205,21 +209,23 @@ impl Attendant {
                     running.proposes(false);
                     continue;
                 }
-                Attempt::Done(answer, entries) => match self.commit(&aside, entries).await {
-                    (Committed::All, indexes) => {
-                        let mut bytes = Vec::new();
-                        let home = aside.home().and_then(|home| indexes.get_key_value(&home.id));
-                        let written =
-                            indexes.iter().chain(home).map(|(shard, index)| (*shard, *index)).collect();
-                        let transaction = aside.answer(*answer, &indexes, &mut bytes);
-                        return Some(Ok(((bytes, transaction), written)));
+                Attempt::Done(answer, entries) => {
+                    match self.commit_whole((&aside, &running), entries).await {
+                        (Committed::All, indexes) => {
+                            let mut bytes = Vec::new();
+                            let home = aside.home().and_then(|home| indexes.get_key_value(&home.id));
+                            let written =
+                                indexes.iter().chain(home).map(|(shard, index)| (*shard, *index)).collect();
+                            let transaction = aside.answer(*answer, &indexes, &mut bytes);
+                            return Some(Ok(((bytes, transaction), written)));
+                        }
+                        (Committed::None, _) => {
+                            running.proposes(false);
+                            continue;
+                        }
+                        (Committed::Perhaps, _) => CommandError::text(UNCERTAIN),
                     }
-                    (Committed::None, _) => {
-                        running.proposes(false);
-                        continue;
-                    }
-                    (Committed::Perhaps, _) => CommandError::text(UNCERTAIN),
-                },
+                }
             };
             return Some(Err(error));
         }
@@ -227,18 +233,32 @@ impl Attendant {
     }
 
     /// Takes slots in their order, each when it is free: in the first database, which others ask, and in the job's own.
+    ///
+    /// Behind a slow script it gives back those that it has, or their clients would wait for that script too. Each time it holds on
+    /// for twice as long, so a succession of slow scripts cannot starve it.
     async fn reserve(&self, aside: &Aside, wanted: Wanted) {
-        let databases = BTreeSet::from_iter(aside.job.own_databases());
-        for (shard, slots) in
-            wanted.into_iter().filter_map(|(id, slots)| Some((aside.shards.get(&id)?, slots)))
-        {
-            for keyspace in databases.iter().map(|number| shard.keyspace.database(*number)) {
-                while !aside.running.is_killed()
-                    && !aside.running.reserving(keyspace, |own| slots.iter().all(|slot| own.take(*slot)))
-                {
-                    self.server.scripts.released().await;
-                }
+        let (running, databases) = (&aside.running, BTreeSet::from_iter(aside.job.own_databases()));
+        let of_shard = |(id, slots)| Some((aside.shards.get(id)?, slots));
+        let all = Vec::from_iter(wanted.iter().filter_map(of_shard).flat_map(|(shard, slots)| {
+            databases.iter().map(move |number| (shard.keyspace.database(*number), slots))
+        }));
+        let first_taken = || {
+            all.iter().find_map(|(keyspace, slots)| {
+                let slot = running.reserving(keyspace, |own| slots.iter().find(|slot| !own.take(**slot)))?;
+                Some((keyspace, *slot))
+            })
+        };
+        let (mut patience, mut since) = (HOLDING, Instant::now());
+        while let Some((keyspace, slot)) = first_taken().filter(|_| !running.is_killed()) {
+            if since.elapsed() < patience {
+                self.server.scripts.released().await;
+                continue;
             }
+            running.release();
+            while keyspace.reserved.has(slot) && !running.is_killed() {
+                self.server.scripts.released().await;
+            }
+            (patience, since) = (patience.saturating_mul(2), Instant::now());
         }
     }
 
@@ -289,6 +309,20 @@ impl Attendant {
                 return None;
             }
         }
+    }
+
+    /// Commits in a task of its own, which keeps the script's slots: a client that is killed meanwhile must not leave half of it.
+    async fn commit_whole(
+        &self,
+        (aside, entered): (&Arc<Aside>, &Arc<Entered>),
+        entries: Vec<Proposed>,
+    ) -> (Committed, BTreeMap<GroupId, u64>) {
+        let (attendant, aside, entered) = (self.clone(), aside.clone(), entered.clone());
+        let committing = tokio::spawn(async move {
+            let _entered = entered;
+            attendant.commit(&aside, entries).await
+        });
+        committing.await.unwrap_or((Committed::Perhaps, BTreeMap::new()))
     }
 
     /// Proposes a script's entries; their indexes. Those that only have a condition go first, so that nothing is written for a script

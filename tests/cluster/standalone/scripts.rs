@@ -321,3 +321,29 @@ fn a_read_behind_a_slow_write_waits_for_a_lock_that_is_renewed() {
     assert_eq!(readers.each_mut().map(|reader| (reader.next(), reader.next()).1), [expected; 2]);
     assert_eq!(readers[1].next(), "OK");
 }
+
+#[test]
+fn who_waits_for_a_slow_script_holds_up_no_other_keys() {
+    let cluster = one_shard("behind-slow", &["--busy-reply-threshold", "50"]);
+    let leader = leader(&cluster, "a");
+    // The slot of `b` is below that of `a`.
+    for (n, (waits, replies)) in [
+        ("MULTI; SELECT 1; DBSIZE; EXEC".to_owned(), &["OK", "QUEUED", "QUEUED", "[OK 0]"][..]),
+        (eval("redis.call('get', 'b') return redis.call('exists', 'a')", "0"), &["0"]),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let [mut slow, mut waiter, mut other] = [0, 1, 2].map(|node| Plain::at(&cluster, node));
+        slow.send(&eval(&format!("{HOLD} return 1"), &format!("1 a go{n}")));
+        cluster.eventually("it runs", || Plain::at(&cluster, leader).ask("GET a") == "-BUSY");
+        waiter.send(&waits);
+        // Nothing shows that it has begun to wait.
+        std::thread::sleep(Duration::from_millis(300));
+        cluster.eventually("other keys are served", || Plain::at(&cluster, leader).ask("SET b 1") == "OK");
+        other.says("INCR b", "2");
+        let _released = release(&cluster, &format!("go{n}"));
+        assert_eq!(slow.next(), "1");
+        assert_eq!(Vec::from_iter(replies.iter().map(|_| waiter.next())), replies);
+    }
+}
