@@ -141,8 +141,6 @@ fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandErro
 impl Connection {
     /// Waits for an element, or for the end of the wait. May be dropped, and called again. `length`: the request's in the input.
     pub(crate) async fn wait_in_queue(&mut self, place: &mut Place, length: &mut usize) -> Deferred {
-        // What it has waited for a leader doesn't count the next time.
-        self.deadlines.leader = None;
         let until = self.wait_until(place.timeout);
         loop {
             let (shard, waiter) = (place.shard.clone(), place.waiter.clone());
@@ -169,6 +167,10 @@ impl Connection {
                 }
             }
             if place.end.is_none() {
+                if place.asks.is_empty() {
+                    // Nobody has refused it, so what it has waited for a leader doesn't count the next time.
+                    self.deadlines.leader = None;
+                }
                 tokio::select! {
                     biased;
                     answer = place.asks.recv() => {

@@ -92,9 +92,10 @@ impl Awaited {
         let task = match self {
             Awaited::Run(_) => return Conduct { has_begun: true, ..held },
             Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Turn) => return held,
+            // It is short, and each push would begin it anew.
+            Awaited::Obstacle(Obstacle::Rejection) => return Conduct { may_be_dropped: true, ..held },
             Awaited::Obstacle(
                 Obstacle::Leader
-                | Obstacle::Rejection
                 | Obstacle::Layout
                 | Obstacle::Move
                 | Obstacle::Pause

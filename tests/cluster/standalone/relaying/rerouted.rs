@@ -1,11 +1,15 @@
 //! Requests under way whose leader changes or does not answer, or whose node is removed.
 
+use std::time::{Duration, Instant};
+
 use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_testkit::client::connect;
 
 use super::{RELAY, block, has_reply, until_blocked, with_a_relay};
-use crate::nodes::{Cluster, ask, is_arranged};
-use crate::standalone::{Plain, leader};
+use crate::migrations::{has_slots, migrate};
+use crate::nodes::{Cluster, LIMIT, NODES, ask, is_arranged};
+use crate::standalone::{Plain, leader, start};
+use crate::writer::{MOVED, keys};
 
 #[test]
 fn an_element_is_put_back_by_a_node_that_no_longer_leads() {
@@ -54,4 +58,59 @@ fn a_node_without_a_replica_finishes_its_writes_when_it_is_removed() {
     assert_eq!(ask(port, &["SCRIPT", "KILL"]).unwrap(), "+OK");
     assert_eq!(client.next(), "-ERR");
     cluster.eventually("it has left", || !ask(port, &["CLUSTER", "NODES"]).unwrap().contains(&id));
+}
+
+#[test]
+fn a_blocking_request_for_a_slot_that_stays_frozen_ends_like_any_other() {
+    let cluster = start("frozen", &["--cluster-copies", "1"]);
+    cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
+    let (key, begun) = (&keys("list", 1, MOVED)[0], Instant::now());
+    // The slots go back and forth until their target stands still between the freeze and its decision.
+    for round in 0.. {
+        let (source, target) = (round % 2, (round + 1) % 2);
+        migrate(&cluster, source, target);
+        std::thread::sleep(Duration::from_micros(round as u64 / 2 % 24 * 500));
+        cluster.signal(target, "STOP");
+        let says = |words: &[&str]| ask(cluster.ports[source], words).unwrap();
+        let has_them = |line: &str| line.contains("myself") && line.contains(" 0-");
+        if says(&["EXISTS", key]).starts_with("-CLUSTERDOWN")
+            && says(&["CLUSTER", "NODES"]).lines().any(has_them)
+        {
+            break;
+        }
+        cluster.signal(target, "CONT");
+        has_slots(&cluster, target);
+        assert!(begun.elapsed() < 2 * LIMIT, "they were never found frozen");
+    }
+    Plain::at(&cluster, 2).says(&format!("BLPOP {key} 1"), "-CLUSTERDOWN");
+}
+
+#[test]
+fn workers_lose_no_job_while_their_node_gives_its_replica_up() {
+    const WORKERS: usize = 100;
+    let cluster = start("waiters-replica-leaves", &["--cluster-shards", "1", "--durability", "memory"]);
+    cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
+    // Who has begun to wait at the leader stays with that replica when it follows. Each has a list, so that some wait at any time.
+    let mut workers = Vec::new();
+    for node in 0..NODES {
+        if leader(&cluster, "jobs") != node {
+            assert_eq!(ask(cluster.ports[node], &["CLUSTER", "FAILOVER"]).unwrap(), "+OK");
+            cluster.eventually("it leads", || leader(&cluster, "jobs") == node);
+        }
+        for _ in 0..WORKERS {
+            let mut worker = Plain::at(&cluster, node);
+            worker.send(&format!("BLPOP jobs{} 0", workers.len()));
+            workers.push(worker);
+        }
+        until_blocked(&cluster, node, WORKERS);
+    }
+    let mut producer = Plain::at(&cluster, 0);
+    cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", "1"]);
+    for worker in (0..WORKERS).flat_map(|nth| (0..NODES).map(move |node| node * WORKERS + nth)) {
+        producer.says(&format!("RPUSH jobs{worker} job"), "1");
+    }
+    for (n, worker) in workers.iter_mut().enumerate() {
+        assert_eq!(worker.next(), format!("[jobs{n} job]"));
+    }
+    producer.says("KEYS jobs*", "[]");
 }
