@@ -12,7 +12,7 @@ use crate::connection::Kind;
 use crate::entropy;
 use crate::faults::Faults;
 use crate::full;
-use crate::invariants::health::{PATIENCE, recover};
+use crate::invariants::health::{PATIENCE, come_to_rest, recover};
 use crate::invariants::linearizable::Pair;
 use crate::invariants::staleness::{Counts, Weather};
 use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, replicas};
@@ -98,6 +98,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     let near = near::check(world, &caches, seed);
     let after = lose_all_power(world, seed)?;
     acknowledged::check(world, &records, seed);
+    come_to_rest(world);
     replicas::check(world);
     owners::check(world);
     // It writes, and so ends the rest.

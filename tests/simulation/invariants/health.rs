@@ -14,6 +14,9 @@ use crate::world::World;
 pub const PATIENCE: u64 = 20_000;
 /// And then it takes a write to every shard within this, and the round trips that these writes take one after the other.
 const WRITES: u64 = 1_000;
+/// Round trips for which a script of each node's [counter](crate::tally) may have the slot of such a write: to catch up, for the
+/// entries under way, and for its own.
+const ASIDE: usize = 3;
 /// Between two looks (ms).
 const EVERY: u64 = 10;
 
@@ -33,8 +36,9 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
         return None;
     }
     let healthy = world.now;
+    world.trace.note("the cluster is in good health".into());
     let mut client = Client::new(98, seed, world.doors.clone(), world.trace.clone());
-    let limit = WRITES + CLIENTS as u64 * world.round_trip;
+    let limit = WRITES + (CLIENTS + ASIDE * world.layout.nodes()) as u64 * world.round_trip;
     // Other clients give up at random, also sooner than two round trips.
     client.patience = limit..limit + 1;
     let probing = world.spawn(async move {
@@ -42,6 +46,7 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
             if !matches!(client.request(&probe(number)).await, Outcome::Replies(_)) {
                 return false;
             }
+            client.trace.note(format!("probe {number} is written"));
         }
         true
     });
@@ -50,6 +55,14 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
         return None;
     }
     Some(healthy - begun)
+}
+
+/// Waits until the replicas of each group have come equally far: the last write is answered before the followers have applied it.
+pub fn come_to_rest(world: &mut World) {
+    let is_level = |nodes: &[Option<Node>]| behind(nodes, &Vec::from_iter(applied(nodes))).is_none();
+    if !world.step_until(PATIENCE, |world| is_level(world.nodes())) {
+        world.trace.violation("the replicas do not come to rest".into());
+    }
 }
 
 /// How far each replica is.
