@@ -282,22 +282,26 @@ fn a_script_over_two_shards_counts_whole_while_their_slots_move() {
     keys.iter().for_each(|key| assert_eq!(cluster.ask(&["GET", key]), counted.to_string()));
 }
 
+/// Sends requests again and again, each time from a client that is killed at another moment.
+fn under_client_kill(port: u16, requests: &[&[&str]]) {
+    let encoded = |words: &&[&str]| OwnedArgs::from_iter(words.iter().copied()).encoded().to_vec();
+    let (mut killer, bytes) = (connect(port), Vec::from_iter(requests.iter().flat_map(encoded)));
+    for round in 0..600 {
+        let mut client = connect(port);
+        let id = client.ask("CLIENT ID").replace("(integer) ", "");
+        client.send(&bytes.repeat(4));
+        std::thread::sleep(Duration::from_micros(round % 40 * 50));
+        assert_eq!(killer.ask(&format!("CLIENT KILL ID {id}")), "(integer) 1");
+    }
+}
+
 #[test]
 fn a_script_over_two_shards_counts_whole_or_not_at_all_when_its_client_is_killed() {
     let cluster = Cluster::of(1, "two-killed", &["--cluster-shards", "3", "--durability", "memory"]);
     let port = cluster.ports[0];
-    let both = OwnedArgs::from_iter(["EVAL", "redis.call('incr', 'a') redis.call('incr', 'b')", "0"]);
+    let both = ["EVAL", "redis.call('incr', 'a') redis.call('incr', 'b')", "0"];
     std::thread::scope(|scope| {
-        let scripts = scope.spawn(|| {
-            let mut killer = connect(port);
-            for round in 0..600 {
-                let mut client = connect(port);
-                let id = client.ask("CLIENT ID").replace("(integer) ", "");
-                client.send(&both.encoded().repeat(4));
-                std::thread::sleep(Duration::from_micros(round % 40 * 50));
-                assert_eq!(killer.ask(&format!("CLIENT KILL ID {id}")), "(integer) 1");
-            }
-        });
+        let scripts = scope.spawn(|| under_client_kill(port, &[&both]));
         // It voids the entry of one shard, if it gets between that and the script.
         let mut client = connect(port);
         while !scripts.is_finished() {
@@ -308,4 +312,22 @@ fn a_script_over_two_shards_counts_whole_or_not_at_all_when_its_client_is_killed
         eval(&mut connect(port), "return redis.call('get', 'a') .. ' ' .. redis.call('get', 'b')", &[]);
     let (a, b) = counts.trim_matches('"').split_once(' ').unwrap();
     assert!(a == b && a.parse::<u32>().is_ok(), "{counts}");
+}
+
+#[test]
+fn what_a_killed_client_has_written_is_also_published() {
+    let cluster = Cluster::of(1, "killed-publisher", &["--cluster-shards", "1", "--durability", "memory"]);
+    let port = cluster.ports[0];
+    let script: &[&[&str]] = &[&["EVAL", "redis.call('incr', 'n') redis.call('publish', 'news', 'x')", "0"]];
+    let transaction: &[&[&str]] = &[&["MULTI"], &["INCR", "n"], &["PUBLISH", "news", "x"], &["EXEC"]];
+    for requests in [script, transaction] {
+        let mut subscriber = connect(port);
+        subscriber.ask("SUBSCRIBE news");
+        under_client_kill(port, requests);
+        // A script, because it takes effect behind the last of those.
+        let written = eval(&mut connect(port), "return tonumber(redis.call('getdel', 'n'))", &[]);
+        for _ in 0..written.replace("(integer) ", "").parse::<u32>().unwrap() {
+            assert!(next(&mut subscriber).contains("message"));
+        }
+    }
 }

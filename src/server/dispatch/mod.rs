@@ -61,6 +61,7 @@ use crate::server::memory::budget::Intake;
 use crate::server::push::outbox::Outbox;
 use crate::server::recorder::{Ended, Recorded, Recorder};
 use crate::server::wait::confirmed::Confirmed;
+use crate::server::wait::counting::Counting;
 use crate::server::{SINGLE, Server, asker};
 
 /// What a replica answers to a write without keys (FLUSHALL), for which it could not name one master. Redis's words.
@@ -289,6 +290,7 @@ impl<'a> Dispatch<'a> {
                 self.publish(sharded, args);
                 Step::Done
             }
+            Verdict::Wait(copies) => Step::Wait(Task::Copies(Box::new(Counting::new(copies)))),
             Verdict::AwaitMove => Step::Retry(Obstacle::Move),
             Verdict::Monitor => {
                 self.session.monitors = true;

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use crate::server::admin::backup::Backup;
 use crate::server::dispatch::afar::Afar;
 use crate::server::memory::budget::Charge;
+use crate::server::wait::counting::Counting;
 use crate::server::wait::place::Place;
 
 /// See the module's documentation.
@@ -82,6 +83,8 @@ impl From<CommandError> for Refusal {
 pub enum Task {
     /// What a session command has left to do.
     Session(Verdict),
+    /// Copies of its connection's writes.
+    Copies(Box<Counting>),
     /// A write to every shard this node leads (FLUSHALL).
     ProposeAll,
     /// At the standalone port: it takes more than one forwarded request.

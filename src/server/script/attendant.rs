@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Memory, killed};
+use slotcast_keyspace::Keyspace;
 use slotcast_lua::sources::Sha;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
@@ -18,7 +20,7 @@ use slotcast_shard::script::claim::Claim;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::running::Running;
 use slotcast_wire::reply::Reply;
-use tokio::sync::oneshot;
+use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout};
 
 use slotcast_shard::asker::Asker;
@@ -160,13 +162,15 @@ impl Attendant {
         Some(Aside { job, asker, proto, view, shards, leads, is_forwarded, texts, running, claim })
     }
 
+    /// The texts that a forwarded job names, and that only other nodes know.
+    async fn texts_of(&self, job: &Job) -> Vec<(Sha, Arc<[u8]>)> {
+        let Some((_, shard)) = &self.forwarded else { return Vec::new() };
+        fetch(&self.server, shard, job).await
+    }
+
     async fn run(&self, job: Job) -> Option<Result<(Replies, Written), CommandError>> {
-        let server = &self.server;
-        let texts = match &self.forwarded {
-            Some((_, shard)) => fetch(server, shard, &job).await,
-            None => Vec::new(),
-        };
-        let _turn = server.scripts.turns.acquire().await.ok()?;
+        let (server, texts) = (&self.server, self.texts_of(&job).await);
+        let mut turn = Some(server.scripts.turns.acquire().await.ok()?);
         // A transaction that walks the keys of several shards may have no script.
         let request =
             job.requests.iter().find(|(command, _)| command.runs_scripts()).or(job.requests.first())?.clone();
@@ -180,7 +184,9 @@ impl Attendant {
                 running.release();
                 wanted = aside.everything();
             }
-            self.reserve(&aside, std::mem::take(&mut wanted)).await;
+            if let Err(busy) = self.reserve(&aside, std::mem::take(&mut wanted), &mut turn).await {
+                return Some(Err(busy));
+            }
             self.catch_up(&aside, nth > 0).await?;
             nth += 1;
             let error = match self.attempt(&aside, memory).await? {
@@ -210,20 +216,15 @@ impl Attendant {
                     continue;
                 }
                 Attempt::Done(answer, entries) => {
-                    match self.commit_whole((&aside, &running), entries).await {
-                        (Committed::All, indexes) => {
-                            let mut bytes = Vec::new();
-                            let home = aside.home().and_then(|home| indexes.get_key_value(&home.id));
-                            let written =
-                                indexes.iter().chain(home).map(|(shard, index)| (*shard, *index)).collect();
-                            let transaction = aside.answer(*answer, &indexes, &mut bytes);
-                            return Some(Ok(((bytes, transaction), written)));
-                        }
-                        (Committed::None, _) => {
+                    // In a task that keeps its slots: a client that is killed meanwhile must not leave half of it.
+                    let finishing = self.clone().finish((aside.clone(), running.clone()), answer, entries);
+                    match tokio::spawn(finishing).await.unwrap_or(Err(Committed::Perhaps)) {
+                        Ok(answered) => return Some(Ok(answered)),
+                        Err(Committed::None) => {
                             running.proposes(false);
                             continue;
                         }
-                        (Committed::Perhaps, _) => CommandError::text(UNCERTAIN),
+                        Err(_) => CommandError::text(UNCERTAIN),
                     }
                 }
             };
@@ -234,9 +235,15 @@ impl Attendant {
 
     /// Takes slots in their order, each when it is free: in the first database, which others ask, and in the job's own.
     ///
-    /// Behind a slow script it gives back those that it has, or their clients would wait for that script too. Each time it holds on
-    /// for twice as long, so a succession of slow scripts cannot starve it.
-    async fn reserve(&self, aside: &Aside, wanted: Wanted) {
+    /// Behind a slow script it gives back its turn and the slots that it has, or others would wait for that script too. Each time it
+    /// holds on for twice as long, so a succession of slow scripts cannot starve it. Like any request it gets BUSY in the end.
+    async fn reserve<'a>(
+        &'a self,
+        aside: &Aside,
+        wanted: Wanted,
+        turn: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<(), CommandError> {
+        let Server { scripts, context, .. } = &*self.server;
         let (running, databases) = (&aside.running, BTreeSet::from_iter(aside.job.own_databases()));
         let of_shard = |(id, slots)| Some((aside.shards.get(id)?, slots));
         let all = Vec::from_iter(wanted.iter().filter_map(of_shard).flat_map(|(shard, slots)| {
@@ -248,18 +255,29 @@ impl Attendant {
                 Some((keyspace, *slot))
             })
         };
+        let busy = |keyspace: &Keyspace, slot| {
+            let threshold = context.config.live().busy_reply_threshold.as_millis() as u64;
+            let overdue_since = context.clock.now().saturating_sub(threshold);
+            scripts.busy(overdue_since, |other| other.has(keyspace, slot)).map_or(Ok(()), Err)
+        };
         let (mut patience, mut since) = (HOLDING, Instant::now());
         while let Some((keyspace, slot)) = first_taken().filter(|_| !running.is_killed()) {
             if since.elapsed() < patience {
-                self.server.scripts.released().await;
-                continue;
+                busy(keyspace, slot)?;
+                scripts.released().await;
+            } else {
+                running.release();
+                *turn = None;
+                while keyspace.reserved.has(slot) && !running.is_killed() {
+                    busy(keyspace, slot)?;
+                    scripts.released().await;
+                }
+                *turn = scripts.turns.acquire().await.ok();
+                (patience, since) = (patience.saturating_mul(2), Instant::now());
             }
-            running.release();
-            while keyspace.reserved.has(slot) && !running.is_killed() {
-                self.server.scripts.released().await;
-            }
-            (patience, since) = (patience.saturating_mul(2), Instant::now());
+            running.resumed.store(context.clock.now(), Relaxed);
         }
+        Ok(())
     }
 
     /// Lets a script in again whose room others have taken `since`. It holds nothing meanwhile, so that its keys can be evicted too.
@@ -311,18 +329,21 @@ impl Attendant {
         }
     }
 
-    /// Commits in a task of its own, which keeps the script's slots: a client that is killed meanwhile must not leave half of it.
-    async fn commit_whole(
-        &self,
-        (aside, entered): (&Arc<Aside>, &Arc<Entered>),
+    /// Commits a script, and then sends its messages.
+    async fn finish(
+        self,
+        (aside, _entered): (Arc<Aside>, Arc<Entered>),
+        answer: Box<Answer>,
         entries: Vec<Proposed>,
-    ) -> (Committed, BTreeMap<GroupId, u64>) {
-        let (attendant, aside, entered) = (self.clone(), aside.clone(), entered.clone());
-        let committing = tokio::spawn(async move {
-            let _entered = entered;
-            attendant.commit(&aside, entries).await
-        });
-        committing.await.unwrap_or((Committed::Perhaps, BTreeMap::new()))
+    ) -> Result<(Replies, Written), Committed> {
+        let (committed, indexes) = self.commit(&aside, entries).await;
+        if committed != Committed::All {
+            return Err(committed);
+        }
+        let (home, mut bytes) = (aside.home().and_then(|home| indexes.get_key_value(&home.id)), Vec::new());
+        let written = indexes.iter().chain(home).map(|(shard, index)| (*shard, *index)).collect();
+        let transaction = aside.answer(*answer, &indexes, &mut bytes);
+        Ok(((bytes, transaction), written))
     }
 
     /// Proposes a script's entries; their indexes. Those that only have a condition go first, so that nothing is written for a script

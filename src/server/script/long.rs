@@ -69,10 +69,11 @@ impl LongScripts {
         self.all.lock().iter().find(|running| fits(running)).cloned()
     }
 
-    /// What a request is told that waits for one of those that fit, if that began before `then`.
+    /// What a request is told that waits for one of those that fit, if that has run since before `then`.
     pub fn busy(&self, then: Millis, fits: impl Fn(&Running) -> bool) -> Option<CommandError> {
-        self.find(|running| running.since <= then && !running.is_in_the_log() && fits(running))
-            .map(|running| busy(&running))
+        let is_overdue =
+            |running: &Running| running.resumed.load(Relaxed) <= then && !running.is_in_the_log();
+        self.find(|running| is_overdue(running) && fits(running)).map(|running| busy(&running))
     }
 
     /// SCRIPT KILL and FUNCTION KILL end the oldest of their kind: younger ones may be about to end by themselves.

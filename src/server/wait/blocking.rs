@@ -180,13 +180,7 @@ impl Connection {
                     end = self.end_of_wait(until, &shard, &waiter) => place.end = Some(end),
                 }
             }
-            let stays = match place.end {
-                Some(End::Rerouted) => self.may_stay(&shard, &waiter),
-                Some(End::Stalled) => self.may_read_stale(&shard, &waiter) && self.is_bounded(&shard),
-                Some(End::UsersChanged) => self.is_admitted(place),
-                _ => false,
-            };
-            if stays {
+            if self.stays_after_all(place) {
                 place.end = None;
                 if place.ticket.is_none() {
                     shard.look_for(&waiter);
@@ -209,6 +203,17 @@ impl Connection {
                 Some((stand_in, request)) => place.take_ticket(stand_in, request),
                 None => return self.end_wait(end, &shard, &waiter),
             }
+        }
+    }
+
+    /// Whether what was about to end its wait turns out not to concern it.
+    fn stays_after_all(&mut self, place: &Place) -> bool {
+        let Place { shard, waiter, .. } = place;
+        match place.end {
+            Some(End::Rerouted) => self.may_stay(shard, waiter),
+            Some(End::Stalled) => self.may_read_stale(shard, waiter) && self.is_bounded(shard),
+            Some(End::UsersChanged) => self.is_admitted(place),
+            _ => false,
         }
     }
 

@@ -4,10 +4,13 @@
 //! log to the disk, which is done for many who ask at once, and says when that is so. An acknowledged write is committed,
 //! so whoever has its index has the write.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, OptionFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use slotcast_base::id::GroupId;
 use slotcast_raft::group::Group;
 use slotcast_session::verdict::Copies;
 use slotcast_shard::asker::PieceReply;
@@ -16,8 +19,10 @@ use slotcast_topology::copies::Led;
 use slotcast_wire::reply::Reply;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::server::Server;
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
+use crate::server::wait::counting::{Counting, Counts};
 
 /// A node that could not say that its disk has the write is asked again after this.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
@@ -68,14 +73,22 @@ impl Tally {
 
 impl Connection {
     /// Waits for copies, and replies how many there are: true at the time of the answer.
-    pub(crate) async fn wait_for_copies(&mut self, copies: Copies) {
+    pub(crate) async fn wait_for_copies(&mut self, Counting { copies, begun }: &mut Counting) {
+        let copies = *copies;
         if self.server.context.cluster.is_none() {
             return self.wait_for_journal(copies).await;
         }
-        let until = self.wait_until(copies.timeout);
-        let counts = match self.session.port.standalone {
-            true => self.counted_afar(copies, until).await,
-            false => self.counted_here(copies, until).await,
+        let counts = loop {
+            // CLIENT UNBLOCK and the client's leaving bring it forward.
+            let until = self.wait_until(copies.timeout);
+            begun.take_if(|(then, _)| *then != until);
+            let (_, counting) = begun.get_or_insert_with(|| (until, Mutex::new(self.count(copies, until))));
+            let has_time = until.is_none_or(|until| until > Instant::now());
+            tokio::select! {
+                biased;
+                counts = counting.get_mut() => break counts,
+                () = self.until_given_up(None), if has_time => self.deadlines.own = Some(Instant::now()),
+            }
         };
         let theirs = counts.iter().map(|(_, theirs)| *theirs).min().unwrap_or_else(|| self.replicas());
         let mine = counts.iter().all(|(mine, _)| *mine);
@@ -87,57 +100,17 @@ impl Connection {
         reply.integer(theirs as i64);
     }
 
-    /// [`Tally::count`] of each write that is awaited.
-    async fn counted_here(&mut self, copies: Copies, until: Option<Instant>) -> Vec<(bool, usize)> {
+    /// Ends when there are enough, or at the deadline.
+    fn count(&mut self, copies: Copies, until: Option<Instant>) -> BoxFuture<'static, Counts> {
+        if self.session.port.standalone {
+            let writes = Vec::from_iter(self.written.awaited(|_| true));
+            return Box::pin(counted_afar(self.server.clone(), writes, copies, until));
+        }
         let tally = |(shard, index)| {
             Some(Tally::new(self.server.shards.load().get(&shard)?.proposer()?.group().clone(), index))
         };
         let writes = self.written.awaited(|shard| self.server.context.leads(shard));
-        // Without one, its shard has left this node.
-        let Some(mut tallies) = writes.into_iter().map(tally).collect::<Option<Vec<_>>>() else {
-            return vec![(false, 0)];
-        };
-        tokio::select! {
-            biased;
-            _ = join_all(tallies.iter_mut().map(|tally| tally.reach(copies))) => {}
-            () = self.until_given_up(until) => {}
-        }
-        tallies.iter().map(|tally| tally.count(copies)).collect()
-    }
-
-    /// The same by the shards' leaders, wherever they are.
-    async fn counted_afar(&mut self, copies: Copies, until: Option<Instant>) -> Vec<(bool, usize)> {
-        loop {
-            let left = until.map_or(ABANDONED_CHECK, |until| until.saturating_duration_since(Instant::now()));
-            let (replicas, on_disk, millis) =
-                (copies.replicas as u64, copies.on_disk, left.as_millis() as u64);
-            let stand_ins = self.server.stand_ins.load_full();
-            let writes = self.written.awaited(|_| true).into_iter();
-            let ask = |(shard, index)| {
-                Some(stand_ins.get(&shard)?.outbound.ask(&Errand::Copies {
-                    index,
-                    replicas,
-                    on_disk,
-                    millis,
-                }))
-            };
-            let count = |answer| match answer {
-                Ok(Ok(PieceReply::Applied { index, bytes, .. })) => (bytes == [1], index as usize),
-                _ => (false, 0),
-            };
-            let counts = Vec::from_iter(
-                join_all(writes.filter_map(ask).map(|answer| timeout(left.saturating_add(ANSWER), answer)))
-                    .await
-                    .into_iter()
-                    .map(count),
-            );
-            let is_enough = counts
-                .iter()
-                .all(|(mine, theirs)| (*mine || on_disk != Some(true)) && *theirs >= copies.replicas);
-            if is_enough || until.is_some_and(|until| Instant::now() >= until) || self.socket.is_abandoned() {
-                return counts;
-            }
-        }
+        Box::pin(counted_here(writes.into_iter().map(tally).collect(), copies, until))
     }
 
     /// Ends at the deadline, or when the client has gone.
@@ -165,6 +138,47 @@ impl Connection {
         let answer =
             |led: Led| led.copies.iter().filter(|copy| !view.unreachable.contains(&copy.node)).count();
         context.led().into_values().map(answer).max().unwrap_or(0)
+    }
+}
+
+/// Counts by the groups that this node leads. Without tallies, a write's shard has left this node.
+async fn counted_here(tallies: Option<Vec<Tally>>, copies: Copies, until: Option<Instant>) -> Counts {
+    let Some(mut tallies) = tallies else { return vec![(false, 0)] };
+    tokio::select! {
+        biased;
+        _ = join_all(tallies.iter_mut().map(|tally| tally.reach(copies))) => {}
+        Some(()) = OptionFuture::from(until.map(sleep_until)) => {}
+    }
+    tallies.iter().map(|tally| tally.count(copies)).collect()
+}
+
+/// Counts by the shards' leaders, wherever they are.
+async fn counted_afar(
+    server: Arc<Server>,
+    writes: Vec<(GroupId, u64)>,
+    copies: Copies,
+    until: Option<Instant>,
+) -> Counts {
+    loop {
+        let left = until.map_or(ABANDONED_CHECK, |until| until.saturating_duration_since(Instant::now()));
+        let (replicas, on_disk, millis) = (copies.replicas as u64, copies.on_disk, left.as_millis() as u64);
+        let stand_ins = server.stand_ins.load_full();
+        let asked = Vec::from_iter(writes.iter().filter_map(|&(shard, index)| {
+            let answer =
+                stand_ins.get(&shard)?.outbound.ask(&Errand::Copies { index, replicas, on_disk, millis });
+            Some(timeout(left.saturating_add(ANSWER), answer))
+        }));
+        let count = |answer| match answer {
+            Ok(Ok(PieceReply::Applied { index, bytes, .. })) => (bytes == [1], index as usize),
+            _ => (false, 0),
+        };
+        let counts = Vec::from_iter(join_all(asked).await.into_iter().map(count));
+        let is_enough = counts
+            .iter()
+            .all(|(mine, theirs)| (*mine || on_disk != Some(true)) && *theirs >= copies.replicas);
+        if is_enough || until.is_some_and(|until| Instant::now() >= until) {
+            return counts;
+        }
     }
 }
 

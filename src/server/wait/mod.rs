@@ -6,6 +6,7 @@ mod blocking;
 pub(crate) mod confirmed;
 pub(crate) mod confirming;
 pub(crate) mod copies;
+pub(crate) mod counting;
 pub(crate) mod frames;
 mod journaled;
 mod migrating;

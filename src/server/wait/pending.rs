@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_session::entry::Entry;
+use slotcast_session::table::entry_of;
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::asker::PieceReply;
+use slotcast_wire::args::Args;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -79,6 +81,8 @@ pub struct Conduct {
     pub is_blocked: bool,
     /// The wait may be ended from outside at any moment, since nothing can be on its way to the client.
     pub may_be_dropped: bool,
+    /// Its connection has a part of its effects to see to, so even a client that is killed is closed only behind it.
+    pub is_finished_first: bool,
     /// The wait is the request's execution, and counts as its time.
     pub is_work: bool,
 }
@@ -105,13 +109,20 @@ impl Awaited {
             Awaited::Task(task) => task,
         };
         match task {
-            Task::Session(Verdict::Wait(_) | Verdict::Read(_)) => Conduct { is_blocked: true, ..idle },
+            Task::Copies(_) | Task::Session(Verdict::Read(_)) => Conduct { is_blocked: true, ..idle },
             Task::Queue(_) => Conduct { is_blocked: true, lets_pushes_pass: true, ..held },
             Task::Session(Verdict::Saved) => Conduct { lets_pushes_pass: true, ..work },
             Task::Script(_) => Conduct { has_begun: true, ..work },
             Task::Backup(_) => Conduct { has_begun: true, ..held },
-            Task::Transaction(planned) => Conduct { has_begun: matches!(planned.1, Plan::Script(_)), ..held },
-            Task::Afar(Afar::Split | Afar::Walk | Afar::Sweep)
+            Task::Transaction(planned) => Conduct {
+                has_begun: matches!(planned.1, Plan::Script(_)),
+                // Its PUBLISH is still to come, or its FLUSHALL in other shards.
+                is_finished_first: matches!(planned.1, Plan::Propose(..))
+                    || planned.0.requests.iter().any(|args| is_for_the_session(args.as_args())),
+                ..held
+            },
+            Task::Afar(Afar::Split | Afar::Sweep) => Conduct { is_finished_first: true, ..work },
+            Task::Afar(Afar::Walk)
             | Task::ProposeAll
             | Task::Aside(_)
             | Task::Session(Verdict::Sleep(_) | Verdict::Migrate(_)) => work,
@@ -123,6 +134,10 @@ impl Awaited {
     pub fn memory(&self) -> usize {
         if let Awaited::Task(Task::Queue(place)) = self { place.waiter.memory() } else { 0 }
     }
+}
+
+fn is_for_the_session(args: Args<'_>) -> bool {
+    entry_of(args).is_ok_and(|entry| entry.session.is_some())
 }
 
 /// How the connection goes on.

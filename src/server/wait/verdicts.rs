@@ -24,7 +24,6 @@ impl Connection {
     /// Waits, and answers.
     pub(super) async fn carry_out(&mut self, verdict: &Verdict) -> Deferred {
         match verdict {
-            Verdict::Wait(copies) => self.wait_for_copies(*copies).await,
             Verdict::Read(reading) => return self.read_log(reading).await,
             Verdict::ChangeUsers(wish) => {
                 self.change_users(wish, first_request(&self.input).0.as_args()).await
@@ -50,6 +49,7 @@ impl Connection {
             | Verdict::Tracking
             | Verdict::Execute(_)
             | Verdict::Watch(_)
+            | Verdict::Wait(_)
             | Verdict::Publish { .. }
             | Verdict::AwaitMove
             | Verdict::Monitor

@@ -59,7 +59,6 @@ impl Connection {
         if conduct.is_blocked {
             client.block(true);
         }
-        // Its parts have the connection's buffers, and notice for themselves.
         let is_split = matches!(pending.awaited, Awaited::Task(Task::Afar(Afar::Split)));
         let may_stop = conduct.may_be_dropped && !self.input.has_replies() && !self.recorded.is_split;
         let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
@@ -67,7 +66,7 @@ impl Connection {
         let deferred = tokio::select! {
             biased;
             deferred = self.wait_for(&mut pending) => deferred,
-            () = client.until_killed(), if !is_split => Deferred::Close,
+            () = client.until_killed(), if !conduct.is_finished_first => Deferred::Close,
             how = unblocked, if conduct.is_blocked && conduct.may_be_dropped => self.unblock(how),
             Some(()) = OptionFuture::from(draining) => Deferred::Again,
             () = pushes => Deferred::Later,
@@ -193,6 +192,10 @@ impl Connection {
             // Boxed, or every connection would have room for all that these hold.
             Task::Session(verdict) => Box::pin(self.carry_out(verdict)).await,
             Task::Afar(afar) => Box::pin(self.afar(afar)).await,
+            Task::Copies(counting) => {
+                Box::pin(self.wait_for_copies(counting)).await;
+                Deferred::Answered
+            }
             Task::ProposeAll => self.propose_all().await,
             Task::Transaction(planned) => {
                 self.execute(&mut planned.0, &mut planned.1, &mut pending.took).await
@@ -214,6 +217,10 @@ impl Connection {
 
     /// Waits until an obstacle may be gone. A request that has waited for a leader long enough is answered that nobody leads.
     pub(super) async fn overcome(&mut self, obstacle: &Obstacle, name: &str) -> Deferred {
+        if matches!(obstacle, Obstacle::Pause | Obstacle::Room | Obstacle::Script) {
+            // These may last, and are no time without a leader.
+            self.deadlines.leader = None;
+        }
         match obstacle {
             Obstacle::Leader | Obstacle::Rejection => {
                 let routes = self.waited_in_vain.as_ref().zip(self.routed_by.as_ref());

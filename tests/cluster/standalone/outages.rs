@@ -2,7 +2,7 @@
 
 use slotcast_testkit::client::connect;
 
-use super::{OFFSET, Plain};
+use super::{OFFSET, Plain, leader};
 use crate::nodes::{Cluster, NODES, ask, is_arranged};
 
 fn start(name: &str) -> Cluster {
@@ -124,4 +124,20 @@ fn a_node_that_is_removed_or_whose_disk_has_failed_sends_its_clients_away() {
     cluster.says(2, "the disk below dir has failed (");
     turns_clients_away(&cluster, 2);
     assert!(is_master(&cluster, 0) && is_master(&cluster, 1));
+}
+
+#[test]
+fn pushes_do_not_put_off_the_end_of_a_wait_for_replicas() {
+    let cluster = super::start("wait-pushed", &["--cluster-copies", "1", "--durability", "memory"]);
+    cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
+    let leads = leader(&cluster, "key");
+    let node = (leads + 1) % cluster.ports.len();
+    let (mut client, port) = (Plain::at(&cluster, node), cluster.ports[node]);
+    client.ask("HELLO 3; SUBSCRIBE news; SET key 1");
+    cluster.signal(leads, "STOP");
+    client.send("WAIT 1 100");
+    let mut publisher = connect(port);
+    // Each message comes before the leader's answer would be given up.
+    let mut frames = (0..200).map(|_| (publisher.ask("PUBLISH news x"), client.next()).1);
+    assert_eq!(frames.find(|frame| frame != "[message news x]").as_deref(), Some("0"));
 }

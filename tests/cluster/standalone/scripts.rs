@@ -322,28 +322,46 @@ fn a_read_behind_a_slow_write_waits_for_a_lock_that_is_renewed() {
     assert_eq!(readers[1].next(), "OK");
 }
 
+/// Begins a script that has `key` until [`release`] is called for the channel of that name.
+fn holder(cluster: &Cluster, leader: usize, key: &str) -> Plain {
+    let (mut monitor, mut client) = (connect(cluster.ports[leader]), Plain::at(cluster, leader));
+    assert_eq!(monitor.ask("MONITOR"), "OK");
+    // KEYS takes a script out of the proposer, so it has its slot when it echoes.
+    let script = format!("redis.call('keys', '{{{key}}}') redis.call('echo', 'begun') {HOLD} return 1");
+    client.send(&eval(&script, &format!("1 {key} {key}")));
+    std::iter::repeat_with(|| monitor.next().unwrap().to_string())
+        .find(|line| line.contains(" lua] ") && line.contains("begun"));
+    client
+}
+
 #[test]
-fn who_waits_for_a_slow_script_holds_up_no_other_keys() {
-    let cluster = one_shard("behind-slow", &["--busy-reply-threshold", "50"]);
+fn who_waits_for_a_slow_script_holds_up_no_other_keys_or_scripts() {
+    let cluster = one_shard("behind-slow", &["--busy-reply-threshold", "60000"]);
     let leader = leader(&cluster, "a");
-    // The slot of `b` is below that of `a`.
-    for (n, (waits, replies)) in [
-        ("MULTI; SELECT 1; DBSIZE; EXEC".to_owned(), &["OK", "QUEUED", "QUEUED", "[OK 0]"][..]),
-        (eval("redis.call('get', 'b') return redis.call('exists', 'a')", "0"), &["0"]),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        let [mut slow, mut waiter, mut other] = [0, 1, 2].map(|node| Plain::at(&cluster, node));
-        slow.send(&eval(&format!("{HOLD} return 1"), &format!("1 a go{n}")));
-        cluster.eventually("it runs", || Plain::at(&cluster, leader).ask("GET a") == "-BUSY");
-        waiter.send(&waits);
-        // Nothing shows that it has begun to wait.
-        std::thread::sleep(Duration::from_millis(300));
-        cluster.eventually("other keys are served", || Plain::at(&cluster, leader).ask("SET b 1") == "OK");
-        other.says("INCR b", "2");
-        let _released = release(&cluster, &format!("go{n}"));
-        assert_eq!(slow.next(), "1");
-        assert_eq!(Vec::from_iter(replies.iter().map(|_| waiter.next())), replies);
-    }
+    let (mut slow, mut walker) = (holder(&cluster, leader, "a"), Plain::at(&cluster, leader + 1));
+    walker.send("MULTI; SELECT 1; DBSIZE; EXEC");
+    // More than have threads. The slot of `b` is below that of `a`.
+    let mut scripts = [0; 40].map(|_| Plain(connect(cluster.ports[leader])));
+    let both = eval("redis.call('get', 'b') return redis.call('exists', 'a')", "0");
+    scripts.iter_mut().for_each(|client| _ = client.send(&both));
+    // Nothing shows that they have begun to wait.
+    std::thread::sleep(Duration::from_millis(300));
+    Plain::at(&cluster, leader + 2).says("INCR b", "1");
+    Plain(connect(cluster.ports[leader])).says(&eval("return redis.call('incr', 'b')", "0"), "2");
+    let _released = release(&cluster, "a");
+    assert_eq!(slow.next(), "1");
+    assert_eq!([0; 4].map(|_| walker.next()), ["OK", "QUEUED", "QUEUED", "[OK 0]"]);
+    scripts.iter_mut().for_each(|client| assert_eq!(client.next(), "0"));
+}
+
+#[test]
+fn a_wait_for_a_slow_script_is_no_wait_for_a_leader_and_ends_with_busy() {
+    let cluster = one_shard("told-busy", &[]);
+    let leader = leader(&cluster, "a");
+    let _slow = holder(&cluster, leader, "a");
+    let [mut reader, mut script] = [0; 2].map(|_| Plain(connect(cluster.ports[leader])));
+    reader.says("CLIENT READS LINEARIZABLE", "OK");
+    script.send(&eval("return redis.call('get', 'a')", "0"));
+    reader.says("GET a", "-BUSY");
+    assert_eq!(script.next(), "-BUSY");
 }

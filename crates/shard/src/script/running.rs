@@ -1,7 +1,7 @@
 //! A script on a thread of its own, as others see it: since when it runs, which slots it has, and whether it can be killed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use slotcast_base::time::Millis;
@@ -15,6 +15,8 @@ use slotcast_wire::args::OwnedArgs;
 pub struct Running {
     /// When it began, by the process's time.
     pub since: Millis,
+    /// When it last ceased to wait for other scripts: that time does not count as its own.
+    pub resumed: AtomicU64,
     /// What has asked for it.
     pub request: (&'static Command, OwnedArgs),
     is_killed: Arc<AtomicBool>,
@@ -30,7 +32,7 @@ impl Running {
     /// One that has no slots yet.
     pub fn new(since: Millis, request: (&'static Command, OwnedArgs)) -> Self {
         let (is_killed, is_unkillable, is_in_the_log, reservations) = Default::default();
-        Self { since, request, is_killed, is_unkillable, is_in_the_log, reservations }
+        Self { since, resumed: since.into(), request, is_killed, is_unkillable, is_in_the_log, reservations }
     }
 
     /// That lasts until it is killed.
