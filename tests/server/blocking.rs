@@ -102,6 +102,8 @@ fn an_element_for_a_client_that_has_just_gone_is_not_lost() {
     let mut lost = Vec::new();
     for n in 1..=200 {
         let client = waiting(&node, &mut other, 1, "BLPOP queue 0");
+        // Closing alone may send nothing yet: a process that another test is starting has a copy of the descriptor.
+        client.stream.shutdown(std::net::Shutdown::Both).unwrap();
         drop(client);
         other.ask(&format!("RPUSH queue {n}"));
         wait_for(&mut other, 0);
