@@ -145,3 +145,15 @@ fn with_a_full_disk_the_others_go_on_and_nothing_acknowledged_is_lost() {
     cluster.has(0..60);
     assert!(!cluster.log(2).contains("damaged"), "{}", cluster.log(2));
 }
+
+#[test]
+fn a_client_that_has_shut_its_sending_half_is_told_the_disks_that_have_its_write() {
+    let cluster = Cluster::start("waitaof-half-closed", &["--cluster-shards", "1"]);
+    cluster.is_led_at_home();
+    let mut client = slotcast_testkit::client::connect(cluster.ports[0]);
+    assert_eq!(client.ask("SET key 1"), "OK");
+    let on_all_disks = client.ask("WAITAOF 1 2 0");
+    client.send(b"WAITAOF 1 5 0\r\n");
+    client.stream.shutdown(std::net::Shutdown::Write).unwrap();
+    assert_eq!(client.next().unwrap().to_string(), on_all_disks);
+}

@@ -319,13 +319,13 @@ fn what_a_killed_client_has_written_is_also_published() {
     let cluster = Cluster::of(1, "killed-publisher", &["--cluster-shards", "1", "--durability", "memory"]);
     let port = cluster.ports[0];
     let script: &[&[&str]] = &[&["EVAL", "redis.call('incr', 'n') redis.call('publish', 'news', 'x')", "0"]];
-    let transaction: &[&[&str]] = &[&["MULTI"], &["INCR", "n"], &["PUBLISH", "news", "x"], &["EXEC"]];
-    for requests in [script, transaction] {
+    let transaction: &[&[&str]] = &[&["MULTI"], &["INCR", "m"], &["PUBLISH", "news", "x"], &["EXEC"]];
+    for (requests, key) in [(script, "n"), (transaction, "m")] {
         let mut subscriber = connect(port);
         subscriber.ask("SUBSCRIBE news");
         under_client_kill(port, requests);
         // A script, because it takes effect behind the last of those.
-        let written = eval(&mut connect(port), "return tonumber(redis.call('getdel', 'n'))", &[]);
+        let written = eval(&mut connect(port), &format!("return tonumber(redis.call('get', '{key}'))"), &[]);
         for _ in 0..written.replace("(integer) ", "").parse::<u32>().unwrap() {
             assert!(next(&mut subscriber).contains("message"));
         }

@@ -17,6 +17,7 @@ use slotcast_shard::asker::PieceReply;
 use slotcast_shard::forwarding::errand::Errand;
 use slotcast_topology::copies::Led;
 use slotcast_wire::reply::Reply;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::server::Server;
@@ -29,6 +30,12 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// A leader's answer may come so long after the time that it was given to wait.
 const ANSWER: Duration = Duration::from_millis(250);
+
+/// When a count ends although there are too few copies.
+struct End {
+    until: Option<Instant>,
+    is_abandoned: watch::Receiver<bool>,
+}
 
 /// A write to one shard, and the disks that are known to have it.
 pub struct Tally {
@@ -73,21 +80,21 @@ impl Tally {
 
 impl Connection {
     /// Waits for copies, and replies how many there are: true at the time of the answer.
-    pub(crate) async fn wait_for_copies(&mut self, Counting { copies, begun }: &mut Counting) {
+    pub(crate) async fn wait_for_copies(&mut self, Counting { copies, is_abandoned, begun }: &mut Counting) {
         let copies = *copies;
         if self.server.context.cluster.is_none() {
             return self.wait_for_journal(copies).await;
         }
+        // CLIENT UNBLOCK brings it forward.
+        let until = self.wait_until(copies.timeout);
+        begun.take_if(|(then, _)| *then != until);
+        let end = End { until, is_abandoned: is_abandoned.subscribe() };
+        let (_, counting) = begun.get_or_insert_with(|| (until, Mutex::new(self.count(copies, end))));
         let counts = loop {
-            // CLIENT UNBLOCK and the client's leaving bring it forward.
-            let until = self.wait_until(copies.timeout);
-            begun.take_if(|(then, _)| *then != until);
-            let (_, counting) = begun.get_or_insert_with(|| (until, Mutex::new(self.count(copies, until))));
-            let has_time = until.is_none_or(|until| until > Instant::now());
             tokio::select! {
                 biased;
                 counts = counting.get_mut() => break counts,
-                () = self.until_given_up(None), if has_time => self.deadlines.own = Some(Instant::now()),
+                () = self.until_given_up(None) => is_abandoned.send_modify(|is| *is = true),
             }
         };
         let theirs = counts.iter().map(|(_, theirs)| *theirs).min().unwrap_or_else(|| self.replicas());
@@ -101,16 +108,16 @@ impl Connection {
     }
 
     /// Ends when there are enough, or at the deadline.
-    fn count(&mut self, copies: Copies, until: Option<Instant>) -> BoxFuture<'static, Counts> {
+    fn count(&mut self, copies: Copies, end: End) -> BoxFuture<'static, Counts> {
         if self.session.port.standalone {
-            let writes = Vec::from_iter(self.written.awaited(|_| true));
-            return Box::pin(counted_afar(self.server.clone(), writes, copies, until));
+            let writes = self.written.awaited(|_| true);
+            return Box::pin(counted_afar(self.server.clone(), writes, copies, end));
         }
         let tally = |(shard, index)| {
             Some(Tally::new(self.server.shards.load().get(&shard)?.proposer()?.group().clone(), index))
         };
         let writes = self.written.awaited(|shard| self.server.context.leads(shard));
-        Box::pin(counted_here(writes.into_iter().map(tally).collect(), copies, until))
+        Box::pin(counted_here(writes.into_iter().map(tally).collect(), copies, end))
     }
 
     /// Ends at the deadline, or when the client has gone.
@@ -142,12 +149,13 @@ impl Connection {
 }
 
 /// Counts by the groups that this node leads. Without tallies, a write's shard has left this node.
-async fn counted_here(tallies: Option<Vec<Tally>>, copies: Copies, until: Option<Instant>) -> Counts {
+async fn counted_here(tallies: Option<Vec<Tally>>, copies: Copies, mut end: End) -> Counts {
     let Some(mut tallies) = tallies else { return vec![(false, 0)] };
     tokio::select! {
         biased;
         _ = join_all(tallies.iter_mut().map(|tally| tally.reach(copies))) => {}
-        Some(()) = OptionFuture::from(until.map(sleep_until)) => {}
+        Some(()) = OptionFuture::from(end.until.map(sleep_until)) => {}
+        _ = end.is_abandoned.changed() => {}
     }
     tallies.iter().map(|tally| tally.count(copies)).collect()
 }
@@ -157,7 +165,7 @@ async fn counted_afar(
     server: Arc<Server>,
     writes: Vec<(GroupId, u64)>,
     copies: Copies,
-    until: Option<Instant>,
+    End { until, is_abandoned }: End,
 ) -> Counts {
     loop {
         let left = until.map_or(ABANDONED_CHECK, |until| until.saturating_duration_since(Instant::now()));
@@ -176,7 +184,7 @@ async fn counted_afar(
         let is_enough = counts
             .iter()
             .all(|(mine, theirs)| (*mine || on_disk != Some(true)) && *theirs >= copies.replicas);
-        if is_enough || until.is_some_and(|until| Instant::now() >= until) {
+        if is_enough || until.is_some_and(|until| Instant::now() >= until) || *is_abandoned.borrow() {
             return counts;
         }
     }

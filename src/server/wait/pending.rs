@@ -118,7 +118,7 @@ impl Awaited {
                 has_begun: matches!(planned.1, Plan::Script(_)),
                 // Its PUBLISH is still to come, or its FLUSHALL in other shards.
                 is_finished_first: matches!(planned.1, Plan::Propose(..))
-                    || planned.0.requests.iter().any(|args| is_for_the_session(args.as_args())),
+                    || planned.0.requests.iter().any(|args| publishes(args.as_args())),
                 ..held
             },
             Task::Afar(Afar::Split | Afar::Sweep) => Conduct { is_finished_first: true, ..work },
@@ -136,8 +136,8 @@ impl Awaited {
     }
 }
 
-fn is_for_the_session(args: Args<'_>) -> bool {
-    entry_of(args).is_ok_and(|entry| entry.session.is_some())
+fn publishes(args: Args<'_>) -> bool {
+    entry_of(args).is_ok_and(|entry| matches!(entry.name, "publish" | "spublish"))
 }
 
 /// How the connection goes on.
