@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use openraft::errors::{ClientWriteError, ForwardReason};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::member::inside::Inside;
@@ -34,14 +35,18 @@ impl Inside {
         if behind_others { self.wait(attempt) } else { self.submit(attempt) }
     }
 
-    /// Sends an attempt to openraft. Its queue is so much longer than what a proposer keeps in flight that it
-    /// never makes us wait; should it, the attempt is dropped there and its outcome told as unknown.
+    /// Sends an attempt to openraft. Its queue is so much longer than what a proposer keeps in flight that only a core which is
+    /// stopping makes us wait. That wait is seen to its end: if it is dropped, openraft panics at the next call.
     fn submit(self: &Arc<Self>, attempt: Attempt) {
-        let proposal = attempt.proposal.clone();
-        let inside = self.clone();
+        let (proposal, inside, this) = (attempt.proposal.clone(), self.clone(), self.clone());
         let callback = Callback(Box::new(move |result| inside.settle(attempt, result)));
-        let sent = self.raft.client_write_ff(proposal, Some(callback));
-        let _ = tokio::task::unconstrained(sent).now_or_never();
+        let mut sent =
+            Box::pin(async move { this.raft.client_write_ff(proposal, Some(callback)).await.is_ok() });
+        if tokio::task::unconstrained(sent.as_mut()).now_or_never().is_none()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(sent);
+        }
     }
 
     fn settle(self: Arc<Self>, attempt: Attempt, result: WriteResult) {
