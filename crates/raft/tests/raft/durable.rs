@@ -15,7 +15,7 @@ use slotcast_net::bus::simulated::Network;
 use slotcast_net::bus::transport::Tcp;
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::{Groups, seed_elections};
-use slotcast_raft::proposal::Outcome;
+use slotcast_raft::proposal::{Outcome, Proposal};
 use slotcast_raft::wal::disk::Disk;
 use slotcast_raft::wal::record::{Kind, Record};
 use slotcast_raft::wal::recovery::{WalOptions, open};
@@ -23,11 +23,12 @@ use slotcast_raft::wal::segment::number;
 use slotcast_raft::wal::simulated::{Failure, SimulatedDisk};
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::cluster::{
-    GROUP, Journal, Node, Scratch, becomes, eventually, host, in_virtual_time, network, numbered, propose,
-    write, write_all,
+    GROUP, Journal, Node, PATIENCE, Scratch, becomes, eventually, host, in_virtual_time, network, numbered,
+    propose, write, write_all,
 };
 
 const LOG: usize = 1 << 20;
@@ -429,5 +430,42 @@ fn after_a_failed_fsync_the_member_fails_and_the_others_go_on() {
         })
         .await;
         assert!(matches!(write(&machines.life(leader).group, "after").await, Outcome::Applied { .. }));
+    });
+}
+
+/// Proposes, and again from within each outcome, as a shard's proposer does. Tells the last outcome.
+fn propose_in_turn(group: Group, times: usize, last: oneshot::Sender<Outcome>) {
+    let proposal = Proposal { bytes: Bytes::from_static(b"perhaps"), local: None };
+    let done = |group| {
+        move |outcome| match times {
+            1 => drop(last.send(outcome)),
+            _ => propose_in_turn(group, times - 1, last),
+        }
+    };
+    group.propose(proposal, Box::new(done(group.clone())));
+}
+
+#[test]
+fn proposals_that_are_made_while_a_failed_member_stops_get_their_outcomes() {
+    in_virtual_time(async {
+        let machines = Machines::start(9, Sync::Always).await;
+        let bad = machines.leader().await;
+        let (group, at) = (machines.life(bad).group.clone(), machines.disks[bad].operations() + 1);
+        let failure = Failure { at, times: u64::MAX, kind: io::ErrorKind::Other, half: true };
+        machines.disks[bad].fail(Some(failure));
+        // One at each turn of the runtime, so that some are in openraft's queue when its core ends.
+        let mut outcomes = Vec::new();
+        while group.state().borrow().failed.is_none() {
+            let (last, outcome) = oneshot::channel();
+            propose_in_turn(group.clone(), 4, last);
+            outcomes.push(outcome);
+            assert!(outcomes.len() < 10_000, "the member does not fail");
+            tokio::task::yield_now().await;
+        }
+        for outcome in outcomes {
+            let outcome = tokio::time::timeout(PATIENCE, outcome).await.expect("in time").expect("told");
+            assert!(!matches!(outcome, Outcome::Applied { .. }));
+        }
+        assert!(group.remove_learner(14).await.is_err());
     });
 }
