@@ -68,6 +68,13 @@ def ranges(node):
     return [(first, last) for first, last, master, *_ in cluster.ask(1, "CLUSTER", "SLOTS") if master[1] == cluster.port(node)]
 
 
+def has_room(node):
+    keys = (f"room:{n}" for n in range(1000))
+    own = ranges(node)
+    key = next(key for key in keys if any(first <= cluster.ask(1, "CLUSTER", "KEYSLOT", key) <= last for first, last in own))
+    return cluster.ask(node, "SET", key, "") == "OK" and cluster.ask(node, "DEL", key) == 1
+
+
 def copies():
     """How many each shard has, by what the nodes hold and not by what they plan."""
     return list(Counter(shard for node in NODES for shard in cluster.ask(node, "INVALIDATIONS", "STATUS")[::2]).values())
@@ -153,6 +160,9 @@ def a_migration_is_cancelled_and_asked_for_again():
     finally:
         cluster.ask(2, "CONFIG", "SET", "maxmemory", 0)
     equal(slots(1), before)
+    # Leaders keep to the other nodes' limits too, and hear of a change a moment later.
+    for node in NODES:
+        wait_until(f"node {node} has room again", lambda: has_room(node), LIMIT_S)
     equal(cluster.ask(1, "APPEND", "{b}long", "x"), 1_000_001)
     contains(cli("-p", cluster.port(1), "cluster", "cancelslotmigrations"), "No migrations ongoing")
     cluster.move_slots(1, 2, slot, slot)
