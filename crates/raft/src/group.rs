@@ -64,7 +64,7 @@ impl Group {
     /// Forms the group out of `members` (this one among them), all new. To be called on one member, once in the
     /// group's life; on a second call: `Refused`.
     pub async fn initialize(&self, members: BTreeMap<MemberId, Member>) -> Result<(), GroupError> {
-        self.0.raft.initialize(members).await.map_err(|error| match error {
+        self.0.call(|raft| async move { raft.initialize(members).await }).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => {
                 GroupError::Refused("the group exists already".into())
             }
@@ -204,7 +204,9 @@ impl Group {
         let begun = Instant::now();
         let confirmed = async {
             loop {
-                self.0.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
+                self.0
+                    .call(|raft| async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await })
+                    .await?;
                 // openraft may have counted a late answer to an earlier question (see `lease::Answered`).
                 let metrics = self.0.raft.metrics();
                 let backing = self.0.backing(&metrics.borrow_watched(), Instant::now());
@@ -235,7 +237,7 @@ impl Group {
 
     /// Adds a member that receives the log and doesn't vote; returns when the addition is committed.
     pub async fn add_learner(&self, id: MemberId, member: Member) -> Result<(), GroupError> {
-        changed(async { self.0.raft.add_learner(id, member, false).await.map(drop) }).await
+        changed(self.0.call(|raft| async move { raft.add_learner(id, member, false).await.map(drop) })).await
     }
 
     /// Makes exactly these members (voters or learners now) the voters; voters left out leave the group. Members
@@ -243,13 +245,15 @@ impl Group {
     pub async fn change_voters(&self, voters: BTreeSet<MemberId>) -> Result<(), GroupError> {
         self.check_caught_up(&voters)?;
         let change = ChangeMembers::ReplaceAllVoters(voters);
-        changed(async { self.0.raft.change_membership(change, false).await.map(drop) }).await
+        changed(self.0.call(|raft| async move { raft.change_membership(change, false).await.map(drop) }))
+            .await
     }
 
     /// Removes a learner.
     pub async fn remove_learner(&self, id: MemberId) -> Result<(), GroupError> {
         let change = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
-        changed(async { self.0.raft.change_membership(change, false).await.map(drop) }).await
+        changed(self.0.call(|raft| async move { raft.change_membership(change, false).await.map(drop) }))
+            .await
     }
 
     fn check_caught_up(&self, voters: &BTreeSet<MemberId>) -> Result<(), GroupError> {
@@ -308,7 +312,7 @@ impl Group {
         let heir = heirs.iter().find(|heir| has_all(&metrics.borrow_watched(), heir));
         let to = heir.or(heirs.first()).copied().unwrap_or_default();
         *transfer.told = Some(term);
-        let asked = self.0.raft.trigger().transfer_leader(to).await;
+        let asked = self.0.call(|raft| async move { raft.trigger().transfer_leader(to).await }).await;
         asked.map_err(|error| GroupError::Stopped(error.to_string()))?;
         let me = self.member();
         let elsewhere =

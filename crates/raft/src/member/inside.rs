@@ -188,7 +188,11 @@ impl Inside {
     pub async fn cut(&self) -> Result<(SnapshotMeta, Pulling), GroupError> {
         loop {
             if !self.kept.is_follower_waiting() {
-                let cut = self.raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await;
+                let cut =
+                    self.call(|raft| async move {
+                        raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await
+                    })
+                    .await;
                 if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
                     return Ok(cut);
                 }

@@ -1,5 +1,6 @@
 //! One member of a group at work: its task, its proposals, elections and changes of membership.
 
+mod calls;
 pub(crate) mod driver;
 pub(crate) mod inside;
 mod leaving;

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use openraft::errors::{ClientWriteError, ForwardReason};
-use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::member::inside::Inside;
@@ -36,17 +35,12 @@ impl Inside {
     }
 
     /// Sends an attempt to openraft. Its queue is so much longer than what a proposer keeps in flight that only a core which is
-    /// stopping makes us wait. That wait is seen to its end: if it is dropped, openraft panics at the next call.
+    /// stopping makes us wait; the outcome is unknown then.
     fn submit(self: &Arc<Self>, attempt: Attempt) {
-        let (proposal, inside, this) = (attempt.proposal.clone(), self.clone(), self.clone());
+        let (proposal, inside) = (attempt.proposal.clone(), self.clone());
         let callback = Callback(Box::new(move |result| inside.settle(attempt, result)));
-        let mut sent =
-            Box::pin(async move { this.raft.client_write_ff(proposal, Some(callback)).await.is_ok() });
-        if tokio::task::unconstrained(sent.as_mut()).now_or_never().is_none()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(sent);
-        }
+        let sent = self.call(|raft| async move { raft.client_write_ff(proposal, Some(callback)).await });
+        let _ = tokio::task::unconstrained(sent).now_or_never();
     }
 
     fn settle(self: Arc<Self>, attempt: Attempt, result: WriteResult) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use slotcast_base::id::NodeId;
@@ -433,20 +434,28 @@ fn after_a_failed_fsync_the_member_fails_and_the_others_go_on() {
     });
 }
 
-/// Proposes, and again from within each outcome, as a shard's proposer does. Tells the last outcome.
-fn propose_in_turn(group: Group, times: usize, last: oneshot::Sender<Outcome>) {
+/// Proposes, and again from within each outcome, as a shard's proposer does; in between gives other calls up. Tells the last outcome.
+fn propose_in_turn(group: Group, times: usize, give_up: fn(&Group), last: oneshot::Sender<Outcome>) {
     let proposal = Proposal { bytes: Bytes::from_static(b"perhaps"), local: None };
-    let done = |group| {
-        move |outcome| match times {
-            1 => drop(last.send(outcome)),
-            _ => propose_in_turn(group, times - 1, last),
+    let same = group.clone();
+    let done = move |outcome| match times {
+        1 => drop(last.send(outcome)),
+        _ => {
+            give_up(&same);
+            propose_in_turn(same, times - 1, give_up, last);
         }
     };
-    group.propose(proposal, Box::new(done(group.clone())));
+    group.propose(proposal, Box::new(done));
 }
 
 #[test]
-fn proposals_that_are_made_while_a_failed_member_stops_get_their_outcomes() {
+fn a_failed_member_that_stops_bears_proposals_and_calls_that_are_given_up() {
+    call_while_it_stops(|_| ());
+    call_while_it_stops(|group| drop(group.read_barrier().now_or_never()));
+    call_while_it_stops(|group| drop(group.remove_learner(14).now_or_never()));
+}
+
+fn call_while_it_stops(give_up: fn(&Group)) {
     in_virtual_time(async {
         let machines = Machines::start(9, Sync::Always).await;
         let bad = machines.leader().await;
@@ -457,7 +466,7 @@ fn proposals_that_are_made_while_a_failed_member_stops_get_their_outcomes() {
         let mut outcomes = Vec::new();
         while group.state().borrow().failed.is_none() {
             let (last, outcome) = oneshot::channel();
-            propose_in_turn(group.clone(), 4, last);
+            propose_in_turn(group.clone(), 4, give_up, last);
             outcomes.push(outcome);
             assert!(outcomes.len() < 10_000, "the member does not fail");
             tokio::task::yield_now().await;
