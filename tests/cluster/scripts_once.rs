@@ -331,3 +331,25 @@ fn what_a_killed_client_has_written_is_also_published() {
         }
     }
 }
+
+#[test]
+fn a_killed_client_s_transaction_changes_a_setting_if_it_has_written() {
+    let cluster = Cluster::of(1, "killed-operator", &["--cluster-shards", "1", "--durability", "memory"]);
+    let port = cluster.ports[0];
+    let mut killer = connect(port);
+    assert_eq!([killer.ask("SET key 1000"), killer.ask("CONFIG SET slowlog-max-len 1000")], ["OK"; 2]);
+    for round in 1001..1600 {
+        let mut client = connect(port);
+        let kill = client.ask("CLIENT ID").replace("(integer)", "CLIENT KILL ID");
+        let set = format!("EVAL \"redis.call('set', KEYS[1], {round})\" 1 key");
+        client.send(format!("MULTI\r\n{set}\r\nCONFIG SET slowlog-max-len {round}\r\nEXEC\r\n").as_bytes());
+        std::thread::sleep(Duration::from_micros(round % 40 * 20));
+        assert_eq!(killer.ask(&kill), "(integer) 1");
+        cluster.eventually("both or neither", || {
+            let mut asker = connect(port);
+            // A script, because it takes effect behind the other.
+            let written = eval(&mut asker, "return tonumber(redis.call('get', KEYS[1]))", &["key"]);
+            asker.ask("CONFIG GET slowlog-max-len").contains(&written.replace("(integer) ", ""))
+        });
+    }
+}

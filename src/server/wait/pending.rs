@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_command::spec::Flags;
 use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
 use slotcast_session::verdict::Verdict;
@@ -116,9 +117,9 @@ impl Awaited {
             Task::Backup(_) => Conduct { has_begun: true, ..held },
             Task::Transaction(planned) => Conduct {
                 has_begun: matches!(planned.1, Plan::Script(_)),
-                // Its PUBLISH is still to come, or its FLUSHALL in other shards.
+                // Its PUBLISH or CONFIG SET is still to come, or its FLUSHALL in other shards.
                 is_finished_first: matches!(planned.1, Plan::Propose(..))
-                    || planned.0.requests.iter().any(|args| publishes(args.as_args())),
+                    || planned.0.requests.iter().any(|args| outlives_its_client(args.as_args())),
                 ..held
             },
             Task::Afar(Afar::Split | Afar::Sweep) => Conduct { is_finished_first: true, ..work },
@@ -136,8 +137,12 @@ impl Awaited {
     }
 }
 
-fn publishes(args: Args<'_>) -> bool {
-    entry_of(args).is_ok_and(|entry| matches!(entry.name, "publish" | "spublish"))
+/// Whether the session executes it, and others see its effect.
+fn outlives_its_client(args: Args<'_>) -> bool {
+    entry_of(args).is_ok_and(|entry| {
+        let is_admin = entry.session.is_some() && entry.command.flags.has(Flags::ADMIN);
+        is_admin || matches!(entry.name, "publish" | "spublish")
+    })
 }
 
 /// How the connection goes on.
