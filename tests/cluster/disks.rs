@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use slotcast_testkit::ports::ports;
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
+use crate::standalone::OFFSET;
 
 #[test]
 fn waitaof_counts_the_disks_that_have_the_last_write() {
@@ -156,4 +157,24 @@ fn a_client_that_has_shut_its_sending_half_is_told_the_disks_that_have_its_write
     client.send(b"WAITAOF 1 5 0\r\n");
     client.stream.shutdown(std::net::Shutdown::Write).unwrap();
     assert_eq!(client.next().unwrap().to_string(), on_all_disks);
+}
+
+#[test]
+fn an_unblocked_client_is_told_the_disks_that_have_its_write() {
+    let flags = |port: u16| vec!["--standalone-port".into(), (port + OFFSET).to_string()];
+    let cluster = Cluster::start_each("waitaof-unblocked", &["--cluster-shards", "1"], flags);
+    cluster.is_led_at_home();
+    for port in [cluster.ports[0], cluster.ports[1] + OFFSET] {
+        let [mut client, mut other] = [port; 2].map(slotcast_testkit::client::connect);
+        let unblock = client.ask("CLIENT ID").replace("(integer)", "CLIENT UNBLOCK");
+        assert_eq!(client.ask("SET key 1"), "OK");
+        let on_all_disks = client.ask("WAITAOF 1 2 0");
+        // Its last round of questions is too short for any disk.
+        assert_eq!(client.ask("WAITAOF 1 5 1001"), on_all_disks, "at {port}");
+        client.send(b"WAITAOF 1 5 0\r\n");
+        // Nothing shows that the disks have answered. Another node asks them in rounds of a second.
+        std::thread::sleep(Duration::from_millis(1500));
+        assert_eq!(other.ask(&unblock), "(integer) 1");
+        assert_eq!(client.next().unwrap().to_string(), on_all_disks, "at {port}");
+    }
 }

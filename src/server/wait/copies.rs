@@ -4,9 +4,12 @@
 //! log to the disk, which is done for many who ask at once, and says when that is so. An acknowledged write is committed,
 //! so whoever has its index has the write.
 
+use std::cmp::max_by_key;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
@@ -31,10 +34,13 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// A leader's answer may come so long after the time that it was given to wait.
 const ANSWER: Duration = Duration::from_millis(250);
 
+/// A WAITAOF that is cut short leaves the disks of another node's shard so long to answer.
+const LAST_FLUSH: Duration = Duration::from_millis(250);
+
 /// When a count ends although there are too few copies.
 struct End {
     until: Option<Instant>,
-    is_abandoned: watch::Receiver<bool>,
+    is_cut_short: watch::Receiver<bool>,
 }
 
 /// A write to one shard, and the disks that are known to have it.
@@ -80,21 +86,24 @@ impl Tally {
 
 impl Connection {
     /// Waits for copies, and replies how many there are: true at the time of the answer.
-    pub(crate) async fn wait_for_copies(&mut self, Counting { copies, is_abandoned, begun }: &mut Counting) {
+    pub(crate) async fn wait_for_copies(&mut self, Counting { copies, is_cut_short, begun }: &mut Counting) {
         let copies = *copies;
         if self.server.context.cluster.is_none() {
             return self.wait_for_journal(copies).await;
         }
-        // CLIENT UNBLOCK brings it forward.
         let until = self.wait_until(copies.timeout);
-        begun.take_if(|(then, _)| *then != until);
-        let end = End { until, is_abandoned: is_abandoned.subscribe() };
-        let (_, counting) = begun.get_or_insert_with(|| (until, Mutex::new(self.count(copies, end))));
+        let end = End { until, is_cut_short: is_cut_short.subscribe() };
+        let (then, counting) = begun.get_or_insert_with(|| (until, Mutex::new(self.count(copies, end))));
+        let cut_short = || _ = is_cut_short.send_if_modified(|is| !std::mem::replace(is, true));
+        // CLIENT UNBLOCK has brought it forward.
+        if *then != until {
+            cut_short();
+        }
         let counts = loop {
             tokio::select! {
                 biased;
                 counts = counting.get_mut() => break counts,
-                () = self.until_given_up(None) => is_abandoned.send_modify(|is| *is = true),
+                () = self.until_given_up(None) => cut_short(),
             }
         };
         let theirs = counts.iter().map(|(_, theirs)| *theirs).min().unwrap_or_else(|| self.replicas());
@@ -110,7 +119,8 @@ impl Connection {
     /// Ends when there are enough, or at the deadline.
     fn count(&mut self, copies: Copies, end: End) -> BoxFuture<'static, Counts> {
         if self.session.port.standalone {
-            let writes = self.written.awaited(|_| true);
+            let stand_ins = self.server.stand_ins.load();
+            let writes = self.written.awaited(|shard| stand_ins.contains_key(&shard));
             return Box::pin(counted_afar(self.server.clone(), writes, copies, end));
         }
         let tally = |(shard, index)| {
@@ -155,37 +165,54 @@ async fn counted_here(tallies: Option<Vec<Tally>>, copies: Copies, mut end: End)
         biased;
         _ = join_all(tallies.iter_mut().map(|tally| tally.reach(copies))) => {}
         Some(()) = OptionFuture::from(end.until.map(sleep_until)) => {}
-        _ = end.is_abandoned.changed() => {}
+        _ = end.is_cut_short.changed() => {}
     }
     tallies.iter().map(|tally| tally.count(copies)).collect()
 }
 
-/// Counts by the shards' leaders, wherever they are.
+/// Counts by the shards' leaders, wherever they are. They count anew for each question, so the best answer holds.
 async fn counted_afar(
     server: Arc<Server>,
     writes: Vec<(GroupId, u64)>,
     copies: Copies,
-    End { until, is_abandoned }: End,
+    mut end: End,
 ) -> Counts {
+    let (replicas, on_disk) = (copies.replicas as u64, copies.on_disk);
+    let suffices =
+        |&(mine, theirs): &(bool, usize)| (mine || on_disk != Some(true)) && theirs >= copies.replicas;
+    let mut counts = BTreeMap::from_iter(writes.iter().map(|(shard, _)| (*shard, (false, 0))));
     loop {
-        let left = until.map_or(ABANDONED_CHECK, |until| until.saturating_duration_since(Instant::now()));
-        let (replicas, on_disk, millis) = (copies.replicas as u64, copies.on_disk, left.as_millis() as u64);
-        let stand_ins = server.stand_ins.load_full();
+        let left = end.until.map_or(ABANDONED_CHECK, |until| until.saturating_duration_since(Instant::now()));
+        let (stand_ins, millis) = (server.stand_ins.load_full(), left.as_millis() as u64);
+        // A shard that is gone has left its keys with a majority of another, but nobody knows whose disks have them.
+        counts.retain(|shard, _| on_disk.is_some() || stand_ins.contains_key(shard));
         let asked = Vec::from_iter(writes.iter().filter_map(|&(shard, index)| {
             let answer =
                 stand_ins.get(&shard)?.outbound.ask(&Errand::Copies { index, replicas, on_disk, millis });
-            Some(timeout(left.saturating_add(ANSWER), answer))
+            Some(timeout(left.saturating_add(ANSWER), answer).map(move |answer| (shard, answer)))
         }));
-        let count = |answer| match answer {
-            Ok(Ok(PieceReply::Applied { index, bytes, .. })) => (bytes == [1], index as usize),
-            _ => (false, 0),
+        let is_any_gone = asked.len() < counts.len();
+        let answers = tokio::select! {
+            biased;
+            answers = join_all(asked) => answers,
+            Ok(()) = end.is_cut_short.changed() => {
+                end.until = Some(Instant::now() + on_disk.map_or(Duration::ZERO, |_| LAST_FLUSH.min(left)));
+                continue;
+            }
         };
-        let counts = Vec::from_iter(join_all(asked).await.into_iter().map(count));
-        let is_enough = counts
-            .iter()
-            .all(|(mine, theirs)| (*mine || on_disk != Some(true)) && *theirs >= copies.replicas);
-        if is_enough || until.is_some_and(|until| Instant::now() >= until) || *is_abandoned.borrow() {
-            return counts;
+        for (shard, answer) in answers {
+            if let Ok(Ok(PieceReply::Applied { index, bytes, .. })) = answer
+                && let Some(best) = counts.get_mut(&shard)
+            {
+                // Whole, since another leader counts other disks as its own.
+                *best = max_by_key(*best, (bytes == [1], index as usize), |count| {
+                    (suffices(count), count.1 + usize::from(count.0))
+                });
+            }
+        }
+        let is_enough = counts.values().all(suffices);
+        if is_enough || is_any_gone || end.until.is_some_and(|until| Instant::now() >= until) {
+            return counts.into_values().collect();
         }
     }
 }

@@ -12,8 +12,8 @@ pub type Counts = Vec<(bool, usize)>;
 /// Its questions stay open while pushes interrupt the wait: an answer may take longer than they leave.
 pub struct Counting {
     pub(super) copies: Copies,
-    /// Its client has gone, or shut its sending half: it gets what is counted so far.
-    pub(super) is_abandoned: watch::Sender<bool>,
+    /// Its client was unblocked, has gone, or has shut its sending half: it gets what is counted so far.
+    pub(super) is_cut_short: watch::Sender<bool>,
     /// With the deadline that it was begun with. The lock is never taken: it only makes a connection `Sync`.
     pub(super) begun: Option<(Option<Instant>, Mutex<BoxFuture<'static, Counts>>)>,
 }
@@ -21,6 +21,6 @@ pub struct Counting {
 impl Counting {
     /// One that has asked nobody yet.
     pub fn new(copies: Copies) -> Self {
-        Counting { copies, is_abandoned: watch::Sender::new(false), begun: None }
+        Counting { copies, is_cut_short: watch::Sender::new(false), begun: None }
     }
 }

@@ -197,3 +197,18 @@ fn a_full_node_merges_the_shards_that_it_has() {
     cluster.eventually("it is merged", || has_one_shard(cluster.ports[0]));
     client.says("DBSIZE", "301");
 }
+
+#[test]
+fn waitaof_counts_no_disk_for_a_write_whose_shard_is_gone() {
+    let cluster = start("merging-waitaof", &[]);
+    let mut clients = TAGS.map(|_| Plain::at(&cluster, 0));
+    clients.iter_mut().zip(TAGS).for_each(|(client, key)| client.says(&format!("SET {key} 1"), "OK"));
+    assert_eq!(merge(&cluster, 0), "OK");
+    cluster.eventually("it is merged", || has_one_shard(cluster.ports[0]) && is_arranged(cluster.ports[0]));
+    let mut told = clients.each_mut().map(|client| client.ask("WAITAOF 1 2 0"));
+    told.sort();
+    assert_eq!(told, ["[0 0]", "[0 0]", "[1 2]"]);
+    for client in &mut clients {
+        client.says("WAIT 2 0; SET key 1; WAITAOF 1 2 0", "2; OK; [1 2]");
+    }
+}

@@ -20,7 +20,7 @@ use slotcast_wire::frame::Frame;
 use crate::nodes::{Cluster, ask};
 
 /// From a node's port to its standalone port.
-const OFFSET: u16 = 5_000;
+pub const OFFSET: u16 = 5_000;
 
 fn start(name: &str, flags: &[&str]) -> Cluster {
     Cluster::start_each(name, flags, |port| vec!["--standalone-port".into(), (port + OFFSET).to_string()])
