@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Clock;
 use slotcast_keyspace::effect::{Audience, Change, Effect};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 use tokio::sync::mpsc::error::TryRecvError;

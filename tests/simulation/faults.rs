@@ -12,7 +12,7 @@
 //! disks fail at any time, one or all.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_base::id::GroupId;
 use slotcast_net::bus::simulated::LATENCY;
 use slotcast_raft::wal::simulated::{Crash, Operation};

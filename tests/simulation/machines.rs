@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_base::id::NodeId;
 use slotcast_base::time::Clock;
 use slotcast_cluster::options::Durable;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_near_cache::l1::{L1, Limits, Lookup, Value};
 use slotcast_near_cache::told::{Start, Subscribed};
 use slotcast_wire::args::OwnedArgs;

@@ -4,7 +4,7 @@
 //! writes, and nobody has promised otherwise.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::invariants::health::recover;
 use crate::node::{NODES, address};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use rand::RngCore;
+use rand::Rng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Bytes in a node id.
@@ -126,7 +126,7 @@ impl NodeId {
     }
 
     /// A fresh id out of `rng`.
-    pub fn random(rng: &mut impl RngCore) -> NodeId {
+    pub fn random(rng: &mut impl Rng) -> NodeId {
         let mut bytes = [0; NODE_ID_LEN];
         rng.fill_bytes(&mut bytes);
         NodeId(bytes)

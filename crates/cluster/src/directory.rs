@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::Path;
 
-use rand::RngCore;
+use rand::Rng;
 use slotcast_base::id::NodeId;
 
 const FILE: &str = "node-id";
@@ -28,7 +28,7 @@ pub fn lock(dir: &Path) -> io::Result<File> {
 
 /// The id in `<dir>/node-id`; a fresh one is written there (and the directory made) the first time. A file that
 /// holds anything else is an error: whoever wrote it must decide.
-pub fn node_id(dir: &Path, rng: &mut impl RngCore) -> io::Result<NodeId> {
+pub fn node_id(dir: &Path, rng: &mut impl Rng) -> io::Result<NodeId> {
     fs::create_dir_all(dir)?;
     let path = dir.join(FILE);
     match fs::read_to_string(&path) {

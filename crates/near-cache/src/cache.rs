@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;

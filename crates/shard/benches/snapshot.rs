@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_base::id::GroupId;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Clock;

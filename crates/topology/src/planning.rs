@@ -407,7 +407,7 @@ fn described(before: &Topology, after: &Topology, change: &Change) -> Vec<String
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use slotcast_base::id::TransferId;
 
     use super::*;

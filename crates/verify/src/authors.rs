@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::cached::{KEYS, name, value};
 use crate::caches::Watch;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_wire::frame::Frame;
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::slot::{SLOTS, slot_of};

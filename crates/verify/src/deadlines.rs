@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use rand::Rng;
+use rand::RngExt;
 use slotcast_wire::frame::Frame;
 
 use crate::client::{Called, Client, Outcome};

@@ -8,8 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rand::RngExt;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 use tokio::process::Command;
 use tokio::time::sleep;
 
@@ -84,7 +84,7 @@ impl Disk {
     }
 
     fn boot_anew(&self) -> Result<(), String> {
-        let id: u128 = SmallRng::from_os_rng().random();
+        let id: u128 = rand::make_rng::<SmallRng>().random();
         let hex = format!("{id:032x}");
         let parts = [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]];
         fs::write(&self.boot, format!("{}\n", parts.join("-"))).map_err(|error| error.to_string())

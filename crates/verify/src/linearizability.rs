@@ -195,7 +195,7 @@ impl<S: Clone + Eq + Hash> Search<S> {
 mod tests {
     use super::*;
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     enum Op {

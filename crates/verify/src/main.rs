@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::RngExt;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
@@ -172,7 +172,7 @@ async fn verify(flags: Flags) -> Result<bool, String> {
         let seed = flags.seed.unwrap_or_default();
         return matrix::verify(names, &flags.server, &flags.dir, flags.port, flags.namespaces, seed).await;
     }
-    let seed = flags.seed.unwrap_or_else(|| SmallRng::from_os_rng().random::<u32>().into());
+    let seed = flags.seed.unwrap_or_else(|| rand::make_rng::<SmallRng>().random::<u32>().into());
     let is_clean = match &flags.near {
         Some(kinds) => {
             let cluster = cluster(&flags, near::NODES, near::flags(), None).await?;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use slotcast_verify::register::Op;
 use slotcast_wire::frame::Frame;
 use tokio::task::JoinHandle;

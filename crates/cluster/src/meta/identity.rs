@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use rand::rngs::StdRng;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::version::understood;

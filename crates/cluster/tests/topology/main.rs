@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{SeedableRng, TryRngCore};
+use rand::{SeedableRng, TryRng};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
 use slotcast_cluster::meta::bootstrap::plan;
@@ -127,7 +127,7 @@ impl Node {
             transport: Arc::new(Tcp),
             secret: Secret::none(),
             durable,
-            seed: rand::rngs::OsRng.try_next_u64().unwrap(),
+            seed: rand::rngs::SysRng.try_next_u64().unwrap(),
         };
         change(&mut options);
         let (kill, killed) = oneshot::channel();

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_wire::invalidation::Push;
 use slotcast_wire::position::Position;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 
 /// After the first failure; each may be twice as long as the one before.
 const FIRST: Duration = Duration::from_millis(20);
@@ -22,7 +22,7 @@ impl Pause {
 
     /// It has failed: it is left alone, for between half the length and all of it, so that not everybody comes back
     /// at once. Who fails no sooner than twice `longest` after a pause begins anew.
-    pub fn fail(&mut self, now: Duration, longest: Duration, random: &mut impl Rng) {
+    pub fn fail(&mut self, now: Duration, longest: Duration, random: &mut impl RngExt) {
         let again = self.length > Duration::ZERO && now < self.until + longest * 2;
         self.length = if again { (self.length * 2).min(longest) } else { FIRST.min(longest) };
         self.until = now + self.length.mul_f64(random.random_range(0.5..=1.0));

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use slotcast_wire::invalidation::{Push, Reason};
 use slotcast_wire::position::Position;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::redirect::Redirect;

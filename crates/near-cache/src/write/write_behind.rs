@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::slot::slot_of;
@@ -383,7 +383,7 @@ struct Round {
 
 impl Round {
     /// In any order: what is left over isn't always the same.
-    fn of(names: impl Iterator<Item = Bytes>, random: &mut impl Rng) -> Round {
+    fn of(names: impl Iterator<Item = Bytes>, random: &mut impl RngExt) -> Round {
         let mut left: Vec<Bytes> = names.collect();
         left.shuffle(random);
         Round { left: left.into(), portion: PORTION, failed: 0 }

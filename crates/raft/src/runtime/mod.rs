@@ -18,8 +18,8 @@ use std::time::Duration;
 use futures::future::Either;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::{OptionalSend, TokioRuntime};
-use rand_for_openraft::rngs::SmallRng;
-use rand_for_openraft::{RngExt, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
 use crate::runtime::watch::OrderedWatch;
 

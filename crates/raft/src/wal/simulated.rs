@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use rand::rngs::StdRng;
 
 use crate::wal::disk::{Disk, DiskFile};

@@ -1,6 +1,6 @@
 //! ACL: users and what they may do. What rules mean is `users`' concern; here are the commands.
 
-use rand::RngCore;
+use rand::Rng;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_config::setting::PubsubDefault;

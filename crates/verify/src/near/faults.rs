@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use slotcast_verify::staleness::Share;
 use slotcast_verify::writes::Writes;
