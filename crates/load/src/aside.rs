@@ -34,9 +34,10 @@ impl Aside {
         })
     }
 
-    /// The SETs for the keys at these places of the last batch, and how many they are.
+    /// The SETs for the keys at these places of the last batch, and how many replies they get.
     pub fn store(&mut self, missed: &[usize]) -> (&[u8], usize) {
-        self.stores.fill(missed.len(), |at, _| self.asked[missed[at]])
+        let replies = self.stores.replies(missed.len());
+        (self.stores.fill(missed.len(), |at, _| self.asked[missed[at]]).0, replies)
     }
 }
 

@@ -51,16 +51,32 @@ impl Batch {
         Self::new(Op::Set, &words, value_bytes, pipeline)
     }
 
+    /// Ends the batch with a WAIT for so many `replicas`. One is enough: it covers all earlier writes of its connection.
+    pub fn waiting_for(mut self, replicas: Option<u32>) -> Self {
+        if let Some(replicas) = replicas {
+            // Without a timeout, any reply but an error says that they have the writes.
+            encode(["WAIT", &replicas.to_string(), "0"].iter(), &mut self.bytes);
+        }
+        self
+    }
+
+    /// How many replies come for `count` requests of this batch.
+    pub fn replies(&self, count: usize) -> usize {
+        count + usize::from(self.bytes.len() > self.pipeline * self.stride)
+    }
+
     /// Puts numbers into the batch, for at most `limit` requests: what `number` gives for a request of the batch and so many
     /// digits. Gives the bytes to send and how many requests they are.
     pub fn fill(&mut self, limit: usize, mut number: impl FnMut(usize, usize) -> u32) -> (&[u8], usize) {
         let count = self.pipeline.min(limit);
-        for (at, request) in self.bytes.chunks_exact_mut(self.stride).take(count).enumerate() {
+        // A short batch leaves out the first requests, so that a WAIT still follows the last.
+        let bytes = &mut self.bytes[(self.pipeline - count) * self.stride..];
+        for (at, request) in bytes.chunks_exact_mut(self.stride).take(count).enumerate() {
             for place in &self.places {
                 write_digits(&mut request[place.clone()], number(at, place.len()));
             }
         }
-        (&self.bytes[..count * self.stride], count)
+        (if count == 0 { &[] } else { bytes }, count)
     }
 }
 
@@ -96,6 +112,19 @@ mod tests {
         assert_eq!(std::str::from_utf8(bytes), Ok(expected));
         assert_eq!(batch.fill(1, |_, _| 1).1, 1);
         assert_eq!(&key(123_456), b"key:000000123456");
+    }
+
+    #[test]
+    fn one_wait_follows_a_batch_of_any_length() {
+        let mut batch = Batch::new(Op::Set, &[], 3, 4).waiting_for(Some(1));
+        let mut plain = Batch::new(Op::Set, &[], 3, 4);
+        for count in [4, 1, 3] {
+            let sets = plain.fill(count, |at, _| at as u32).0;
+            let expected = [sets, b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n"].concat();
+            assert_eq!(batch.fill(count, |at, _| at as u32), (&expected[..], count));
+            assert_eq!((batch.replies(count), plain.replies(count)), (count + 1, count));
+        }
+        assert_eq!(batch.fill(0, |_, _| 0), (&[][..], 0));
     }
 
     #[test]

@@ -85,6 +85,9 @@ struct Flags {
     /// Operations a second, of all connections together. Those that are sent late count the delay as latency.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
+    /// Send WAIT for so many replicas behind each batch; with --op zipf, behind its SETs. It counts as latency, not as an operation.
+    #[arg(long, value_name = "REPLICAS")]
+    wait: Option<u32>,
     /// Runs with the same seed draw the same keys, which a cache that evicts would still hold from the run before.
     #[arg(long, default_value_t = 0)]
     seed: u32,
@@ -160,10 +163,11 @@ async fn run(flags: Flags) -> Result<String, Box<dyn std::error::Error>> {
         let source = number % sources.len();
         let (address, keys) = &sources[source];
         let sharers = (connections - source).div_ceil(sources.len());
-        let batch = Batch::new(flags.op, &flags.request, flags.value, flags.pipeline);
-        let aside = zipfs[source]
-            .clone()
-            .map(|zipf| Aside::new(zipf, Batch::expiring(flags.value, flags.ttl, flags.pipeline)));
+        let batch = Batch::new(flags.op, &flags.request, flags.value, flags.pipeline)
+            .waiting_for(flags.wait.filter(|_| flags.op != Op::Zipf));
+        let aside = zipfs[source].clone().map(|zipf| {
+            Aside::new(zipf, Batch::expiring(flags.value, flags.ttl, flags.pipeline).waiting_for(flags.wait))
+        });
         let stream = worker::connect(*address, secure.as_ref()).await?;
         let most =
             flags.operations.map_or(usize::MAX, |all| all.saturating_sub(number).div_ceil(connections));

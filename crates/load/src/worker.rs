@@ -171,7 +171,7 @@ impl Worker {
             if count == 0 {
                 return Ok(outcome);
             }
-            self.receive(count, &mut outcome).await?;
+            self.receive(self.batch.replies(count), &mut outcome).await?;
             self.store_missed(&mut outcome).await?;
             outcome.replies += count as u64;
             outcome.latencies.add(due.unwrap_or(sent).elapsed().as_nanos() as u64, count as u64);
