@@ -240,10 +240,10 @@ class SingleNode:
 
 
 class RedisCluster(Cluster):
-    """Three masters with a replica each, Debian's redis-server (or another one like it): the behaviour clients were written for."""
+    """Three masters with `replicas` each, Debian's redis-server (or another one like it): the behaviour clients were written for."""
 
-    def __init__(self, binary="redis-server"):
-        super().__init__(2 * MASTERS)
+    def __init__(self, binary="redis-server", replicas=1):
+        super().__init__((1 + replicas) * MASTERS)
         self.binary, self.running = str(binary), {}
 
     def start(self):
@@ -251,7 +251,7 @@ class RedisCluster(Cluster):
             self.launch(node)
         wait_until("redis-server listens", lambda: all(self.ask(n, "PING") for n in self.running), 10)
         addresses = [f"127.0.0.1:{self.port(n)}" for n in self.running]
-        create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", "1", "--cluster-yes"]
+        create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", str(self.nodes // MASTERS - 1), "--cluster-yes"]
         subprocess.run(create, check=True, stdout=subprocess.DEVNULL, timeout=60)
         self.wait_serving(self.running.keys())
         replicas = range(MASTERS + 1, self.nodes + 1)

@@ -1,25 +1,19 @@
 """What the standalone port costs: a section of scripts/bench."""
 
 import contextlib
-import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from measure import CONNECTIONS, Case, Load, interleaved, ratio
-from sections import OPS, Row, Setup, ThreeNodes, rows_of
+from measure import CONNECTIONS, Case
+from sections import OPS, Row, Setup, rows_of
+from sides import Side, compare, fill, sending
+from targets import Nodes, Target
 
 THROUGHPUT_GOAL = 0.6
 LATENCY_GOAL = 2.5
 LONG_PIPELINE = 100
-
-
-@dataclass
-class Port:
-    """One of a cluster's ports; CPU counts for all its nodes."""
-
-    name: str
-    port: int
-    pids: list[int]
+# Node 1 leads an only shard.
+FOLLOWER = 2
 
 
 @dataclass
@@ -33,13 +27,18 @@ class Comparison:
     goal: tuple[str, float] | None = None
 
 
-def compare(setup: Setup, ports: list[Port], comparison: Comparison) -> Row:
-    """The first port over the second."""
-    load = Load(setup.load_binary, range(os.cpu_count() or 1), connections=comparison.connections)
-    samples = interleaved(load, ports, comparison.case, setup.keys, setup.seconds, setup.rounds)
-    name = f"{comparison.figure} / {ports[1].name}"
-    row: Row = rows_of(comparison.name, samples, (name, *comparison.goal) if comparison.goal else None)
-    row.ratios[name] = ratio(samples[ports[0].name], samples[ports[1].name], comparison.figure)
+def standalone_port(name: str, nodes: Nodes, node: int) -> Target:
+    """CPU counts for all the nodes."""
+    return Target(name, [nodes.cluster.standalone_port(node)], nodes.pids)
+
+
+def measured(setup: Setup, ports: list[Target], comparison: Comparison) -> Row:
+    """The first port over the second, and over a third of the earlier release, than which it is to be no worse."""
+    samples = compare(setup, [Side(port) for port in ports], sending(setup, comparison.case, connections=comparison.connections))
+    row: Row = rows_of(comparison.name, samples)
+    if comparison.goal:
+        row.goal = (f"{comparison.figure} / {ports[1].name}", *comparison.goal)
+        row.further_goals = tuple((f"{comparison.figure} / {earlier.name}", comparison.goal[0], 1.0) for earlier in ports[2:])
     return row
 
 
@@ -54,16 +53,15 @@ def standalone(setup: Setup) -> Iterator[Row]:
     spread = wanted([Comparison(f"{case.name} alone over shards", case, 1, "p50_us") for case in long])
     if not forwarded and not spread:
         return
-    load = Load(setup.load_binary, range(os.cpu_count() or 1))
     with contextlib.ExitStack() as stack:
-        one = ThreeNodes(stack, "--cluster-shards 1", plain=True)
-        leader = one.cluster.only_leader()
-        own = Port("leader's port", one.cluster.port(leader), one.pids)
-        follower = Port("follower, 1 shard", one.cluster.standalone_port(leader % 3 + 1), one.pids)
-        load.fill(own.port, setup.keys, 64)
-        yield from (compare(setup, [follower, own], each) for each in forwarded)
+        one = Nodes(stack, shards=1, plain=True)
+        earlier = [Nodes(stack, shards=1, plain=True, earlier=setup.earlier)] if setup.earlier and forwarded else []
+        fill(setup, [one, *earlier])
+        follower = standalone_port("follower, 1 shard", one, FOLLOWER)
+        ports = [follower, Target("leader's port", one.ports, one.pids)]
+        ports += [standalone_port("earlier follower", nodes, FOLLOWER) for nodes in earlier]
+        yield from (measured(setup, ports, each) for each in forwarded)
         if spread:
-            three = ThreeNodes(stack, plain=True)
-            load.fill(three.port, setup.keys, 64, True)
-            divided = Port("any node, 3 shards", three.cluster.standalone_port(1), three.pids)
-            yield from (compare(setup, [divided, follower], each) for each in spread)
+            three = Nodes(stack, plain=True)
+            fill(setup, [three])
+            yield from (measured(setup, [standalone_port("any node, 3 shards", three, 1), follower], each) for each in spread)

@@ -15,6 +15,7 @@ Words = list[str | int | float]
 
 GROWTH_GOAL = 2.0
 SHORT_ANSWER_GOAL = 2.0
+VECTOR_GOAL = 1.5
 # The smaller size is this part of --keys, and a case's share of a round this part of --seconds.
 PART = 10
 FILLED_AT_ONCE = 500
@@ -97,6 +98,7 @@ CASES = {
 }
 # These have a goal for their cost too, not only for its growth.
 SHORT_ANSWERS = ("ZSCAN", "SCAN", "RANDOMKEY", "XPENDING", "PFCOUNT", "FCALL")
+CPU_GOALS = dict.fromkeys(SHORT_ANSWERS, SHORT_ANSWER_GOAL) | dict.fromkeys(("PFMERGE", "BITCOUNT"), VECTOR_GOAL)
 
 
 @dataclass
@@ -148,7 +150,7 @@ def measured(family: str, case: str, servers: list[Filled], setup: Setup) -> Row
         f"growth / {peer}": Spread.of([large / small / (their_large / their_small) for small, large, their_small, their_large in rounds]),
         f"cpu_us / {peer}": Spread.of([large / their_large for _, large, _, their_large in rounds]),
     }
-    further = ((f"cpu_us / {peer}", "<=", SHORT_ANSWER_GOAL),) if case.startswith(SHORT_ANSWERS) else ()
+    further = tuple((f"cpu_us / {peer}", "<=", goal) for command, goal in CPU_GOALS.items() if case.startswith(command))
     return Row(f"{family} {case}", figures, ratios, (f"growth / {peer}", "<=", GROWTH_GOAL), further_goals=further)
 
 

@@ -9,6 +9,7 @@ from servers import Server
 from valkey import beside_valkey
 
 PIPELINES = (1, 16)
+EVERYSEC_GOAL = 0.9
 
 
 def appendonly(setup: Setup) -> Iterator[Row]:
@@ -23,4 +24,5 @@ def appendonly(setup: Setup) -> Iterator[Row]:
             flags = ["--appendonly", "yes", "--appendfsync", fsync]
             servers = [stack.enter_context(Server(kind, [0], extra=flags)) for kind in beside_valkey(setup)]
             for name, case in cases.items():
-                yield rows_of(name, interleaved(load, servers, case, setup.keys, setup.seconds, setup.rounds))
+                goal = (f"throughput / {servers[1].name}", ">=", EVERYSEC_GOAL) if fsync == "everysec" else None
+                yield rows_of(name, interleaved(load, servers, case, setup.keys, setup.seconds, setup.rounds), goal)

@@ -6,6 +6,7 @@ import resource
 import statistics
 import subprocess
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -100,10 +101,15 @@ def children_us():
 
 def sample(load, target, case, keys, seconds, cluster=False):
     """One run against `target` (has `port` and `pids`): its processes' CPU time over the operations it answered."""
-    before, busy, own, clock = [cpu_us(pid) for pid in target.pids], busy_us(), children_us(), time.monotonic()
-    report = load.run(target.port, case, keys, seconds, cluster)
+    return observed(target.pids, lambda: load.run(target.port, case, keys, seconds, cluster))
+
+
+def observed(pids: list[int], run: Callable[[], dict]) -> Sample:
+    """The same of any `run` that gives the generator's report."""
+    before, busy, own, clock = [cpu_us(pid) for pid in pids], busy_us(), children_us(), time.monotonic()
+    report = run()
     elapsed_us = (time.monotonic() - clock) * 1_000_000
-    server_us = sum(cpu_us(pid) for pid in target.pids) - sum(before)
+    server_us = sum(cpu_us(pid) for pid in pids) - sum(before)
     foreign = (busy_us() - busy) - server_us - (children_us() - own)
     return Sample(report["operations"] / report["seconds"], server_us / report["operations"], report["p50_us"],
                   report["p99_us"], report["p999_us"], max(0.0, foreign / (elapsed_us * os.cpu_count())))

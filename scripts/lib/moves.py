@@ -71,13 +71,12 @@ def moved(cluster, turn):
 
 
 def moves(setup):
-    """4,096 slots with 250,000 keys of 64 B move to another master, beside Valkey 9.1 (a replica a master), under writes."""
-    valkey = find_valkey()
-    if not setup.wanted("moves", "4096 slots") or not valkey:
+    """4,096 slots with 250,000 keys of 64 B move to another master, beside Valkey 9.1 (two replicas a master), under writes."""
+    if not setup.wanted("moves", "4096 slots") or not (valkey := setup.valkey or find_valkey()):
         return
     load = Load(setup.load_binary, range(os.cpu_count()))
     with contextlib.ExitStack() as stack:
-        clusters = {"slotcast": stack.enter_context(SlotcastCluster()), "valkey": stack.enter_context(RedisCluster(valkey))}
+        clusters = {"slotcast": stack.enter_context(SlotcastCluster()), "valkey": stack.enter_context(RedisCluster(valkey, replicas=2))}
         samples = {name: [] for name in clusters}
         for cluster in clusters.values():
             load.fill(cluster.port(1), KEYS, 64, cluster=True)

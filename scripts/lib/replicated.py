@@ -5,11 +5,14 @@ import os
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
-from measure import Case, Load, Spread, interleaved
-from resp import Connection, ReplyError, encode
-from sections import ReplicatedRedis, Row, Setup, ThreeNodes, rows_of
+from measure import Case, Load, Spread
+from resp import Connection, encode
+from sections import Row, Setup, rows_of
+from sides import Report, Side, compare, fill, sending
+from targets import Nodes, Replicated, Target
 from valkey import beside_valkey
 
 SCRIPT = "local old = redis.call('GET', KEYS[1]) redis.call('SET', KEYS[1], ARGV[1]) return 1"
@@ -38,34 +41,23 @@ class Eval:
                 "--", "EVAL", SCRIPT, 1, KEYS[self.keys], "x" * 64]
 
 
-def aim_at_one_key(nodes: ThreeNodes) -> None:
-    """Makes `port` that of the key's leader."""
-    try:
-        with Connection(nodes.port) as connection:
-            connection.call("GET", ONE_KEY)
-    except ReplyError as moved:
-        nodes.port = int(str(moved).rsplit(":", 1)[1])
+def at_one_key(setup: Setup, case: Eval, side: Side) -> Report:
+    """All connections go to the key's leader."""
+    return Load(setup.load_binary, side.target.load_cores).run(side.target.port_of(ONE_KEY), case, setup.keys, setup.seconds)
 
 
-def scripts(setup: Setup, earlier: Path | None) -> Iterator[Row]:
-    """Replicated EVAL of a GET and a SET, beside Valkey with two replicas and the release that --earlier names."""
+def scripts(setup: Setup) -> Iterator[Row]:
+    """Replicated EVAL of a GET and a SET on three shards, beside a Valkey Cluster and the release that --earlier names."""
     cases = [c for c in (Eval(keys, p) for keys in KEYS for p in PIPELINES) if setup.wanted("scripts", c.name)]  # type: ignore[operator]
     if not cases:
         return
-    load = Load(setup.load_binary, range(os.cpu_count() or 1))
     with contextlib.ExitStack() as stack:
-        clusters = [ThreeNodes(stack)]
-        if earlier:
-            clusters.append(ThreeNodes(stack, binary=earlier))
-            clusters[-1].name = "earlier x 3"
-        targets: list[ThreeNodes | ReplicatedRedis] = [*clusters, ReplicatedRedis(beside_valkey(setup)[1], stack)]
-        names = {nodes.name for nodes in clusters}
-        for target in targets:
-            load.fill(target.port, setup.keys, 64, target.name in names)
+        earlier = [Nodes(stack, earlier=setup.earlier)] if setup.earlier else []
+        targets: list[Target] = [Nodes(stack), *earlier, Replicated(stack, beside_valkey(setup)[1])]
+        fill(setup, targets)
         for case in cases:
-            for nodes in clusters:
-                aim_at_one_key(nodes)
-            samples = interleaved(load, targets, case, setup.keys, setup.seconds, setup.rounds, names if case.keys == "many" else ())
+            run = sending(setup, case) if case.keys == "many" else partial(at_one_key, setup, case)
+            samples = compare(setup, [Side(target) for target in targets], run)
             yield rows_of(case.name, samples, ("throughput / earlier x 3", ">=", 1.0) if earlier else None)
 
 
@@ -83,13 +75,12 @@ def waited_us(port: int, seconds: float) -> float:
 
 
 def wait(setup: Setup) -> Iterator[Row]:
-    """One client's SET with WAIT 2, beside Valkey with two replicas."""
+    """One client's SET with WAIT 2 on three shards, beside a Valkey Cluster."""
     if not setup.wanted("wait", "SET WAIT"):  # type: ignore[operator]
         return
     with contextlib.ExitStack() as stack:
-        ours, theirs = ThreeNodes(stack), ReplicatedRedis(beside_valkey(setup)[1], stack)
-        aim_at_one_key(ours)
-        rounds = [(waited_us(ours.port, setup.seconds), waited_us(theirs.port, setup.seconds)) for _ in range(setup.rounds)]
+        ours, theirs = Nodes(stack), Replicated(stack, beside_valkey(setup)[1])
+        rounds = [[waited_us(target.port_of(ONE_KEY), setup.seconds) for target in (ours, theirs)] for _ in range(setup.rounds)]
     figures = {name: {"p50_us": Spread.of([pair[n] for pair in rounds]).median} for n, name in enumerate((ours.name, theirs.name))}
     name = f"p50_us / {theirs.name}"
     yield Row("SET WAIT", figures, {name: Spread.of([own / other for own, other in rounds])}, (name, "<=", WAIT_GOAL))
@@ -111,13 +102,13 @@ def shares(before: dict[tuple[str, str], int], after: dict[tuple[str, str], int]
 
 
 def threads(setup: Setup) -> Iterator[Row]:
-    """The busiest thread's part of its node's CPU under pipelined SET, with 6 shards and 4 threads for connections."""
+    """The busiest thread's part of its node's CPU under pipelined SET, with 6 shards and io-threads 4."""
     cases = [c for c in (Case("set", 64, p) for p in (16, 64)) if setup.wanted("threads", c.name)]  # type: ignore[operator]
     if not cases:
         return
     load = Load(setup.load_binary, range(os.cpu_count() or 1))
     with contextlib.ExitStack() as stack:
-        nodes = ThreeNodes(stack, "--cluster-shards 6 --io-threads 4")
+        nodes = Nodes(stack, ["--io-threads", "4"], shards=6)
         load.fill(nodes.port, setup.keys, 64, True)
         for case in cases:
             rounds = []

@@ -9,11 +9,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import certificates
-from clusters import SlotcastCluster, wait_until
 from measure import Case, Load, Spread, interleaved, median_of, ratio, sample
-from resp import fields
 from servers import Server, free_port, rss_bytes
-from valkey import beside_valkey
+from targets import Nodes, Replicated
 
 PIPELINES = (1, 16, 64)
 VALUES = (64, 1024)
@@ -24,12 +22,6 @@ TLS_GOAL = 1.0
 MEMORY_KEYS = 2_000_000
 MEMORY_GOAL = 0.75
 RSS_SETTLE_S = 2.0
-# A quorum's work beside asynchronous replication, which acknowledges before anybody else has it.
-REPLICATED_GOALS = {
-    1: {"throughput": (">=", 0.6), "cpu_us": ("<=", 1.6), "p99_us": ("<=", 1.5)},
-    16: {"throughput": (">=", 1.1), "cpu_us": ("<=", 0.9), "p99_us": ("<=", 1.5)},
-    64: {"throughput": (">=", 1.2), "cpu_us": ("<=", 0.8), "p99_us": ("<=", 1.5)},
-}
 DURABILITIES = ("quorum", "quorum-fsync", "memory")
 FSYNCS = ("everysec", "always")
 SNAPSHOT_KEYS = 2_000_000
@@ -47,6 +39,10 @@ class Setup:
     rounds: int
     wanted: object
     say: object
+    # The binaries that --earlier, --valkey and --delay name.
+    earlier: Path | None = None
+    valkey: Path | None = None
+    delay: Path | None = None
 
 
 @dataclass
@@ -77,7 +73,7 @@ def rows_of(case, samples, goal=None):
     (our_name, ours), *peers = samples.items()
     names = ("throughput", "cpu_us", "p50_us", "p99_us", "p999_us")
     figures = {server: {name: median_of(rounds, name) for name in names} for server, rounds in samples.items()}
-    ratios = {f"{name} / {peer}": ratio(ours, rounds, name) for peer, rounds in peers for name in ("throughput", "cpu_us", "p99_us")}
+    ratios = {f"{name} / {peer}": ratio(ours, rounds, name) for peer, rounds in peers for name in names[:4]}
     foreign = max(s.foreign for rounds in samples.values() for s in rounds)
     notes = [f"other programs used up to {foreign:.0%} of the machine"] if foreign > 0.10 else []
     return Row(case, figures, ratios, goal, notes)
@@ -85,6 +81,8 @@ def rows_of(case, samples, goal=None):
 
 def single(setup):
     """GET and SET on one node: servers on core 0, load generator on core 1."""
+    if not any(setup.wanted("single", Case(op, value, p).name) for op in OPS for value in VALUES for p in PIPELINES):
+        return
     load = Load(setup.load_binary, [1])
     with contextlib.ExitStack() as stack:
         servers = [stack.enter_context(Server(kind, [0])) for kind in setup.kinds]
@@ -173,57 +171,8 @@ def cores(setup):
                 yield rows_of(f"{case.name}, {kind.name}", interleaved(load, targets, case, setup.keys, setup.seconds, setup.rounds), goal)
 
 
-class ReplicatedRedis:
-    """redis-server with two asynchronous replicas on this machine."""
-
-    def __init__(self, kind, stack, flags=()):
-        cores = range(os.cpu_count())
-        master = stack.enter_context(Server(kind, cores, extra=flags))
-        of_master = ["--replicaof", f"127.0.0.1 {master.port}", *flags]
-        self.replicas = [stack.enter_context(Server(kind, cores, extra=of_master)) for _ in range(2)]
-        wait_until("the replicas follow", lambda: all(map(self.follows, self.replicas)), 30)
-        self.name, self.port = f"{kind.name} + 2 replicas", master.port
-        self.pids = [server.pids[0] for server in (master, *self.replicas)]
-
-    @staticmethod
-    def follows(replica):
-        return fields(replica.call("INFO", "replication")).get("master_link_status") == "up"
-
-
-class ThreeNodes:
-    """A slotcast cluster of three nodes on this machine; CPU counts for all three."""
-
-    name = "slotcast x 3"
-
-    def __init__(self, stack, flags="", binary=None, plain=False):
-        self.cluster = cluster = stack.enter_context(SlotcastCluster(flags, binary=binary, plain=plain))
-        self.port = cluster.port(1)
-        self.pids = [int(fields(cluster.ask(node, "INFO", "server"))["process_id"]) for node in (1, 2, 3)]
-
-    def is_saving(self, node):
-        return fields(self.cluster.ask(node, "INFO", "persistence"))["rdb_bgsave_in_progress"] == "1"
-
-
-def cluster(setup):
-    """Replicated SET, quorum against asynchronous: three processes each, everything on all cores."""
-    cases = [c for c in (Case("set", 64, p) for p in PIPELINES) if setup.wanted("cluster", c.name)]
-    if not cases:
-        return
-    load = Load(setup.load_binary, range(os.cpu_count()))
-    with contextlib.ExitStack() as stack:
-        targets = [ThreeNodes(stack), ReplicatedRedis(beside_valkey(setup)[1], stack)]
-        clustered = {targets[0].name}
-        for target in targets:
-            load.fill(target.port, setup.keys, 64, target.name in clustered)
-        for case in cases:
-            samples = interleaved(load, targets, case, setup.keys, setup.seconds, setup.rounds, clustered)
-            row = rows_of(f"replicated {case.name}", samples)
-            row.further_goals = [(f"{name} / {targets[1].name}", *goal) for name, goal in REPLICATED_GOALS[case.pipeline].items()]
-            yield row
-
-
 def durability(setup):
-    """Replicated SET under each durability mode, beside redis-server's append-only file, without and with replicas."""
+    """Replicated SET under each durability mode, beside redis-server's append-only file, alone and as a cluster with replicas."""
     cases = [c for c in (Case("set", 64, p) for p in PIPELINES) if setup.wanted("durability", c.name)]
     if not cases:
         return
@@ -231,14 +180,14 @@ def durability(setup):
     with contextlib.ExitStack() as stack:
         ours, theirs = [], []
         for mode in DURABILITIES:
-            ours.append(nodes := ThreeNodes(stack, f"--durability {mode}"))
+            ours.append(nodes := Nodes(stack, ["--durability", mode]))
             nodes.name = f"slotcast x 3, {mode}"
         for sync in FSYNCS:
             flags = ["--appendonly", "yes", "--appendfsync", sync]
             theirs.append(alone := stack.enter_context(Server(redis, range(os.cpu_count()), extra=flags)))
-            theirs.append(copied := ReplicatedRedis(redis, stack, flags))
+            theirs.append(copied := Replicated(stack, redis, flags))
             alone.name, copied.name = f"{redis.name}, {sync}", f"{copied.name}, {sync}"
-        clustered = {target.name for target in ours}
+        clustered = {target.name for target in ours + theirs if not isinstance(target, Server)}
         for target in ours + theirs:
             load.fill(target.port, setup.keys, 64, target.name in clustered)
         for case in cases:
@@ -281,7 +230,7 @@ def snapshot(setup):
         return
     load = Load(setup.load_binary, range(os.cpu_count()))
     with contextlib.ExitStack() as stack:
-        quiet = ThreeNodes(stack)
+        quiet = Nodes(stack)
         saving = Saving(quiet)
         quiet.name = "without"
         setup.say(f"filling {SNAPSHOT_KEYS:,} keys")
@@ -296,4 +245,4 @@ def snapshot(setup):
         yield row
 
 
-SECTIONS = {"single": single, "tls": tls, "memory": memory, "cores": cores, "cluster": cluster, "durability": durability, "snapshot": snapshot}
+SECTIONS = {"single": single, "tls": tls, "memory": memory, "cores": cores, "durability": durability, "snapshot": snapshot}

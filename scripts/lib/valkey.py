@@ -15,7 +15,7 @@ FOLDER = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "valkey"
 
 def beside_valkey(setup):
     """slotcast and Valkey; if that is not to be had, the first of the other servers."""
-    valkey = find_valkey()
+    valkey = setup.valkey or find_valkey()
     return [setup.kinds[0], RedisKind("valkey", valkey) if valkey else setup.kinds[1]]
 
 

@@ -6,10 +6,10 @@ from contextlib import ExitStack
 
 from measure import Spread
 from sections import Row, Setup
+from targets import Nodes, Single, Target
 
 from .cases import is_wanted
 from .generator import begin, finish, generate, started
-from .targets import Nodes, Single, Target
 
 EXPIRING = 1_000_000
 # The first keys stay: the others read and write those.

@@ -5,11 +5,11 @@ from contextlib import ExitStack
 
 from measure import Spread
 from sections import Row, Setup
+from sides import Report
+from targets import Nodes, limited
 
 from .cases import POLICIES, is_wanted, refusal
-from .generator import Report
 from .loads import Lookups, miss_rate
-from .targets import Nodes, limited
 
 # Small enough to turn over within a window at a rate that two nodes take with ease.
 MAXMEMORY_MIB = 64

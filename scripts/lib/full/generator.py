@@ -5,18 +5,15 @@ import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
 
 from measure import CONNECTIONS, Load
 from sections import Setup
-
-from .targets import Target
+from sides import Report
+from targets import Target
 
 LONGEST_RUN_S = 600
 # A run that drew the keys of the one before would find them in the cache.
 SEEDS = itertools.count(1)
-
-Report = dict[str, Any]
 
 
 @contextmanager

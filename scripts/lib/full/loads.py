@@ -5,9 +5,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from sections import Setup
+from sides import Report
+from targets import Target, info
 
-from .generator import Report, generate
-from .targets import Target, info
+from .generator import generate
 
 MAXMEMORY_MIB = 200
 VALUE = 1024

@@ -5,11 +5,11 @@ from contextlib import ExitStack
 
 from measure import Spread
 from sections import Row, Setup
+from targets import Nodes, Single, limited
 from valkey import beside_valkey
 
 from .cases import POLICIES, is_wanted, refusal
 from .replay import Replayed, replay
-from .targets import Nodes, Single, limited
 from .traces import Trace, synthetic_trace
 
 MAXMEMORY_MIB, VALUE = 8, 4000

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from clusters import SLOTS
 from resp import Connection, encode
+from targets import Target, ask
 
-from .targets import Target, ask
 from .traces import Trace
 
 AT_ONCE = 32

@@ -6,13 +6,15 @@ from dataclasses import dataclass
 
 from measure import Spread
 from sections import Row, Setup
+from servers import Kind, RedisKind
+from targets import Nodes, Replicated, Single, Target, divided, info, limited
 from valkey import beside_valkey
 
 from .cases import is_wanted
 from .loads import MAXMEMORY_MIB, PIPELINES, Writes
-from .targets import Nodes, Replicated, Single, Target, info, limited
 
 PEAK = "peak RSS / maxmemory"
+OVER_EARLIER = "peak RSS / earlier"
 ACCOUNTED = "accounted / RSS"
 ACCOUNTED_GOAL = 0.9
 
@@ -35,11 +37,12 @@ SHAPES = {
 }
 
 
-def start(stack: ExitStack, setup: Setup, shape: Shape, is_ours: bool) -> Target:
-    flags = limited(shape.mib)
+def start(stack: ExitStack, setup: Setup, shape: Shape, kind: Kind) -> Target:
     if shape.shards is None:
-        return Single(stack, setup.kinds[0] if is_ours else beside_valkey(setup)[1], flags)
-    return Nodes(stack, [*flags, "--cluster-shards", str(shape.shards)]) if is_ours else Replicated(stack, setup, flags)
+        return Single(stack, kind, limited(shape.mib))
+    if isinstance(kind, RedisKind):
+        return Replicated(stack, kind, divided(shape.mib, shape.shards), shards=shape.shards)
+    return Nodes(stack, limited(shape.mib), shards=shape.shards, earlier=None if kind is setup.kinds[0] else setup.earlier)
 
 
 def accounted(target: Target) -> float | None:
@@ -63,14 +66,16 @@ def strain(setup: Setup, target: Target, mib: int) -> list[float]:
 
 
 def resident(setup: Setup) -> Iterator[Row]:
-    """The peak RSS of the largest process; each server alone and fresh, as a peak never falls."""
+    """The peak RSS of the largest node; each server alone and fresh, as a peak never falls."""
     for case, shape in SHAPES.items():
         if not is_wanted(setup, case):
             continue
         row = Row(case, {}, {}, (PEAK, "<=", shape.goal))
-        for is_ours in (True, False) if shape.has_peer else (True,):
+        ours, earlier = setup.kinds[0], Kind("earlier", setup.earlier) if setup.earlier else None
+        for kind in filter(None, (ours, earlier, beside_valkey(setup)[1] if shape.has_peer else None)):
+            is_ours = kind is ours
             with ExitStack() as stack:
-                target = start(stack, setup, shape, is_ours)
+                target = start(stack, setup, shape, kind)
                 shares = strain(setup, target, shape.mib)
                 peak_mib = target.peak_rss() / 2**20
                 row.figures[target.name] = {"peak_rss_mib": peak_mib, "keys": target.keys()}
@@ -79,4 +84,7 @@ def resident(setup: Setup) -> Iterator[Row]:
             if is_ours and shares:
                 row.ratios[ACCOUNTED] = Spread.of(shares)
                 row.further_goals = ((ACCOUNTED, ">=", ACCOUNTED_GOAL),)
+            if kind is earlier:
+                row.ratios[OVER_EARLIER] = Spread.of([row.ratios[PEAK].median * shape.mib / peak_mib])
+                row.further_goals += ((OVER_EARLIER, "<=", 1.0),)
         yield row
