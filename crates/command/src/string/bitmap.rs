@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use fearless_simd::Level;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_wire::args::Args;
@@ -12,6 +13,7 @@ use slotcast_wire::reply::Reply;
 use crate::argument::{MAX_STRING, integer, is_word};
 use crate::error::{CommandError, Outcome};
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
+use crate::string::simd::{count_ones, run_length};
 
 const GROUP: &str = "bitmap";
 const BAD_OFFSET: CommandError = CommandError::text("ERR bit offset is not an integer or out of range");
@@ -212,12 +214,9 @@ fn count(value: &[u8], range: Range<u64>) -> u64 {
         return 0;
     }
     let (first, last) = ((range.start / 8) as usize, ((range.end - 1) / 8) as usize);
-    let (words, rest) = value[first..=last].as_chunks::<8>();
-    let words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-    let rest: u64 = rest.iter().map(|byte| u64::from(byte.count_ones())).sum();
     let before = value[first] & !(0xff >> (range.start % 8));
     let behind = value[last] & !(0xff << (7 - (range.end - 1) % 8));
-    words + rest - u64::from(before.count_ones() + behind.count_ones())
+    count_ones(Level::new(), &value[first..=last]) - u64::from(before.count_ones() + behind.count_ones())
 }
 
 /// The first bit of a range that is so.
@@ -230,10 +229,8 @@ fn find(value: &[u8], range: Range<u64>, bit: bool) -> Option<u64> {
     let begin = (value[first] ^ flip) & (0xff >> (range.start % 8));
     let (at, byte) = match begin {
         0 => {
-            let words = value[first + 1..=last].as_chunks::<8>().0;
-            let from = first + 1 + 8 * words.iter().take_while(|word| **word == [flip; 8]).count();
-            let at = from + value[from..=last].iter().position(|byte| byte ^ flip != 0)?;
-            (at, value[at] ^ flip)
+            let at = first + 1 + run_length(Level::new(), &value[first + 1..=last], flip);
+            (at, value[..=last].get(at)? ^ flip)
         }
         byte => (first, byte),
     };

@@ -10,6 +10,7 @@
 
 use std::cell::RefCell;
 
+use fearless_simd::Level;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_wire::args::Args;
@@ -17,6 +18,7 @@ use slotcast_wire::reply::Reply;
 
 use crate::error::{CommandError, Outcome};
 use crate::spec::{Command, Find, Flags, KeySpec, all_keys, one_key};
+use crate::string::simd::{pack, raise_to_packed, run_length};
 
 const GROUP: &str = "hyperloglog";
 
@@ -90,21 +92,16 @@ impl Sketch {
     /// Takes in what another sketch has seen.
     fn merge(&mut self, string: &[u8]) -> Result<(), CommandError> {
         if is_dense(string)? {
-            for (four, bytes) in self.0.as_chunks_mut::<4>().0.iter_mut().zip(string[HEADER..].as_chunks().0)
-            {
-                // Six bits each, spread to a byte each.
-                let [low, middle, high] = *bytes;
-                let others =
-                    [low & 63, (low >> 6 | middle << 2) & 63, (middle >> 4 | high << 4) & 63, high >> 2];
-                *four = std::array::from_fn(|nth| four[nth].max(others[nth]));
-            }
+            raise_to_packed(Level::new(), self.0.as_chunks_mut().0, string[HEADER..].as_chunks().0);
             return Ok(());
         }
         let mut at = 0;
         for run in runs(string) {
             let (value, length) = run?;
             let registers = self.0.get_mut(at..at + length).ok_or(CORRUPT)?;
-            registers.iter_mut().for_each(|register| *register = (*register).max(value));
+            if value > 0 {
+                registers.iter_mut().for_each(|register| *register = (*register).max(value));
+            }
             at += length;
         }
         if at == REGISTERS { Ok(()) } else { Err(CORRUPT) }
@@ -119,17 +116,34 @@ impl Sketch {
         self.encode_sparse().unwrap_or_else(|| {
             let mut string = header(DENSE);
             string.resize(DENSE_BYTES, 0);
-            for (index, register) in self.0.iter().enumerate() {
-                raise_dense(&mut string, (index, *register));
-            }
+            pack(Level::new(), self.0.as_chunks().0, string[HEADER..].as_chunks_mut().0);
             string
         })
     }
 
+    /// Whether it has more runs than a sparse sketch has bytes. Counting them takes a fraction of the time of encoding them.
+    fn has_too_many_runs(&self) -> bool {
+        // A block's count fits a byte, so the compiler compares a vector of registers at a time.
+        const BLOCK: usize = 128;
+        let mut runs = 0;
+        self.0.as_chunks::<BLOCK>().0.iter().zip(self.0[1..].as_chunks::<BLOCK>().0).any(
+            |(block, shifted)| {
+                runs += usize::from(
+                    block.iter().zip(shifted).map(|(one, next)| u8::from(one != next)).sum::<u8>(),
+                );
+                runs > MAX_SPARSE_BYTES
+            },
+        )
+    }
+
     fn encode_sparse(&self) -> Option<Vec<u8>> {
-        let mut string = header(SPARSE);
-        for run in self.0.chunk_by(|one, next| one == next) {
-            let (value, mut left) = (run[0], run.len());
+        if self.has_too_many_runs() {
+            return None;
+        }
+        let (mut string, mut rest, level) = (header(SPARSE), &self.0[..], Level::new());
+        while let Some(&value) = rest.first() {
+            let mut left = if rest.get(1) == Some(&value) { run_length(level, rest, value) } else { 1 };
+            rest = &rest[left..];
             while left > 0 {
                 let longest = if value == 0 { REGISTERS } else { 4 };
                 let length = left.min(longest);
@@ -358,7 +372,52 @@ fn pfmerge(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    /// The encoding, register by register.
+    fn plainly_encoded(sketch: &Sketch) -> Vec<u8> {
+        let mut string = header(SPARSE);
+        for run in sketch.0.chunk_by(|one, next| one == next) {
+            match (run[0], run.len() as u16 - 1) {
+                (0, more @ 0..64) => string.push(more as u8),
+                (0, more) => string.extend((0x4000 | more).to_be_bytes()),
+                (value, _) => {
+                    string.extend(run.chunks(4).map(|part| 0x80 | (value - 1) << 2 | (part.len() as u8 - 1)))
+                }
+            }
+        }
+        if string.len() > MAX_SPARSE_BYTES || sketch.0.iter().any(|register| *register > MOST_SPARSE) {
+            string = header(DENSE);
+            string.resize(DENSE_BYTES, 0);
+            sketch.0.iter().copied().enumerate().for_each(|seen| raise_dense(&mut string, seen));
+        }
+        string
+    }
+
+    proptest! {
+        #[test]
+        fn encodes_like_one_register_at_a_time(
+            runs in prop::collection::vec((0..REGISTERS, 1..7usize, 1..=MOST_SPARSE), 0..3_000),
+            last in 0..40u8,
+        ) {
+            let mut sketch = Sketch::new();
+            runs.into_iter().for_each(|(at, length, value)| sketch.0[at..REGISTERS.min(at + length)].fill(value));
+            sketch.0[REGISTERS - 1] = last;
+            prop_assert_eq!(sketch.encode(), plainly_encoded(&sketch));
+        }
+    }
+
+    #[test]
+    fn a_sketch_is_sparse_up_to_the_last_byte_of_the_limit() {
+        // A byte for each of these runs, and two for the zeros behind them.
+        let (mut sketch, runs) = (Sketch::new(), MAX_SPARSE_BYTES - HEADER - 2);
+        (0..runs).for_each(|index| sketch.note((index, 1 + index as u8 % 2)));
+        assert_eq!(sketch.encode().len(), MAX_SPARSE_BYTES);
+        sketch.note((runs, 3));
+        assert_eq!(sketch.encode().len(), DENSE_BYTES);
+    }
 
     fn sketch_of(elements: u32) -> Sketch {
         let mut sketch = Sketch::new();

@@ -5,6 +5,7 @@ pub mod comparison;
 pub(crate) mod hyperloglog;
 pub(crate) mod lcs;
 pub(crate) mod long_double;
+mod simd;
 pub(crate) mod string_compare;
 pub(crate) mod string_increx;
 pub(crate) mod string_number;
