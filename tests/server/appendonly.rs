@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::Pid;
 use slotcast_testkit::client::Client;
 use slotcast_wire::args::OwnedArgs;
 
@@ -38,6 +41,13 @@ fn write(client: &mut Client, requests: &[&str]) {
         let reply = client.next().expect("a reply").to_string();
         assert!(!reply.contains("(error)"), "{request}: {reply}");
     }
+}
+
+/// How many writes have made the first log. Each is a frame: the length of its entries, 8 bytes of checksums, they, and a newline.
+fn frames(dir: &str) -> usize {
+    let log = fs::read(file(dir, "1.log")).expect("a log");
+    let next = |at: &usize| Some(at + 17 + u64::from_le_bytes(*log.get(*at..)?.first_chunk()?) as usize);
+    std::iter::successors(next(&0), next).count()
 }
 
 fn until_info(node: &Node, line: &str) {
@@ -87,6 +97,39 @@ fn writes_of_every_kind_outlive_a_kill() {
     let mut client = node.connect();
     assert_eq!(client.ask("FCALL f 0"), "(integer) 3");
     assert_eq!((client.ask("SELECT 1"), client.ask("GET moved")), ("OK".into(), "\"3\"".into()));
+}
+
+#[test]
+fn connections_that_are_ready_together_share_a_write() {
+    for fsync in ["everysec", "always"] {
+        let dir = folder(&format!("aof-shared-{fsync}"));
+        let node = start(&dir, &["--appendfsync", fsync, "--io-threads", "1"]);
+        let mut clients: Vec<Client> = (0..40).map(|_| node.connect()).collect();
+        clients.iter_mut().for_each(|client| write(client, &["INCR counter"]));
+        let (before, pid) = (frames(&dir), Pid::from_raw(node.child.id() as i32));
+        kill(pid, Signal::SIGSTOP).expect("a signal");
+        waitpid(pid, Some(WaitPidFlag::WUNTRACED)).expect("it stands still");
+        clients.iter_mut().for_each(|client| client.send(b"INCR counter\r\n"));
+        kill(pid, Signal::SIGCONT).expect("a signal");
+        clients.iter_mut().for_each(|client| _ = client.next().expect("a reply"));
+        drop(node);
+        // The pause may have come within a turn, and the timer for unasked entries may end within the next.
+        let writes = frames(&dir) - before;
+        assert!(writes <= 4, "{writes} writes under {fsync}");
+        assert_eq!(start(&dir, &[]).connect().ask("GET counter"), "\"80\"");
+    }
+}
+
+#[test]
+fn an_expiry_is_written_although_no_reply_waits_for_it() {
+    let dir = folder("aof-unasked");
+    let node = start(&dir, &[]);
+    let mut client = node.connect();
+    write(&mut client, &["SET brief 1 PX 50"]);
+    until("the log names the key again", || {
+        let log = fs::read(file(&dir, "1.log")).expect("a log");
+        log.windows(5).filter(|word| word == b"brief").count() == 2
+    });
 }
 
 #[test]

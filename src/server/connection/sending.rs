@@ -19,7 +19,7 @@ impl Connection {
     /// Sends as much of `out` as the socket takes and keeps the rest.
     pub(crate) fn send_or_keep(&mut self, task: &mut TaskContext<'_>, out: &[u8]) -> io::Result<()> {
         let mut sent = 0;
-        if self.output.is_empty() && self.poll_journal(task).is_ready() {
+        if self.output.is_empty() && self.awaited_of_journal().is_none() {
             while sent < out.len() {
                 match self.socket.poll_write(task, &out[sent..]) {
                     Poll::Ready(written) => sent += written?,

@@ -3,6 +3,7 @@
 //! That holds for reads too, or a client could see a value that a crash takes back. Only while the disk fails do reads go ahead.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use slotcast_config::setting::Fsync;
 use slotcast_keyspace::journal::queue::Stage;
 use slotcast_session::verdict::Copies;
 use slotcast_wire::reply::Reply;
+use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::server::connection::Connection;
@@ -46,18 +48,29 @@ impl Connection {
         }
     }
 
-    /// Ready when they may leave.
+    /// How far the journal has to come before they may leave; `None` if they may now.
     #[inline]
-    pub(crate) fn poll_journal(&self, task: &mut TaskContext<'_>) -> Poll<()> {
-        if !self.server.journal.is_on() {
-            return Poll::Ready(());
+    pub(crate) fn awaited_of_journal(&self) -> Option<(Stage, u64)> {
+        let (journal, journaled) = (&self.server.journal, &self.session.journaled);
+        if !journal.is_on() {
+            return None;
         }
         let stage = match self.server.context.config.live().appendfsync {
             Fsync::Always => Stage::Synced,
             Fsync::EverySecond | Fsync::Never => Stage::Written,
         };
-        let (journaled, who) = (self.session.journaled, (self.session.client.id, task.waker()));
-        self.server.journal.poll((stage, journaled.seen), journaled.is_writing, who)
+        Some((stage, journaled.seen)).filter(|awaited| !journal.is_ready(*awaited, journaled.is_writing))
+    }
+
+    /// Ready when they may leave. The other ready connections have their turns first, and the first to come back writes for all.
+    #[inline]
+    pub(crate) fn poll_journal(&mut self, task: &mut TaskContext<'_>) -> Poll<()> {
+        let Some(awaited) = self.awaited_of_journal() else { return Poll::Ready(()) };
+        let journaled = &mut self.session.journaled;
+        if !std::mem::replace(&mut journaled.has_yielded, true) {
+            ready!(pin!(yield_now()).poll(task));
+        }
+        self.server.journal.poll(awaited, journaled.is_writing, (self.session.client.id, task.waker()))
     }
 
     /// Sends the replies that were held back, before a later request of the pipeline waits, perhaps for ever.

@@ -3,19 +3,21 @@
 //! A position counts the bytes appended so far. A *generation* is one log file, which continues the snapshot of the same number, its
 //! *base*. The queue is bounded by its users: a connection executes nothing more until its last turn's entries are written, and
 //! while the disk fails only expiry appends, at most once for each key and field.
+//!
+//! The thread that waits for an entry writes it, with all others that are queued. One batch is under way at a time, and no lock is
+//! held meanwhile: other connections leave a waker.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use slotcast_base::version::NEWEST;
 
 use crate::journal::entry::Entry;
 
-/// Entries that no reply waits for are written after so long.
-const UNASKED: Duration = Duration::from_millis(100);
 /// Between two looks of a thread that blocks.
 const LOOK: Duration = Duration::from_millis(1);
 /// No connection has this id.
@@ -41,6 +43,9 @@ pub struct Batch {
     pub end: u64,
 }
 
+/// Writes a batch. It gets the next one when [`Journal::written`] was called, which another thread may do later.
+pub type Writer = Box<dyn Fn(&Journal, Batch) + Send + Sync>;
+
 /// The snapshot on disk with which a replay would begin.
 #[derive(Clone, Copy, Debug)]
 pub struct Base {
@@ -63,7 +68,7 @@ pub struct Sizes {
     pub buffered: u64,
 }
 
-/// The queue between the threads that execute writes and those that store them. One for all databases.
+/// The queue between the execution of writes and the disk. One for all databases.
 #[derive(Default)]
 pub struct Journal {
     is_on: AtomicBool,
@@ -72,13 +77,15 @@ pub struct Journal {
     /// By [`Stage`]. Changed under the lock.
     reached: [AtomicU64; 2],
     state: Mutex<State>,
-    to_write: Condvar,
+    writer: OnceLock<Writer>,
     to_sync: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     batches: VecDeque<Batch>,
+    /// The writer has a batch.
+    is_writing: bool,
     generation: u64,
     /// No replay will read a generation before this.
     oldest: u64,
@@ -163,6 +170,11 @@ impl Journal {
         }
     }
 
+    /// To be called before the first [`Self::begin`]. Only the first writer counts.
+    pub fn set_writer(&self, writer: Writer) {
+        self.writer.get_or_init(|| writer);
+    }
+
     /// Notes writes from now on, in this generation; returns the position at which it begins. No unit may be under way.
     pub fn begin(&self, generation: u64, lineage: u64) -> u64 {
         let (mut state, mut entry) = (self.state.lock(), Vec::new());
@@ -171,7 +183,6 @@ impl Journal {
         state.generation = generation;
         self.push(&mut state, &entry);
         self.is_on.store(true, SeqCst);
-        self.to_write.notify_one();
         position
     }
 
@@ -224,29 +235,35 @@ impl Journal {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Ready when all up to a position has reached a stage, or when the disk fails, unless the connection `insists`.
+    /// Whether all up to a position has reached a stage, or the disk fails, unless the connection `insists`.
+    #[inline]
+    pub fn is_ready(&self, (stage, position): (Stage, u64), insists: bool) -> bool {
+        self.reached(stage) >= position || !insists && self.is_failing.load(SeqCst)
+    }
+
+    /// Waits for that. Writes on this thread, unless another one is writing.
     pub fn poll(
         &self,
         (stage, position): (Stage, u64),
         insists: bool,
         (id, waker): (u64, &Waker),
     ) -> Poll<()> {
-        let is_over = || self.reached(stage) >= position || !insists && self.is_failing.load(SeqCst);
-        if is_over() {
-            return Poll::Ready(());
-        }
         let mut state = self.state.lock();
-        if is_over() {
-            return Poll::Ready(());
+        while !self.is_ready((stage, position), insists) {
+            let next = if self.reached(Stage::Written) >= position {
+                state.wanted = state.wanted.max(position);
+                self.to_sync.notify_one();
+                Stage::Synced
+            } else if self.write_next(&mut state) {
+                continue;
+            } else {
+                // Also on the way to a sync: this connection may have to write the next batch.
+                Stage::Written
+            };
+            state.waiting[next as usize].insert(id, waker.clone());
+            return Poll::Pending;
         }
-        state.waiting[stage as usize].insert(id, waker.clone());
-        if stage == Stage::Synced {
-            state.wanted = state.wanted.max(position);
-        }
-        // Only now, not with each entry: a pipeline's writes take one system call.
-        let is_written = self.reached(Stage::Written) >= position;
-        if is_written { &self.to_sync } else { &self.to_write }.notify_one();
-        Poll::Pending
+        Poll::Ready(())
     }
 
     /// The same for all that is appended, on a thread that must not or need not yield.
@@ -257,16 +274,18 @@ impl Journal {
         }
     }
 
-    /// For the thread that writes: waits for the next batch.
-    pub fn next_batch(&self) -> Batch {
-        let mut state = self.state.lock();
-        loop {
-            match state.batches.pop_front() {
-                Some(batch) => return batch,
-                None if self.is_on() => _ = self.to_write.wait_for(&mut state, UNASKED),
-                None => self.to_write.wait(&mut state),
-            }
-        }
+    /// Writes the next batch although nobody waits for it, unless one is under way.
+    pub fn write_unasked(&self) {
+        self.write_next(&mut self.state.lock());
+    }
+
+    /// Whether the writer got a batch. Only then was the lock released in between.
+    fn write_next(&self, state: &mut MutexGuard<'_, State>) -> bool {
+        let Some(writer) = self.writer.get().filter(|_| !state.is_writing) else { return false };
+        let Some(batch) = state.batches.pop_front() else { return false };
+        state.is_writing = true;
+        MutexGuard::unlocked(state, || writer(self, batch));
+        true
     }
 
     /// Whether a replay may read this generation.
@@ -274,14 +293,11 @@ impl Journal {
         generation >= self.state.lock().oldest
     }
 
-    /// All up to a position is written, or not needed any more.
+    /// The batch that ends at this position is written, or not needed any more.
     pub fn written(&self, position: u64) {
         self.change_for(&[Stage::Written], |state| {
             self.reached[Stage::Written as usize].fetch_max(position, SeqCst);
-            state.unwritable = None;
-            if state.wanted > self.reached(Stage::Synced) {
-                self.to_sync.notify_one();
-            }
+            (state.is_writing, state.unwritable) = (false, None);
         });
     }
 
@@ -325,25 +341,68 @@ impl Journal {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, mpsc};
+    use std::task::Wake;
+
     use super::*;
+
+    #[derive(Default)]
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, SeqCst);
+        }
+    }
 
     fn is_ready(journal: &Journal, stage: Stage, insists: bool) -> bool {
         journal.poll((stage, journal.appended()), insists, (1, Waker::noop())).is_ready()
     }
 
     fn begun() -> Journal {
+        begun_with(Box::new(|journal, batch| journal.written(batch.end)))
+    }
+
+    fn begun_with(writer: Writer) -> Journal {
         let journal = Journal::default();
+        journal.set_writer(writer);
         journal.rebased(Base { generation: 1, position: journal.begin(1, 7), bytes: 0 });
         journal.append(b"unit");
         journal
     }
 
     #[test]
+    fn a_connection_behind_a_slow_write_is_woken_to_write_all_that_has_gathered() {
+        for stage in [Stage::Written, Stage::Synced] {
+            let (sender, batches) = mpsc::channel();
+            let journal = begun_with(Box::new(move |_, batch| sender.send(batch).unwrap()));
+            assert!(!is_ready(&journal, stage, true));
+            let (slow, woken) = (batches.try_recv().unwrap(), Arc::<Woken>::default());
+            journal.append(b"mine");
+            let (goal, waker) = ((stage, journal.appended()), Waker::from(woken.clone()));
+            assert!(journal.poll(goal, true, (2, &waker)).is_pending());
+            journal.append(b", theirs");
+            journal.write_unasked();
+            assert!(batches.try_recv().is_err(), "one at a time");
+            journal.written(slow.end);
+            assert!(woken.0.load(SeqCst));
+            assert!(journal.poll(goal, true, (2, &waker)).is_pending());
+            assert_eq!(batches.try_recv().unwrap().entries, b"mine, theirs");
+        }
+    }
+
+    #[test]
+    fn one_poll_writes_the_end_of_a_log_and_the_start_of_the_next() {
+        let journal = begun();
+        journal.begin(2, 7);
+        assert!(is_ready(&journal, Stage::Written, true));
+        assert_eq!(journal.sizes().buffered, 0);
+    }
+
+    #[test]
     fn a_sync_is_wanted_only_when_somebody_waits_for_it() {
         let journal = begun();
-        assert!(!is_ready(&journal, Stage::Written, true));
-        let end = journal.next_batch().end;
-        journal.written(end);
+        let end = journal.appended();
         assert!(is_ready(&journal, Stage::Written, true));
         assert_eq!(journal.next_sync(Duration::ZERO), Some((end, false)));
         assert!(!is_ready(&journal, Stage::Synced, true));
@@ -356,7 +415,7 @@ mod tests {
     #[test]
     fn after_a_failed_sync_nothing_counts_as_synced_until_there_is_a_newer_base() {
         let journal = begun();
-        journal.written(journal.next_batch().end);
+        journal.write_unasked();
         journal.spoil(1, "EIO".into());
         journal.synced(journal.appended());
         assert!(!is_ready(&journal, Stage::Synced, true) && is_ready(&journal, Stage::Synced, false));

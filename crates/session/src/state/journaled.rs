@@ -9,6 +9,8 @@ pub struct Journaled {
     pub is_writing: bool,
     /// Its replies may tell of all up to here.
     pub seen: u64,
+    /// Since it produced them, it has let other connections add their entries to the batch.
+    pub has_yielded: bool,
     /// Its own writes end before this.
     written: u64,
 }
@@ -17,6 +19,7 @@ impl Journaled {
     /// Replies were produced.
     pub fn answered(&mut self, journal: &Journal) {
         (self.seen, self.written) = (journal.appended(), self.written(journal));
+        self.has_yielded = false;
     }
 
     /// The position behind its last write.
