@@ -102,13 +102,13 @@ def shares(before: dict[tuple[str, str], int], after: dict[tuple[str, str], int]
 
 
 def threads(setup: Setup) -> Iterator[Row]:
-    """The busiest thread's part of its node's CPU under pipelined SET, with 6 shards and io-threads 4."""
+    """The busiest thread's part of its node's CPU under pipelined SET, with 6 shards and 4 active threads."""
     cases = [c for c in (Case("set", 64, p) for p in (16, 64)) if setup.wanted("threads", c.name)]  # type: ignore[operator]
     if not cases:
         return
     load = Load(setup.load_binary, range(os.cpu_count() or 1))
     with contextlib.ExitStack() as stack:
-        nodes = Nodes(stack, ["--io-threads", "4"], shards=6)
+        nodes = Nodes(stack, ["--io-threads", "4", "--io-threads-always-active", "yes"], shards=6)
         load.fill(nodes.port, setup.keys, 64, True)
         for case in cases:
             rounds = []

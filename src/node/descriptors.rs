@@ -3,21 +3,14 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use slotcast_config::Config;
 use slotcast_config::setting::Startup;
-use slotcast_net::bus::call::MOST_LINES;
 use tracing::warn;
-
-use crate::server::connection::listener::HANDOVER;
 
 /// The limit is raised no further: the system's own may be lower than an unlimited hard limit says.
 const MOST: u64 = 1 << 20;
-/// For the standard streams, listeners, certificates, `dump.rdb` and scrapes.
-const FOR_NODE: usize = 32;
-/// For a runtime's poller and wakers.
-const FOR_THREAD: usize = 4;
+/// For the standard streams, pollers, listeners, certificates, `dump.rdb` and scrapes.
+const FOR_NODE: usize = 48;
 /// For the log, snapshots, and six connections to each of twenty nodes.
 const FOR_CLUSTER: usize = 192;
-/// For a thread's line to each of twenty nodes, and theirs to this one.
-const FOR_LINE: usize = 40;
 
 /// Raises the limit, lowers `maxclients` to what fits it, and has CONFIG SET refuse more.
 pub fn share_out(config: &Config) {
@@ -49,14 +42,7 @@ fn raise() -> usize {
 }
 
 fn reserved(startup: &Startup) -> usize {
-    FOR_NODE
-        + startup.threads() * (FOR_THREAD + HANDOVER)
-        + if startup.cluster_enabled { FOR_CLUSTER } else { 0 }
-        + if startup.cluster_enabled && startup.serves_standalone() {
-            startup.threads().min(MOST_LINES) * FOR_LINE
-        } else {
-            0
-        }
+    FOR_NODE + if startup.cluster_enabled { FOR_CLUSTER } else { 0 }
 }
 
 /// Under a very low limit clients still get a quarter: what lacks a descriptor is tried again.

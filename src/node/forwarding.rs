@@ -1,5 +1,5 @@
 //! Carries the [errands](slotcast_shard::forwarding) of the standalone port's clients to their shards' leaders, and takes those
-//! of other nodes in. It touches no key, and runs where the bus lives; only the read index is asked for by the connections' own threads.
+//! of other nodes in. It touches no key, and runs where the bus lives.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -17,20 +17,21 @@ use slotcast_base::codec::{Malformed, put_short, read_short};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Alarm;
 use slotcast_cluster::draining;
+use slotcast_event_loop::behind_clients;
 use slotcast_keyspace::Keyspace;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
-use slotcast_net::bus::line::Line;
 use slotcast_shard::blocking::tickets::Tickets;
+use slotcast_shard::forwarding::errand::Errand;
 use slotcast_shard::forwarding::outbound::{Message, Outbound};
 use slotcast_shard::forwarding::queue_update::QUEUES_SINCE;
-use tokio::time::{Instant, sleep, timeout};
+use slotcast_shard::forwarding::tag::QUESTIONS;
+use tokio::time::{Instant, sleep};
 
 use crate::node::hosted::Hosted;
 use crate::server::Server;
 use crate::server::forwarded;
 use crate::server::forwarded::limits::patience;
-use crate::server::wait::confirming::QUESTIONS;
 
 /// The bus's service numbers: for whole messages, and for the parts of long ones.
 const ERRAND_SERVICE: u8 = 12;
@@ -45,8 +46,6 @@ const STALE: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(10);
 /// Between two looks at which replicas run here, unless the routes change.
 const SURVEY: Duration = Duration::from_millis(200);
-/// Between two looks for a line's idle connections.
-const IDLE: Duration = Duration::from_secs(5);
 /// For a message's way there and back.
 const TRAVEL: Duration = Duration::from_millis(500);
 
@@ -100,7 +99,7 @@ fn add_part(
     if message.len() as u64 != offset || unfinished.len() >= MAX_UNFINISHED {
         return Err(Malformed);
     }
-    // At once, because growing would copy it on the thread with the heartbeats.
+    // At once, because growing would copy it in a task that heartbeats wait for.
     message.try_reserve_exact(length.saturating_sub(offset) as usize).map_err(|_| Malformed)?;
     message.extend_from_slice(part);
     if message.len() as u64 >= length {
@@ -128,9 +127,8 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
             BTreeMap::from_iter(carried.drain(..).map(|known| (Arc::as_ptr(&known.0).addr(), known)));
         for shard in server.shards.load_full().values().chain(server.stand_ins.load_full().values()) {
             carried.push(former.remove(&Arc::as_ptr(&shard.outbound).addr()).unwrap_or_else(|| {
-                let call = |leader, message| call(&server, &bus, leader, message);
                 let (errands, tickets) =
-                    (carry(&server, shard.id, shard.outbound.clone(), call), shard.tickets.clone());
+                    (carry(&server, &bus, shard.id, shard.outbound.clone()), shard.tickets.clone());
                 let (carrier, stop) = abortable(async move {
                     select(pin!(tickets.follow_leaders(has_queues)), pin!(errands)).await;
                 });
@@ -154,47 +152,8 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
     }
 }
 
-/// Sends this thread's questions for the read index over a line of its own, for ever.
-pub async fn ask_from_here(server: Arc<Server>, bus: Bus) {
-    let Some(mut routes) = server.routes.clone() else { return };
-    let (line, mut carriers) = (Arc::new(Line::new(bus)), BTreeMap::new());
-    while let Some(view) = server.context.view() {
-        QUESTIONS.with_borrow_mut(|questions| {
-            let shards = &view.topology.shards;
-            for id in shards.keys().filter(|id| !carriers.contains_key(*id)).copied().collect::<Vec<_>>() {
-                // Only writes need a life.
-                let outbound = Arc::new(Outbound::new(id, 0, false));
-                questions.insert(id, outbound.clone());
-                let (server, line) = (server.clone(), line.clone());
-                let carrier = async move {
-                    carry(&server, id, outbound, |leader, message| ask(&server, &line, leader, message))
-                        .await;
-                };
-                carriers.insert(id, tokio::spawn(carrier));
-            }
-            carriers.retain(|id, carrier| {
-                if !shards.contains_key(id) {
-                    carrier.abort();
-                    questions.remove(id).inspect(|outbound| outbound.close());
-                }
-                shards.contains_key(id)
-            });
-        });
-        drop(view);
-        line.close_idle();
-        if let Ok(Err(_)) = timeout(IDLE, routes.changed()).await {
-            return;
-        }
-    }
-}
-
 /// Sends one shard's errands to whoever leads it, for ever.
-async fn carry<Answer: Future<Output = Option<Bytes>>>(
-    server: &Arc<Server>,
-    shard: GroupId,
-    outbound: Arc<Outbound>,
-    call: impl Fn(Peer, Bytes) -> Answer,
-) {
+async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Outbound>) {
     let Some(mut routes) = server.routes.clone() else { return };
     let (mut calls, mut leader, mut alarm, mut look) =
         (FuturesUnordered::new(), None, Alarm::default(), Instant::now());
@@ -206,7 +165,10 @@ async fn carry<Answer: Future<Output = Option<Bytes>>>(
             outbound.begin_again();
         }
         if let Some(leader) = leader {
-            let call = |Message { numbers, bytes }| call(leader, bytes).map(|answer| (numbers, answer));
+            let call = |message: Message| {
+                call(server, bus, (leader, lane_of(&message)), message.bytes)
+                    .map(|answer| (message.numbers, answer))
+            };
             calls.extend(outbound.messages().into_iter().map(call));
         }
         tokio::select! {
@@ -223,30 +185,34 @@ async fn carry<Answer: Future<Output = Option<Bytes>>>(
                 // Waited for, or a part of the last leader's reply to a query could join those of the next leader's.
                 if is_long { server.workers.call(hear).await.unwrap_or_default() } else { hear() }
             }
-            () = outbound.news.notified() => {}
+            () = outbound.news.notified() => behind_clients().await,
             Ok(()) = routes.changed() => {}
         }
     }
 }
 
-/// As [`call`], for questions.
-async fn ask(server: &Arc<Server>, line: &Line, leader: Peer, message: Bytes) -> Option<Bytes> {
-    if leader.node == Some(server.context.me) {
-        return Some(forwarded::serve(server.clone(), server.context.me, message).await);
-    }
-    // A connection that stays silent is given up by the line, and a question that takes too long by its asker.
-    line.submit(leader, ERRAND_SERVICE, message).await.ok()
+/// A question for the read index must not wait behind another shard's large values or snapshots.
+fn lane_of(Message { numbers, bytes }: &Message) -> Lane {
+    let is_index = |errand: &Errand<'_>| matches!(errand, Errand::Index);
+    let asks_for_index = numbers.first().is_some_and(|number| *number >= QUESTIONS)
+        && Errand::all_of(bytes).is_ok_and(|(_, errands)| errands.iter().all(is_index));
+    if asks_for_index { Lane::Control } else { Lane::Bulk }
 }
 
 /// The leader's answer to a message, if one comes.
-async fn call(server: &Arc<Server>, bus: &Bus, leader: Peer, message: Bytes) -> Option<Bytes> {
+async fn call(
+    server: &Arc<Server>,
+    bus: &Bus,
+    (leader, lane): (Peer, Lane),
+    message: Bytes,
+) -> Option<Bytes> {
     static LONG_MESSAGES: AtomicU64 = AtomicU64::new(0);
     if leader.node == Some(server.context.me) {
         return Some(forwarded::serve(server.clone(), server.context.me, message).await);
     }
     let limit = 2 * patience(message.len()) + TRAVEL;
     if message.len() <= PART_BYTES {
-        return bus.call(leader, Lane::Bulk, ERRAND_SERVICE, message, limit).await.ok();
+        return bus.call(leader, lane, ERRAND_SERVICE, message, limit).await.ok();
     }
     let (number, mut answer) = (LONG_MESSAGES.fetch_add(1, Relaxed), None);
     for (offset, bytes) in (0..).step_by(PART_BYTES).zip(message.chunks(PART_BYTES)) {

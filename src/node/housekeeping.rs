@@ -41,6 +41,7 @@ pub async fn keep(server: Arc<Server>) {
         fit_ghosts(&server.context);
         server.context.metrics.sample(server.context.clock.now(), server.context.used_memory());
         limit_logs(&server.context, started.elapsed());
+        note_listeners(&server);
         vouching.look(&server);
         stalls.look(&server);
         note_leaderless(&server.context, begun - std::mem::replace(&mut looked, begun));
@@ -78,6 +79,16 @@ pub fn begin_histories(server: &Server) {
         {
             proposer.begin_history();
         }
+    }
+}
+
+/// Tells the replicas whose changes reach clients from here, as invalidations or notifications.
+fn note_listeners(server: &Server) {
+    let has_caches = server.context.rings.are_wanted() || server.invalidation.has_listeners();
+    for shard in
+        server.shards.load().values().filter(|shard| has_caches || shard.observer.wants_events(false))
+    {
+        shard.proposer().inspect(|proposer| proposer.group().note_reader());
     }
 }
 

@@ -1,9 +1,8 @@
 //! One node: what the process is made of, started in order and stopped in order.
 //!
-//! Threads: one per `io-threads`, each with a current-thread runtime that owns the connections given to it; the
-//! calling thread accepts and keeps the house; in a cluster one more runs the Raft groups and the bus, and leaves
-//! all keys to its workers, so that no command can hold up a heartbeat.
+//! Connections, Raft and apply run on the [event loop](slotcast_event_loop). The calling thread keeps the house.
 
+mod cluster_task;
 pub mod comparison;
 mod descriptors;
 mod dump;
@@ -24,7 +23,6 @@ mod signals;
 mod single;
 pub mod stall_watch;
 mod supervision;
-mod threads;
 mod vouching;
 
 use std::sync::Arc;
@@ -35,6 +33,9 @@ use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
 use slotcast_base::time::Clock;
 use slotcast_config::Config;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::{EventLoop, Options, spawn};
+use slotcast_lua::STACK;
 use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::workers::Workers;
 use slotcast_session::context::Context;
@@ -49,12 +50,12 @@ use slotcast_tracking::rings::Rings;
 use tokio::sync::{Notify, watch};
 use tracing::{error, info, warn};
 
+use crate::node::cluster_task::ClusterTask;
 use crate::node::hosted::{Hosted, Observers};
 use crate::node::listening::{await_names, listen, listen_for_clients};
 use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::signals::Signals;
 use crate::node::supervision::{PidFile, tell_ready, tell_stopping};
-use crate::node::threads::{ClusterThread, IoThreads};
 use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
@@ -102,7 +103,7 @@ pub fn check(config: &Config) -> Result<(), String> {
 
 struct Node {
     server: Arc<Server>,
-    cluster: Option<ClusterThread>,
+    cluster: Option<ClusterTask>,
 }
 
 impl Node {
@@ -112,19 +113,23 @@ impl Node {
         let users = Users::new(&config, vocabulary(), configured(&config, vocabulary())?);
         let certificates = load_certificates(&config)?;
         let unheard = |error| format!("cannot listen: {error}");
-        let listeners = listen_for_clients(&config).map_err(unheard)?;
+        let event_loop = start_event_loop(&config)?;
+        let (listeners, (local, _socket_file)) = {
+            let _there = event_loop.reactor().enter();
+            (listen_for_clients(&config).map_err(unheard)?, unix::listen(&config.startup)?.unzip())
+        };
         let scraped = match config.startup.metrics_port {
             0 => Vec::new(),
             port => listen(&config, port).map_err(unheard)?,
         };
-        let (local, _socket_file) = unix::listen(&config.startup)?.unzip();
         let _pid_file = PidFile::write(&config.startup);
         let (rooms, traffic) = Rooms::new(config.clone(), first_metrics());
         let hosted = Hosted::new(rooms.observers(), Clock::System, rand::random());
         let mut saved = 0;
         let cluster = match traffic {
             Some(traffic) => {
-                let cluster = ClusterThread::start(&config, &hosted, certificates.clone()).await?;
+                let cluster =
+                    ClusterTask::start(event_loop.reactor(), &config, &hosted, certificates.clone()).await?;
                 leftovers::name(&config, &[]);
                 rooms.notifications.follow(cluster.view.clone());
                 relay::start(traffic, rooms.publisher.clone(), &cluster, rooms.metrics.clone())?;
@@ -141,15 +146,14 @@ impl Node {
         if let Some(cluster) = &cluster {
             attach(&server, &hosted, cluster);
         }
-        let bus = cluster.as_ref().map(|cluster| &cluster.bus).filter(|_| config.startup.serves_standalone());
-        let threads =
-            IoThreads::start(config.startup.threads(), &server, keep_memory(&server, cluster.as_ref()), bus)
-                .map_err(|error| format!("cannot start a thread: {error}"))?;
+        keep_memory(&server, cluster.as_ref());
+        let rings = server.context.rings.clone();
+        spawn(Class::Client, async move { rings.wake_many().await });
         for (listener, port) in listeners {
-            tokio::spawn(listener::accept(listener, port, server.clone(), threads.senders()));
+            spawn(Class::Client, listener::accept(listener, port, server.clone()));
         }
         if let Some(listener) = local {
-            tokio::spawn(unix::accept(listener, server.clone(), threads.senders()));
+            spawn(Class::Client, unix::accept(listener, server.clone()));
         }
         for listener in scraped {
             tokio::spawn(scraping::answer(listener, server.clone()));
@@ -207,13 +211,22 @@ fn first_metrics() -> Arc<Metrics> {
     metrics
 }
 
-/// Starts expiry and eviction. A single node's other threads are to help with expiry when they are woken by what this gives.
-fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterThread>) -> Option<Arc<Notify>> {
+fn start_event_loop(config: &Arc<Config>) -> Result<EventLoop, String> {
+    let (threads, config) = (config.startup.threads(), config.clone());
+    let is_always_wide = Box::new(move || config.live().io_threads_always_active);
+    let started = EventLoop::start(Options { threads, stack: STACK, is_always_wide });
+    started.inspect(EventLoop::install).map_err(|error| format!("cannot start a thread: {error}"))
+}
+
+/// Starts expiry and eviction. On a single node each thread that may set deadlines may have to help with expiry too.
+fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) {
     let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
     tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), behind.clone()));
-    let Some(bus) = bus else { return Some(behind) };
-    tokio::spawn(hot_keys::share(server.clone(), bus));
-    None
+    match bus {
+        Some(bus) => drop(tokio::spawn(hot_keys::share(server.clone(), bus))),
+        None => (0..server.context.config.startup.threads())
+            .for_each(|_| spawn(Class::Client, reclaimer::help_to_expire(server.clone(), behind.clone()))),
+    }
 }
 
 /// This node's certificate, if anybody speaks TLS with it; looked at again when its files or CONFIG SET change it.
@@ -242,11 +255,11 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
 }
 
 /// Ties the server to its cluster: users, forwarded requests and outages.
-fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterThread) {
+fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterTask) {
     server.context.users.replicate(cluster.changes.clone());
     forwarding::serve(server, &cluster.bus);
     tokio::spawn(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
-    cluster.runtime.spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
+    spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
     tokio::spawn(follow_users(server.context.clone(), cluster.changed.clone(), cluster.caught_up.clone()));
 }
 
@@ -381,7 +394,7 @@ fn server(
     users: Arc<Users>,
     rooms: Rooms,
     hosted: &Hosted,
-    cluster: Option<&ClusterThread>,
+    cluster: Option<&ClusterTask>,
     certificates: Option<Arc<Certificates>>,
 ) -> Server {
     let handshakes = certificates.map(Handshakes::new);
@@ -398,7 +411,7 @@ fn server(
         cluster: Some(cluster.view.clone()),
         ..rooms.context(cluster.me, users, hosted)
     });
-    let ClusterThread { bus, disk, inspector, changed, .. } = cluster;
+    let ClusterTask { bus, disk, inspector, changed, .. } = cluster;
     let examiner = Some(Examiner::begin(context.clone(), bus.clone(), disk.clone(), inspector.clone()));
     Server {
         routes: Some(changed.clone()),

@@ -27,9 +27,9 @@ use slotcast_topology::view::View;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
 
+use crate::node::cluster_task::ClusterTask;
 use crate::node::relay::header::{STREAM_SINCE, UNNUMBERED_SERVICE};
 use crate::node::relay::sending::{Batch, Stream};
-use crate::node::threads::ClusterThread;
 use crate::server::push::backlog::Receiver;
 use crate::server::push::publisher::{Messages, Outgoing, Publisher, STANDALONE_ONLY, To, Traffic};
 
@@ -40,7 +40,7 @@ const AT_ONCE: usize = 256 << 10;
 pub fn start(
     Traffic { outgoing, incoming, inlet }: Traffic,
     publisher: Arc<Publisher>,
-    cluster: &ClusterThread,
+    cluster: &ClusterTask,
     metrics: Arc<Metrics>,
 ) -> Result<(), String> {
     let (bus, view) = (cluster.bus.clone(), cluster.view.clone());

@@ -214,7 +214,7 @@ fn a_slow_read_behind_a_write_causes_no_election() {
 
 #[test]
 fn a_write_that_waits_for_a_slow_reader_of_its_slot_causes_no_election() {
-    let cluster = Cluster::start("large-reader", &["--io-threads", "2"]);
+    let cluster = Cluster::start("large-reader", &["--io-threads", "2", "--io-threads-always-active", "yes"]);
     let (port, before) = (leader(&cluster, "{tag}"), elections(&cluster));
     let (mut reader, mut writer) = (Connection::open(port), Connection::open(port));
     assert_eq!([reader.ask("SADD {tag}set a b"), writer.ask("PING")], [":2", "+PONG"]);

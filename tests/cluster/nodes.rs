@@ -157,6 +157,8 @@ impl Cluster {
         let child = Command::new(&line[0])
             .args(&line[1..])
             .args(configured)
+            // A test's load would leave each node on one thread.
+            .args(["--io-threads-always-active", "yes"].iter().filter(|_| n == 1))
             .args(["--port", &self.ports[n].to_string(), "--dir", &dir.to_string_lossy()])
             .args(["--enable-debug-command", "local"])
             .args(&self.flags)

@@ -21,6 +21,10 @@ fn a_node_accepts_expires_and_reports_while_a_write_holds_a_slot() {
     let is_under_way = || ask(port, &["CLUSTER", "COUNTKEYSINSLOT", &slot]).is_ok_and(|keys| keys == ":4");
     cluster.eventually("the write is under way", is_under_way);
 
+    // More of them than the node has threads.
+    let mut readers = Vec::from_iter((0..40).map(|_| connect(port)));
+    readers.iter_mut().for_each(|reader| reader.send(b"GET {a}begun\r\n"));
+
     // In the other shard. It outlasts several rounds of sampling for eviction, which the same task does.
     assert_eq!(connect(port).ask("SET b v PX 1200"), "OK");
     cluster.eventually("it has expired", || connect(port).ask("INFO").contains("expired_keys:1"));
@@ -29,6 +33,9 @@ fn a_node_accepts_expires_and_reports_while_a_write_holds_a_slot() {
         connect(port).ask(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}")).contains("(integer) 4")
     );
     assert!(connect(port).ask("MEMORY STATS").contains("dataset.bytes"));
+    let stats = ask(port, &["INFO", "stats"]).unwrap();
+    let stalls = stats.lines().find_map(|line| line.strip_prefix("eventloop_stalls:")).unwrap();
+    assert!(stalls.parse::<usize>().unwrap() > readers.len(), "{stats}");
     assert!(is_under_way());
 }
 

@@ -97,7 +97,7 @@ fn a_wait_ends_by_its_time_by_a_word_or_at_once_in_a_transaction() {
 
 #[test]
 fn an_element_for_a_client_that_has_just_gone_is_not_lost() {
-    let node = Node::start(&["--io-threads", "2"]);
+    let node = Node::start(&["--io-threads", "2", "--io-threads-always-active", "yes"]);
     let mut other = node.connect();
     let mut lost = Vec::new();
     for n in 1..=200 {

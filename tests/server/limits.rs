@@ -273,7 +273,7 @@ fn the_places_of_a_blocked_request_count_for_maxmemory_clients() {
 
 #[test]
 fn a_tracking_client_that_never_reads_costs_a_few_megabytes() {
-    let node = Node::start(&["--io-threads", "2"]);
+    let node = Node::start(&["--io-threads", "2", "--io-threads-always-active", "yes"]);
     let mut writer = node.connect();
     let keys: Vec<String> = (0..20_000).map(|n| format!("some-key-of-a-cache:{n}")).collect();
     let sets: Vec<u8> = keys.iter().flat_map(|key| format!("SET {key} v\r\n").into_bytes()).collect();

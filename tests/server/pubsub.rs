@@ -84,7 +84,7 @@ fn a_resp2_subscriber_may_do_nothing_else_until_it_has_left() {
 
 #[test]
 fn no_message_comes_behind_the_confirmation_that_ends_it() {
-    let node = Node::start(&["--io-threads", "4"]);
+    let node = Node::start(&["--io-threads", "4", "--io-threads-always-active", "yes"]);
     let mut publisher = node.connect();
     std::thread::scope(|scope| {
         let node = &node;

@@ -103,7 +103,7 @@ fn flushall_uses_no_processor_while_it_waits_for_a_script() {
 
 #[test]
 fn a_script_that_changes_its_thread_does_everything_once_and_is_never_seen_half_done() {
-    let node = Node::start(&["--io-threads", "2"]);
+    let node = Node::start(&["--io-threads", "2", "--io-threads-always-active", "yes"]);
     let (mut client, mut other) = (node.connect(), node.connect());
     // INFO cannot be asked under locks.
     let script =
@@ -217,7 +217,7 @@ fn a_script_reaches_other_databases_and_leaves_its_connection_where_it_was() {
 
 #[test]
 fn scripts_that_want_each_others_databases_run_one_after_the_other() {
-    let node = Node::start(&["--io-threads", "2"]);
+    let node = Node::start(&["--io-threads", "2", "--io-threads-always-active", "yes"]);
     let counted = |own: u32| {
         let (mut client, other) = (node.connect(), 1 - own);
         assert_eq!(client.ask(&format!("SELECT {own}")), "OK");

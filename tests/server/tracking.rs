@@ -101,7 +101,7 @@ impl Cache {
 #[test]
 fn no_cache_keeps_a_stale_value_whatever_the_threads_do() {
     const KEYS: usize = 8;
-    let node = Node::start(&["--io-threads", "4"]);
+    let node = Node::start(&["--io-threads", "4", "--io-threads-always-active", "yes"]);
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for writer in 0..3 {

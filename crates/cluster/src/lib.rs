@@ -20,6 +20,7 @@ pub mod shards;
 pub mod standing;
 mod storage;
 mod summoning;
+mod tasks;
 mod upkeep;
 mod view_publisher;
 
@@ -45,7 +46,6 @@ use slotcast_topology::change::Change;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::view::View;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::finding::Finder;
@@ -61,6 +61,7 @@ use crate::options::{ClusterOptions, SeedAddress};
 use crate::shards::{Factory, OpenShards, Shards};
 use crate::standing::Inspector;
 use crate::storage::Former;
+use crate::tasks::Tasks;
 use crate::view_publisher::ViewPublisher;
 
 /// Handing over all leaderships takes a few milliseconds; a voter that does not take one by then never will.
@@ -72,7 +73,7 @@ pub struct Cluster {
     groups: Groups,
     view_publisher: Arc<ViewPublisher>,
     opened: watch::Receiver<OpenShards>,
-    tasks: Mutex<JoinSet<()>>,
+    tasks: Mutex<Tasks>,
 }
 
 impl Cluster {
@@ -126,7 +127,7 @@ impl Cluster {
             cluster: ClusterId(0),
             bequeathed: BTreeSet::new(),
         };
-        let mut tasks = JoinSet::new();
+        let mut tasks = Tasks::default();
         let follower = view_publisher.clone();
         tasks.spawn(async move { follower.follow().await });
         if let Some(wal) = groups.wal() {
@@ -243,7 +244,7 @@ impl Cluster {
     /// Leaves in order: hands leaderships over, stops all members, closes the bus.
     pub async fn stop(&self) {
         self.hand_over().await;
-        self.tasks.lock().abort_all();
+        *self.tasks.lock() = Tasks::default();
         let members = self.groups.all();
         futures::future::join_all(members.iter().map(Group::shutdown)).await;
         self.identity.bus.shutdown();

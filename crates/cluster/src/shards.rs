@@ -15,7 +15,6 @@ use slotcast_topology::change::Change;
 use slotcast_topology::health::Position;
 use slotcast_topology::{Shard, Topology};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
 use crate::founders::found;
@@ -25,6 +24,7 @@ use crate::meta::joining::names;
 use crate::meta::message::ClusterId;
 use crate::meta::proposer::propose;
 use crate::observer::observe;
+use crate::tasks::Tasks;
 use crate::upkeep::{announce, keep_members};
 use crate::view_publisher::ViewPublisher;
 
@@ -62,7 +62,7 @@ pub(super) struct Shards {
 /// A running member and those who look after it.
 pub(super) struct Open {
     group: Group,
-    tasks: JoinSet<()>,
+    tasks: Tasks,
 }
 
 /// A member that has stopped before an entry.
@@ -98,7 +98,7 @@ impl Shards {
     /// why; all members are closed then.
     pub async fn follow(&mut self, life: &Life) -> String {
         let Some(meta) = life.group.clone() else { return "its member of the metadata group is gone".into() };
-        let mut upkeep = JoinSet::new();
+        let mut upkeep = Tasks::default();
         upkeep.spawn(keep_members(meta.clone(), self.identity.clone()));
         let mut topology = self.identity.topology();
         let why = loop {
@@ -316,7 +316,7 @@ impl Shards {
         let (groups, factory) = (self.groups.clone(), self.factory.clone());
         async move {
             let group = groups.start(options, factory(group)).await?;
-            let mut tasks = JoinSet::new();
+            let mut tasks = Tasks::default();
             tasks.spawn(found(group.clone(), shard, identity.site.timing));
             tasks.spawn(observe(group.clone(), view_publisher, identity.site.timing));
             tasks.spawn(keep_members(group.clone(), identity.clone()));

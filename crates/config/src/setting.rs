@@ -110,6 +110,7 @@ pub struct Live {
     pub timeout: Duration,
     /// TCP keep-alive interval; zero: off.
     pub tcp_keepalive: Duration,
+    pub io_threads_always_active: bool,
     pub loglevel: LogLevel,
     pub tls: tls::Settings,
     /// Bytes; 0: no limit.
@@ -172,7 +173,7 @@ pub struct Live {
 pub const BUS_PORT_OFFSET: u16 = 10_000;
 
 impl Startup {
-    /// Threads that own connections, at least one.
+    /// Threads that may run the event loop at once, at least one.
     pub fn threads(&self) -> usize {
         match self.io_threads {
             0 => std::thread::available_parallelism().map_or(1, usize::from),

@@ -120,7 +120,9 @@ pub static DIRECTIVES: &[Directive] = &[
     live("tcp-keepalive", "300", Field::Seconds(|s| &mut s.tcp_keepalive, 0, INT_MAX),
         "Seconds between TCP keep-alive probes to a silent client. 0: none."),
     startup("io-threads", "0", Field::Count(|s| &mut s.io_threads, 0, 128),
-        "Threads that own connections and run their commands. 0: one a core."),
+        "Threads that serve clients and replicate at once, at most; a node uses as many as its load needs. 0: one a core."),
+    live("io-threads-always-active", "no", Field::YesNo(|s| &mut s.io_threads_always_active),
+        "Use all of io-threads, whatever the load. A request then takes more processor time."),
     startup("disable-thp", "yes", Field::YesNo(|s| &mut s.disable_thp),
         "Do without the system's huge pages: with them a node whose values change keeps a tenth more memory than they need."),
 

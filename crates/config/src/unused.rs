@@ -80,7 +80,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("cluster-announce-client-tls-port", "0"),
     ("active-defrag-cycle-us", "500"), ("cluster-blacklist-ttl", "60"), ("cluster-config-save-behavior", "sync"),
     ("cluster-manual-failover-timeout", "5000"), ("cluster-message-gossip-perc", "10"), ("cluster-slot-migration-log-max-len", "1000"),
-    ("slot-migration-max-failover-repl-bytes", "0"), ("events-per-io-thread", "2"), ("io-threads-always-active", "no"),
+    ("slot-migration-max-failover-repl-bytes", "0"), ("events-per-io-thread", "2"),
     ("min-io-threads-avoid-copy-reply", "7"), ("min-string-size-avoid-copy-reply", "16384"),
     ("min-string-size-avoid-copy-reply-threaded", "65536"), ("hash-seed", ""), ("mptcp", "no"), ("rdma-bind", ""), ("rdma-port", "0"),
     ("rdma-completion-vector", "-1"), ("rdma-rx-size", "1048576"),

@@ -1,6 +1,6 @@
 //! Locking slots for work that no client has asked for: expiry, eviction and sampling.
 //!
-//! Such work shares its thread with the listeners or with other clients' connections, and a slow write may hold a slot for
+//! Such work shares its thread with the housekeeping or with other clients' connections, and a slow write may hold a slot for
 //! seconds. So it leaves a busy slot out, and comes back to it later.
 
 use std::time::Duration;

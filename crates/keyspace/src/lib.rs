@@ -133,7 +133,7 @@ impl Default for Keyspace {
     }
 }
 
-/// Bytes of keys that the last owner of a keyspace frees itself. That may be the Raft thread.
+/// Bytes of keys that the last owner of a keyspace frees itself. That may be one of Raft's tasks.
 const FREED_IN_PLACE: i64 = 1 << 20;
 
 impl Drop for Keyspace {

@@ -14,6 +14,8 @@ use openraft::errors::{
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::log_clock::LogClock;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn_joined;
 use slotcast_net::bus::call::{Lane, Peer};
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{Instant, timeout};
@@ -102,8 +104,17 @@ impl Group {
     /// Clients of a node wait for its replica: for a while that gets entries and commits at once.
     pub fn hurry(&self, node: NodeId) {
         let (mut hurried, now) = (self.0.outside.hurried.lock(), Instant::now());
-        if hurried.insert(node, now + HURRY).is_none() {
+        if hurried.insert(node, now + HURRY).is_none_or(|until| until <= now) {
             hurried.retain(|_, until| now < *until);
+            self.0.outside.urge();
+        }
+    }
+
+    /// Clients read this replica, or listen to it: for some seconds its leader keeps it as fresh as batching allows.
+    pub fn note_reader(&self) {
+        let read_for = &self.0.outside.read_for;
+        if read_for.load(Ordering::Relaxed) < u8::MAX {
+            read_for.store(u8::MAX, Ordering::Relaxed);
         }
     }
 
@@ -154,7 +165,9 @@ impl Group {
     async fn until_replicated(&self, is_enough: impl Fn(&RaftMetrics<TypeConfig>) -> bool) -> bool {
         let mut metrics = self.0.raft.metrics();
         while !is_enough(&metrics.borrow_watched()) {
-            self.0.outside.is_awaited.store(true, Ordering::Relaxed);
+            if !self.0.outside.is_awaited.swap(true, Ordering::Relaxed) {
+                self.0.outside.urge();
+            }
             if metrics.changed().await.is_err() {
                 return false;
             }
@@ -303,9 +316,9 @@ impl Group {
             let matched = matched.and_then(|(_, matched)| matched.as_ref()).map(|id| id.index);
             matched.is_some() && matched >= metrics.last_log_index
         };
-        let mut metrics = self.0.raft.metrics();
+        let metrics = self.0.raft.metrics();
         let over = |now: &RaftMetrics<TypeConfig>| now.current_term != term;
-        let ready = metrics.wait_until(|now| over(now) || heirs.iter().any(|heir| has_all(now, heir)));
+        let ready = self.until_replicated(|now| over(now) || heirs.iter().any(|heir| has_all(now, heir)));
         if timeout(limit, ready).await.is_err() {
             return Err(GroupError::Unavailable(format!("none of {heirs:?} caught up within {limit:?}")));
         }
@@ -331,7 +344,10 @@ impl Group {
     /// would not take it (the earlier file is still there then).
     pub async fn save_snapshot(&self) -> Result<u64, GroupError> {
         let inside = self.0.clone();
-        let saving = self.0.runtime.spawn(async move { inside.save_snapshot().await });
+        let saving = {
+            let _there = self.0.runtime.enter();
+            spawn_joined(Class::Control, async move { inside.save_snapshot().await })
+        };
         saving.await.unwrap_or_else(|error| Err(GroupError::Stopped(error.to_string())))
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use futures::future::BoxFuture;
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
+use slotcast_event_loop::class::Class;
 use slotcast_net::bus::Bus;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
@@ -33,6 +35,7 @@ use crate::rpc::client::Outside;
 use crate::rpc::inbox::Inbox;
 use crate::rpc::network::{Factory, SNAPSHOTS_AT_ONCE};
 use crate::runtime;
+use crate::runtime::serial::Serial;
 use crate::runtime::types::Entry;
 use crate::state::{GroupError, GroupOptions, GroupState, Timing};
 use crate::storage::applier::{Applier, Progress};
@@ -169,13 +172,16 @@ impl Groups {
         let (there, skips) = (kept.clone(), (options.group, self.skips.clone()));
         let opening = move || Applier::open(machine, &there, progress, skips).map_err(RestoreError::from);
         let (applier, log) = self.restored(&options, &outside.eligibility, opening).await?;
+        // A machine without workers is applied by openraft's tasks, and shares its state with the cluster's other tasks.
+        let serial = Serial::new(if applier.workers().are_inline() { Class::Control } else { Class::Raft });
         let adapter = Adapter::new(applier, kept.clone());
         let applier = adapter.applier.clone();
-        let raft = Raft::new(options.member, Arc::new(config), network, log.clone(), adapter).await;
-        let raft = raft.map_err(|error| GroupError::Stopped(error.to_string()))?;
+        let raft = Raft::new(options.member, Arc::new(config), network, log.clone(), adapter);
+        let raft = serial.clone().run(raft).await.map_err(|error| GroupError::Stopped(error.to_string()))?;
         kept.run();
         let inside = Arc::new(Inside {
             raft,
+            serial,
             log,
             log_limit: AtomicUsize::new(usize::MAX),
             lease: outside.lease.clone(),
@@ -198,9 +204,9 @@ impl Groups {
             options,
         });
         self.members.write().insert(inside.options.group, inside.clone());
-        tokio::spawn(driver::drive(inside.clone()));
+        inside.spawn(driver::drive(inside.clone()));
         if inside.outside.eligibility.doubt.lock().is_some() {
-            tokio::spawn(resolve_doubt(inside.clone()));
+            inside.spawn(resolve_doubt(inside.clone()));
         }
         Ok(Group(inside))
     }
@@ -229,6 +235,9 @@ impl Groups {
             progress,
             is_awaited: AtomicBool::new(false),
             hurried: Default::default(),
+            holding: Default::default(),
+            quorum: Default::default(),
+            read_for: Default::default(),
             echoes: Mutex::default(),
         }
     }
@@ -370,7 +379,7 @@ async fn answer(members: Arc<Members>, from: NodeId, body: Bytes) -> Bytes {
     };
     let member = members.read().get(&to.group).cloned();
     match member.filter(|there| there.options.member == to.member) {
-        Some(there) => there.answer(from, message).await,
+        Some(there) => there.serial.clone().run(pin!(there.answer(from, message))).await,
         None => refused(format!("no member {} of {} lives here", to.member, to.group)),
     }
 }

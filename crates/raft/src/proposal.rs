@@ -41,7 +41,7 @@ pub enum Outcome {
 }
 
 /// Gets a proposal's outcome; called exactly once. `Applied` is told by the thread that has applied the entry, before it applies
-/// the next; anything else may be told on the Raft thread. So it must be short and must not block.
+/// the next; anything else may be told by one of Raft's tasks. So it must be short and must not block.
 pub type Done = Box<dyn FnOnce(Outcome) + Send>;
 
 impl fmt::Debug for Proposal {

@@ -1,6 +1,6 @@
-//! Work that the Raft thread hands to other threads, so that no heartbeat waits for it.
+//! Work that Raft's tasks hand over, so that no heartbeat waits for it.
 //!
-//! [`Workers`] are the threads, which the caller chooses. A [`Strand`] keeps the work on one value in order without having a
+//! [`Workers`] run it, where the caller chooses. A [`Strand`] keeps the work on one value in order without having a
 //! thread of its own: whoever queues the first job starts a worker, which takes all that come meanwhile.
 
 use std::collections::VecDeque;
@@ -12,25 +12,40 @@ use tokio::sync::oneshot;
 /// What a worker is given.
 pub type Work = Box<dyn FnOnce() + Send>;
 
+type Start = Arc<dyn Fn(Work) + Send + Sync>;
+
 /// Threads for work that may take long or wait for a lock. The default has none: the caller does the work at once, as small
 /// machines and simulations want it.
 #[derive(Clone, Default)]
-pub struct Workers(Option<Arc<dyn Fn(Work) + Send + Sync>>);
+pub struct Workers {
+    start: Option<Start>,
+    entries: Option<Start>,
+}
 
 impl Workers {
     /// `start` runs work on some other thread, without waiting for it or for work that was started earlier.
     pub fn new(start: impl Fn(Work) + Send + Sync + 'static) -> Workers {
-        Workers(Some(Arc::new(start)))
+        Workers { start: Some(Arc::new(start)), entries: None }
+    }
+
+    /// The same with another way to apply entries, which mostly takes less time than waking a thread.
+    pub fn with_entries_by(self, start: impl Fn(Work) + Send + Sync + 'static) -> Workers {
+        Workers { entries: Some(Arc::new(start)), ..self }
+    }
+
+    /// Those that apply entries.
+    pub(crate) fn for_entries(self) -> Workers {
+        Workers { start: self.entries.or(self.start), entries: None }
     }
 
     /// Whether the caller does the work.
     pub fn are_inline(&self) -> bool {
-        self.0.is_none()
+        self.start.is_none()
     }
 
     /// Has work done.
     pub fn start(&self, work: impl FnOnce() + Send + 'static) {
-        match &self.0 {
+        match &self.start {
             Some(start) => start(Box::new(work)),
             None => work(),
         }

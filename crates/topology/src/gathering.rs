@@ -20,7 +20,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 /// Nobody new has come for so long: all are there. Tools name all nodes within milliseconds.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// See the module's documentation. Shared by the connections and the cluster's thread.
+/// See the module's documentation. Shared by the connections and the cluster's task.
 #[derive(Debug, Default)]
 pub struct Gathering(Mutex<State>);
 

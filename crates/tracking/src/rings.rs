@@ -1,13 +1,11 @@
 //! A node's invalidation logs, one a shard, and who waits for news of them.
 //!
 //! Wherever the stream is read from, it is pulled: news only wakes a reader, once, until it has looked again. With many
-//! readers even that would take the applying thread too long, and a wake-up from another thread is a system call: so the
-//! readers of a thread are woken there, all by one wake-up ([`Rings::wake_here`]).
+//! readers even that would take each write too long, so a task wakes them, once for many writes ([`Rings::wake_many`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::ThreadId;
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::RwLock;
@@ -17,7 +15,7 @@ use tokio::sync::Notify;
 
 use crate::ring::Ring;
 
-/// Readers of a thread that the applying thread wakes by itself; more are woken by a task of theirs.
+/// Readers that a write wakes by itself; more are woken by a task.
 const FEW: usize = 8;
 
 /// What news wakes.
@@ -32,14 +30,14 @@ pub struct Reader {
     woken: AtomicBool,
 }
 
-/// The readers that one thread owns.
+/// All readers.
+#[derive(Default)]
 struct Crowd {
-    thread: ThreadId,
     readers: RwLock<Vec<Arc<Reader>>>,
     /// How many they are.
     count: AtomicUsize,
     news: Notify,
-    /// A task there wakes them.
+    /// A task wakes them.
     is_served: AtomicBool,
 }
 
@@ -67,8 +65,7 @@ impl Crowd {
 #[derive(Default)]
 pub struct Rings {
     rings: ArcSwap<BTreeMap<GroupId, Arc<Ring>>>,
-    /// One a thread.
-    crowds: RwLock<Vec<Arc<Crowd>>>,
+    crowd: Arc<Crowd>,
     /// Somebody has asked for a position: from then on nothing is left out.
     wanted: AtomicBool,
 }
@@ -98,11 +95,11 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// From now on, as one of this thread's.
+    /// From now on.
     pub fn join(rings: Arc<Rings>, wake: Arc<dyn Wake>) -> Self {
         rings.want();
         let reader = Arc::new(Reader { wake, woken: AtomicBool::new(false) });
-        let crowd = rings.crowd_here();
+        let crowd = rings.crowd.clone();
         crowd.change(|readers| readers.push(reader.clone()));
         Self { crowd, reader }
     }
@@ -163,31 +160,14 @@ impl Rings {
         self.wanted.load(Ordering::SeqCst)
     }
 
-    fn crowd_here(&self) -> Arc<Crowd> {
-        let thread = std::thread::current().id();
-        let mut crowds = self.crowds.write();
-        if let Some(crowd) = crowds.iter().find(|crowd| crowd.thread == thread) {
-            return crowd.clone();
-        }
-        let crowd = Arc::new(Crowd {
-            thread,
-            readers: RwLock::default(),
-            count: AtomicUsize::new(0),
-            news: Notify::new(),
-            is_served: AtomicBool::new(false),
-        });
-        crowds.push(crowd.clone());
-        crowd
-    }
-
     /// There is news.
     pub fn notify(&self) {
-        self.crowds.read().iter().for_each(|crowd| crowd.notify());
+        self.crowd.notify();
     }
 
-    /// Wakes this thread's readers when they are many, for ever.
-    pub async fn wake_here(&self) {
-        let crowd = self.crowd_here();
+    /// Wakes the readers when they are many, for ever.
+    pub async fn wake_many(&self) {
+        let crowd = &self.crowd;
         crowd.is_served.store(true, Ordering::SeqCst);
         loop {
             crowd.news.notified().await;

@@ -39,8 +39,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Parser;
-use rand::rngs::SmallRng;
 use rand::RngExt;
+use rand::rngs::SmallRng;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 

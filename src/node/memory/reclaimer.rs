@@ -85,7 +85,7 @@ pub async fn reclaim(server: Arc<Server>, bus: Option<Bus>, helpers: Arc<Notify>
     }
 }
 
-/// Removes a single node's expired keys on this thread too, whenever it is woken: many threads can set deadlines faster than
+/// Removes a single node's expired keys on the event loop too, whenever it is woken: many threads can set deadlines faster than
 /// one can keep them.
 pub async fn help_to_expire(server: Arc<Server>, behind: Arc<Notify>) {
     loop {

@@ -74,7 +74,7 @@ pub struct AllNodes {
 }
 
 impl AllNodes {
-    /// Answers the other nodes from now on, on the calling runtime: the bus's thread also carries the heartbeats.
+    /// Answers the other nodes from now on, on the calling runtime: the bus's tasks also carry the heartbeats.
     pub fn begin(context: Arc<Context>, bus: Bus) -> Self {
         let (asked, runtime) = (Arc::downgrade(&context), Handle::current());
         let answer = move |from: NodeId, body: Bytes| {

@@ -104,7 +104,7 @@ pub struct Census {
 }
 
 impl Census {
-    /// With a bus, it answers the other nodes from now on, on the calling runtime: the bus's thread also carries the heartbeats.
+    /// With a bus, it answers the other nodes from now on, on the calling runtime: the bus's tasks also carry the heartbeats.
     pub fn begin(context: Arc<Context>, bus: Option<Bus>) -> Self {
         if let Some(bus) = &bus {
             let (context, runtime) = (Arc::downgrade(&context), Handle::current());

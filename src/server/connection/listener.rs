@@ -1,18 +1,18 @@
-//! Accepting connections and giving each to a thread, in turn.
+//! Accepting connections and starting a task for each.
 
-use std::io;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_session::Session;
 use slotcast_session::shared::clients::Client;
 use slotcast_topology::PortKind;
 use slotcast_wire::reply::{Proto, Reply};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc::Sender;
 use tracing::{debug, warn};
 
 use crate::server::Server;
@@ -20,9 +20,6 @@ use crate::server::admin::sentinel;
 use crate::server::connection::Connection;
 use crate::server::connection::socket;
 
-/// Connections accepted but not yet taken by one thread; beyond it another gets them, or accepting waits. Few, since each takes a
-/// descriptor that `maxclients` does not count.
-pub const HANDOVER: usize = 16;
 /// Pause after accepting failed (no file descriptors left, most likely).
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -34,27 +31,21 @@ pub struct Accepted {
     pub(super) is_unix: bool,
 }
 
-/// Accepts for ever, giving connections to `threads` in turn.
-pub async fn accept(
-    listener: TcpListener,
-    port: PortKind,
-    server: Arc<Server>,
-    threads: Vec<Sender<Accepted>>,
-) {
+/// Accepts for ever.
+pub async fn accept(listener: TcpListener, port: PortKind, server: Arc<Server>) {
     let listener = &listener;
     let next = || async move {
         Ok(Accepted { stream: listener.accept().await?.0.into_std()?, port, is_unix: false })
     };
-    hand_over(next, &server, &threads).await;
+    serve_each(next, &server).await;
 }
 
 /// The same with any kind of listener.
-pub(super) async fn hand_over<F: Future<Output = io::Result<Accepted>>>(
+pub(super) async fn serve_each<F: Future<Output = io::Result<Accepted>>>(
     accept: impl Fn() -> F,
-    server: &Server,
-    threads: &[Sender<Accepted>],
+    server: &Arc<Server>,
 ) {
-    let (mut next, mut has_failed) = (0, false);
+    let mut has_failed = false;
     loop {
         let accepted = match accept().await {
             Ok(accepted) => accepted,
@@ -68,33 +59,31 @@ pub(super) async fn hand_over<F: Future<Output = io::Result<Accepted>>>(
         };
         server.context.metrics.connections_received.add(1);
         has_failed = false;
-        let mut turns = (1..=threads.len()).map(|step| (next + step) % threads.len());
-        next = turns.find(|thread| threads[*thread].capacity() > 0).unwrap_or((next + 1) % threads.len());
-        if threads[next].send(accepted).await.is_err() {
-            return;
+        if let Err(error) = serve(accepted, server) {
+            debug!(%error, "a connection was gone before it was served");
         }
     }
 }
 
-async fn refuse(mut stream: TcpStream) {
+/// A new socket has room for one line.
+fn refuse(mut stream: std::net::TcpStream) {
     let mut bytes = Vec::new();
     Reply::new(&mut bytes, Proto::Resp2).error("ERR max number of clients reached");
-    let _ = stream.write_all(&bytes).await;
+    let _ = stream.write_all(&bytes);
 }
 
-/// Starts serving an accepted connection on the calling thread's runtime.
-pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
-    let stream = TcpStream::from_std(accepted.stream)?;
+/// Starts serving an accepted connection.
+fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
     let live = server.context.config.live();
-    // Here and not when it was accepted: those before it have their places by now.
     if !server.context.clients.has_room(live.maxclients) {
         server.context.metrics.connections_rejected.add(1);
         // It would have to agree on TLS first to understand a word.
         if !accepted.port.tls {
-            tokio::spawn(refuse(stream));
+            refuse(accepted.stream);
         }
         return Ok(());
     }
+    let stream = TcpStream::from_std(accepted.stream)?;
     if accepted.is_unix {
         // For whatever goes by addresses it is a client on this machine, at the node's port.
         let here = |port| SocketAddr::from(([127, 0, 0, 1], port));
@@ -112,7 +101,7 @@ pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
     let (addr, local_addr) = (stream.peer_addr()?, stream.local_addr()?);
     let client = server.context.clients.register(addr, local_addr, server.context.clock.now());
     if accepted.port.tls {
-        tokio::spawn(secure(server.clone(), stream, client, accepted.port));
+        spawn(Class::Client, secure(server.clone(), stream, client, accepted.port));
     } else {
         begin(server, socket::Socket::Plain(stream), client, accepted.port);
     }
@@ -121,10 +110,10 @@ pub fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
 
 fn begin(server: &Arc<Server>, socket: socket::Socket, client: Arc<Client>, port: PortKind) {
     if port.sentinel {
-        tokio::spawn(sentinel::serve(server.clone(), socket, client, port));
+        spawn(Class::Client, sentinel::serve(server.clone(), socket, client, port));
     } else {
         let session = Session::new(client, port, &server.context.users);
-        tokio::spawn(Connection::new(server.clone(), socket, session).run());
+        spawn(Class::Client, Connection::new(server.clone(), socket, session).run());
     }
 }
 

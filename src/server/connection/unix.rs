@@ -11,10 +11,9 @@ use slotcast_config::setting::Startup;
 use slotcast_topology::PortKind;
 use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::net::UnixListener;
-use tokio::sync::mpsc::Sender;
 
 use crate::server::Server;
-use crate::server::connection::listener::{Accepted, hand_over};
+use crate::server::connection::listener::{Accepted, serve_each};
 
 /// The socket's file, which is removed with this.
 pub struct SocketFile(PathBuf);
@@ -81,8 +80,8 @@ fn remove_stale(path: &Path, address: &SockAddr) -> io::Result<()> {
     }
 }
 
-/// Accepts for ever, giving connections to `threads` in turn.
-pub async fn accept(listener: UnixListener, server: Arc<Server>, threads: Vec<Sender<Accepted>>) {
+/// Accepts for ever.
+pub async fn accept(listener: UnixListener, server: Arc<Server>) {
     let listener = &listener;
     let next = || async move {
         // Reading, writing and closing are the same calls for both kinds of socket. So connections need no second kind, and no
@@ -90,5 +89,5 @@ pub async fn accept(listener: UnixListener, server: Arc<Server>, threads: Vec<Se
         let stream = OwnedFd::from(listener.accept().await?.0.into_std()?).into();
         Ok(Accepted { stream, port: PortKind::default(), is_unix: true })
     };
-    hand_over(next, &server, &threads).await;
+    serve_each(next, &server).await;
 }

@@ -80,7 +80,7 @@ impl Reporter {
 }
 
 impl Console {
-    /// With a bus, it answers the other nodes from now on, on the calling runtime: the bus's thread also carries the heartbeats.
+    /// With a bus, it answers the other nodes from now on, on the calling runtime: the bus's tasks also carry the heartbeats.
     pub fn begin(context: Arc<Context>, bus: Option<Bus>) -> Self {
         let reporter =
             Arc::new(Reporter { context, history: History::default(), turn: Arc::new(Semaphore::new(1)) });

@@ -75,7 +75,7 @@ impl<'a> Dispatch<'a> {
             Duration::ZERO => proposer.group().state().borrow().last_applied > 0,
             limit => proposer.group().is_within(limit, Instant::now()),
         };
-        shard.proposer().is_some_and(within)
+        shard.proposer().inspect(|proposer| proposer.group().note_reader()).is_some_and(within)
     }
 
     /// A shard that may be served now: under its lease, or after the leadership was confirmed.

@@ -1,6 +1,6 @@
 //! The leader's side of [forwarding](slotcast_shard::forwarding): it does the errands of all nodes' standalone clients, its own too.
 //!
-//! This runs on the Raft thread, so whatever touches keys or copies much goes to a worker. An empty answer means: send it all again.
+//! This runs in the bus's tasks, which also carry the heartbeats, so whatever touches keys or copies much goes to a worker. An empty answer means: send it all again.
 
 pub mod limits;
 mod queries;

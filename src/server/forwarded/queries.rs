@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use slotcast_command::error::CommandError;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn_joined;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Write};
@@ -39,7 +41,8 @@ pub async fn answer(
         }
         match admitted {
             Ok(job) if server.forwarded_scripts.lock().insert(tag.id()) => {
-                let running = tokio::spawn(execute(server.clone(), shard.clone(), (tag, proto), job));
+                let running =
+                    spawn_joined(Class::Control, execute(server.clone(), shard.clone(), (tag, proto), job));
                 if timeout_at(until, running).await.is_ok() {
                     return collect(shard, tag);
                 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use slotcast_command::blocking::awaited::{Awaited, with_last_ids};
 use slotcast_command::needs::needs;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_shard::Shard;
 use slotcast_shard::blocking::remote::{Mirror, RemoteSession};
 use slotcast_shard::blocking::waiters::Waiter;
@@ -49,7 +51,10 @@ pub async fn answer(
         None => {
             let session = Arc::<RemoteSession>::default();
             shard.remote_sessions.lock().insert(update.session, session.clone());
-            tokio::spawn(end_when_silent(server.clone(), shard.clone(), update.session, session.clone()));
+            spawn(
+                Class::Control,
+                end_when_silent(server.clone(), shard.clone(), update.session, session.clone()),
+            );
             session
         }
     };

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use slotcast_command::error::CommandError;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::{spawn, spawn_joined};
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
@@ -72,7 +74,7 @@ pub async fn take(server: &Arc<Server>, shard: &Arc<Shard>, message: &Bytes) -> 
                     }
                     (Ok(Ok(PieceReply::Applied { .. } | PieceReply::Nothing)), _) => afterwards(shard, &tag),
                     (Err(_), Some(script)) => {
-                        tokio::spawn(run_aside_later(server.clone(), tag, answer, *script));
+                        spawn(Class::Control, run_aside_later(server.clone(), tag, answer, *script));
                         Outcome::Again.bytes().into()
                     }
                     _ => Outcome::Again.bytes().into(),
@@ -111,7 +113,7 @@ async fn run_aside(
         return false;
     }
     let server = server.clone();
-    let script = tokio::spawn(async move {
+    let script = spawn_joined(Class::Control, async move {
         attendant.attend_to(job).await;
         server.forwarded_scripts.lock().remove(&tag.id());
     });

@@ -164,6 +164,11 @@ impl Invalidation {
         self.table.may_hold(key) || self.outline.may_match(key)
     }
 
+    /// Whether any connection tracks.
+    pub fn has_listeners(&self) -> bool {
+        !self.listeners.read().by_id.is_empty()
+    }
+
     /// What has changed in this node's copy of a shard, under the locks of the slots concerned. `author` as in
     /// `shard::observer`.
     pub fn observe(&self, shard: GroupId, author: Option<u64>, effects: &[Effect]) {

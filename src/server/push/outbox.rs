@@ -1,6 +1,6 @@
 //! What a connection is told without having asked: its queues of invalidations and of messages.
 //!
-//! Both come from whatever thread applied a change or published; the connection's own thread writes them behind the
+//! Both come from whatever thread applied a change or published; the connection's own task writes them behind the
 //! replies it has executed so far. That order is what makes tracking correct: a read's reply is written before any
 //! push that was queued after the read, and a push is queued, under the slot's lock, only after the reads it concerns.
 //!
@@ -116,7 +116,7 @@ impl Outbox {
 
     fn put(&self, len: usize, limit: u64, write: impl FnOnce(Proto, &mut Vec<u8>)) -> Result<(), Overflow> {
         if self.client.is_killed() {
-            return Ok(()); // It is closed as soon as its thread comes to it; one that was over its limit is counted once.
+            return Ok(()); // It is closed as soon as its task comes to it; one that was over its limit is counted once.
         }
         let mut queues = self.queues.lock();
         let waiting = (queues.messages.len() + len) as u64 + self.client.unsent.load(Ordering::Relaxed);

@@ -17,6 +17,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use slotcast_base::codec::{put_short, put_short_bytes, read_short, read_short_bytes};
 use slotcast_base::id::NodeId;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_session::context::Context;
@@ -66,7 +68,7 @@ pub struct Redirects {
 }
 
 impl Redirects {
-    /// Answers the other nodes from now on, on the calling runtime: the bus's thread also carries the heartbeats.
+    /// Answers the other nodes from now on, on the calling runtime: the bus's tasks also carry the heartbeats.
     pub fn begin(
         context: Arc<Context>,
         (publisher, invalidation): (Arc<Publisher>, Arc<Invalidation>),
@@ -99,7 +101,7 @@ impl Redirects {
         let outdated = proxies.insert(id, (target.clone(), proxy.clone()));
         drop(proxies);
         outdated.into_iter().for_each(|_| self.invalidation.close(id));
-        tokio::spawn(self.clone().forward(target, proxy.clone()));
+        spawn(Class::Client, self.clone().forward(target, proxy.clone()));
         Some(proxy)
     }
 

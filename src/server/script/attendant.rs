@@ -9,6 +9,8 @@ use futures::future::join_all;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Memory, killed};
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn_joined;
 use slotcast_keyspace::Keyspace;
 use slotcast_lua::sources::Sha;
 use slotcast_session::users::login::Login;
@@ -128,7 +130,7 @@ impl Attendant {
         let Some(proposer) = shard.proposer() else { return Some(PieceReply::NotLeader) };
         let ((reply, answer), limit) = (ReturnAddress::here(), outcome_timeout(units.len()));
         let pieces = vec![(Piece { asker: self.asker, proto: self.proto, ..Piece::of(reply, steps) }, units)];
-        // A long one is cut into parts, which is not for the thread with the heartbeats.
+        // A long one is cut into parts, which heartbeats must not wait for.
         self.server.workers.call(move || proposer.submit_all(pieces)).await?;
         timeout(limit, answer).await.ok()?.ok()
     }
@@ -218,7 +220,7 @@ impl Attendant {
                 Attempt::Done(answer, entries) => {
                     // In a task that keeps its slots: a client that is killed meanwhile must not leave half of it.
                     let finishing = self.clone().finish((aside.clone(), running.clone()), answer, entries);
-                    match tokio::spawn(finishing).await.unwrap_or(Err(Committed::Perhaps)) {
+                    match spawn_joined(Class::Apply, finishing).await.unwrap_or(Err(Committed::Perhaps)) {
                         Ok(answered) => return Some(Ok(answered)),
                         Err(Committed::None) => {
                             running.proposes(false);

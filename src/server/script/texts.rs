@@ -49,7 +49,7 @@ async fn fetch_one(server: &Server, home: &Shard, sha: &[u8]) -> Option<(Sha, Ar
         if let Ok(PieceReply::Applied { bytes, .. }) = answer
             && bytes.starts_with(b"$")
         {
-            // This is the thread with the heartbeats, and a text may be long.
+            // Heartbeats wait for this task, and a text may be long.
             return server.workers.call(move || text_of(&bytes)).await?;
         }
     }

@@ -1,18 +1,14 @@
 //! Making sure that a replica is current where no lease says so: a leader asks a quorum, a follower asks its leader for the read index.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
 use slotcast_command::needs::likely_key;
 use slotcast_session::table::entry_of;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::forwarding::errand::Errand;
-use slotcast_shard::forwarding::outbound::Outbound;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, timeout_at};
@@ -24,11 +20,6 @@ use crate::server::wait::confirmed::AsOf;
 
 /// Requests of a pipeline whose shards are asked together.
 const AHEAD: usize = 256;
-
-thread_local! {
-    /// Where this thread's questions for a shard's read index go, if it sends them itself.
-    pub static QUESTIONS: RefCell<BTreeMap<GroupId, Arc<Outbound>>> = const { RefCell::new(BTreeMap::new()) };
-}
 
 impl Connection {
     /// Lets the requests that have come read a shard. True: they are to be routed again; false: nobody leads it.
@@ -100,8 +91,7 @@ impl Connection {
 
 /// Waits until a replica has all that its leader had when this was called; the leader's time then.
 async fn catch_up(shard: &Arc<Shard>) -> Option<AsOf> {
-    let answer =
-        QUESTIONS.with_borrow(|own| own.get(&shard.id).unwrap_or(&shard.outbound).ask(&Errand::Index));
+    let answer = shard.outbound.ask(&Errand::Index);
     let Ok(PieceReply::Applied { index, bytes, .. }) = answer.await else {
         // The replica is given up, and the next look finds what has taken its place.
         tokio::task::yield_now().await;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_command::blocking::awaited::undo;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::forwarding::outbound::PUT_BACK_PATIENCE;
 use slotcast_shard::log::mailbox::ReturnAddress;
@@ -28,7 +30,7 @@ pub fn put_back(server: &Arc<Server>, place: &Place, reply: &[u8]) {
         return place.shard.put_back(&request);
     }
     let (server, database, serving) = (server.clone(), place.shard.keyspace.number, server.drain.serve());
-    tokio::spawn(async move {
+    spawn(Class::Client, async move {
         if timeout(PUT_BACK_PATIENCE, relay(&server, database, &request)).await != Ok(true) {
             warn!("an element whose client has gone may be lost: no leader has confirmed that it is back");
         }

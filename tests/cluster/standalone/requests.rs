@@ -165,8 +165,19 @@ fn a_node_that_stops_in_order_delivers_the_jobs_that_it_has_popped() {
 
 #[test]
 fn short_requests_that_take_much_memory_stop_at_maxmemory() {
-    let (cluster, nodes) =
-        four_nodes("growth", &["--durability", "memory", "--maxmemory", "20mb", "--io-threads", "2"]);
+    let (cluster, nodes) = four_nodes(
+        "growth",
+        &[
+            "--durability",
+            "memory",
+            "--maxmemory",
+            "20mb",
+            "--io-threads",
+            "2",
+            "--io-threads-always-active",
+            "yes",
+        ],
+    );
     let mut admin = Plain::at(&cluster, nodes[0]);
     let requests = ["SETBIT {a}# 40000000 1", "COPY {a}source {a}#", "MULTI; SETRANGE {a}# 5000000 x; EXEC"];
     for (node, request) in nodes.into_iter().flat_map(|node| requests.map(|request| (node, request))) {

@@ -5,8 +5,10 @@
 //! stands for all. It knows commands by number only.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// One in so many calls of a quick command is timed.
 pub const SAMPLED: u64 = 64;
@@ -45,6 +47,27 @@ pub struct Sums {
     /// How long those took that were timed, and those that they stand for. It only grows.
     pub timed: Duration,
     durations: Vec<u64>,
+}
+
+/// How many threads write to each stripe.
+static WRITERS: Mutex<[usize; STRIPES]> = Mutex::new([0; STRIPES]);
+
+/// A thread's stripe. Threads come and go with the load, so each gives its own back.
+struct Stripe(usize);
+
+impl Stripe {
+    fn take() -> Stripe {
+        let mut writers = WRITERS.lock();
+        let stripe = (0..STRIPES).min_by_key(|stripe| writers[*stripe]).unwrap_or(0);
+        writers[stripe] += 1;
+        Stripe(stripe)
+    }
+}
+
+impl Drop for Stripe {
+    fn drop(&mut self) {
+        WRITERS.lock()[self.0] -= 1;
+    }
 }
 
 fn add(counter: &AtomicU64, by: u64) {
@@ -110,9 +133,8 @@ impl Calls {
     /// The figures of the calling thread, by command.
     #[inline]
     pub fn here(&self) -> &[Figures] {
-        static NEXT: AtomicUsize = AtomicUsize::new(0);
-        thread_local!(static STRIPE: usize = NEXT.fetch_add(1, Relaxed) % STRIPES);
-        let stripe = STRIPE.with(|stripe| *stripe);
+        thread_local!(static STRIPE: Stripe = Stripe::take());
+        let stripe = STRIPE.with(|stripe| stripe.0);
         self.0[stripe].get_or_init(|| (0..COMMANDS).map(|_| Figures::default()).collect())
     }
 

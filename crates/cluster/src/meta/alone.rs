@@ -19,6 +19,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::time::Millis;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn_joined;
 use slotcast_net::bus::call::Peer;
 use slotcast_raft::group::Group;
 use slotcast_raft::recovery::heir::{Lack, disinherit};
@@ -191,7 +193,7 @@ fn missing(
 /// Not to be left half done, should whoever asked for it be gone.
 async fn go_over(identity: &Arc<NodeIdentity>, incarnation: u64, memory: Memory) -> Result<(), String> {
     let identity = identity.clone();
-    let gone = tokio::spawn(async move { identity.go_over(incarnation, memory).await });
+    let gone = spawn_joined(Class::Control, async move { identity.go_over(incarnation, memory).await });
     gone.await.unwrap_or_else(|_| Err("this node stops".into()))
 }
 

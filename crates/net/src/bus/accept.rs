@@ -15,9 +15,11 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::RwLock;
 use slotcast_base::id::NodeId;
 use slotcast_base::time::Alarm;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use tokio::time::{sleep, timeout};
 
-use crate::bus::call::{MOST_LINES, Service};
+use crate::bus::call::Service;
 use crate::bus::complaints::Complaints;
 use crate::bus::contact::{Contact, Contacts};
 use crate::bus::frame::Frame;
@@ -34,8 +36,9 @@ const STRANGERS: usize = 256;
 const STRANGER_TIME: Duration = Duration::from_secs(2);
 /// Connections that other nodes hold here.
 const CONNECTIONS: usize = 1024;
-/// The same for one node. It needs one a lane and one a line, and more while it doesn't know yet that old ones are dead.
-const CONNECTIONS_EACH: usize = 16 + MOST_LINES;
+/// The same for one node. It needs one a lane, and more while it doesn't know yet that old ones are dead. A node of format
+/// version 5 opens up to eight more.
+const CONNECTIONS_EACH: usize = 24;
 /// Calls of one connection being answered; beyond that nothing more is read from it.
 const MAX_ANSWERING: usize = 4096;
 /// A connection whose node sends nothing (not even a ping) for so long is closed.
@@ -92,7 +95,7 @@ pub async fn accept(mut listener: Box<dyn Listener>, entrance: Arc<Entrance>) {
         match listener.accept().await {
             Ok(incoming) => {
                 let place = entrance.strangers.take(network(incoming.from.ip()), STRANGERS);
-                tokio::spawn(entrance.clone().serve(incoming, place));
+                spawn(Class::Control, entrance.clone().serve(incoming, place));
             }
             Err(error) => {
                 tracing::warn!(%error, "the node bus cannot accept a connection; trying again");

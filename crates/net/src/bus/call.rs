@@ -26,9 +26,6 @@ pub enum Lane {
     Messages,
 }
 
-/// Threads of a node that may have a [line](crate::bus::line): a node takes only so many connections from another.
-pub const MOST_LINES: usize = 8;
-
 /// Whom to call: a node, wherever it is now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {

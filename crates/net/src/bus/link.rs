@@ -13,6 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 
@@ -91,7 +93,8 @@ impl Link {
         let queued = Arc::new(AtomicUsize::new(0));
         let sight = Sight { addr, lane, reach: outgoing.reach.clone(), found: None };
         let keeper = Keeper { outgoing, sight, inbox, queued: queued.clone(), warned: None };
-        tokio::spawn(keeper.run());
+        // The control lane says who is reachable, which elections are judged by. The others only carry calls.
+        spawn(if lane == Lane::Control { Class::Control } else { Class::Raft }, keeper.run());
         Link { calls, queued, limit: QUEUE_BYTES[lane as usize] }
     }
 

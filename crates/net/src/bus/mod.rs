@@ -11,7 +11,6 @@ mod complaints;
 pub mod contact;
 mod frame;
 mod handshake;
-pub mod line;
 mod link;
 mod links;
 mod places;

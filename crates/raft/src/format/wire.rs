@@ -265,10 +265,11 @@ pub fn encode_answer(answer: &Answer) -> Bytes {
         Answer::Append(response, echo, promise) => {
             put_appended(&mut out, response);
             put_echo(&mut out, *echo);
-            if let Some(Promise { length, clock, is_continuous }) = promise {
+            if let Some(Promise { length, clock, is_continuous, is_unread }) = promise {
                 out.put_u64(length.as_millis() as u64);
                 out.put_u64(*clock);
                 out.put_u8(u8::from(*is_continuous));
+                out.put_u8(u8::from(*is_unread));
             }
         }
         Answer::Vote(response) => {
@@ -324,7 +325,8 @@ fn echo(input: &mut Bytes) -> Result<ClockEcho, Malformed> {
 
 fn promise(input: &mut Bytes) -> Result<Promise, Malformed> {
     let (length, clock) = (Duration::from_millis(input.try_get_u64()?), input.try_get_u64()?);
-    Ok(Promise { length, clock, is_continuous: input.try_get_u8().is_ok_and(|said| said != 0) })
+    let mut flag = || input.try_get_u8().is_ok_and(|said| said != 0);
+    Ok(Promise { length, clock, is_continuous: flag(), is_unread: flag() })
 }
 
 /// An answer out of bytes.
@@ -500,7 +502,12 @@ mod tests {
             Answer::Append(
                 AppendEntriesResponse::Success,
                 ECHO,
-                Some(Promise { length: Duration::from_secs(4), clock: 77, is_continuous: true }),
+                Some(Promise {
+                    length: Duration::from_secs(4),
+                    clock: 77,
+                    is_continuous: true,
+                    is_unread: true,
+                }),
             ),
             Answer::Append(AppendEntriesResponse::PartialSuccess(Some(id(1, 2))), ECHO, None),
             Answer::Append(AppendEntriesResponse::Conflict, ECHO, None),

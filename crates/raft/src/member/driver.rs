@@ -20,6 +20,7 @@ use crate::member::inside::Inside;
 use crate::member::stall::Stall;
 use crate::member::succession::{Link, Succession};
 use crate::recovery::doubt::NOBODY;
+use crate::rpc::quorum::Quorum;
 use crate::runtime::draw;
 use crate::runtime::types::TypeConfig;
 use crate::state::{Follower, GroupState};
@@ -100,7 +101,7 @@ pub async fn drive(inside: Arc<Inside>) {
             continue;
         }
         driver.inside.heed_witnesses();
-        driver.inside.outside.is_awaited.store(false, Ordering::Relaxed);
+        driver.forget_clients();
         driver.inside.inbox.forget_stale(now);
         driver.set_floor(purge.as_ref());
         if let Some(purge) = purge {
@@ -161,6 +162,13 @@ impl Driver {
         }
     }
 
+    /// Clients that wait for followers, or read this replica, say so again and again.
+    fn forget_clients(&self) {
+        let (outside, relaxed) = (&self.inside.outside, Ordering::Relaxed);
+        outside.is_awaited.store(false, relaxed);
+        let _ = outside.read_for.fetch_update(relaxed, relaxed, |looks| looks.checked_sub(1));
+    }
+
     /// When to look again if nothing happens until then.
     fn next_look(&self) -> Instant {
         let Inside { state, rests, queue, options, .. } = &*self.inside;
@@ -219,8 +227,10 @@ impl Driver {
         self.inside.retry(elsewhere || self.inside.lease.lasts(now), now);
     }
 
-    /// Keeps the control connections that an election would need at once.
+    /// Notes who votes, and keeps the control connections that an election would need at once.
     fn observe_members(&self, metrics: &Metrics) {
+        let others = metrics.membership_config.voter_ids().filter(|id| *id != self.inside.options.member);
+        *self.inside.outside.quorum.lock() = Quorum::of(others);
         for (id, member) in metrics.membership_config.nodes() {
             if *id != self.inside.options.member {
                 self.inside.outside.bus.watch_peer(Peer { node: Some(member.node), addr: member.addr });

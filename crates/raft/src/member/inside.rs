@@ -11,6 +11,8 @@ use openraft::{Raft, RaftMetrics, ServerState};
 use parking_lot::{Mutex, RwLock};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::suspend::was_suspended;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
@@ -22,6 +24,7 @@ use crate::recovery::doubt::asks_for_end;
 use crate::recovery::era::Descent;
 use crate::rpc::client::Outside;
 use crate::rpc::inbox::{Inbox, Receiver};
+use crate::runtime::serial::Serial;
 use crate::runtime::types::{SnapshotMeta, TypeConfig};
 use crate::state::{GroupError, GroupOptions, GroupState};
 use crate::storage::applier::Applier;
@@ -42,6 +45,7 @@ pub type Members = RwLock<BTreeMap<GroupId, Arc<Inside>>>;
 pub struct Inside {
     pub options: GroupOptions,
     pub raft: Raft<TypeConfig, Adapter>,
+    pub serial: Serial,
     pub log: LogStore,
     /// Its part of the node's memory for logs.
     pub log_limit: AtomicUsize,
@@ -69,13 +73,18 @@ pub struct Inside {
     pub kept: Arc<Kept>,
     /// Leave to write a snapshot because the log has grown; the node's: one at a time.
     pub saving: Arc<Semaphore>,
-    /// The runtime whose thread carries the group.
+    /// The runtime that has the group's timers.
     pub runtime: Handle,
     /// The directory this member is in.
     pub members: Arc<Members>,
 }
 
 impl Inside {
+    /// Starts a task that runs beside none of the member's others.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        spawn(Class::Control, self.serial.clone().run(Box::pin(task)));
+    }
+
     /// Takes this member out of the directory.
     pub fn leave(&self) {
         let mut members = self.members.write();

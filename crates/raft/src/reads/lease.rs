@@ -118,6 +118,8 @@ pub struct Promise {
     pub clock: u64,
     /// Whether it has [proof](crate::recovery::continuity) that its log continues what clients have seen.
     pub is_continuous: bool,
+    /// No client reads its replica or listens to it, so it may hear of entries a little later.
+    pub is_unread: bool,
 }
 
 /// How one member, or a majority, stands behind a leader.

@@ -48,7 +48,7 @@ impl Inside {
             // nothing of it, and tells it the later term: it may hear of that from nobody else.
             Some(_) if term < self.log.term() => {}
             Some(_) if !descent.asking.swap(true, Ordering::AcqRel) => {
-                tokio::spawn(self.clone().ask_for_committed(*leader, node));
+                self.spawn(self.clone().ask_for_committed(*leader, node));
                 return false;
             }
             Some(_) => return false,
@@ -186,7 +186,7 @@ impl Inside {
             );
             self.log.note_forgetful(true);
             if eligibility.doubt.lock().replace(Doubt::forgetful(self.log.term())).is_none() {
-                tokio::spawn(resolve_doubt(self.clone()));
+                self.spawn(resolve_doubt(self.clone()));
             }
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! openraft would apply committed entries again by itself, but only out of a log that is in memory as a whole; here
 //! they are read run by run and only the end of them stays. With a million entries that takes a second, and so it has a
-//! thread of its own: the raft thread carries the members that are back already, and the answers by which other nodes
+//! thread of its own: the event loop carries the members that are back already, and the answers by which other nodes
 //! know that this one lives.
 
 use std::fmt;

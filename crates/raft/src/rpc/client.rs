@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +22,7 @@ use crate::reads::freshness::{ClockEcho, FreshnessGrant};
 use crate::reads::lease::{Answered, Backing, Lease, Promise};
 use crate::recovery::continuity::Continuity;
 use crate::recovery::witness::Eligibility;
+use crate::rpc::quorum::Quorum;
 use crate::runtime::types::{LogId, TypeConfig};
 use crate::storage::applier::Progress;
 use crate::storage::kept::Kept;
@@ -54,6 +56,12 @@ pub struct Outside {
     pub is_awaited: AtomicBool,
     /// Until when clients of other nodes are taken to wait for their replicas: from those nothing is held back.
     pub hurried: Mutex<BTreeMap<NodeId, Instant>>,
+    /// Of the streams that hold something back, one a follower.
+    pub holding: Mutex<BTreeMap<MemberId, Waker>>,
+    /// Whose answers count.
+    pub quorum: Mutex<Quorum>,
+    /// For so many more of the driver's looks this replica counts as read by clients.
+    pub read_for: AtomicU8,
     /// The last that each member has said of its clock; one a member, so there are few.
     pub echoes: Mutex<BTreeMap<MemberId, ClockEcho>>,
     /// Entries before this index are wanted away now: a follower that needs them gets a snapshot.
@@ -70,7 +78,14 @@ impl Outside {
     /// What this member says with an answer to an append.
     pub fn promise(&self) -> Promise {
         let clock = self.clock.as_ref().map_or(0, |log| log.clock().machine());
-        Promise { length: self.promises, clock, is_continuous: self.continuity.is_proven() }
+        let is_unread = self.group != GroupId::META && self.read_for.load(Ordering::Relaxed) == 0;
+        Promise { length: self.promises, clock, is_continuous: self.continuity.is_proven(), is_unread }
+    }
+
+    /// Clients have begun to wait for a follower: the streams look again at what they hold back.
+    pub fn urge(&self) {
+        let holding = std::mem::take(&mut *self.holding.lock());
+        holding.into_values().for_each(Waker::wake);
     }
 
     /// How a member stands behind this one that was asked at `sent`. One that promises nothing is this one, or of an earlier

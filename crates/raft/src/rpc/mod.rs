@@ -4,3 +4,4 @@ pub(crate) mod client;
 pub(crate) mod inbox;
 pub(crate) mod network;
 mod pipeline;
+pub(crate) mod quorum;

@@ -7,9 +7,12 @@
 //! openraft tells of each commit in a request of its own. While entries follow each other that doubles the messages, so
 //! such a request is held back for a moment: the next one with entries says the same.
 //!
-//! A write waits for a quorum only. A follower whose last answer came when its entries were committed already is not part of
+//! A write waits for a quorum only. A follower whose last answer came behind a majority's is not part of
 //! that quorum, so it gets what has gathered in the same moment, in one request. As soon as an answer of its own comes in time,
 //! because another follower is slow or gone, it gets each entry at once again. So it does while clients wait for more than a quorum.
+//!
+//! The moment is longer for a follower that no client reads. That also hears of commits only once in a moment, and so applies many
+//! entries at a time.
 //!
 //! Nothing is held back from a follower whose own clients wait for it, but a commit that the leader has not [applied](Client::capped).
 
@@ -26,6 +29,7 @@ use slotcast_base::time::Alarm;
 use slotcast_net::bus::call::{Lane, PendingAnswer};
 use tokio::time::Instant;
 
+use crate::format::wire::Answer;
 use crate::rpc::client::{Client, RpcResult, understood, unreachable};
 use crate::runtime::types::{LogId, TypeConfig};
 
@@ -39,6 +43,8 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// A follower learns of a commit at most so much later than it could, and so do those who read or track keys there.
 /// The timer rounds up to the next millisecond.
 const HOLD: Duration = Duration::from_millis(1);
+/// The same where nobody does. A write waits as long when a follower of its quorum falls silent.
+const UNREAD_HOLD: Duration = Duration::from_millis(5);
 
 /// Append requests on their way and their answers, in order.
 pub struct Pipeline<'s, S> {
@@ -52,9 +58,16 @@ pub struct Pipeline<'s, S> {
     /// A request that only tells of a commit, and when it must go.
     held: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
     /// The last commit that was sent.
-    told: u64,
-    /// The group did not need the follower's last answer: nothing is sent before this.
-    paused_until: Option<Instant>,
+    told: Option<LogId>,
+    /// When that was, and when entries were sent last.
+    told_at: Instant,
+    sent_at: Instant,
+    /// The group did not need the follower's last answer.
+    is_spare: bool,
+    /// The window was full: the follower catches up, and gets no pause.
+    has_backlog: bool,
+    /// By its last answer no client reads its replica.
+    is_unread: bool,
     hold: Alarm,
     idle: Alarm,
 }
@@ -78,8 +91,12 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             bytes: 0,
             last: None,
             held: None,
-            told: 0,
-            paused_until: None,
+            told: None,
+            told_at: Instant::now(),
+            sent_at: Instant::now(),
+            is_spare: false,
+            has_backlog: false,
+            is_unread: false,
             hold: Alarm::default(),
             idle: Alarm::default(),
         }
@@ -87,19 +104,23 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
 
     /// Sends what may be sent now; an error ends the stream.
     fn fill(&mut self, context: &mut Context<'_>) -> RpcResult<()> {
-        if self.paused_until.is_some_and(|until| self.hold.poll(until, context).is_pending()) {
+        // Before it is asked who waits, so that nobody who begins to is missed.
+        self.client.outside.holding.lock().insert(self.client.target, context.waker().clone());
+        let pauses = self.is_spare
+            && !self.has_backlog
+            && !self.client.outside.is_awaited.load(Ordering::Relaxed)
+            && !self.client.is_hurried();
+        let until = self.sent_at + self.moment();
+        if pauses && Instant::now() < until && self.hold.poll(until, context).is_pending() {
             return Ok(());
         }
-        // What has waited for the end of a pause does not wait again.
-        let may_hold = self.paused_until.take().is_none();
-        while self.sent.len() < WINDOW
-            && self.bytes < WINDOW_BYTES
+        while self.has_room()
             && let Some(input) = &mut self.input
         {
             match Pin::new(input).poll_next(context) {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.input = None,
-                Poll::Ready(Some(request)) if may_hold && self.tells_only_of_a_commit(&request) => {
+                Poll::Ready(Some(request)) if self.tells_only_of_a_commit(&request) => {
                     self.held = Some((request, self.end_of_wait()));
                 }
                 Poll::Ready(Some(request)) => {
@@ -108,6 +129,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
                 }
             }
         }
+        self.has_backlog = !self.has_room();
         while self.may_tell(context)
             && let Some((request, _)) = self.held.take()
         {
@@ -116,10 +138,14 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         Ok(())
     }
 
+    fn has_room(&self) -> bool {
+        self.sent.len() < WINDOW && self.bytes < WINDOW_BYTES
+    }
+
     /// Whether the request that is held is to go now.
     fn may_tell(&mut self, context: &mut Context<'_>) -> bool {
         let Some((request, until)) = &self.held else { return false };
-        let news = index_of(request.leader_commit).min(self.told + 1);
+        let news = index_of(request.leader_commit).min(index_of(self.told) + 1);
         let is_due = self.client.is_hurried() || self.hold.poll(*until, context).is_ready();
         self.input.is_none()
             || is_due
@@ -129,8 +155,21 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
 
     /// Until when something may be held back. A wait that has begun is not made longer.
     fn end_of_wait(&self) -> Instant {
-        let begun = self.paused_until.or(self.held.as_ref().map(|(_, until)| *until));
-        begun.unwrap_or_else(|| Instant::now() + HOLD)
+        self.held.as_ref().map_or_else(|| Instant::now() + self.moment(), |(_, until)| *until)
+    }
+
+    fn moment(&self) -> Duration {
+        if self.is_unread { UNREAD_HOLD } else { HOLD }
+    }
+
+    /// The commit that a request tells of, if openraft has put this one into it.
+    fn tell(&mut self, commit: Option<LogId>, has_entries: bool, now: Instant) -> Option<LogId> {
+        let may_wait =
+            has_entries && self.is_unread && self.input.is_some() && now < self.told_at + self.moment();
+        if !may_wait || self.is_spare || self.client.is_hurried() {
+            (self.told, self.told_at) = (self.client.capped(commit), now);
+        }
+        self.told.min(commit)
     }
 
     fn tells_only_of_a_commit(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
@@ -146,9 +185,11 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             )));
         }
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        let commit = request.leader_commit;
-        request.leader_commit = self.client.capped(commit);
-        self.told = index_of(request.leader_commit);
+        let (commit, term, at) = (request.leader_commit, request.vote.leader_id.term, Instant::now());
+        request.leader_commit = self.tell(commit, last != prev, at);
+        if last != prev {
+            self.sent_at = at;
+        }
         if request.leader_commit != commit && self.input.is_some() {
             // openraft takes it for told.
             let rest = AppendEntriesRequest {
@@ -159,7 +200,6 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             };
             self.held = Some((rest, self.end_of_wait()));
         }
-        let (term, at) = (request.vote.leader_id.term, Instant::now());
         let (answer, bytes) = self.client.submit(Lane::Bulk, &self.client.append(request));
         self.bytes += bytes;
         self.last = last;
@@ -186,19 +226,25 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         let (prev, last, asked) = (front.prev, front.last, (front.term, front.at));
         self.bytes -= front.bytes;
         self.sent.pop_front();
-        if last != prev {
-            let outside = &self.client.outside;
-            let is_spare = last.is_some_and(|last| last.index <= outside.progress.reached())
-                && !outside.is_awaited.load(Ordering::Relaxed)
-                && !self.client.is_hurried();
-            self.paused_until = is_spare.then(|| self.end_of_wait());
-        }
         let answer = answered.map_err(|error| AnyError::new(&error)).and_then(understood);
+        if let Ok(Answer::Append(AppendEntriesResponse::Success, _, promise)) = &answer {
+            self.is_unread = promise.is_some_and(|promise| promise.is_unread);
+            if last != prev {
+                let Client { outside, target, .. } = self.client;
+                self.is_spare = outside.quorum.lock().comes_late(*target, (asked.0, index_of(last)));
+            }
+        }
         let answer = answer.and_then(|answer| self.client.appended(answer, asked));
         Poll::Ready(Some(match answer {
             Ok(response) => stream_result(response, prev, last),
             Err(error) => Err(unreachable(error)),
         }))
+    }
+}
+
+impl<S> Drop for Pipeline<'_, S> {
+    fn drop(&mut self) {
+        self.client.outside.holding.lock().remove(&self.client.target);
     }
 }
 

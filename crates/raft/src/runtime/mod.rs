@@ -1,9 +1,10 @@
-//! The runtime openraft runs on: tokio, with three differences.
+//! The runtime openraft runs on: tokio, with four differences.
 //!
-//! It can be made to do the same again, for simulations: randomness can be seeded ([`seed`]) and watch channels wake
+//! Its tasks run on the node's event loop ([`serial`]). It can be made to do the same again, for simulations: randomness can be seeded ([`seed`]) and watch channels wake
 //! in order. A sleep far below tokio's millisecond yields once instead of waiting for the next tick of the timer. And a call may
 //! take longer than openraft wants to wait for it ([`allow`]).
 
+pub(crate) mod serial;
 pub(crate) mod types;
 mod watch;
 
@@ -70,7 +71,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tokio::spawn(future)
+        serial::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

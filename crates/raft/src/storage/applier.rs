@@ -1,6 +1,6 @@
 //! A member's [`Machine`] with its place in the log: applies entries, cuts and installs snapshots.
 //!
-//! Everything here may take long, and runs on the machine's workers. The Raft thread sees only the [`Progress`].
+//! Everything here may take long, and runs on the machine's workers. Raft's tasks see only the [`Progress`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -61,6 +61,8 @@ pub struct Log {
     behind: Vec<Completion>,
     /// The first index of each append that is not complete.
     incomplete: VecDeque<u64>,
+    /// How many appends came before those.
+    completed: u64,
     /// The last entry purged.
     purged: Option<LogId>,
     /// The last entry that is not in memory: purged, or only in the files.
@@ -70,7 +72,7 @@ pub struct Log {
     bytes: usize,
 }
 
-/// An append's first index, and who is to hear that it is complete.
+/// An append's number, counted from 1, and who is to hear that it is complete.
 type Completion = (u64, IOFlushed<TypeConfig>);
 
 /// What an entry costs in memory.
@@ -503,8 +505,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             || written.iter().any(|(_, head, rest)| *head == [MEMBERSHIP] || says_so(head, rest));
         let is_behind = log.vital > 0;
         log.vital += usize::from(is_vital);
-        let callback = (written.first().map_or(u64::MAX, |(id, ..)| id.index), callback);
-        log.incomplete.push_back(callback.0);
+        log.incomplete.push_back(written.first().map_or(u64::MAX, |(id, ..)| id.index));
+        let callback = (log.completed + log.incomplete.len() as u64, callback);
         drop(log);
         let committed = committed.map(|id| record(Kind::Committed, *key, id));
         let appended = written
@@ -555,11 +557,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// Tells openraft how an append has ended.
-fn complete(log: &Mutex<Log>, (first, callback): Completion, result: io::Result<()>) {
+/// Tells openraft how an append has ended. The earlier ones were written before it, though their threads may not have said so yet.
+fn complete(log: &Mutex<Log>, (number, callback): Completion, result: io::Result<()>) {
     let mut log = log.lock();
-    if let Some(at) = log.incomplete.iter().position(|index| *index == first).filter(|_| result.is_ok()) {
-        log.incomplete.remove(at);
+    while result.is_ok() && log.completed < number {
+        log.incomplete.pop_front();
+        log.completed += 1;
     }
     drop(log);
     callback.io_completed(result);
@@ -622,6 +625,16 @@ mod tests {
 
     async fn indexes(log: &mut LogStore, range: impl RangeBounds<u64> + Clone + Debug + Send) -> Vec<u64> {
         log.try_get_log_entries(range).await.unwrap().iter().map(|entry| entry.log_id.index).collect()
+    }
+
+    #[test]
+    fn an_append_that_is_complete_completes_those_before_it() {
+        let store = LogStore::default();
+        store.log.lock().incomplete.extend([5, 6, 7]);
+        for number in [2, 1] {
+            complete(&store.log, (number, IOFlushed::noop()), Ok(()));
+            assert!(store.has_kept(6) && !store.has_kept(7));
+        }
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ const MAX_WAITING: usize = 16;
 /// Why a file is begun again.
 pub const GAVE_WAY: CutLost = CutLost("a follower needs one");
 
-/// A cut that the Raft thread may hold.
+/// A cut that Raft's tasks may hold.
 pub struct Pulling {
     cut: Strand<Cut>,
     /// Whether chunks waited in it at the last pull. They take memory, and cost nothing to pull.

@@ -9,6 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn_joined;
 use tokio::time::Instant;
 
 use crate::member::inside::Inside;
@@ -92,7 +94,7 @@ impl Saving {
         let has_news = wal.since(key, self.covered.map_or(0, |covered| covered + 1)) > 0;
         if self.task.is_none() && now >= self.begins && is_long && has_news {
             self.cut_at = wal.written();
-            self.task = Some(tokio::spawn(save(inside.clone(), grown)));
+            self.task = Some(spawn_joined(Class::Control, save(inside.clone(), grown)));
         }
     }
 

@@ -1,7 +1,7 @@
-//! openraft's state machine, on the Raft thread: hands committed entries and snapshots to the [`Applier`].
+//! openraft's state machine: hands committed entries and snapshots to the [`Applier`].
 //!
-//! It does not wait for ordinary entries. The worker that applies one also tells its outcome, so a batch costs one wake-up of
-//! another thread and none of this one. openraft's "last applied" thus means "handed over". It is true of the entries by which
+//! It does not wait for ordinary entries. The worker that applies one also tells its outcome, so a slow one holds up
+//! none of openraft's tasks. openraft's "last applied" thus means "handed over". It is true of the entries by which
 //! leadership and membership are judged, a leader's first and every change of members: those are waited for.
 
 use std::io;
@@ -57,7 +57,8 @@ pub struct Adapter {
 impl Adapter {
     /// From here on only its workers touch the machine.
     pub fn new(applier: Applier, kept: Arc<Kept>) -> Adapter {
-        let (progress, handed, workers) = (applier.progress(), applier.meta(), applier.workers());
+        let (progress, handed, workers) =
+            (applier.progress(), applier.meta(), applier.workers().for_entries());
         let room = Arc::new(Semaphore::new(MAX_BACKLOG));
         Adapter { applier: Strand::new(applier, workers), progress, handed, room, kept }
     }
@@ -87,10 +88,6 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let batch: Vec<_> = entries.try_collect().await?;
-        if batch.first().is_some_and(|(_, responder)| responder.is_none()) {
-            // Nobody waits for it here. The leader waits for the answer to the entries that came with its commit: that goes first.
-            tokio::task::yield_now().await;
-        }
         let bytes = batch.iter().map(|(entry, _)| entry_bytes(entry)).sum::<usize>().min(MAX_BACKLOG);
         let room = self.room.clone().acquire_many_owned(bytes as u32).await.map_err(io::Error::other)?;
         let is_ordinary = batch.iter().all(|(entry, _)| matches!(entry.payload, EntryPayload::Normal(_)));

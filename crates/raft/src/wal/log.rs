@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
@@ -91,7 +93,7 @@ impl Wal {
         self.shared.write(|writer| writer.append(records, done, true));
     }
 
-    /// Like [`Wal::append`], but they are written when the tasks have run that are ready on this thread: in one write with what
+    /// Like [`Wal::append`], but they are written when the groups' tasks have run that are ready: in one write with what
     /// these append. To be called within a runtime.
     pub fn append_with_others<'a>(&self, records: impl IntoIterator<Item = Record<'a>>, done: Done) {
         let mut writer = self.shared.writer.lock();
@@ -101,7 +103,7 @@ impl Wal {
         }
         if writer.gather(records, done) {
             let shared = self.shared.clone();
-            tokio::spawn(async move { shared.write(|_| None) });
+            spawn(Class::Control, async move { shared.write(|_| None) });
         }
     }
 

@@ -106,6 +106,8 @@ fn connections(facts: &Facts) -> Vec<Family> {
             closed("client-output-buffer-limit", facts.output_limit_disconnections),
             closed("maxmemory-clients", facts.evicted_clients),
         ]),
+        gauge("event_loop_threads", "Threads that the load keeps active, of io-threads.", facts.event_loop.width as f64),
+        counter("event_loop_stalls", "Times that a thread stood still, and another took its place.", facts.event_loop.stalls),
         counter("received_bytes", "Bytes from clients.", facts.input),
         counter("sent_bytes", "Bytes to clients.", facts.output),
         counter("commands", "Requests executed.", facts.commands),

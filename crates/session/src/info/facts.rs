@@ -59,6 +59,7 @@ pub struct Facts {
     pub rates: [f64; 3],
     pub client_memory: u64,
     pub evicted_clients: u64,
+    pub event_loop: slotcast_event_loop::Figures,
     pub max_memory: u64,
     pub policy: &'static str,
     /// Of each database that has any: keys, and how many of them expire.
@@ -223,6 +224,7 @@ impl Facts {
         self.startup_memory = metrics.startup_memory.load(Relaxed);
         self.expired = metrics.expired_keys.count();
         self.evicted = metrics.evicted_keys.count();
+        self.event_loop = slotcast_event_loop::figures();
         self.evicted_clients = metrics.evicted_clients.count();
         self.error_replies = metrics.error_replies.count();
         self.dropped_messages = metrics.messages_dropped.count();

@@ -135,7 +135,7 @@ impl Client {
         self.dismissed.load(Ordering::SeqCst)
     }
 
-    /// Its own thread has counted what it holds.
+    /// Its own task has counted what it holds.
     pub fn hold(&self, holdings: Holdings) {
         self.profile.lock().holdings = holdings;
         self.share.hold(holdings.total());

@@ -1,6 +1,6 @@
 //! The memory that connections take: counted by each one for itself, and summed up for `maxmemory-clients`.
 //!
-//! A connection's own thread says what its buffers take whenever that has changed, which for a client that reads its
+//! A connection's own task says what its buffers take whenever that has changed, which for a client that reads its
 //! replies and sends whole requests is never. Others queue pushes for it and say so in steps, so that the sum is not
 //! touched with every push. It doesn't know what to do about a sum that is too large.
 
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// Pushes are added to the sum in such steps.
 const STEP: u64 = 16 << 10;
 
-/// What a connection's own thread knows of its memory, in bytes.
+/// What a connection's own task knows of its memory, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Holdings {
     /// What a connection takes that does nothing.
@@ -61,7 +61,7 @@ impl Share {
         self.queued.load(Relaxed)
     }
 
-    /// What its buffers hold now. Called by the connection's own thread only.
+    /// What its buffers hold now. Called by the connection's own task only.
     pub fn hold(&self, bytes: u64) {
         let before = self.held.swap(bytes, Relaxed);
         self.sum.fetch_add(bytes.wrapping_sub(before), Relaxed);

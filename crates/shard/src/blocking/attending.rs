@@ -10,6 +10,8 @@ use slotcast_command::error::CommandError;
 use slotcast_command::execute::execute;
 use slotcast_command::needs::needs;
 use slotcast_command::table;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_keyspace::effect::Effect;
 use slotcast_keyspace::locked::Needs;
 use slotcast_wire::args::OwnedArgs;
@@ -130,7 +132,7 @@ impl Shard {
         }
         if self.put_back_here(request).is_err() {
             let (shard, request) = (self.clone(), request.clone());
-            tokio::spawn(async move {
+            spawn(Class::Client, async move {
                 while shard.put_back_here(&request).is_err() {
                     sleep(GLANCE).await;
                 }

@@ -1,15 +1,12 @@
 //! When a shard's next log entry may leave.
 //!
-//! An entry costs the same for one write as for a hundred: a wake-up, a message and an answer for every copy. Clients
-//! that wait for their answers write again right after them, so those who wrote last are about to come back together,
-//! and the next entry waits for most of them. A client that writes alone never waits.
+//! An entry costs the same for one write as for a hundred: a message and an answer for every replica. So while one is under way
+//! the next one gathers. Over a slow network it leaves before the first is back, or a write that just missed an entry would wait
+//! for two round trips.
 //!
 //! Where entry after entry finds as many writers, they are most likely the same ones, and all of them are waited for, two round trips
 //! at most: who missed the entry would wait that long for an answer. Writers that go from shard to shard are not waited
 //! for like this, since the missing ones may be waiting at another shard.
-//!
-//! While an entry is under way the next one gathers. Over a slow network it leaves before the first is back, or a write
-//! that just missed an entry would wait for two round trips.
 //!
 //! Pure: it is told what happens, and when.
 
@@ -22,11 +19,7 @@ use tokio::time::Instant;
 const IN_FLIGHT: usize = 16;
 /// An entry that is not back after so long does not hold up the next one.
 const SPACING: Duration = Duration::from_millis(2);
-/// Those who wrote last are waited for so long after their answers.
-const GATHERING: Duration = Duration::from_micros(150);
-/// Of them, this many of a hundred are enough.
-const ENOUGH: usize = 70;
-/// Fewer are not waited for: little would be gained, and among so few it may take long until the next one writes.
+/// Fewer writers are not waited for: little would be gained, and among so few it may take long until the next one writes.
 const FEW: usize = 8;
 /// Writers count as the same ones when their number was the usual one so much more often than not ...
 const STEADY: u32 = 3;
@@ -78,15 +71,23 @@ impl Pace {
         };
     }
 
+    /// Whether a look at the sockets may find more than so many pieces, which are not waited for: clients
+    /// write again as soon as they have their replies.
+    pub fn expects_more_than(&self, waiting: usize) -> bool {
+        self.is_idle() && waiting < self.expected && !self.is_steady()
+    }
+
+    fn is_steady(&self) -> bool {
+        self.expected >= FEW && self.repeated >= STEADY
+    }
+
     /// When the next entry may leave if `waiting` pieces wait for it and no more come. `None`: when one is back.
     pub fn due(&self, waiting: usize) -> Option<Instant> {
         match self.in_flight {
-            0 if self.expected < FEW || waiting >= self.expected => Some(self.back),
-            0 if self.repeated >= STEADY => {
-                Some(self.back + (2 * (self.back - self.left)).clamp(GATHERING, SPACING))
+            0 if self.is_steady() && waiting < self.expected => {
+                Some(self.back + (2 * (self.back - self.left)).min(SPACING))
             }
-            0 if waiting * 100 >= self.expected * ENOUGH => Some(self.back),
-            0 => Some(self.back + GATHERING),
+            0 => Some(self.left),
             IN_FLIGHT.. => None,
             _ => Some(self.left + SPACING),
         }
@@ -97,33 +98,21 @@ impl Pace {
 mod tests {
     use super::*;
 
-    const MICRO: Duration = Duration::from_micros(1);
-
     #[test]
-    fn a_few_writers_never_wait_for_each_other() {
-        let now = Instant::now();
-        let mut pace = Pace::new(now);
-        for turn in 0..5 {
-            let now = now + turn * MICRO;
-            assert!(pace.due(1).unwrap() <= now);
-            pace.leaves(now);
-            pace.returns(1, turn as usize, now);
-        }
-    }
-
-    #[test]
-    fn most_of_those_who_wrote_last_are_waited_for_a_moment() {
+    fn those_who_wrote_last_are_expected_and_a_lone_writer_never_waits() {
         let now = Instant::now();
         let mut pace = Pace::new(now);
         pace.leaves(now);
-        pace.returns(6, 4, now + 300 * MICRO);
-        assert_eq!(pace.due(6), Some(now + 450 * MICRO));
-        assert_eq!(pace.due(7), Some(now + 300 * MICRO));
+        pace.returns(6, 4, now);
+        assert!(pace.expects_more_than(9) && !pace.expects_more_than(10));
+        pace.leaves(now);
+        pace.returns(1, 0, now);
+        assert_eq!((pace.expects_more_than(1), pace.due(1)), (false, Some(now)));
     }
 
     #[test]
     fn the_same_writers_are_all_waited_for_until_their_number_changes() {
-        let (mut now, round_trip) = (Instant::now(), 400 * MICRO);
+        let (mut now, round_trip) = (Instant::now(), Duration::from_micros(400));
         let mut pace = Pace::new(now);
         for _ in 0..=STEADY {
             assert!(pace.due(9).unwrap() <= now);
@@ -131,7 +120,7 @@ mod tests {
             now += round_trip;
             pace.returns(8, 2, now);
         }
-        assert_eq!((pace.due(9), pace.due(10)), (Some(now + 2 * round_trip), Some(now)));
+        assert_eq!((pace.due(9), pace.due(10)), (Some(now + 2 * round_trip), Some(now - round_trip)));
         pace.leaves(now);
         pace.returns(9, 0, now);
         assert_eq!(pace.due(8), Some(now));

@@ -1,7 +1,7 @@
 //! Gathers the writes of all connections into few log entries.
 //!
-//! When the next one leaves is [`crate::log::pace`]'s decision. Whoever submits, or the raft thread when an entry comes
-//! back, does the work; [`remind`] only looks after pieces that wait when neither happens.
+//! When the next one leaves is [`crate::log::pace`]'s decision. One task [forms them](propose_when_due), when the event
+//! loop has served all clients that are ready.
 //!
 //! What is too long for an entry goes in parts ([`crate::log::parts`]) with others' entries between them, so that nobody
 //! waits for all of it.
@@ -14,20 +14,22 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::log_clock::LogTime;
+use slotcast_base::time::Alarm;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_raft::group::Group;
 use slotcast_raft::machine::Local;
 use slotcast_raft::proposal::{Outcome, Proposal};
 use slotcast_raft::reads::lease::Lease;
-use slotcast_raft::workers::Workers;
 use slotcast_topology::view::View;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::task::yield_now;
+use tokio::time::Instant;
 
 use crate::asker::PieceReply;
 use crate::history::History;
@@ -41,8 +43,8 @@ use crate::stamp::Stamper;
 
 /// Parts of a long piece on their way at once.
 const PARTS_IN_FLIGHT: usize = 3;
-/// How often the reminder looks while something waits: tokio's timers know no less.
-const LOOK: Duration = Duration::from_millis(1);
+/// Times that the sockets are polled for further writes before an entry leaves, at most.
+const POLLS: usize = 4;
 /// Bytes of an entry, unless a single piece is larger.
 pub const ENTRY_BYTES: usize = 256 << 10;
 /// Units of an entry, unless a single piece has more.
@@ -77,9 +79,10 @@ pub struct Proposer {
     /// Says which version all nodes know.
     view: Arc<ArcSwap<View>>,
     queue: Mutex<Queue>,
-    reminder: Arc<Notify>,
-    /// Its shard, and who runs its scripts where the thread at hand must not.
-    pub(crate) rehearser: OnceLock<(Weak<dyn Rehearse>, Workers)>,
+    /// Wakes its task.
+    news: Arc<Notify>,
+    /// Its shard.
+    pub(crate) rehearser: OnceLock<Weak<dyn Rehearse>>,
 }
 
 struct Queue {
@@ -87,16 +90,12 @@ struct Queue {
     /// Whether any of them has a script.
     has_scripts: bool,
     pace: Pace,
-    /// The reminder looks after what waits.
-    is_watched: bool,
     /// Pieces too long for an entry.
     long: VecDeque<Long>,
     /// Whether the last entry was a part of one.
     was_part: bool,
     /// Entries under way that left because of a long piece.
     for_parts: usize,
-    /// Somebody proposes what it has taken out; it looks again afterwards. Parts must not overtake each other.
-    is_proposing: bool,
 }
 
 /// A piece that goes in parts, and those that are still to be proposed.
@@ -109,6 +108,7 @@ impl Queue {
     /// When the next entry may leave; `None`: when one is back.
     fn due(&self, now: Instant) -> Option<Instant> {
         match self.waiting.len() {
+            _ if self.needs_idle() && !self.pace.is_idle() => None,
             _ if self.may_send_part() => Some(now),
             0 => None,
             waiting => self.pace.due(waiting),
@@ -148,13 +148,11 @@ impl Proposer {
             waiting: VecDeque::new(),
             has_scripts: false,
             pace: Pace::new(Instant::now()),
-            is_watched: false,
             long: VecDeque::new(),
             was_part: false,
             for_parts: 0,
-            is_proposing: false,
         });
-        let reminder = Arc::new(Notify::new());
+        let news = Arc::new(Notify::new());
         let this = Arc::new(Self {
             lease: group.lease(),
             group,
@@ -162,10 +160,10 @@ impl Proposer {
             history,
             view,
             queue,
-            reminder: reminder.clone(),
+            news: news.clone(),
             rehearser: OnceLock::new(),
         });
-        tokio::spawn(remind(Arc::downgrade(&this), reminder));
+        spawn(Class::Batch, propose_when_due(Arc::downgrade(&this), news));
         this
     }
 
@@ -188,19 +186,17 @@ impl Proposer {
     pub fn submit(self: &Arc<Self>, piece: Piece, units: Vec<u8>) {
         #[cfg(feature = "broken")]
         let piece = acknowledged_early(piece, &units);
-        let has_scripts = self.queue_up(piece, units);
-        // Who brings scripts has a thread that may run them.
-        self.propose_waiting(has_scripts.into());
+        self.queue_up(piece, units);
+        self.news.notify_one();
     }
 
-    /// The same for several, on a thread that must run no script.
+    /// The same for several.
     pub fn submit_all(self: &Arc<Self>, pieces: Vec<(Piece, Vec<u8>)>) {
-        pieces.into_iter().for_each(|(piece, units)| _ = self.queue_up(piece, units));
-        self.propose_waiting(0);
+        pieces.into_iter().for_each(|(piece, units)| self.queue_up(piece, units));
+        self.news.notify_one();
     }
 
-    /// Whether it has scripts.
-    fn queue_up(&self, piece: Piece, units: Vec<u8>) -> bool {
+    fn queue_up(&self, piece: Piece, units: Vec<u8>) {
         let has_scripts = piece.scripts().next().is_some();
         match self.is_long(&units) && !has_scripts {
             true => self.queue_long(piece, units),
@@ -210,7 +206,6 @@ impl Proposer {
                 queue.waiting.push_back((piece, units));
             }
         }
-        has_scripts
     }
 
     /// Whether all that was submitted has been applied or refused.
@@ -239,7 +234,7 @@ impl Proposer {
         let mut queue = self.queue.lock();
         pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
         drop(queue);
-        self.propose_waiting(0);
+        self.news.notify_one();
     }
 
     /// Whether units go in parts. While some nodes know none they go whole, however long they are.
@@ -269,85 +264,75 @@ impl Proposer {
         Some(units)
     }
 
-    /// `rehearsals`: so many may take this thread's time; further ones get another.
-    fn propose_waiting(self: &Arc<Self>, mut rehearsals: usize) {
-        loop {
-            let mut queue = self.queue.lock();
-            if queue.is_proposing || queue.needs_idle() && !queue.pace.is_idle() {
-                return;
+    /// Proposes the next entry if it is due; when to look again, unless there is news.
+    fn propose_next(self: &Arc<Self>, now: Instant) -> Option<Instant> {
+        let mut queue = self.queue.lock();
+        let due = queue.due(now)?;
+        if due > now {
+            return Some(due);
+        }
+        let part_fits = queue.may_send_part();
+        queue.for_parts += usize::from(part_fits);
+        queue.pace.leaves(now);
+        let beginning = self.beginning();
+        let has_history = beginning.is_none();
+        if let Some(beginning) = beginning {
+            // No write is without a place in a history; the first such entry begins it, in the others it does nothing. Long
+            // pieces wait for that.
+            queue.waiting.push_front((Piece::unasked(), beginning));
+        }
+        let time = self.stamp.departs();
+        let part = if part_fits && has_history { queue.next_part() } else { None };
+        // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
+        let least = if has_history { 1 } else { 2 };
+        match part {
+            Some((part, piece)) => {
+                drop(queue);
+                self.propose_part(part, piece, time);
             }
-            let now = Instant::now();
-            if queue.due(now).is_none_or(|due| due > now) {
-                if !queue.is_watched && !queue.waiting.is_empty() {
-                    queue.is_watched = true;
-                    self.reminder.notify_one();
-                }
-                return;
+            None if queue.has_scripts => {
+                let fitting = fitting(&queue.waiting, least);
+                let pieces = queue.waiting.drain(..fitting).collect();
+                drop(queue);
+                self.rehearse(pieces, time, part_fits);
             }
-            let part_fits = queue.may_send_part();
-            queue.for_parts += usize::from(part_fits);
-            queue.pace.leaves(now);
-            let beginning = self.beginning();
-            let has_history = beginning.is_none();
-            if let Some(beginning) = beginning {
-                // No write is without a place in a history; the first such entry begins it, in the others it does nothing. Long
-                // pieces wait for that.
-                queue.waiting.push_front((Piece::unasked(), beginning));
+            None => {
+                let (pieces, bytes) = self.gather(&mut queue.waiting, least, time);
+                drop(queue);
+                self.propose(pieces, bytes, time, part_fits);
             }
-            let time = self.stamp.departs();
-            let part = if part_fits && has_history { queue.next_part() } else { None };
-            // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
-            let least = if has_history { 1 } else { 2 };
-            queue.is_proposing = true;
-            let (pieces, bytes) = match part {
-                Some((mut part, piece)) => {
-                    parts::stamp(&mut part, time, self.stamp.seed());
-                    match piece {
-                        Some(piece) if piece.condition().is_some_and(Condition::is_positional) => {
-                            drop(queue);
-                            return self.on_worker(move |this| this.propose_last_part(piece, part, time));
-                        }
-                        piece => (Vec::from_iter(piece), part),
-                    }
+        }
+        self.queue.lock().due(now)
+    }
+
+    /// Has the sockets polled for as long as that brings writes which are expected. It never waits for one.
+    async fn collect(&self) {
+        let mut before = 0;
+        for _ in 0..POLLS {
+            {
+                let queue = self.queue.lock();
+                let waiting = queue.waiting.len();
+                if std::mem::replace(&mut before, waiting) == waiting
+                    || !queue.pace.expects_more_than(waiting)
+                {
+                    return;
                 }
-                None if queue.has_scripts => {
-                    let fitting = fitting(&queue.waiting, least);
-                    let pieces = queue.waiting.drain(..fitting).collect();
-                    drop(queue);
-                    let Some(left) = rehearsals.checked_sub(1) else {
-                        return self.on_worker(move |this| this.rehearse(pieces, time, part_fits));
-                    };
-                    rehearsals = left;
-                    self.rehearse(pieces, time, part_fits);
-                    continue;
-                }
-                None => self.gather(&mut queue.waiting, least, time),
-            };
-            drop(queue);
-            self.propose(pieces, bytes, time, part_fits);
-            self.queue.lock().is_proposing = false;
+            }
+            yield_now().await;
         }
     }
 
-    /// Goes on proposing on a thread that may touch keys, beginning with `first`.
-    fn on_worker(self: &Arc<Self>, first: impl FnOnce(&Arc<Self>) + Send + 'static) {
-        let (this, workers) = (self.clone(), self.rehearser.get().map(|(_, workers)| workers.clone()));
-        workers.unwrap_or_default().start(move || {
-            first(&this);
-            this.propose_waiting(usize::MAX);
-        });
-    }
-
     fn shard(&self) -> Option<Arc<dyn Rehearse>> {
-        self.rehearser.get()?.0.upgrade()
+        self.rehearser.get()?.upgrade()
     }
 
-    /// Of a piece with a condition. It goes even if that has failed, so that the replicas free the other parts.
-    fn propose_last_part(self: &Arc<Self>, piece: Piece, mut part: Vec<u8>, time: LogTime) {
-        let unseen = self.shard().zip(piece.condition()).map(|(shard, condition)| shard.check(condition));
-        parts::put_unseen(unseen.unwrap_or(VOID), &mut part);
-        self.propose(vec![piece], part, time, true);
-        self.queue.lock().is_proposing = false;
+    /// The last part, which has the piece, goes even if its condition has failed, so that the replicas free the other parts.
+    fn propose_part(self: &Arc<Self>, mut part: Vec<u8>, piece: Option<Piece>, time: LogTime) {
+        parts::stamp(&mut part, time, self.stamp.seed());
+        if let Some(condition) = piece.as_ref().and_then(Piece::condition).filter(|it| it.is_positional()) {
+            parts::put_unseen(self.shard().map_or(VOID, |shard| shard.check(condition)), &mut part);
+        }
+        self.propose(Vec::from_iter(piece), part, time, true);
     }
 
     /// Takes the pieces that fit into an entry, and `least` of them in any case.
@@ -384,7 +369,6 @@ impl Proposer {
             Some((pieces, bytes)) => self.propose(pieces, bytes, time, for_part),
             None => self.note_return(time, taken, for_part),
         }
-        self.queue.lock().is_proposing = false;
     }
 
     /// An entry of this time, with so many pieces, is no longer under way.
@@ -415,7 +399,7 @@ impl Proposer {
                 Outcome::Applied { .. } | Outcome::Unknown => {}
             }
             this.note_return(time, count, for_part);
-            this.propose_waiting(0);
+            this.news.notify_one();
         };
         self.group.propose(Proposal { bytes: Bytes::from(bytes), local: Some(local) }, Box::new(done));
     }
@@ -448,26 +432,25 @@ fn fitting(waiting: &Waiting, least: usize) -> usize {
     fitting.count().max(least).min(waiting.len())
 }
 
-/// Looks after pieces that wait while nobody submits and no entry comes back.
-async fn remind(proposer: Weak<Proposer>, reminder: Arc<Notify>) {
-    loop {
-        reminder.notified().await;
-        loop {
-            sleep(LOOK).await;
-            let Some(proposer) = proposer.upgrade() else { return };
-            proposer.propose_waiting(0);
-            let mut queue = proposer.queue.lock();
-            queue.is_watched = !queue.waiting.is_empty();
-            if !queue.is_watched {
-                break;
-            }
+/// The proposer's task. Nobody else forms entries, so parts keep their order.
+async fn propose_when_due(proposer: Weak<Proposer>, news: Arc<Notify>) {
+    let mut alarm = Alarm::default();
+    while let Some(proposer) = proposer.upgrade() {
+        proposer.collect().await;
+        let now = Instant::now();
+        let due = proposer.propose_next(now);
+        drop(proposer);
+        match due {
+            Some(due) if due <= now => yield_now().await,
+            Some(due) => drop(alarm.before(due, news.notified()).await),
+            None => news.notified().await,
         }
     }
 }
 
 impl Drop for Proposer {
     fn drop(&mut self) {
-        self.reminder.notify_one();
+        self.news.notify_one();
     }
 }
 

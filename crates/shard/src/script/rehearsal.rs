@@ -21,7 +21,6 @@ use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::script::Patience;
 use slotcast_lua::sources::Sha;
-use slotcast_raft::workers::Workers;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::Request;
 use slotcast_wire::slot::slot_of;
@@ -46,10 +45,10 @@ use crate::unit::{Resolved, parse_logged, seed_of};
 const SPARE_FOR: Millis = 1_000;
 
 impl Shard {
-    /// Attaches the way through the log. `workers` run the scripts that have had to wait for an entry.
-    pub fn attach(self: &Arc<Self>, proposer: Arc<Proposer>, workers: Workers) {
+    /// Attaches the way through the log.
+    pub fn attach(self: &Arc<Self>, proposer: Arc<Proposer>) {
         let shard = Arc::downgrade(self);
-        proposer.rehearser.get_or_init(|| (shard, workers));
+        proposer.rehearser.get_or_init(|| shard);
         self.proposer.store(Some(proposer));
     }
 

@@ -1,23 +1,21 @@
-//! The threads: those that own connections, the one that runs the node's part of the cluster, and its workers.
+//! The task that runs the node's part of the cluster, and its workers.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, join, join3, join4};
-use rand::Rng;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
 use slotcast_cluster::directory::{lock, node_id};
 use slotcast_cluster::options::ClusterOptions;
 use slotcast_cluster::standing::Inspector;
 use slotcast_config::Config;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_keyspace::memory::record::with_pool_spares;
-use slotcast_lua::STACK;
 use slotcast_net::bus::Bus;
-use slotcast_net::bus::call::MOST_LINES;
 use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::tls::Tls;
 use slotcast_net::bus::transport::{Tcp, Transport};
@@ -25,23 +23,16 @@ use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_raft::workers::Workers;
 use slotcast_session::shared::proposed::{PROPOSALS, Proposed, Takeover};
-use slotcast_shard::log::mailbox::deliver_here;
 use slotcast_topology::Shape;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::view::View;
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::mpsc::{self, Receiver, Sender, channel};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
-use tracing::debug;
 
 use crate::node::comparison::compare;
-use crate::node::forwarding::ask_from_here;
 use crate::node::hosted::Hosted;
-use crate::node::memory::reclaimer::help_to_expire;
 use crate::node::migration::migrate;
-use crate::server::Server;
-use crate::server::connection::listener::{Accepted, HANDOVER, serve};
 
 /// After handing its leaderships over a stopping node goes on redirecting for so long, so that clients leave it by
 /// MOVED, with an answer to everything they have asked. Shorter than a leadership takes to come home.
@@ -50,58 +41,8 @@ const LINGER: Duration = Duration::from_millis(300);
 /// Shards that wait for their home to be changed (CLUSTER FAILOVER); a client that asks for more is refused.
 const HOMES: usize = 64;
 
-/// Running threads, each with a queue of connections to take over. They end with the process.
-pub struct IoThreads {
-    senders: Vec<Sender<Accepted>>,
-}
-
-impl IoThreads {
-    /// Starts `count` threads. They help with expiry when it is `behind`, and the first ask leaders over `bus` themselves.
-    pub fn start(
-        count: usize,
-        server: &Arc<Server>,
-        behind: Option<Arc<Notify>>,
-        bus: Option<&Bus>,
-    ) -> io::Result<Self> {
-        let mut senders = Vec::new();
-        for n in 0..count {
-            let (sender, accepted) = channel(HANDOVER);
-            let server = server.clone();
-            let runtime = Builder::new_current_thread().thread_stack_size(STACK).enable_all().build()?;
-            if let Some(behind) = &behind {
-                runtime.spawn(help_to_expire(server.clone(), behind.clone()));
-            }
-            if let Some(bus) = bus.filter(|_| n < MOST_LINES) {
-                runtime.spawn(ask_from_here(server.clone(), bus.clone()));
-            }
-            let thread = std::thread::Builder::new().name(format!("io-{n}")).stack_size(STACK);
-            thread.spawn(move || {
-                runtime.block_on(own(accepted, server));
-            })?;
-            senders.push(sender);
-        }
-        Ok(Self { senders })
-    }
-
-    /// Where to hand connections over.
-    pub fn senders(&self) -> Vec<Sender<Accepted>> {
-        self.senders.clone()
-    }
-}
-
-async fn own(mut accepted: Receiver<Accepted>, server: Arc<Server>) {
-    let rings = server.context.rings.clone();
-    tokio::spawn(async move { rings.wake_here().await });
-    tokio::spawn(deliver_here());
-    while let Some(client) = accepted.recv().await {
-        if let Err(error) = serve(client, &server) {
-            debug!(%error, "a connection was gone before it was served");
-        }
-    }
-}
-
-/// The thread that runs Raft groups and the bus.
-pub struct ClusterThread {
+/// What the rest of the node has of that task.
+pub struct ClusterTask {
     /// This node.
     pub me: NodeId,
     /// What to route by.
@@ -124,17 +65,16 @@ pub struct ClusterThread {
     pub changes: mpsc::Sender<Proposed>,
     /// Takes a region that is to go on alone.
     pub takeovers: mpsc::Sender<Takeover>,
-    /// Runs further tasks there.
-    pub runtime: Handle,
     stop: mpsc::Sender<Stop>,
 }
 
 /// What has to end before the node leaves its cluster, and whom to tell when it has left.
 type Stop = (BoxFuture<'static, ()>, oneshot::Sender<()>);
 
-impl ClusterThread {
-    /// Starts the thread and, on it, the node's part of the cluster.
+impl ClusterTask {
+    /// Starts it on the event loop, whose reactor this is.
     pub async fn start(
+        reactor: &Handle,
         config: &Arc<Config>,
         hosted: &Hosted,
         certificates: Option<Arc<Certificates>>,
@@ -145,19 +85,13 @@ impl ClusterThread {
         let (takeovers, partings) = mpsc::channel(1);
         let (started, running) = oneshot::channel();
         let (catching_up, caught_up) = watch::channel(None);
-        let runtime =
-            Builder::new_current_thread().thread_name("worker").thread_stack_size(STACK).enable_all().build();
-        let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
         let (config, mut hosted) = (config.clone(), hosted.clone());
-        let handle = runtime.handle().clone();
-        hosted.workers = workers(handle.clone());
+        hosted.workers = workers(reactor.clone());
         let wanted = Wanted { started, catching_up, wishes, proposals, partings, stopping };
         let transport = transport(&config, certificates);
-        let body = move || runtime.block_on(live(config, hosted, transport, wanted));
-        let thread = std::thread::Builder::new().name("cluster".into()).stack_size(STACK).spawn(body);
-        thread.map_err(|error| format!("cannot start a thread: {error}"))?;
+        spawn(Class::Control, live(config, hosted, transport, wanted));
         let Running { me, view, changed, bus, gathering, disk, inspector } =
-            running.await.map_err(|_| "the cluster's thread has ended")??;
+            running.await.map_err(|_| "the cluster's task has ended")??;
         Ok(Self {
             me,
             view,
@@ -170,7 +104,6 @@ impl ClusterThread {
             homes,
             changes,
             takeovers,
-            runtime: handle,
             stop,
         })
     }
@@ -184,13 +117,13 @@ impl ClusterThread {
     }
 }
 
-/// The threads that apply, cut and move shards: the cluster runtime's pool for blocking work. It starts a thread whenever all are
-/// busy, so one shard's long entry holds up no other. Whatever takes its place needs stacks of [`STACK`] bytes, for scripts.
-fn workers(runtime: Handle) -> Workers {
-    Workers::new(move |work| drop(runtime.spawn_blocking(|| with_pool_spares(work))))
+/// Entries are applied on the event loop. Shards are cut and moved by the reactor's pool for blocking work.
+fn workers(reactor: Handle) -> Workers {
+    Workers::new(move |work| drop(reactor.spawn_blocking(|| with_pool_spares(work))))
+        .with_entries_by(|work| spawn(Class::Apply, async { with_pool_spares(work) }))
 }
 
-/// What the thread gives out; see [`ClusterThread`].
+/// What the task gives out; see [`ClusterTask`].
 struct Running {
     me: NodeId,
     view: Arc<ArcSwap<View>>,
@@ -201,7 +134,7 @@ struct Running {
     inspector: Inspector,
 }
 
-/// What the rest of the node wants of the thread: to hear that it runs, homes for shards, another topology, an end.
+/// What the rest of the node wants of the task: to hear that it runs, homes for shards, another topology, an end.
 struct Wanted {
     started: oneshot::Sender<Result<Running, String>>,
     catching_up: watch::Sender<Option<u64>>,
@@ -221,7 +154,7 @@ fn transport(config: &Config, certificates: Option<Arc<Certificates>>) -> Arc<dy
 
 async fn live(config: Arc<Config>, hosted: Hosted, transport: Arc<dyn Transport>, wanted: Wanted) {
     let Wanted { started, catching_up, mut wishes, mut proposals, mut partings, mut stopping } = wanted;
-    // Held until the thread ends.
+    // Held until the task ends.
     let held = lock(Path::new(&config.startup.dir));
     let entered = match &held {
         Ok(_) => enter(&config, &hosted, transport).await,
@@ -291,7 +224,7 @@ async fn leave(cluster: &Cluster, until: Instant, drain: Option<BoxFuture<'stati
 /// Between two looks whether this node has caught up with the metadata group.
 const GLANCE: Duration = Duration::from_millis(10);
 
-/// See [`ClusterThread::caught_up`]. Its own log doesn't tell: users may have been changed while it was away.
+/// See [`ClusterTask::caught_up`]. Its own log doesn't tell: users may have been changed while it was away.
 async fn tell_caught_up(cluster: &Cluster, told: &watch::Sender<Option<u64>>) {
     let mut topology = cluster.topology();
     loop {
@@ -316,12 +249,11 @@ async fn enter(
     hosted: &Hosted,
     transport: Arc<dyn Transport>,
 ) -> Result<(NodeId, Cluster), String> {
-    let mut rng = rand::rng();
     let startup = &config.startup;
-    let me =
-        node_id(Path::new(&startup.dir), &mut rng).map_err(|error| format!("{}: {error}", startup.dir))?;
+    let me = node_id(Path::new(&startup.dir), &mut rand::rng())
+        .map_err(|error| format!("{}: {error}", startup.dir))?;
     let secret = Secret::new(&config.cluster_secret());
-    let options = ClusterOptions::read(config, me, transport, secret, rng.next_u64())
+    let options = ClusterOptions::read(config, me, transport, secret, rand::random())
         .map_err(|error| format!("cannot use {}: {error}", startup.dir))?;
     let listen = options.listen.first().map_or_else(|| "any address".to_owned(), ToString::to_string);
     let cluster = Cluster::start(options, hosted.factory()).await.map_err(|error| {

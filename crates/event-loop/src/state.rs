@@ -1,0 +1,244 @@
+//! What each thread of the loop does next. Pure: it is told what happens, and when.
+//!
+//! Threads are numbered. The **active** ones are the first `width` that are not **stalled**, which is caught in a slow task.
+//! An active thread sleeps only while another polls, so somebody always hears the sockets or is about to.
+
+use std::time::{Duration, Instant};
+
+use crate::class::Class;
+use crate::queues::Queues;
+
+/// The sockets are polled after so long, however many tasks are ready.
+const ROUND: Duration = Duration::from_millis(1);
+/// Threads that the tasks of one class may stall. Then none of that class runs until a thread is free; the others go on.
+const MAX_STALLED: usize = 256;
+
+/// What a thread is to do.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step<T> {
+    /// Run this task.
+    Run(T),
+    /// Run the reactor until a task is ready.
+    Poll,
+    /// Sleep until it is woken.
+    Sleep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Activity {
+    /// Or not started.
+    Asleep,
+    /// About to ask for a step.
+    Awake,
+    Polling,
+    Running(Class, Instant),
+    Stalled(Class),
+}
+
+/// The loop's tasks and threads.
+pub struct State<T> {
+    /// Whoever adds a task interrupts the thread that polls.
+    pub queues: Queues<T>,
+    /// How many threads are active.
+    pub width: usize,
+    /// How often a thread has stalled.
+    pub stalls: u64,
+    /// The time that tasks have taken, stalled ones aside.
+    pub busy: Duration,
+    /// Whether a task that serves requests has begun since this was cleared.
+    pub is_in_use: bool,
+    /// By number. At least `width` of them are not stalled.
+    threads: Vec<Activity>,
+    is_polled: bool,
+    /// A task of [`Class::Control`] runs.
+    is_controlled: bool,
+    /// By class.
+    stalled: [usize; Class::ALL.len()],
+    round_ends: Instant,
+}
+
+impl<T> State<T> {
+    /// With one active thread of so many, which has yet to be woken.
+    pub fn new(threads: usize, now: Instant) -> Self {
+        State {
+            queues: Queues::new(),
+            width: 1,
+            stalls: 0,
+            busy: Duration::ZERO,
+            is_in_use: false,
+            threads: vec![Activity::Asleep; threads],
+            is_polled: false,
+            is_controlled: false,
+            stalled: Default::default(),
+            round_ends: now,
+        }
+    }
+
+    /// A thread has finished its last step.
+    pub fn step(&mut self, thread: usize, now: Instant) -> Step<T> {
+        self.finish(thread, now);
+        let is_active = self.active().any(|active| active == thread);
+        let may_poll = is_active && !self.is_polled;
+        let may_run = is_active && !(may_poll && now >= self.round_ends);
+        let class = self.next().filter(|_| may_run);
+        let (activity, step) = match class.and_then(|class| Some((class, self.queues.pop(class)?))) {
+            Some((class, task)) => (Activity::Running(class, now), Step::Run(task)),
+            None if may_poll => (Activity::Polling, Step::Poll),
+            None => (Activity::Asleep, Step::Sleep),
+        };
+        self.is_in_use |= class.is_some_and(Class::serves_requests);
+        self.is_polled |= activity == Activity::Polling;
+        self.is_controlled |= class == Some(Class::Control);
+        self.threads[thread] = activity;
+        step
+    }
+
+    fn finish(&mut self, thread: usize, now: Instant) {
+        match std::mem::replace(&mut self.threads[thread], Activity::Awake) {
+            Activity::Polling => {
+                (self.is_polled, self.round_ends) = (false, now + ROUND);
+                self.queues.begin_round();
+            }
+            Activity::Running(class, since) => {
+                self.is_controlled &= class != Class::Control;
+                self.busy += now.saturating_duration_since(since);
+            }
+            Activity::Stalled(class) => {
+                self.is_controlled &= class != Class::Control;
+                self.stalled[class as usize] -= 1;
+            }
+            Activity::Asleep | Activity::Awake => {}
+        }
+    }
+
+    fn next(&self) -> Option<Class> {
+        self.queues.next(|class| match class {
+            Class::Control => !self.is_controlled,
+            _ => self.stalled[class as usize] < MAX_STALLED,
+        })
+    }
+
+    /// Whether the thread that polls must not wait for the sockets.
+    pub fn has_work(&self) -> bool {
+        self.next().is_some() || self.queues.has_deferred()
+    }
+
+    fn active(&self) -> impl Iterator<Item = usize> {
+        let is_free = |thread: &usize| !matches!(self.threads[*thread], Activity::Stalled(_));
+        (0..self.threads.len()).filter(is_free).take(self.width)
+    }
+
+    /// A thread that has to be woken or started, and counts as awake from here on: an active one, if there is a task or the reactor
+    /// for it. One at a time, since the work may be gone before it is up.
+    pub fn take_sleeper(&mut self) -> Option<usize> {
+        let sleeper = self.active().find(|thread| self.threads[*thread] == Activity::Asleep)?;
+        let is_needed = !self.is_polled || self.next().is_some();
+        if !is_needed || self.threads.contains(&Activity::Awake) {
+            return None;
+        }
+        self.threads[sleeper] = Activity::Awake;
+        Some(sleeper)
+    }
+
+    /// That thread could not be started.
+    pub fn return_sleeper(&mut self, thread: usize) {
+        self.threads[thread] = Activity::Asleep;
+    }
+
+    /// Whether nobody has woken a thread.
+    pub fn is_asleep(&self, thread: usize) -> bool {
+        self.threads[thread] == Activity::Asleep
+    }
+
+    /// How many threads are stalled.
+    pub fn stalled(&self) -> usize {
+        self.stalled.iter().sum()
+    }
+
+    /// Has so many threads be active from now on, without those whose task has run for longer than `limit`.
+    pub fn review(&mut self, width: usize, limit: Duration, now: Instant) {
+        for activity in &mut self.threads {
+            if let Activity::Running(class, since) = *activity
+                && now >= since + limit
+            {
+                *activity = Activity::Stalled(class);
+                self.stalled[class as usize] += 1;
+                self.stalls += 1;
+            }
+        }
+        self.width = width;
+        self.threads.resize(self.threads.len().max(width + self.stalled()), Activity::Asleep);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_millis(5);
+
+    /// With its first thread polling, and these tasks ready.
+    fn polling(width: usize, tasks: &[Class]) -> (State<Class>, Instant) {
+        let now = Instant::now();
+        let mut state = State::new(width, now);
+        state.review(width, LIMIT, now);
+        assert_eq!((state.take_sleeper(), state.step(0, now)), (Some(0), Step::Poll));
+        assert_eq!(state.take_sleeper(), None);
+        tasks.iter().for_each(|class| state.queues.push(*class, *class, false));
+        (state, now)
+    }
+
+    #[test]
+    fn one_thread_does_everything_and_polls_in_time() {
+        let (mut state, now) = polling(1, &[Class::Client; 3]);
+        assert_eq!((state.step(0, now), state.take_sleeper()), (Step::Run(Class::Client), None));
+        assert_eq!(state.step(0, now + ROUND / 2), Step::Run(Class::Client));
+        assert_eq!(state.step(0, now + ROUND), Step::Poll);
+        assert!(state.has_work());
+    }
+
+    #[test]
+    fn another_thread_stands_in_for_a_stalled_one_until_that_is_back() {
+        let (mut state, now) = polling(1, &[Class::Apply]);
+        state.step(0, now);
+        state.review(1, LIMIT, now + LIMIT / 2);
+        assert_eq!(state.take_sleeper(), None);
+        let now = now + LIMIT;
+        state.review(1, LIMIT, now);
+        assert_eq!((state.take_sleeper(), state.step(1, now)), (Some(1), Step::Poll));
+        assert_eq!((state.step(0, now), state.take_sleeper()), (Step::Sleep, None));
+        assert_eq!((state.step(1, now), state.take_sleeper()), (Step::Sleep, Some(0)));
+        assert_eq!((state.step(0, now), state.stalls), (Step::Poll, 1));
+    }
+
+    #[test]
+    fn a_wide_loop_runs_several_groups_at_once() {
+        let (mut state, now) = polling(3, &[Class::Raft; 4]);
+        for (thread, woken) in [(0, Some(1)), (1, Some(2)), (2, None)] {
+            assert_eq!((state.step(thread, now), state.take_sleeper()), (Step::Run(Class::Raft), woken));
+        }
+    }
+
+    #[test]
+    fn control_tasks_exclude_each_other() {
+        let (mut state, now) = polling(2, &[Class::Control, Class::Control, Class::Client]);
+        assert_eq!((state.step(0, now), state.take_sleeper()), (Step::Run(Class::Control), Some(1)));
+        assert_eq!([state.step(1, now), state.step(1, now)], [Step::Run(Class::Client), Step::Poll]);
+        assert!(!state.has_work());
+        assert_eq!(state.step(0, now), Step::Run(Class::Control));
+    }
+
+    #[test]
+    fn clients_stall_only_so_many_threads_and_entries_are_still_applied() {
+        let (mut state, now) = polling(1, &[Class::Client; MAX_STALLED + 1]);
+        for thread in 0..MAX_STALLED {
+            assert_eq!(state.step(thread, now), Step::Run(Class::Client));
+            state.review(1, Duration::ZERO, now);
+            assert_eq!(state.take_sleeper(), Some(thread + 1));
+        }
+        assert_eq!((state.step(MAX_STALLED, now), state.has_work()), (Step::Poll, false));
+        state.queues.push(Class::Apply, Class::Apply, false);
+        assert_eq!(state.step(MAX_STALLED, now), Step::Run(Class::Apply));
+        assert_eq!(state.step(7, now), Step::Run(Class::Client));
+    }
+}
