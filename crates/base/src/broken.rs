@@ -37,10 +37,20 @@ pub enum Rule {
     IndexIgnored,
     /// Followers hear of commits that their leader has not applied.
     FollowerAhead,
+    /// A SET is an early fill although its key has a value.
+    FillOverwrites,
+    /// A SET is an early fill although another write to its key is under way.
+    FillBehindWrite,
+    /// Reads do not wait for early fills.
+    FillUnseen,
+    /// Early fills that were lost are proposed in a later term.
+    FillInLaterTerm,
+    /// A SET is an early fill although the lease has run out.
+    FillWithoutLease,
 }
 
 /// All of them, by the names to ask for them by.
-pub const ALL: [(&str, Rule); 13] = [
+pub const ALL: [(&str, Rule); 18] = [
     ("acknowledged-early", Rule::AcknowledgedEarly),
     ("read-without-lease", Rule::ReadWithoutLease),
     ("vote-forgotten", Rule::VoteForgotten),
@@ -54,6 +64,11 @@ pub const ALL: [(&str, Rule); 13] = [
     ("snapshot-repeated", Rule::SnapshotRepeated),
     ("index-ignored", Rule::IndexIgnored),
     ("follower-ahead", Rule::FollowerAhead),
+    ("fill-overwrites", Rule::FillOverwrites),
+    ("fill-behind-write", Rule::FillBehindWrite),
+    ("fill-unseen", Rule::FillUnseen),
+    ("fill-in-later-term", Rule::FillInLaterTerm),
+    ("fill-without-lease", Rule::FillWithoutLease),
 ];
 
 /// Whether a rule is to be broken.

@@ -246,6 +246,8 @@ impl Cluster {
         self.hand_over().await;
         *self.tasks.lock() = Tasks::default();
         let members = self.groups.all();
+        // A shard with one replica has had no handover that would wait for them.
+        let _redeemed = futures::future::join_all(members.iter().map(Group::redeem_pledges)).await;
         futures::future::join_all(members.iter().map(Group::shutdown)).await;
         self.identity.bus.shutdown();
         if let Err(error) = self.groups.stop().await {

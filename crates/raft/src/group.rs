@@ -82,7 +82,7 @@ impl Group {
     /// a short, bounded time for it to come back. Outcomes come as the log advances: on a member that lost its
     /// leadership and is cut off from the others an outcome may take until it hears from them again.
     pub fn propose(&self, proposal: Proposal, done: Done) {
-        self.0.propose(proposal, done);
+        self.0.propose(proposal, None, done);
     }
 
     /// The group as this member sees it, now and after each change (progress figures may lag by a heartbeat, on a follower to
@@ -297,6 +297,7 @@ impl Group {
     /// the one that was asked.
     pub async fn transfer_to_first_of(&self, heirs: &[MemberId]) -> Result<MemberId, GroupError> {
         let told = self.0.transfer.lock().await;
+        let _redeemed = self.redeem_pledges().await;
         let mut state = self.0.state.subscribe();
         let term = {
             let state = state.borrow_and_update();

@@ -189,6 +189,7 @@ impl Groups {
             state: watch::Sender::new(GroupState::default()),
             lease_ends: Mutex::default(),
             transfer: Default::default(),
+            pledges: Arc::default(),
             queue: Mutex::new(Queue::default()),
             wake: Notify::new(),
             stopped: AtomicBool::new(false),

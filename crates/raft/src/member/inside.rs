@@ -58,6 +58,8 @@ pub struct Inside {
     /// Held while the leadership is handed over, or must not be. The last term in which the followers were told to let go of their
     /// promises.
     pub transfer: tokio::sync::Mutex<Option<u64>>,
+    /// Each [pledge](crate::member::pledge) holds a share.
+    pub pledges: Arc<tokio::sync::RwLock<()>>,
     pub queue: Mutex<Queue>,
     /// Wakes the driver.
     pub wake: Notify,
@@ -237,7 +239,10 @@ impl Inside {
     pub fn set_lease(&self, term: u64, backing: Option<Backing>) {
         let ends = self.lease_ends.lock();
         match backing {
-            Some(backing) if ends.is_none_or(|ends| ends < term) => self.lease.extend(backing),
+            Some(backing) if ends.is_none_or(|ends| ends < term) => {
+                self.lease.enter(term);
+                self.lease.extend(backing);
+            }
             _ => self.lease.revoke(),
         }
     }

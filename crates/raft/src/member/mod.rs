@@ -5,6 +5,7 @@ pub(crate) mod driver;
 pub(crate) mod inside;
 mod leaving;
 pub mod membership;
+pub mod pledge;
 mod propose;
 pub(crate) mod queue;
 mod stall;

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use openraft::errors::{ClientWriteError, ForwardReason};
+use openraft::vote::leader_id_std::CommittedLeaderId;
 use tokio::time::Instant;
 
 use crate::member::inside::Inside;
@@ -20,9 +21,9 @@ const MAX_WAITING: usize = 1024;
 
 impl Inside {
     /// See [`crate::group::Group::propose`].
-    pub fn propose(self: &Arc<Self>, proposal: Proposal, done: Done) {
+    pub fn propose(self: &Arc<Self>, proposal: Proposal, term: Option<u64>, done: Done) {
         let until = Instant::now() + self.options.timing.election_max * 2;
-        let attempt = Attempt { proposal, promise: Promise::new(done), until };
+        let attempt = Attempt { proposal, term, promise: Promise::new(done), until };
         if attempt.proposal.bytes.len() > MAX_PROPOSAL || self.stopped.load(Ordering::Acquire) {
             return attempt.promise.keep(Outcome::NotLeader { leader: None });
         }
@@ -38,8 +39,16 @@ impl Inside {
     /// stopping makes us wait; the outcome is unknown then.
     fn submit(self: &Arc<Self>, attempt: Attempt) {
         let (proposal, inside) = (attempt.proposal.clone(), self.clone());
+        let term = attempt.term;
         let callback = Callback(Box::new(move |result| inside.settle(attempt, result)));
-        let sent = self.call(|raft| async move { raft.client_write_ff(proposal, Some(callback)).await });
+        let sent = self.call(|raft| async move {
+            match term {
+                Some(term) => {
+                    raft.write(proposal).with_leader(CommittedLeaderId::new(term)).responder(callback).await
+                }
+                None => raft.client_write_ff(proposal, Some(callback)).await,
+            }
+        });
         let _ = tokio::task::unconstrained(sent).now_or_never();
     }
 
@@ -62,7 +71,7 @@ impl Inside {
     /// our count, and would refuse the proposal again and again.
     fn wait(&self, attempt: Attempt) {
         let mut queue = self.queue.lock();
-        if queue.waiting.len() < MAX_WAITING && Instant::now() < attempt.until {
+        if attempt.term.is_none() && queue.waiting.len() < MAX_WAITING && Instant::now() < attempt.until {
             queue.waiting.push_back(attempt);
         } else {
             drop(queue);

@@ -19,6 +19,8 @@ pub struct Queue {
 pub struct Attempt {
     /// What to propose.
     pub proposal: Proposal,
+    /// The term of its [pledge](crate::member::pledge), if it has one. Then it never waits.
+    pub term: Option<u64>,
     /// Whom to tell.
     pub promise: Promise,
     /// Until when it may wait for the lease.

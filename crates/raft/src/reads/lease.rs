@@ -30,6 +30,7 @@ struct Span {
     since: AtomicU64,
     /// Or [`NONE`], or [`NEVER_AGAIN`].
     until: AtomicU64,
+    term: AtomicU64,
 }
 
 const NONE: u64 = 0;
@@ -85,6 +86,17 @@ impl Lease {
     pub fn until(&self) -> Option<Instant> {
         let until = self.span.until.load(Ordering::Acquire);
         (until > NEVER_AGAIN).then(|| self.start + Duration::from_nanos(until))
+    }
+
+    /// The term in which it was last extended.
+    #[inline]
+    pub fn term(&self) -> u64 {
+        self.span.term.load(Ordering::Acquire)
+    }
+
+    /// It is about to be extended in this term.
+    pub(crate) fn enter(&self, term: u64) {
+        self.span.term.store(term, Ordering::Release);
     }
 
     /// Lets it last as long as this majority stands behind it.
