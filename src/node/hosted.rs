@@ -103,7 +103,7 @@ impl Hosted {
         let shard = self.made(id)?;
         if shard.proposer().is_none_or(|proposer| proposer.group().member() != group.member()) {
             let (stamp, history) = (shard.stamp.clone(), shard.history.clone());
-            shard.attach(Proposer::new(group.clone(), stamp, history, view.clone()));
+            shard.attach(Proposer::new(group.clone(), stamp, history, shard.fills.clone(), view.clone()));
         }
         Some(shard)
     }

@@ -375,6 +375,7 @@ impl Rooms {
             all_nodes: None,
             redirects: None,
             is_stopping: Default::default(),
+            has_filled: Default::default(),
             drain: Default::default(),
             budget: Default::default(),
             scripts: Arc::default(),

@@ -86,6 +86,8 @@ pub struct Server {
     pub redirects: Option<Arc<Redirects>>,
     /// The node is shutting down: load balancers are to send it no more clients.
     pub is_stopping: AtomicBool,
+    /// It has acknowledged an early fill since it started. Until then no read looks for one.
+    pub has_filled: AtomicBool,
     /// Its connections answer what they have begun, before it stops.
     pub drain: Drain,
     /// How writes stand to `maxmemory`.

@@ -58,6 +58,8 @@ pub struct Metrics {
     pub expired_keys: Counter,
     /// Keys evicted.
     pub evicted_keys: Counter,
+    /// SETs acknowledged before they were replicated.
+    pub early_fills: Counter,
     /// Error replies.
     pub error_replies: Counter,
     /// Error replies by their first word.
@@ -127,6 +129,7 @@ impl Metrics {
             &self.output_bytes,
             &self.expired_keys,
             &self.evicted_keys,
+            &self.early_fills,
             &self.error_replies,
             &self.output_limit_disconnections,
             &self.evicted_clients,

@@ -38,6 +38,14 @@ pub fn likely_key(command: &Command) -> Option<usize> {
     }
 }
 
+/// All keys that a request can come to; `None`: its arguments do not tell, as for a script, SORT or a command without keys.
+pub fn named_keys<'a>(command: &Command, args: Args<'a>) -> Option<impl Iterator<Item = &'a [u8]> + use<'a>> {
+    let is_open =
+        command.runs_scripts() || command.keys.iter().any(|spec| matches!(spec.find, Find::ByContent));
+    let positions = command.key_positions(args).ok().filter(|positions| !is_open && !positions.is_empty())?;
+    Some(positions.into_iter().map(move |position| args.at(position as usize)))
+}
+
 fn several(command: &Command, args: Args<'_>) -> Result<Needs, NoKeys> {
     let positions = command.key_positions(args)?;
     if reaches_beyond(command, args) {

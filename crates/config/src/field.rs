@@ -14,8 +14,8 @@ use crate::network::{self, Bind, EndpointType, PortMapping};
 use crate::notify::NotifyEvents;
 use crate::renames::Renames;
 use crate::setting::{
-    Address, Choice, DebugAccess, Durability, EvictionPolicy, Fsync, LogLevel, NotifyScope, OutputLimit,
-    OutputLimits, Portion, PubsubDefault, SavePoint, Supervisor,
+    Address, Choice, DebugAccess, Durability, EvictionPolicy, FillAck, Fsync, LogLevel, NotifyScope,
+    OutputLimit, OutputLimits, Portion, PubsubDefault, SavePoint, Supervisor,
 };
 use crate::shutdown::OnSignal;
 
@@ -45,6 +45,7 @@ pub enum Field<S> {
     LogLevel(Lens<S, LogLevel>),
     Policy(Lens<S, EvictionPolicy>),
     Durability(Lens<S, Durability>),
+    FillAck(Lens<S, FillAck>),
     Fsync(Lens<S, Fsync>),
     Events(Lens<S, NotifyEvents>),
     Scope(Lens<S, NotifyScope>),
@@ -127,6 +128,7 @@ impl<S> Field<S> {
             Field::LogLevel(lens) => *lens(settings) = choice(word)?,
             Field::Policy(lens) => *lens(settings) = choice(word)?,
             Field::Durability(lens) => *lens(settings) = choice(word)?,
+            Field::FillAck(lens) => *lens(settings) = choice(word)?,
             Field::Fsync(lens) => *lens(settings) = choice(word)?,
             Field::Scope(lens) => *lens(settings) = choice(word)?,
             Field::DebugAccess(lens) => *lens(settings) = choice(word)?,
@@ -179,6 +181,7 @@ impl<S> Field<S> {
             Field::LogLevel(lens) => lens(settings).word().to_owned(),
             Field::Policy(lens) => lens(settings).word().to_owned(),
             Field::Durability(lens) => lens(settings).word().to_owned(),
+            Field::FillAck(lens) => lens(settings).word().to_owned(),
             Field::Fsync(lens) => lens(settings).word().to_owned(),
             Field::Scope(lens) => lens(settings).word().to_owned(),
             Field::DebugAccess(lens) => lens(settings).word().to_owned(),
@@ -236,6 +239,7 @@ impl<S> Field<S> {
             Field::LogLevel(_) => words_of::<LogLevel>(),
             Field::Policy(_) => words_of::<EvictionPolicy>(),
             Field::Durability(_) => words_of::<Durability>(),
+            Field::FillAck(_) => words_of::<FillAck>(),
             Field::Fsync(_) => words_of::<Fsync>(),
             Field::Scope(_) => words_of::<NotifyScope>(),
             Field::DebugAccess(_) => words_of::<DebugAccess>(),

@@ -137,6 +137,7 @@ pub struct Live {
     /// Rounds of upkeep a second. Ask [`Live::upkeep_interval`].
     pub hz: u32,
     pub replica_max_staleness: Duration,
+    pub fill_ack: FillAck,
     pub announce: Announce,
     pub cluster_preferred_endpoint_type: EndpointType,
     pub cluster_park_timeout: Duration,
@@ -503,6 +504,20 @@ pub enum Durability {
 impl Choice for Durability {
     const ALL: &'static [(&'static str, Self)] =
         &[("quorum", Self::Quorum), ("quorum-fsync", Self::QuorumFsync), ("memory", Self::Memory)];
+}
+
+/// Who must have a SET of an absent, evictable key before it is acknowledged (docs/durability.md).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FillAck {
+    /// A majority of the replicas, as for every write.
+    #[default]
+    Quorum,
+    /// The leader.
+    Leader,
+}
+
+impl Choice for FillAck {
+    const ALL: &'static [(&'static str, Self)] = &[("quorum", Self::Quorum), ("leader", Self::Leader)];
 }
 
 /// Who has started the node, and waits to hear that it is ready.

@@ -329,6 +329,9 @@ pub static DIRECTIVES: &[Directive] = &[
         "Milliseconds a request waits for its shard to have a leader before the client gets CLUSTERDOWN."),
     live("replica-max-staleness", "1000", Field::Millis(|s| &mut s.replica_max_staleness, 0, 3_600_000),
         "Milliseconds by which a copy read under READONLY may be behind its leader; beyond, MOVED. 0: any age."),
+    live("fill-ack", "quorum", Field::FillAck(|s| &mut s.fill_ack),
+        "leader: a SET of an absent key that maxmemory-policy may evict is answered before it is replicated. \
+         A failover may turn it into a miss."),
     live("cluster-slot-stats-enabled", "no", Field::YesNo(|s| &mut s.cluster_slot_stats_enabled),
         "yes: CLUSTER SLOT-STATS also tells the time and the bytes of each slot's requests. It costs nothing more."),
     live("cluster-require-full-coverage", "yes", Field::YesNo(|s| &mut s.cluster_require_full_coverage),

@@ -57,6 +57,7 @@ impl Shard {
             departure: Default::default(),
             stamp: self.stamp.clone(),
             proposer: self.proposer.clone(),
+            fills: self.fills.clone(),
             outbound: self.outbound.clone(),
             marks: Default::default(),
             kept: Default::default(),

@@ -14,6 +14,7 @@ pub mod across;
 pub mod apply;
 pub mod asker;
 pub mod blocking;
+pub mod fills;
 pub mod forwarding;
 mod history;
 pub mod log;
@@ -46,6 +47,7 @@ use crate::apply::samples::Samples;
 use crate::blocking::remote::Sessions;
 use crate::blocking::tickets::Tickets;
 use crate::blocking::waiters::Waiters;
+use crate::fills::backlog::Backlog;
 use crate::forwarding::kept::Kept;
 use crate::forwarding::outbound::Outbound;
 use crate::forwarding::tag::Marks;
@@ -75,6 +77,8 @@ pub struct Shard {
     pub stamp: Arc<Stamper>,
     /// How writes go through the group's log; none in single-node mode, and none yet while the group is starting.
     proposer: Arc<ArcSwapOption<Proposer>>,
+    /// On a leader: the SETs that are acknowledged and not yet applied.
+    pub fills: Arc<Backlog>,
     /// What this node has forwarded to the leader.
     pub outbound: Arc<Outbound>,
     /// The forwarded writes, of all nodes, that count no more.
@@ -135,6 +139,7 @@ impl Shard {
             departure: Mutex::default(),
             stamp: Arc::new(Stamper::new(clock, seed)),
             proposer: Arc::default(),
+            fills: Arc::default(),
             tickets: Arc::new(Tickets::new(outbound.clone())),
             outbound,
             marks: Mutex::default(),

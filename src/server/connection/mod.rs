@@ -545,10 +545,8 @@ impl Connection {
     /// Executes the whole requests of `buf`; returns how many bytes they took.
     fn serve(&mut self, buf: &[u8], out: &mut Vec<u8>, batch: &mut Batch) -> (usize, Halt) {
         let (limits, was_logged_in) = (self.limits(), self.session.login.is_authenticated());
-        let Self {
-            server, session, outbox, parser, confirmed, deadlines, routed_by, refused, recorded, ..
-        } = self;
-        let server: &Arc<Server> = server;
+        let Self { session, outbox, parser, confirmed, deadlines, routed_by, refused, recorded, .. } = self;
+        let server = &self.server;
         let (shards, stand_ins) =
             (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
         let confirmed = if stand_ins.is_some() { confirmed.clone() } else { std::mem::take(confirmed) };
@@ -556,6 +554,8 @@ impl Connection {
         let mut dispatch = Dispatch::new(server, session, outbox, out, shards, confirmed);
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         dispatch.recorder.recorded = *recorded;
+        (dispatch.written, dispatch.has_awaited_fills) =
+            (Some(&mut self.written), deadlines.has_awaited_fills);
         let mut at = 0;
         let halt = 'turn: loop {
             let keyspace_of = |command: &_, slot| dispatch.keyspace_of(command, slot);

@@ -1,12 +1,13 @@
 //! The spine: one request to what becomes of it.
 //!
-//! Everything a request can meet is on this screen, in order: the row and its arity, a pause, authentication, an open
+//! Everything a request can meet is on this screen, in order: the row and its arity, early fills, a pause, authentication, an open
 //! transaction, the session's own commands; then, for data, its slots, the route, its [admission], and who executes it.
 //! What cannot be finished at once comes back as a [`Step`] for the connection to wait on. It doesn't know sockets.
 
 pub(crate) mod admission;
 pub(crate) mod afar;
 mod databases;
+mod fills;
 pub mod moving;
 mod pausing;
 pub(crate) mod piece;
@@ -34,7 +35,7 @@ use slotcast_command::execute::refusal;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::Caller;
 use slotcast_command::spec::{Command, Flags, Run};
-use slotcast_config::setting::EvictionPolicy;
+use slotcast_config::setting::{EvictionPolicy, FillAck};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::{Lookups, Needs};
 use slotcast_session::Session;
@@ -62,6 +63,7 @@ use crate::server::push::outbox::Outbox;
 use crate::server::recorder::{Ended, Recorded, Recorder};
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::counting::Counting;
+use crate::server::wait::written::Written;
 use crate::server::{SINGLE, Server, asker};
 
 /// What a replica answers to a write without keys (FLUSHALL), for which it could not name one master. Redis's words.
@@ -123,6 +125,14 @@ pub struct Dispatch<'a> {
     pub(super) limits_memory: bool,
     pub(super) maxmemory: u64,
     pub(super) maxmemory_policy: EvictionPolicy,
+    /// `fill-ack leader`.
+    fills_early: bool,
+    /// Where the connection's early fills are noted for WAIT. Without it there are none.
+    pub(crate) written: Option<&'a mut Written>,
+    /// The first request has waited for the early fills that were acknowledged before it came. Later ones must not starve it.
+    pub(crate) has_awaited_fills: bool,
+    /// Of the next request. Consecutive early fills are admitted as one write batch.
+    position: Position,
     /// CLIENT PAUSE holds some requests back.
     is_paused: bool,
     /// So it does, or the connection's [port](ports) has a say: no request goes straight to its keys.
@@ -171,6 +181,10 @@ impl<'a> Dispatch<'a> {
             limits_memory: server.limits_memory(&live),
             maxmemory: live.maxmemory,
             maxmemory_policy: live.maxmemory_policy,
+            fills_early: live.fill_ack == FillAck::Leader,
+            written: None,
+            has_awaited_fills: false,
+            position: Position::First,
             is_paused,
             is_screened,
         }
@@ -181,19 +195,26 @@ impl<'a> Dispatch<'a> {
     pub(crate) fn prepared(&mut self, prepared: &Prepared, buf: &[u8]) -> Step {
         let args = prepared.args(buf);
         let Some(entry) = prepared.entry else { return self.malformed(args) };
+        if let Some(unsettled) = self.unseen_fills(entry, args, prepared.slot) {
+            return Step::Retry(Obstacle::Fills(unsettled));
+        }
         let (mark, weight) = (self.out.len(), pace::pick());
         let begun = (weight.is_some() || self.recorder.wants_time(entry)).then(Instant::now);
         self.session.last_command = entry.name;
-        let step = match entry.session.is_none() && self.session.is_plain() && !self.is_screened {
-            true => match self.on_keys(entry, args, prepared.slot) {
-                Step::Done if begun.is_none() && self.out.get(mark) != Some(&b'-') => {
-                    self.recorder.count(entry, None);
-                    return Step::Done;
-                }
-                step => step,
-            },
-            false => self.guarded(entry, args),
+        let is_plain = entry.session.is_none() && self.session.is_plain() && !self.is_screened;
+        let step =
+            if is_plain { self.on_keys(entry, args, prepared.slot) } else { self.guarded(entry, args) };
+        self.position = Position::First;
+        let step = match step {
+            Step::Propose(shard) if self.fills_early && self.fill(&shard, prepared, buf).is_some() => {
+                Step::Done
+            }
+            step => step,
         };
+        if is_plain && matches!(step, Step::Done) && begun.is_none() && self.out.get(mark) != Some(&b'-') {
+            self.recorder.count(entry, None);
+            return Step::Done;
+        }
         self.took = begun.map(|begun| begun.elapsed());
         self.conclude((entry, args), &step, mark, weight);
         step
@@ -322,6 +343,7 @@ impl<'a> Dispatch<'a> {
             || Self::needs_screening(self.session, context)
             || self.outbox.amendments.count() > 0;
         self.limits_memory = self.server.limits_memory(&live);
+        self.fills_early = live.fill_ack == FillAck::Leader;
         (self.maxmemory, self.maxmemory_policy) = (live.maxmemory, live.maxmemory_policy);
     }
 
@@ -371,7 +393,7 @@ impl<'a> Dispatch<'a> {
             Err(step) => return step,
         };
         if let Some(shard) = shard
-            && let Err(refusal) = self.admit(shard, &[(command, args)], Position::First)
+            && let Err(refusal) = self.admit(shard, &[(command, args)], self.position)
         {
             return self.refused(refusal);
         }
@@ -412,12 +434,12 @@ impl<'a> Dispatch<'a> {
         written.map_or(Step::Retry(Obstacle::Script), |()| Step::Done)
     }
 
-    /// The keyspace in which this thread would execute a command on a slot. None for what goes through a log.
+    /// The keyspace in which this thread would execute a command on a slot. None for what only goes through a log.
     #[inline]
     pub fn keyspace_of(&self, command: &Command, slot: u16) -> Option<&'a Keyspace> {
         let shard = match &self.view {
             None => self.single,
-            Some(_) if command.is_write() => None,
+            Some(_) if command.is_write() && !self.fills_early => None,
             Some(view) => self.shards.get(&view.topology.slots.owner(slot)?),
         };
         shard.map(|shard| &*shard.keyspace)

@@ -326,7 +326,8 @@ fn propose_as(
     units: Vec<u8>,
 ) -> oneshot::Receiver<PieceReply> {
     let (reply, receiver) = ReturnAddress::here();
-    let piece = Piece { asker, proto: session.proto, database: shard.keyspace.number, steps, reply };
+    let piece =
+        Piece { asker, proto: session.proto, database: shard.keyspace.number, ..Piece::of(reply, steps) };
     match shard.proposer() {
         _ if piece.asker.is_forwarded => {
             let units = ReadsBetween::prepend(shard, &piece, units);

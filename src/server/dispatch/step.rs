@@ -6,6 +6,7 @@ use slotcast_command::error::CommandError;
 use slotcast_session::state::transaction::Queued;
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
+use slotcast_shard::fills::backlog::BatchId;
 use slotcast_shard::script::job::{Answer, Job};
 use tokio::sync::oneshot;
 
@@ -46,6 +47,8 @@ pub enum Obstacle {
     Move,
     /// No lease says that this replica is current, so that has to be confirmed.
     Lease(Arc<Shard>),
+    /// It would miss early fills that are acknowledged and not yet applied.
+    Fills(Unsettled),
     /// CLIENT PAUSE.
     Pause,
     /// Memory is short while keys are evicted, or until other writes are applied.
@@ -55,6 +58,9 @@ pub enum Obstacle {
     /// It needs a turn of its own: replies before it wait for other nodes, or its connection is served in another way from now on.
     Turn,
 }
+
+/// For each of some shards, the newest batch of early fills that is waited for.
+pub type Unsettled = Vec<(Arc<Shard>, BatchId)>;
 
 /// Where a request stands in the write batch that will execute it.
 #[derive(Clone, Copy, PartialEq, Eq)]

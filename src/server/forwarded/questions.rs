@@ -46,6 +46,10 @@ pub async fn answer(
         let (mine, theirs) = tally.count(copies);
         return Some(vec![Outcome::of(theirs as u64, &[mine.into()]).bytes().into()]);
     }
+    // Reads and read indexes cover the early fills that were acknowledged before they were asked for.
+    if let Some(batch) = shard.fills.unsettled().filter(|_| !matches!(errands, [Errand::Queue(_)])) {
+        timeout(patience(0), shard.settle_fills(batch)).await.ok()?;
+    }
     let is_confirmed = !shard.is_leased(Instant::now()) && group.read_barrier().await.ok().map(|()| true)?;
     if let [Errand::Queue(update)] = errands {
         // Whose turn it is needs no lease: the request then goes through the log, or is read under one.

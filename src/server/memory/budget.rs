@@ -178,7 +178,7 @@ impl<'a> Replicas<'a> {
             let source = self.shards.get(&migration.from).map_or(shard, |source| source);
             (!source.ownership.has_come_to(transfer)).then_some(arrived)
         });
-        (bytes - doubled.unwrap_or(0)).max(0) as u64
+        (bytes - doubled.unwrap_or(0)).max(0) as u64 + shard.fills.bytes()
     }
 
     /// Whether a node has any key that the policy lets go.

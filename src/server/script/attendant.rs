@@ -307,6 +307,7 @@ impl Attendant {
     async fn catch_up(&self, aside: &Aside, asks_all: bool) -> Option<()> {
         let is_behind = |shard: &&Arc<Shard>| {
             asks_all
+                || shard.fills.unsettled().is_some()
                 || shard.keyspace.reserved.is_any()
                     && shard.proposer().is_some_and(|proposer| !proposer.is_idle())
         };

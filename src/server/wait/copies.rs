@@ -1,8 +1,8 @@
 //! WAIT and WAITAOF: how many copies hold a connection's writes, in memory or on their disks.
 //!
 //! The leader knows what its followers have, not what their disks have. So WAITAOF asks: each node it waits for brings its
-//! log to the disk, which is done for many who ask at once, and says when that is so. An acknowledged write is committed,
-//! so whoever has its index has the write.
+//! log to the disk, which is done for many who ask at once, and says when that is so. A write with an index is committed,
+//! so whoever has that index has the write. Early fills are waited for until they have one.
 
 use std::cmp::max_by_key;
 use std::collections::BTreeMap;
@@ -92,6 +92,9 @@ impl Connection {
             return self.wait_for_journal(copies).await;
         }
         let until = self.wait_until(copies.timeout);
+        if begun.is_none() && !self.commit_own_fills(until).await {
+            return self.reply_counts(copies, &[(false, 0)]);
+        }
         let end = End { until, is_cut_short: is_cut_short.subscribe() };
         let (then, counting) = begun.get_or_insert_with(|| (until, Mutex::new(self.count(copies, end))));
         let cut_short = || _ = is_cut_short.send_if_modified(|is| !std::mem::replace(is, true));
@@ -106,6 +109,10 @@ impl Connection {
                 () = self.until_given_up(None) => cut_short(),
             }
         };
+        self.reply_counts(copies, &counts);
+    }
+
+    fn reply_counts(&mut self, copies: Copies, counts: &[(bool, usize)]) {
         let theirs = counts.iter().map(|(_, theirs)| *theirs).min().unwrap_or_else(|| self.replicas());
         let mine = counts.iter().all(|(mine, _)| *mine);
         let mut reply = Reply::new(&mut self.output, self.session.proto);

@@ -7,6 +7,7 @@ pub(crate) mod confirmed;
 pub(crate) mod confirming;
 pub(crate) mod copies;
 pub(crate) mod counting;
+mod fills;
 pub(crate) mod frames;
 mod journaled;
 mod migrating;

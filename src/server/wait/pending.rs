@@ -46,6 +46,8 @@ pub struct Deadlines {
     pub leader: Option<Instant>,
     /// For what it asks for, by its own timeout.
     pub own: Option<Instant>,
+    /// For early fills it waits only once.
+    pub has_awaited_fills: bool,
 }
 
 /// The first request of a connection's input, while it waits.
@@ -96,7 +98,7 @@ impl Awaited {
         let work = Conduct { is_work: true, ..held };
         let task = match self {
             Awaited::Run(_) => return Conduct { has_begun: true, ..held },
-            Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Turn) => return held,
+            Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Fills(_) | Obstacle::Turn) => return held,
             // It is short, and each push would begin it anew.
             Awaited::Obstacle(Obstacle::Rejection) => return Conduct { may_be_dropped: true, ..held },
             Awaited::Obstacle(

@@ -118,8 +118,10 @@ impl Connection {
         self.input.consume(length);
         self.runnable = !self.input.is_empty();
         // The gaps of one run have one patience together.
-        self.deadlines =
-            Deadlines { leader: self.deadlines.leader.filter(|_| self.input.has_replies()), own: None };
+        self.deadlines = Deadlines {
+            leader: self.deadlines.leader.filter(|_| self.input.has_replies()),
+            ..Deadlines::default()
+        };
         self.recorded.end_request(&mut self.session, pending.entry.name, (&mut self.output, mark));
         self.session.show();
     }
@@ -253,6 +255,11 @@ impl Connection {
             Obstacle::Lease(shard) => {
                 if !self.confirm(shard).await {
                     return Deferred::unrouted();
+                }
+            }
+            Obstacle::Fills(unsettled) => {
+                if !Box::pin(self.wait_for_fills(unsettled)).await {
+                    return self.give_up(name);
                 }
             }
             Obstacle::Pause => self.wait_out_pause().await,

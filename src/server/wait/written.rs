@@ -1,28 +1,81 @@
 //! Where a connection's writes stand in the logs.
 
+use std::sync::{Arc, Weak};
+
 use slotcast_base::id::GroupId;
+use slotcast_shard::Shard;
+use slotcast_shard::fills::backlog::BatchId;
 use smallvec::SmallVec;
 
-/// The index of its last write to each shard, in the order of those writes.
+/// What WAIT and WAITAOF are about.
 #[derive(Default)]
-pub struct Written(SmallVec<[(GroupId, u64); 1]>);
+pub struct Written {
+    /// The index of its last write to each shard, in the order of those writes.
+    indexes: SmallVec<[(GroupId, u64); 1]>,
+    /// Its early fills since the last WAIT, which have no index yet; one item for each shard.
+    fills: Vec<Fills>,
+}
+
+struct Fills {
+    id: GroupId,
+    /// The replica that took the first of them. If that is gone, nobody knows what has become of it.
+    shard: Weak<Shard>,
+    first: BatchId,
+    last: BatchId,
+}
+
+impl Fills {
+    fn shard(&self) -> Option<Arc<Shard>> {
+        self.shard.upgrade().filter(|shard| shard.proposer().is_some())
+    }
+}
 
 impl Written {
     /// A write is acknowledged.
     pub fn note(&mut self, shard: GroupId, index: u64) {
-        self.0.retain(|(id, _)| *id != shard);
-        self.0.push((shard, index));
+        self.indexes.retain(|(id, _)| *id != shard);
+        self.indexes.push((shard, index));
+    }
+
+    /// An early fill is acknowledged.
+    pub fn note_fill(&mut self, shard: &Arc<Shard>, batch: BatchId) {
+        let id = shard.id;
+        if self.last().is_none_or(|(last, _)| last != id) {
+            self.note(id, self.indexes.iter().find(|write| write.0 == id).map_or(0, |write| write.1));
+        }
+        match self.fills.iter_mut().find(|fills| fills.id == id) {
+            Some(fills) => fills.last = batch,
+            None => self.fills.push(Fills { id, shard: Arc::downgrade(shard), first: batch, last: batch }),
+        }
+    }
+
+    /// The batches that have to be settled before [`Written::resolve_fills`].
+    pub fn fills(&self) -> Vec<(Arc<Shard>, BatchId)> {
+        self.fills.iter().filter_map(|fills| Some((fills.shard()?, fills.last))).collect()
+    }
+
+    /// Lets its fills count as ordinary writes from now on; false: one may be lost.
+    pub fn resolve_fills(&mut self) -> bool {
+        let mut are_applied = true;
+        for fills in self.fills.drain(..) {
+            let index = fills.shard().and_then(|shard| shard.fills.index_since(fills.first));
+            match (index, self.indexes.iter_mut().find(|write| write.0 == fills.id)) {
+                (Some(index), Some((_, known))) => *known = index.max(*known),
+                _ => are_applied = false,
+            }
+        }
+        are_applied
     }
 
     /// The last of all.
     pub fn last(&self) -> Option<(GroupId, u64)> {
-        self.0.last().copied()
+        self.indexes.last().copied()
     }
 
     /// Those that WAIT is about. Only a leader can count copies: an earlier write to a shard that another node leads by now would
     /// fail every WAIT for as long as the connection lives.
     pub fn awaited(&self, leads: impl Fn(GroupId) -> bool) -> Vec<(GroupId, u64)> {
-        self.0.iter().copied().filter(|write| leads(write.0) || Some(*write) == self.last()).collect()
+        self.indexes.iter().copied().filter(|write| leads(write.0) || Some(*write) == self.last()).collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Clients that know no clusters, at any node's `standalone-port`.
 
 mod failovers;
+mod fills;
 mod merging;
 mod one_shard;
 mod outages;

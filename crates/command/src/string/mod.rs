@@ -9,7 +9,7 @@ mod simd;
 pub(crate) mod string_compare;
 pub(crate) mod string_increx;
 pub(crate) mod string_number;
-pub(crate) mod string_set;
+pub mod string_set;
 
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, FETCHED, Locked};

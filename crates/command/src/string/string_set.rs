@@ -161,6 +161,23 @@ fn set(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
     set_with(keys, args, &options, reply)
 }
 
+/// Whether a request is a SET, SETEX or PSETEX that answers OK whatever its key holds and whenever it executes. If so, which kind of
+/// deadline it gives.
+pub fn unconditional_set(command: &Command, args: Args<'_>) -> Option<Deadline> {
+    // Later than any clock: a TTL that does not overflow then never does.
+    const LATEST: Millis = 1 << 62;
+    let moment = match command.name {
+        "set" => {
+            let SetOptions { condition, deadline, old_value } = set_options(args, LATEST, "set").ok()?;
+            return (matches!(condition, Condition::Always) && !old_value).then_some(deadline);
+        }
+        "setex" => Moment::InSeconds,
+        "psetex" => Moment::InMillis,
+        _ => return None,
+    };
+    moment.deadline(args.at(2), LATEST, command.name).ok().map(Deadline::At)
+}
+
 /// Reads what stands behind the third argument.
 fn set_options<'a>(args: Args<'a>, now: Millis, command: &str) -> Result<SetOptions<'a>, CommandError> {
     let mut condition = Condition::Always;

@@ -36,15 +36,16 @@ pub fn is_queue(record: &Record) -> bool {
     fits.map(|fits| if fits { 1 } else { -1 }).sum::<i32>() > 0
 }
 
+/// Whether a key is named like the lease of a queue's worker.
+pub fn is_lease_name(key: &[u8]) -> bool {
+    key.strip_suffix(LEASE_SUFFIX).and_then(queue_number).is_some()
+}
+
 /// Whether a record is a queue or its worker's lease. Without the lease two workers could store one key's values out of order.
 pub fn is_protected(record: &Record) -> bool {
-    match record.key().strip_suffix(LEASE_SUFFIX) {
-        Some(queue) => {
-            queue_number(queue).is_some()
-                && record.is_volatile()
-                && matches!(record.value(), ValueRef::Bytes(_))
-        }
-        None => is_queue(record),
+    match is_lease_name(record.key()) {
+        true => record.is_volatile() && matches!(record.value(), ValueRef::Bytes(_)),
+        false => is_queue(record),
     }
 }
 

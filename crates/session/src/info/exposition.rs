@@ -128,6 +128,7 @@ fn keys(facts: &Facts, invalidation_log: f64) -> Vec<Family> {
         counter("misses", "Keys that reads looked up in vain.", facts.misses),
         counter("expired_keys", "Keys whose time has come.", facts.expired),
         counter("evicted_keys", "Keys that went since memory was short.", facts.evicted),
+        counter("early_fills", "SETs acknowledged before they were replicated.", facts.early_fills),
         gauge("tracked_keys", "Keys remembered for clients that cache.", facts.tracked_keys as f64),
         gauge("invalidation_log_bytes", "Memory of the changes that caches can be told later.", invalidation_log),
     ]

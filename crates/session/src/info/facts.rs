@@ -76,6 +76,7 @@ pub struct Facts {
     pub output: u64,
     pub expired: u64,
     pub evicted: u64,
+    pub early_fills: u64,
     pub error_replies: u64,
     pub output_limit_disconnections: u64,
     pub dropped_messages: u64,
@@ -226,6 +227,7 @@ impl Facts {
         self.evicted = metrics.evicted_keys.count();
         self.event_loop = slotcast_event_loop::figures();
         self.evicted_clients = metrics.evicted_clients.count();
+        self.early_fills = metrics.early_fills.count();
         self.error_replies = metrics.error_replies.count();
         self.dropped_messages = metrics.messages_dropped.count();
         self.output_limit_disconnections = metrics.output_limit_disconnections.count();

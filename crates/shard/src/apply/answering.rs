@@ -48,6 +48,7 @@ impl ShardMachine {
                 PieceStep::Logged | PieceStep::Condition(_) => {
                     transaction = self.unit(entry, asker, &mut reply).or(transaction)
                 }
+                PieceStep::Fills(count) => self.fills(count, entry, &mut reply),
                 PieceStep::Awaited(waiter) => {
                     if !self.awaited(&waiter, entry, asker, &mut reply) {
                         return (piece.reply, PieceReply::Nothing);
@@ -94,6 +95,15 @@ impl ShardMachine {
         }
         let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused, times };
         (piece.reply, if answered < count { PieceReply::Partly(answered, Box::new(reply)) } else { reply })
+    }
+
+    /// Executes early fills, whose clients have their replies already.
+    fn fills(&self, count: usize, entry: &mut Entry<'_>, reply: &mut Reply<'_>) {
+        let mark = reply.mark();
+        for _ in 0..count {
+            self.unit(entry, Asker::default(), reply);
+            reply.truncate(mark);
+        }
     }
 
     /// Executes the request of somebody who has waited for an element; false: there was none.

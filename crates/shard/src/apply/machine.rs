@@ -382,7 +382,7 @@ impl Machine for ShardMachine {
         drop(departure);
         self.shard.history.advance(index);
         self.shard.observer.applied(index);
-        // What is acknowledged is in the invalidation log: whoever asks where it stands learns of it.
+        // What is acknowledged here is in the invalidation log: whoever asks where it stands learns of it.
         send_all(answers);
         self.shard.databases().for_each(|database| database.attend());
         Ok(())

@@ -14,6 +14,7 @@ use slotcast_wire::reply::Proto;
 
 use crate::asker::Asker;
 use crate::blocking::waiters::Waiter;
+use crate::fills::pending_writes::WriteGuard;
 use crate::forwarding::tag::Tag;
 use crate::log::condition::Condition;
 use crate::log::mailbox::ReturnAddress;
@@ -35,6 +36,8 @@ pub fn outcome_timeout(length: usize) -> Duration {
 pub enum PieceStep {
     /// The entry's next unit.
     Logged,
+    /// So many of the entry's units, which are [early fills](crate::fills) and have been answered.
+    Fills(usize),
     /// The first unit of a script that has run aside. The proposer checks it, and gives the piece an entry of its own.
     Condition(Box<Condition>),
     /// On a leader: this tag, behind which the other steps are their sender's to answer.
@@ -66,6 +69,8 @@ pub struct Piece {
     pub steps: Vec<PieceStep>,
     /// Where the replies go.
     pub reply: ReturnAddress,
+    /// Set by the proposer: its keys take no early fill for as long as it lives.
+    pub guard: Option<WriteGuard>,
 }
 
 impl Piece {
@@ -76,7 +81,7 @@ impl Piece {
 
     /// One of no connection.
     pub fn of(reply: ReturnAddress, steps: Vec<PieceStep>) -> Piece {
-        Piece { asker: Asker::default(), proto: Proto::Resp2, database: 0, steps, reply }
+        Piece { asker: Asker::default(), proto: Proto::Resp2, database: 0, steps, reply, guard: None }
     }
 
     /// From which step on it only reads.

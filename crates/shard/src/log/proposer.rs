@@ -9,6 +9,8 @@
 //! Scripts run when their entry is formed, on the state that it will find. So no entry may be under way then: while scripts wait,
 //! entries go one at a time. The same holds when the [`Condition`] of a script that has run aside is checked.
 //!
+//! [Early fills](crate::fills) stand at the front of the next entry, so every write that follows their acknowledgement is behind them.
+//!
 //! Every connection has at most one piece under way, so what waits here is bounded by the connections' query
 //! buffers.
 
@@ -17,7 +19,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Alarm;
 use slotcast_event_loop::class::Class;
@@ -32,6 +34,8 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::asker::PieceReply;
+use crate::fills::backlog::{Added, Backlog, Batch, BatchId};
+use crate::fills::pending_writes::PendingWrites;
 use crate::history::History;
 use crate::log::condition::{Condition, VOID};
 use crate::log::mailbox::{ReturnAddress, send_all};
@@ -76,6 +80,8 @@ pub struct Proposer {
     lease: Lease,
     stamp: Arc<Stamper>,
     history: Arc<History>,
+    fills: Arc<Backlog>,
+    pending_writes: Arc<PendingWrites>,
     /// Says which version all nodes know.
     view: Arc<ArcSwap<View>>,
     queue: Mutex<Queue>,
@@ -142,6 +148,7 @@ impl Proposer {
         group: Group,
         stamp: Arc<Stamper>,
         history: Arc<History>,
+        fills: Arc<Backlog>,
         view: Arc<ArcSwap<View>>,
     ) -> Arc<Self> {
         let queue = Mutex::new(Queue {
@@ -158,6 +165,9 @@ impl Proposer {
             group,
             stamp,
             history,
+            fills,
+
+            pending_writes: Arc::default(),
             view,
             queue,
             news: news.clone(),
@@ -196,7 +206,8 @@ impl Proposer {
         self.news.notify_one();
     }
 
-    fn queue_up(&self, piece: Piece, units: Vec<u8>) {
+    fn queue_up(&self, mut piece: Piece, units: Vec<u8>) {
+        self.guard(&mut piece, &units);
         let has_scripts = piece.scripts().next().is_some();
         match self.is_long(&units) && !has_scripts {
             true => self.queue_long(piece, units),
@@ -211,7 +222,10 @@ impl Proposer {
     /// Whether all that was submitted has been applied or refused.
     pub fn is_idle(&self) -> bool {
         let queue = self.queue.lock();
-        queue.pace.is_idle() && queue.waiting.is_empty() && queue.long.is_empty()
+        queue.pace.is_idle()
+            && queue.waiting.is_empty()
+            && queue.long.is_empty()
+            && self.fills.unsettled().is_none()
     }
 
     /// Takes a unit that nobody waits for, as [`Proposer::submit_first`] does.
@@ -229,6 +243,7 @@ impl Proposer {
 
     /// Takes pieces with a unit each, in front of the writes that wait. Long ones go in parts, behind other long ones.
     pub fn submit_first(self: &Arc<Self>, mut pieces: Vec<(Piece, Vec<u8>)>) {
+        pieces.iter_mut().for_each(|(piece, units)| self.guard(piece, units));
         let long = pieces.extract_if(.., |(_, units)| self.is_long(units));
         long.for_each(|(piece, units)| self.queue_long(piece, units));
         let mut queue = self.queue.lock();
@@ -282,6 +297,10 @@ impl Proposer {
             queue.waiting.push_front((Piece::unasked(), beginning));
         }
         let time = self.stamp.departs();
+        if self.fills.has_open() {
+            self.propose_fills(queue, time, part_fits);
+            return self.queue.lock().due(now);
+        }
         let part = if part_fits && has_history { queue.next_part() } else { None };
         // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
         let least = if has_history { 1 } else { 2 };
@@ -342,12 +361,7 @@ impl Proposer {
         let len = waiting.iter().take(fitting).map(|(_, units)| units.len()).sum::<usize>();
         let mut bytes = Vec::with_capacity(proposal::header_len() + len);
         proposal::begin(self.version(), time, self.stamp.seed(), &mut bytes);
-        let pieces = waiting.drain(..fitting).map(|(piece, units)| {
-            bytes.extend_from_slice(&units);
-            proposal::mark(&mut bytes, &units);
-            piece
-        });
-        (pieces.collect(), bytes)
+        (append(waiting, fitting, &mut bytes).collect(), bytes)
     }
 
     /// Runs the scripts of pieces and proposes their entry. Those that it does not come to wait again.
@@ -381,11 +395,26 @@ impl Proposer {
     }
 
     fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: LogTime, for_part: bool) {
+        self.propose_with(None, (pieces, bytes), time, for_part);
+    }
+
+    fn propose_with(
+        self: &Arc<Self>,
+        fills: Option<Batch>,
+        (pieces, bytes): (Vec<Piece>, Vec<u8>),
+        time: LogTime,
+        for_part: bool,
+    ) {
+        let (batch, pledge) = fills.map(|batch| (batch.id, batch.pledge)).unzip();
         let (more_follows, count) = (pieces.is_empty() || self.history.outdated().is_some(), pieces.len());
         let pieces: Arc<Pieces> = Arc::new(Mutex::new(pieces));
         let local: Local = pieces.clone();
         let this = self.clone();
         let done = move |outcome| {
+            if let Some(batch) = batch {
+                this.fills
+                    .settle(batch, if let Outcome::Applied { index } = outcome { Some(index) } else { None });
+            }
             match outcome {
                 Outcome::NotLeader { .. } => {
                     refuse(std::mem::take(&mut *pieces.lock()));
@@ -401,7 +430,11 @@ impl Proposer {
             this.note_return(time, count, for_part);
             this.news.notify_one();
         };
-        self.group.propose(Proposal { bytes: Bytes::from(bytes), local: Some(local) }, Box::new(done));
+        let proposal = Proposal { bytes: Bytes::from(bytes), local: Some(local) };
+        match pledge {
+            Some(pledge) => self.group.propose_pledged(pledge, proposal, Box::new(done)),
+            None => self.group.propose(proposal, Box::new(done)),
+        }
     }
 
     /// Scripts wait for the entry that begins a history. That would be proposed for them again and again.
@@ -421,6 +454,60 @@ impl Proposer {
     }
 }
 
+/// The way of early fills into the log.
+impl Proposer {
+    pub(crate) fn pending_writes(&self) -> &PendingWrites {
+        &self.pending_writes
+    }
+
+    /// Scripts and long pieces share no entry with fills, and would never get their turn if those went on.
+    fn guard(&self, piece: &mut Piece, units: &[u8]) {
+        let is_plain = !piece.is_scripted()
+            && units.len() + proposal::header_len() <= ENTRY_BYTES
+            && piece.steps.len() <= ENTRY_UNITS;
+        piece.guard = Some(self.pending_writes.note(is_plain.then_some(units)));
+    }
+
+    /// Sees to it that a fill's batch will leave.
+    pub(crate) fn schedule_fills(self: &Arc<Self>, added: Added) {
+        if added.is_full {
+            self.hurry_fills(added.batch);
+        } else if added.is_first {
+            self.news.notify_one();
+        }
+    }
+
+    /// Has a batch leave as soon as a write would. An empty piece asks for the entry.
+    pub(crate) fn hurry_fills(self: &Arc<Self>, batch: BatchId) {
+        if self.fills.hurry(batch) {
+            self.submit(Piece::of(ReturnAddress::here().0, Vec::new()), Vec::new());
+        }
+    }
+
+    /// Proposes the open batch, and behind it the pieces that fit.
+    fn propose_fills(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>, time: LogTime, for_part: bool) {
+        let fitting = if queue.has_scripts { 0 } else { fitting(&queue.waiting, 0) };
+        let more = queue.waiting.iter().take(fitting).map(|(_, units)| units.len()).sum();
+        let mut bytes = Vec::new();
+        proposal::begin(self.version(), time, self.stamp.seed(), &mut bytes);
+        let batch = self.fills.seal(&mut bytes, more);
+        let steps = vec![PieceStep::Fills(batch.as_ref().map_or(0, |batch| batch.count))];
+        let mut pieces = vec![Piece::of(ReturnAddress::here().0, steps)];
+        pieces.extend(append(&mut queue.waiting, fitting, &mut bytes));
+        drop(queue);
+        self.propose_with(batch, (pieces, bytes), time, for_part);
+    }
+}
+
+/// Moves the units of the first `count` pieces into an entry.
+fn append(waiting: &mut Waiting, count: usize, entry: &mut Vec<u8>) -> impl Iterator<Item = Piece> {
+    waiting.drain(..count).map(|(piece, units)| {
+        entry.extend_from_slice(&units);
+        proposal::mark(entry, &units);
+        piece
+    })
+}
+
 /// How many pieces fit into an entry; `least` in any case.
 fn fitting(waiting: &Waiting, least: usize) -> usize {
     let (mut units, mut len) = (0, proposal::header_len());
@@ -438,7 +525,11 @@ async fn propose_when_due(proposer: Weak<Proposer>, news: Arc<Notify>) {
     while let Some(proposer) = proposer.upgrade() {
         proposer.collect().await;
         let now = Instant::now();
-        let due = proposer.propose_next(now);
+        if let Some((batch, _)) = proposer.fills.due().filter(|(_, due)| *due <= now) {
+            proposer.hurry_fills(batch);
+        }
+        let due =
+            proposer.propose_next(now).into_iter().chain(proposer.fills.due().map(|(_, due)| due)).min();
         drop(proposer);
         match due {
             Some(due) if due <= now => yield_now().await,
@@ -450,6 +541,7 @@ async fn propose_when_due(proposer: Weak<Proposer>, news: Arc<Notify>) {
 
 impl Drop for Proposer {
     fn drop(&mut self) {
+        self.fills.abandon();
         self.news.notify_one();
     }
 }

@@ -24,8 +24,13 @@ async fn a_new_shard_that_does_not_lead_yet_refuses_a_piece_of_any_size() {
     let (observed, unreachable) = Default::default();
     let topology = Topology { version: NEWEST, ..Topology::default() }.into();
     let view = ArcSwap::from_pointee(View { me: node.id, topology, observed, unreachable, waits: None });
-    let proposer =
-        Proposer::new(group, Arc::new(Stamper::new(Clock::System, 1)), Arc::default(), view.into());
+    let proposer = Proposer::new(
+        group,
+        Arc::new(Stamper::new(Clock::System, 1)),
+        Arc::default(),
+        Arc::default(),
+        view.into(),
+    );
     for bytes in [1, ENTRY_BYTES, 2 * PART_BYTES] {
         let (reply, answer) = ReturnAddress::here();
         let piece = Piece::of(reply, vec![PieceStep::Logged]);
