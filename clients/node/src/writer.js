@@ -37,7 +37,9 @@ export class Writer {
     // To the script, a time to live of 0 means a removal; SET refuses it.
     const stamp = ttlMs > 0 ? newest?.stamp(key, performance.now()) : undefined;
     if (stamp) return this.#writeNewest(key, { text, ttlMs, stamp });
-    return this.write(key, () => remote.client.set(nameOf(key), text, "PX", ttlMs), { text, ttlMs });
+    // With its option repeated a SET is never an early fill: recovery counts on every acknowledged write being in the log.
+    const lifetime = /** @type {["PX", number]} */ (["PX", ttlMs].concat("PX", ttlMs));
+    return this.write(key, () => remote.client.set(nameOf(key), text, ...lifetime), { text, ttlMs });
   }
 
   /** Ends the key's lease too: nobody is to wait for a load that can't be kept. @param {string} key */

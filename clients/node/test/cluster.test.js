@@ -35,6 +35,19 @@ after(async () => {
   await cluster.stop();
 });
 
+test("a write waits for its quorum where a plain SET is an early fill", async (t) => {
+  const { cache, client } = start();
+  await client.exists("fill");
+  const all = (...words) => Promise.all(client.nodes("master").map((node) => node.call(...words)));
+  const fills = async () => (await all("info", "stats")).reduce((sum, stats) => sum + Number(/early_fills:(\d+)/.exec(stats)[1]), 0);
+  t.after(() => all("config", "set", "fill-ack", "quorum", "maxmemory-policy", "noeviction"));
+  await all("config", "set", "fill-ack", "leader", "maxmemory-policy", "allkeys-lru");
+  let count = 0;
+  const before = await eventually(() => client.set(`{fill}${count++}`, "1", "PX", 60_000).then(fills), "a plain SET is one");
+  await cache.set("{fill}own", 1);
+  assert.equal(await fills(), before);
+});
+
 test("a value is kept, and goes when anybody changes it", async () => {
   const { cache, client } = start();
   await cache.set("product:1", { name: "Lamp" });

@@ -408,9 +408,19 @@ impl<'k> Locked<'k> {
         self.is_touched = true;
         let slot = self.held_slot_mut(number)?;
         if keyspace.is_uncut(number) {
-            keyspace.before_change(number, slot, key);
+            keyspace.before_change(number, slot, Some(key));
         }
         Some((number, slot))
+    }
+
+    /// Gives all absent keys of a held slot another version.
+    pub fn renew_absence(&mut self, number: u16) {
+        let keyspace = self.keyspace;
+        let Some(slot) = self.held_slot_mut(number) else { return };
+        if keyspace.is_uncut(number) {
+            keyspace.before_change(number, slot, None);
+        }
+        slot.count_removal();
     }
 
     /// The slot a key is looked up in: the held one, if there is one.

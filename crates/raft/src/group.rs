@@ -91,6 +91,12 @@ impl Group {
         self.0.state.subscribe()
     }
 
+    /// The term in which this member leads, and whether it is [ready](GroupState::ready).
+    pub fn led_term(&self) -> Option<(u64, bool)> {
+        let state = self.0.state.borrow();
+        state.am_leader.then_some((state.term, state.ready))
+    }
+
     /// The last entry that is applied here, or is about to be.
     pub fn reached(&self) -> u64 {
         self.0.outside.progress.reached()

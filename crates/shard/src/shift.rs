@@ -35,7 +35,7 @@ impl Shard {
         let clock = &self.stamp.clock;
         clock.agree(clock.own());
         if let Some((time, shift)) = clock.now().zip(clock.wanted_shift()) {
-            // This is the thread that accepts connections. It looks again in a moment.
+            // This is the thread that keeps the house. It looks again in a moment.
             self.shift_if_locked(time, shift, false);
         }
     }

@@ -20,6 +20,9 @@ use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Position, Unsettled};
 use crate::server::memory::room::policy;
 
+/// `SET key value PX ttl`. A client that repeats its option, which Redis allows too, asks for the quorum.
+const MAX_WORDS: usize = 5;
+
 impl<'a> Dispatch<'a> {
     /// Answers an admitted write if it is a fill; `None`: it waits for its quorum.
     pub(super) fn fill(&mut self, shard: &Arc<Shard>, prepared: &Prepared, buf: &[u8]) -> Option<()> {
@@ -31,7 +34,7 @@ impl<'a> Dispatch<'a> {
         let relies_on_lease = !self.session.linearizable && !self.confirmed.has(shard.id);
         let view = self.view.as_ref()?;
         let stays = view.serves(shard.id) && view.topology.migrations.of(slot).is_none();
-        if !is_evictable || needs_apply || !relies_on_lease || !stays {
+        if !is_evictable || needs_apply || !relies_on_lease || !stays || args.len() > MAX_WORDS {
             return None;
         }
         let written = self.written.as_mut()?;

@@ -14,6 +14,8 @@ pub struct Written {
     indexes: SmallVec<[(GroupId, u64); 1]>,
     /// Its early fills since the last WAIT, which have no index yet; one item for each shard.
     fills: Vec<Fills>,
+    /// A WAIT has found that a fill may be lost, and nothing was written since: a repeat must not succeed.
+    has_lost: bool,
 }
 
 struct Fills {
@@ -33,6 +35,7 @@ impl Fills {
 impl Written {
     /// A write is acknowledged.
     pub fn note(&mut self, shard: GroupId, index: u64) {
+        self.has_lost = false;
         self.indexes.retain(|(id, _)| *id != shard);
         self.indexes.push((shard, index));
     }
@@ -40,6 +43,7 @@ impl Written {
     /// An early fill is acknowledged.
     pub fn note_fill(&mut self, shard: &Arc<Shard>, batch: BatchId) {
         let id = shard.id;
+        self.has_lost = false;
         if self.last().is_none_or(|(last, _)| last != id) {
             self.note(id, self.indexes.iter().find(|write| write.0 == id).map_or(0, |write| write.1));
         }
@@ -56,15 +60,14 @@ impl Written {
 
     /// Lets its fills count as ordinary writes from now on; false: one may be lost.
     pub fn resolve_fills(&mut self) -> bool {
-        let mut are_applied = true;
         for fills in self.fills.drain(..) {
             let index = fills.shard().and_then(|shard| shard.fills.index_since(fills.first));
             match (index, self.indexes.iter_mut().find(|write| write.0 == fills.id)) {
                 (Some(index), Some((_, known))) => *known = index.max(*known),
-                _ => are_applied = false,
+                _ => self.has_lost = true,
             }
         }
-        are_applied
+        !self.has_lost
     }
 
     /// The last of all.

@@ -37,6 +37,7 @@ fn only_an_unconditional_set_of_an_absent_evictable_key_is_a_fill() {
         ("SET a 2; GET a", "OK; 2", 0),
         ("SET twice 1; SET twice 2; GET twice", "OK; OK; 2", 1),
         ("SET e 1 NX", "OK", 0),
+        ("SET repeated 1 PX 100000 PX 100000", "OK", 0),
         ("SET f 1 XX", "(nil)", 0),
         ("SET f 1 GET", "(nil)", 0),
         ("SET g 1 EX 0", "-ERR", 0),
@@ -128,6 +129,7 @@ fn a_fill_that_a_failover_loses_is_a_miss_and_wait_says_so() {
     let (mut cluster, old) = filling("fills-lost", &["--cluster-election-timeout", "1000"]);
     let (mut client, others) = (Plain::at(&cluster, old), [(old + 1) % NODES, (old + 2) % NODES]);
     client.says("SET k old; DEL k; WAIT 2 0", "OK; 1; 2");
+    let version = client.ask("VERSION k");
     others.into_iter().for_each(|node| cluster.kill(node));
     client.says("SET k lost", "OK");
     cluster.signal(old, "STOP");
@@ -139,6 +141,9 @@ fn a_fill_that_a_failover_loses_is_a_miss_and_wait_says_so() {
     cluster.signal(old, "CONT");
     assert_eq!(client.next(), "0");
     cluster.is_led_at_home();
+    client.says("WAIT 1 1000", "0");
+    // A loader that has read its source before the lost write.
+    assert_ne!(cluster.ask(&["SET", "k", "old", "IFVERSION", &version]), "+OK");
     assert_eq!(cluster.ask(&["EXISTS", "k"]), ":0");
 }
 

@@ -242,13 +242,17 @@ impl Keyspace {
         self.slots[number as usize % SLOTS].hint.cut.store(self.cuts.load(Relaxed), Relaxed);
     }
 
-    /// To be called before a key of an uncut slot changes, with the slot's lock held.
+    /// To be called before a key of an uncut slot changes, or only its counters, with the slot's lock held.
     #[cold]
-    pub(crate) fn before_change(&self, number: u16, slot: &Slot, key: &[u8]) {
+    pub(crate) fn before_change(&self, number: u16, slot: &Slot, key: Option<&[u8]>) {
         let mut running = self.cut.lock();
         match running.as_mut().filter(|ahead| ahead.watches(number)) {
             Some(ahead) if !slot.renumbers_soon() => {
-                return ahead.write_record_ahead(number, slot, slot.find(self.hash(key), key));
+                return ahead.write_record_ahead(
+                    number,
+                    slot,
+                    key.and_then(|key| slot.find(self.hash(key), key)),
+                );
             }
             Some(ahead) => ahead.write_slot_ahead(number, slot),
             None => {}
@@ -325,6 +329,7 @@ mod tests {
         Both(u8, u8),
         Flush,
         FlushSlot(u8),
+        RenewAbsence(u8),
         Pull(u8),
         /// Only before a cut: the slots' versions are nearly at their end.
         Count,
@@ -344,6 +349,7 @@ mod tests {
             2 => key.clone().prop_map(Step::Expire),
             1 => (key.clone(), key.clone()).prop_map(|(one, other)| Step::Both(one, other)),
             1 => Just(Step::Flush),
+            1 => key.clone().prop_map(Step::RenewAbsence),
             1 => key.clone().prop_map(Step::FlushSlot),
             4 => (0..4u8).prop_map(Step::Pull),
             1 => Just(Step::Count),
@@ -409,6 +415,7 @@ mod tests {
                     locked.put(&key(*one), hash, Deadline::Never);
                     locked.rename(&key(*one), &key(*other));
                 }),
+                Step::RenewAbsence(n) => self.locked(|locked| locked.renew_absence(slot_of(&key(*n)))),
                 Step::Flush => self.locked(|locked| locked.flush()),
                 Step::FlushSlot(n) => {
                     let slot = slot_of(&key(*n));

@@ -78,7 +78,7 @@ impl Keyspace {
         let mut slot = self.lock(number);
         if self.is_uncut(number) {
             // It comes with the version that it had elsewhere, which a running cut would take for one of its own time.
-            self.before_change(number, &slot, key);
+            self.before_change(number, &slot, Some(key));
             self.not_changed(key);
         }
         let before = slot.table_memory() as i64;

@@ -58,11 +58,6 @@ impl Roster {
         Listed(self.clone(), number)
     }
 
-    #[cfg(test)]
-    pub(super) fn count(&self) -> usize {
-        self.open.lock().len()
-    }
-
     /// What is up now.
     pub fn by_peer(&self) -> BTreeMap<(NodeId, Direction), Connections> {
         let mut all = BTreeMap::new();

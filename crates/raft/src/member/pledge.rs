@@ -26,8 +26,12 @@ impl Pledge {
 }
 
 impl Group {
-    /// A pledge for the term of the latest lease, which the caller has to check. `None`: the leadership is about to be given up.
+    /// A pledge for the term of the latest lease, which the caller has to check. `None`: the leadership is about to be given up,
+    /// or proposals wait, behind which its entry would be refused.
     pub fn pledge(&self) -> Option<Pledge> {
+        if !self.0.queue.lock().waiting.is_empty() {
+            return None;
+        }
         let guard = self.0.pledges.clone().try_read_owned().ok()?;
         Some(Pledge { term: self.0.lease.term(), _delays_handover: guard })
     }

@@ -221,6 +221,10 @@ impl ShardMachine {
                 }
             }
             Unit::Transfer(step) => self.transfer(entry, step),
+            Unit::Fence => {
+                self.shard.database(selection.database).fence();
+                entry.departure.iter_mut().for_each(|departure| departure.lose("fills may have been lost"));
+            }
             Unit::Shift(shift) => self.shift(entry, *shift),
             Unit::Unchanged { shifts, slots } => {
                 self.note_condition(entry, self.shard.is_unchanged(*shifts, slots))

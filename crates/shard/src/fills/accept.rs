@@ -4,17 +4,23 @@
 use slotcast_base::broken::{Rule, breaks};
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_wire::slot::SLOTS;
 use tokio::time::Instant;
 
 use crate::Shard;
 use crate::fills::backlog::{BatchId, Fill};
 use crate::fills::pending_writes::KeyHash;
+use crate::log::proposal::FENCE_SINCE;
 
 impl Shard {
     /// Takes a request that sets `key` and cannot fail; the caller then acknowledges it. `None`: it has to wait for a quorum.
     pub fn fill(&self, slot: u16, key: &[u8], request: &[u8]) -> Option<BatchId> {
         let proposer = self.lend_proposer();
         let proposer = proposer.as_ref().filter(|_| self.history.outdated().is_none())?;
+        // The next leader has to fence it off, and knows only the databases that the log has shown it.
+        if proposer.version() < FENCE_SINCE || self.keyspace.number > 0 && self.keyspace.usage().keys == 0 {
+            return None;
+        }
         // Held to the end, so a write that is no longer pending was applied before the look at the key.
         let mut locked = Locked::new(&self.keyspace, &Needs::Slot(slot), 0, 0, &Nobody);
         // Not the clock's time: a key that has expired only by that may be alive for the next leader.
@@ -45,6 +51,13 @@ impl Shard {
         drop((backlog, locked));
         proposer.schedule_fills(added);
         Some(added.batch)
+    }
+
+    /// Applies a [fence](crate::fills::fence) to this database.
+    pub(crate) fn fence(&self) {
+        for slot in (0..SLOTS as u16).filter(|slot| self.ownership.serves(*slot)) {
+            Locked::new(&self.keyspace, &Needs::Slot(slot), 0, 0, &Nobody).renew_absence(slot);
+        }
     }
 
     /// Has a batch of fills proposed now, and waits until it and all before it are applied or lost.

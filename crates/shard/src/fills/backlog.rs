@@ -178,6 +178,10 @@ impl Backlog {
         }
     }
 
+    pub(crate) fn last_lost(&self) -> BatchId {
+        self.state.lock().last_lost
+    }
+
     pub(crate) fn has_open(&self) -> bool {
         self.state.lock().open.is_some()
     }

@@ -5,4 +5,5 @@
 
 mod accept;
 pub mod backlog;
+pub(crate) mod fence;
 pub mod pending_writes;

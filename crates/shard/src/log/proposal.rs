@@ -19,6 +19,7 @@
 //!         | 13 | length u32 | life u64 | number u64 | floor u64 | units u32 | kept u8   so many units count once (see `forwarding/tag`)
 //!         | 14 | length u32 | has effects u8 | told   among those: the replies of a script, before its writes (see `forwarding/outcome`)
 //!         | 15 | length u32 | unseen u64 | shifts u64   the rest of the entry is void if one from `unseen` on precedes it (see `condition`)
+//!         | 17 | length u32                   all absent keys get another version (see `fills/fence`)
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
@@ -83,6 +84,9 @@ const FOLLOWS: u8 = 15;
 pub const FOLLOWS_SINCE: u16 = 6;
 /// No unit has this kind: see [`crate::script::renewal`].
 pub(crate) const READS_BETWEEN: u8 = 16;
+const FENCE: u8 = 17;
+/// Nodes know [`Unit::Fence`] since this version; there are no early fills before.
+pub const FENCE_SINCE: u16 = 6;
 /// Among the slots of [`Unit::Unchanged`], this bit makes a number that of a database.
 pub const DATABASE_BIT: u16 = 1 << 15;
 const HEADER: usize = 1 + 8 + 8;
@@ -120,6 +124,8 @@ pub enum Unit<'a> {
     Permit(&'a [u8]),
     /// The log's time and all deadlines move.
     Shift(Shift),
+    /// Early fills may have been lost: all absent keys of its database get another version.
+    Fence,
     /// What scripts have seen: if that is no longer so, nothing behind this in the entry is executed.
     Unchanged {
         /// How often the log's time had been shifted.
@@ -312,6 +318,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Evict(keys) => put_evict(keys, out),
         Unit::EvictUnchanged(keys) => put_evict_unchanged(keys.iter().copied(), out),
         Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
+        Unit::Fence => put_unit(FENCE, out, |_| {}),
         Unit::Shift(shift) => put_shift(*shift, out),
         Unit::Unchanged { shifts, slots } => put_unchanged(*shifts, slots, out),
         Unit::Follows { unseen, shifts } => put_follows(*unseen, *shifts, out),
@@ -449,6 +456,7 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             let after = u64::from_le_bytes(take(&mut body)?);
             Ok(Unit::Shift(Shift { after, by: i64::from_le_bytes(take(&mut body)?) }))
         }
+        FENCE if understood() >= FENCE_SINCE => Ok(Unit::Fence),
         UNCHANGED if understood() >= EFFECTS_SINCE => read_unchanged(body),
         FOLLOWS if understood() >= FOLLOWS_SINCE => {
             let mut next = || take(&mut body).map(u64::from_le_bytes);

@@ -35,6 +35,7 @@ use tokio::time::Instant;
 
 use crate::asker::PieceReply;
 use crate::fills::backlog::{Added, Backlog, Batch, BatchId};
+use crate::fills::fence::Fence;
 use crate::fills::pending_writes::PendingWrites;
 use crate::history::History;
 use crate::log::condition::{Condition, VOID};
@@ -42,7 +43,8 @@ use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::pace::Pace;
 use crate::log::parts::{self, PART_BYTES};
 use crate::log::piece::{Piece, PieceStep, Pieces, Waiting};
-use crate::log::proposal;
+use crate::log::proposal::{self, FENCE_SINCE, Unit};
+use crate::log::selection::Selection;
 use crate::stamp::Stamper;
 
 /// Parts of a long piece on their way at once.
@@ -72,6 +74,9 @@ pub trait Rehearse: Send + Sync {
 
     /// The index behind the last entry applied if a condition holds, or else [`VOID`].
     fn check(&self, condition: &Condition) -> u64;
+
+    /// The databases that have been used.
+    fn selections(self: Arc<Self>) -> Vec<Selection>;
 }
 
 /// See the module's documentation.
@@ -96,6 +101,7 @@ struct Queue {
     /// Whether any of them has a script.
     has_scripts: bool,
     pace: Pace,
+    fence: Fence,
     /// Pieces too long for an entry.
     long: VecDeque<Long>,
     /// Whether the last entry was a part of one.
@@ -155,6 +161,7 @@ impl Proposer {
             waiting: VecDeque::new(),
             has_scripts: false,
             pace: Pace::new(Instant::now()),
+            fence: Fence::default(),
             long: VecDeque::new(),
             was_part: false,
             for_parts: 0,
@@ -166,7 +173,6 @@ impl Proposer {
             stamp,
             history,
             fills,
-
             pending_writes: Arc::default(),
             view,
             queue,
@@ -282,6 +288,12 @@ impl Proposer {
     /// Proposes the next entry if it is due; when to look again, unless there is news.
     fn propose_next(self: &Arc<Self>, now: Instant) -> Option<Instant> {
         let mut queue = self.queue.lock();
+        if let Some(reply) = self.due_fence(&mut queue, now) {
+            queue.pace.leaves(now);
+            drop(queue);
+            self.propose_fence(reply);
+            return Some(now);
+        }
         let due = queue.due(now)?;
         if due > now {
             return Some(due);
@@ -458,6 +470,31 @@ impl Proposer {
 impl Proposer {
     pub(crate) fn pending_writes(&self) -> &PendingWrites {
         &self.pending_writes
+    }
+
+    /// To be called a few times a second while the node has `fill-ack leader`, also on a follower. A new leader then proposes its
+    /// [fence](crate::fills::fence) although nobody writes, and not between some later WATCH and its EXEC.
+    pub fn expect_fills(&self) {
+        self.queue.lock().fence.is_wanted = true;
+        self.news.notify_one();
+    }
+
+    fn due_fence(&self, queue: &mut Queue, now: Instant) -> Option<ReturnAddress> {
+        // A new history renews all versions by itself, and its entry has to be the first.
+        let (term, is_ready) = self.group.led_term().filter(|_| self.history.outdated().is_none())?;
+        let losses = (term, is_ready, self.fills.last_lost());
+        queue.fence.take_due(losses, || self.lease.is_valid(now)).filter(|_| self.version() >= FENCE_SINCE)
+    }
+
+    fn propose_fence(self: &Arc<Self>, reply: ReturnAddress) {
+        let (time, mut bytes, mut steps) = (self.stamp.departs(), Vec::new(), Vec::new());
+        proposal::begin(self.version(), time, self.stamp.seed(), &mut bytes);
+        for selection in self.shard().map(Rehearse::selections).unwrap_or_default() {
+            proposal::put_selection(selection, &mut bytes);
+            proposal::put(&Unit::Fence, &mut bytes);
+            steps.push(PieceStep::Logged);
+        }
+        self.propose(vec![Piece::of(reply, steps)], bytes, time, false);
     }
 
     /// Scripts and long pieces share no entry with fills, and would never get their turn if those went on.

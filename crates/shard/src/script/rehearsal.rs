@@ -84,6 +84,10 @@ impl Shard {
 }
 
 impl Rehearse for Shard {
+    fn selections(self: Arc<Self>) -> Vec<Selection> {
+        self.databases().map(|database| database.selection()).collect()
+    }
+
     fn rehearse(self: Arc<Self>, waiting: &mut Waiting, head: Head) -> Option<(Vec<Piece>, Vec<u8>)> {
         if let Some(condition) = waiting.front()?.0.condition() {
             let unseen = self.check(condition);
