@@ -233,6 +233,9 @@ fn flags(setup: &Setup, address: SocketAddr) -> Vec<String> {
         // Only the filler's keys have a deadline, so only they may be evicted.
         add(&["--maxmemory", &MAXMEMORY.to_string(), "--maxmemory-policy", "volatile-lru"]);
     }
+    if setup.has(State::Early) {
+        add(&["--fill-ack", "leader", "--maxmemory-policy", "volatile-lru"]);
+    }
     if setup.has(State::User) {
         add(&["--user", &format!("{USER} on >{USER} ~{PREFIX}* &{PREFIX}* +@all -@dangerous +keys")]);
     }

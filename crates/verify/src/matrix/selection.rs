@@ -12,17 +12,17 @@ const GATE: [&str; 14] = [
     "single-stop-db-huge",
     "journal-kill-full-user",
     "journal-disk-db",
-    "cluster-stop-shards-user",
-    "cluster-reshard-shards",
+    "cluster-stop-shards-user-early",
+    "cluster-reshard-shards-early",
     "cluster-kill-full",
-    "leader-remove-db",
+    "leader-remove-db-early",
     "leader-rebuild-user",
     "follower-stop-db-user",
     "follower-disk",
     "follower-add-shards-full",
     "relay-none-huge",
     "relay-kill-shards",
-    "sentinel-cutoff",
+    "sentinel-cutoff-early",
 ];
 
 /// Cells that share their nodes and their event.
@@ -132,7 +132,7 @@ mod tests {
     fn the_gate_has_every_value() {
         let values = |runs: &[Run]| runs.iter().flat_map(Run::cells).flatten().collect::<BTreeSet<_>>();
         let all = values(&possible());
-        assert_eq!(all.len(), 7 + 9 + 2 * 5 + WORKLOADS.len());
+        assert_eq!(all.len(), 7 + 9 + 2 * 6 + WORKLOADS.len());
         assert_eq!(values(&select(&[]).unwrap()), all);
     }
 

@@ -60,7 +60,8 @@ impl Event {
     }
 }
 
-/// A way in which the state differs from one shard, database 0, spare memory, small values and the user `default`.
+/// A way in which the state differs from one shard, database 0, spare memory, small values, the user `default` and
+/// `fill-ack quorum`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum State {
     /// One shard per node.
@@ -73,6 +74,8 @@ pub enum State {
     Huge,
     /// A user that is restricted to some keys, channels and commands.
     User,
+    /// `fill-ack leader`, for the keys with a TTL.
+    Early,
 }
 
 /// One value of each dimension: what the cells that share a set of nodes have in common.
@@ -113,7 +116,7 @@ impl Setup {
     /// Why these values do not go together.
     pub fn conflict(&self) -> Option<&'static str> {
         let suits_one_node = matches!(self.event, Event::None | Event::Stop | Event::Kill | Event::Disk);
-        if self.way.is_single() && (self.has(State::Shards) || !suits_one_node) {
+        if self.way.is_single() && (self.has(State::Shards) || self.has(State::Early) || !suits_one_node) {
             Some("a single node has no shards and no peers")
         } else if self.way == Way::Single && !self.event.is_planned() {
             Some("without a journal, a single node promises nothing after a failure")

@@ -2,6 +2,7 @@
 //! the end, cannot be explained. Errors, closed connections and hangs are judged for it by its links and pulses.
 
 mod counters;
+mod fills;
 mod pipelines;
 mod pubsub;
 mod queues;
@@ -34,8 +35,9 @@ const fn row(name: &'static str, run: Start) -> Workload {
 }
 
 /// All rows.
-pub static WORKLOADS: [Workload; 8] = [
+pub static WORKLOADS: [Workload; 9] = [
     row("counters", |case| counters::run(case).boxed_local()),
+    row("fills", |case| fills::run(case).boxed_local()),
     row("sums", |case| sums::run(case).boxed_local()),
     Workload {
         burst: Some(|case| queues::burst(case).boxed_local()),
