@@ -128,9 +128,7 @@ impl Client {
         let is_redirect = |reply: &&Frame| {
             reply.as_error().is_some_and(|error| error.starts_with("MOVED") || error.starts_with("ASK"))
         };
-        if let Some(redirect) =
-            replies.iter().flatten().find(is_redirect).filter(|_| self.kind != Kind::Cluster)
-        {
+        if let Some(redirect) = replies.iter().flatten().find(is_redirect).filter(|_| self.kind.is_plain()) {
             self.trace.violation(format!("node {node} tells a plain client {redirect:?}"));
         }
         match replies.map(|replies| connection::read(request, replies)) {
@@ -220,7 +218,7 @@ impl Client {
     /// Caches what was read. Pushes of this connection that came before the replies have been heard.
     fn remember(&mut self, node: usize, request: &Request, replies: &[Frame]) {
         let (Request::Commands(requests) | Request::Transaction(requests)) = request else { return };
-        if self.kind == Kind::Plain || requests.len() != replies.len() {
+        if !self.kind.tracks() || requests.len() != replies.len() {
             return; // An aborted transaction has one reply, and read nothing.
         }
         for (args, reply) in requests.iter().zip(replies) {

@@ -39,10 +39,24 @@ pub enum Answer {
 pub enum Kind {
     /// It follows redirects. It tracks what it reads, unless its first request is a stamped one.
     Cluster,
+    /// It follows redirects, and tracks nothing.
+    Untracked,
     /// It speaks RESP2 to the standalone port.
     Plain,
     /// It speaks RESP3 there, and tracks what it reads.
     PlainTracking,
+}
+
+impl Kind {
+    /// Whether it uses the standalone port.
+    pub fn is_plain(self) -> bool {
+        matches!(self, Kind::Plain | Kind::PlainTracking)
+    }
+
+    /// Whether it is told of changes.
+    pub fn tracks(self) -> bool {
+        matches!(self, Kind::Cluster | Kind::PlainTracking)
+    }
 }
 
 /// See the module's documentation.
@@ -59,7 +73,7 @@ impl Connection {
     /// One that is set up for requests like `first`.
     pub fn new(stream: Stream, kind: Kind, first: &Request) -> Connection {
         let mut connection = Connection { stream, settings: 0, watches: false, is_readonly: false };
-        if kind == Kind::Plain {
+        if !kind.tracks() {
             return connection;
         }
         connection.set(&["HELLO", "3"]);

@@ -8,13 +8,14 @@
 //! tokio's randomness counts what the process has done before.
 //!
 //! `SIMULATION_SEED=n cargo test --test simulation one_seed -- --nocapture` shows seed n, event by event;
-//! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on.
+//! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on. A third as many runs with early [`fills`] come on top.
 
 mod absence;
 mod client;
 mod connection;
 mod entropy;
 mod faults;
+mod fills;
 mod full;
 mod invariants;
 mod machines;
@@ -35,6 +36,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::runs::{Broken, Run, number, run, run_all};
+use crate::setting::FILL_SEEDS;
 use crate::trace::Trace;
 use crate::wire::Lie;
 
@@ -88,7 +90,9 @@ fn what_must_hold_holds_for_every_seed() {
     let asked = number("SIMULATION_SEEDS");
     let once_failed = ONCE_FAILED.into_iter().filter(|_| asked.is_some());
     let seeds = first..first + asked.unwrap_or(SEEDS);
-    let seeds: BTreeSet<u64> = seeds.chain(once_failed).chain(LAYOUTS).collect();
+    let filling =
+        seeds.clone().take(asked.unwrap_or(SEEDS).div_ceil(3) as usize).map(|seed| FILL_SEEDS + seed);
+    let seeds: BTreeSet<u64> = seeds.chain(once_failed).chain(filling).chain(LAYOUTS).collect();
     let is_tested_beside = |seed: &u64| asked.is_none() && REPLAYED.contains(seed);
     let seeds: Vec<u64> = seeds.into_iter().filter(|seed| !is_tested_beside(seed)).collect();
     let failed: Vec<Run> = run_all(&seeds, Broken::Nothing).into_iter().filter(|run| !run.passed).collect();
@@ -126,7 +130,9 @@ fn is_noticed(broken: Broken, words: &str) -> bool {
     let shows = |tried: &Run| {
         !tried.passed && tried.output.contains(words) && run(tried.seed, Broken::Nothing).passed
     };
-    let noticed = (1..=NOTICED_WITHIN).map(|seed| run(seed, broken)).find(shows);
+    let before =
+        if matches!(broken, Broken::Server(name) if name.starts_with("fill-")) { FILL_SEEDS } else { 0 };
+    let noticed = (1..=NOTICED_WITHIN).map(|seed| run(before + seed, broken)).find(shows);
     match &noticed {
         Some(run) => println!("{broken:?} is noticed with seed {}: {}", run.seed, run.violation()),
         None => println!("{broken:?} is not noticed within {NOTICED_WITHIN} seeds"),

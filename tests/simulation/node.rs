@@ -51,7 +51,7 @@ use crate::full;
 use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
 use crate::machines::{Durability, Machines};
-use crate::setting::{Layout, election_timeout};
+use crate::setting::{Layout, election_timeout, fills_early};
 use crate::wire::{self, Lie, Stream};
 
 /// Copies of each shard; and in the usual [`Layout`] nodes, and shards.
@@ -68,6 +68,7 @@ const BUS_PORT: u16 = 17_001;
 const STANDS_STILL: Duration = Duration::from_secs(10);
 /// A window so short that a cache which was away for long has missed something.
 const CONFIG: &str = "cluster-enabled yes\ncluster-seeds a:1 b:2 c:3\ninvalidation-window-seconds 2";
+const EARLY_FILLS: &str = "fill-ack leader\nmaxmemory-policy allkeys-lru";
 
 /// Where a node's bus listens.
 pub fn address(node: usize) -> SocketAddr {
@@ -117,7 +118,8 @@ impl Node {
         let seed = setup.seed.wrapping_mul(1_000).wrapping_add(setup.life);
         let started = runtime.block_on(async {
             let start = Instant::now();
-            let text = format!("{CONFIG}\n{}", full::configuration(setup.seed, setup.node));
+            let fills = if fills_early(setup.seed) { EARLY_FILLS } else { "" };
+            let text = format!("{CONFIG}\n{fills}\n{}", full::configuration(setup.seed, setup.node));
             let config = Arc::new(Config::from_text("simulation", &text).unwrap());
             // Nobody publishes, so there is no traffic to carry.
             let (rooms, _) = Rooms::new(config.clone(), Arc::default());
@@ -214,7 +216,7 @@ impl Door {
     /// A new connection.
     pub fn connect(&self, kind: Kind) -> Stream {
         let (stream, end) = wire::pair(self.machine.clone(), self.lie);
-        let port = PortKind { standalone: kind != Kind::Cluster, ..PortKind::default() };
+        let port = PortKind { standalone: kind.is_plain(), ..PortKind::default() };
         self.handle.spawn(serve_wire(Box::new(end), self.server.clone(), port));
         stream
     }

@@ -14,6 +14,14 @@ const FAR: u64 = 80;
 /// What `cluster-election-timeout` may be where it is unequal (ms); the first is too short for nodes that are far apart.
 const ELECTION_TIMEOUTS: [u64; 4] = [100, 150, 250, 500];
 
+/// The seeds behind this one have `fill-ack leader`, and [clients and events of their own](crate::fills).
+pub const FILL_SEEDS: u64 = 1_000_000;
+
+/// Whether a run is one of those.
+pub fn fills_early(seed: u64) -> bool {
+    seed > FILL_SEEDS
+}
+
 /// What happens first, before faults come at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Prelude {

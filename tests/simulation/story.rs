@@ -18,13 +18,13 @@ use crate::invariants::staleness::{Counts, Weather};
 use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, replicas};
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
-use crate::setting::{Layout, Prelude, prelude};
+use crate::setting::{Layout, Prelude, fills_early, prelude};
 use crate::tally::{Tallies, count};
 use crate::trace::Trace;
 use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
 use crate::world::World;
-use crate::{absence, outage, put_back};
+use crate::{absence, fills, outage, put_back};
 
 /// How long things go wrong (ms).
 pub const CHAOS: u64 = 5_000;
@@ -54,6 +54,9 @@ pub fn tell(seed: u64, lie: Option<Lie>, trace: &Trace) -> Result<String, String
 /// `None`: it does not come to an end.
 fn live(world: &mut World, seed: u64) -> Option<String> {
     recover(world, seed)?;
+    if fills_early(seed) {
+        return fills::tell(world, seed);
+    }
     let mut first = match prelude(seed) {
         Some(Prelude::Absence) => absence::tell(world, seed)?,
         _ => "no prelude".into(),

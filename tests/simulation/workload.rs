@@ -348,7 +348,8 @@ pub fn command(words: &[&str]) -> OwnedArgs {
     words.iter().collect()
 }
 
-fn integer(frame: Option<&Frame>) -> Option<i64> {
+/// A reply as a number.
+pub fn integer(frame: Option<&Frame>) -> Option<i64> {
     match frame? {
         Frame::Integer(n) => Some(*n),
         frame => std::str::from_utf8(frame.as_bytes()?).ok()?.parse().ok(),
