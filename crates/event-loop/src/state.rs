@@ -3,6 +3,7 @@
 //! Threads are numbered. The **active** ones are the first `width` that are not **stalled**, which is caught in a slow task.
 //! An active thread sleeps only while another polls, so somebody always hears the sockets or is about to.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::class::Class;
@@ -12,6 +13,9 @@ use crate::queues::Queues;
 const ROUND: Duration = Duration::from_millis(1);
 /// Threads that the tasks of one class may stall. Then none of that class runs until a thread is free; the others go on.
 const MAX_STALLED: usize = 256;
+/// The same for clients that compute and do not wait, for each thread that may be active. More would not end any sooner, and would take
+/// the processor from the heartbeats.
+const COMPUTING_PER_THREAD: usize = 2;
 
 /// What a thread is to do.
 #[derive(Debug, PartialEq, Eq)]
@@ -47,6 +51,9 @@ pub struct State<T> {
     pub busy: Duration,
     /// Whether a task that serves requests has begun since this was cleared.
     pub is_in_use: bool,
+    /// The threads that clients have stalled, unless they were found to wait for something.
+    pub computing: BTreeSet<usize>,
+    max_computing: usize,
     /// By number. At least `width` of them are not stalled.
     threads: Vec<Activity>,
     is_polled: bool,
@@ -66,6 +73,8 @@ impl<T> State<T> {
             stalls: 0,
             busy: Duration::ZERO,
             is_in_use: false,
+            computing: BTreeSet::new(),
+            max_computing: COMPUTING_PER_THREAD * threads,
             threads: vec![Activity::Asleep; threads],
             is_polled: false,
             is_controlled: false,
@@ -106,6 +115,7 @@ impl<T> State<T> {
             Activity::Stalled(class) => {
                 self.is_controlled &= class != Class::Control;
                 self.stalled[class as usize] -= 1;
+                self.computing.remove(&thread);
             }
             Activity::Asleep | Activity::Awake => {}
         }
@@ -113,6 +123,7 @@ impl<T> State<T> {
 
     fn next(&self) -> Option<Class> {
         self.queues.next(|class| match class {
+            Class::Client if self.computing.len() >= self.max_computing => false,
             Class::Control => !self.is_controlled,
             _ => self.stalled[class as usize] < MAX_STALLED,
         })
@@ -157,12 +168,13 @@ impl<T> State<T> {
 
     /// Has so many threads be active from now on, without those whose task has run for longer than `limit`.
     pub fn review(&mut self, width: usize, limit: Duration, now: Instant) {
-        for activity in &mut self.threads {
+        for (thread, activity) in self.threads.iter_mut().enumerate() {
             if let Activity::Running(class, since) = *activity
                 && now >= since + limit
             {
                 *activity = Activity::Stalled(class);
                 self.stalled[class as usize] += 1;
+                self.computing.extend((class == Class::Client).then_some(thread));
                 self.stalls += 1;
             }
         }
@@ -234,6 +246,7 @@ mod tests {
         for thread in 0..MAX_STALLED {
             assert_eq!(state.step(thread, now), Step::Run(Class::Client));
             state.review(1, Duration::ZERO, now);
+            assert!(state.computing.remove(&thread));
             assert_eq!(state.take_sleeper(), Some(thread + 1));
         }
         assert_eq!((state.step(MAX_STALLED, now), state.has_work()), (Step::Poll, false));

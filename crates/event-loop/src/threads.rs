@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use async_task::Runnable;
 use nix::time::ClockId;
+use nix::unistd::{Pid, gettid};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 
@@ -39,6 +40,8 @@ pub struct Locked {
     poller: Option<Waker>,
     /// The threads that exist, by number.
     started: BTreeMap<usize, Thread>,
+    /// The system's ids of the last threads with these numbers.
+    pub ids: BTreeMap<usize, Pid>,
     /// The watchdog, while it waits for the loop to be used.
     pub resting: Option<Thread>,
 }
@@ -66,7 +69,13 @@ impl Shared {
             .enable_all()
             .build()?;
         let state = State::new(threads, Instant::now());
-        let state = Mutex::new(Locked { state, poller: None, started: BTreeMap::new(), resting: None });
+        let state = Mutex::new(Locked {
+            state,
+            poller: None,
+            started: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            resting: None,
+        });
         let shared = Arc::new(Shared { reactor, state, used: AtomicU64::new(0), stack });
         shared.wake_if_needed(shared.state.lock())?;
         Ok(shared)
@@ -83,6 +92,10 @@ impl Shared {
 
     /// Wakes or starts a further thread, if the state has work for one.
     pub fn wake_if_needed(self: &Arc<Self>, mut state: MutexGuard<'_, Locked>) -> io::Result<()> {
+        // Tasks that were ready may have been kept from running until now.
+        if state.poller.is_some() && state.has_work() {
+            state.poller.take().into_iter().for_each(Waker::wake);
+        }
         let Some(number) = state.take_sleeper() else { return Ok(()) };
         if let Some(sleeper) = state.started.get(&number).cloned() {
             drop(state);
@@ -98,6 +111,7 @@ impl Shared {
 
     /// A thread's life.
     fn work(self: Arc<Self>, number: usize) {
+        self.state.lock().ids.insert(number, gettid());
         let mut metered = (Instant::now(), Duration::ZERO);
         loop {
             // One task per poll, so that each has tokio's whole budget and yields when that is spent.
@@ -131,10 +145,6 @@ impl Shared {
             && let Some(watchdog) = state.resting.take()
         {
             watchdog.unpark();
-        }
-        // Its last task may have been what kept others of its class from running.
-        if state.poller.is_some() && state.has_work() {
-            state.poller.take().into_iter().for_each(Waker::wake);
         }
         // The watchdog tries again, and tells the log.
         let _ = self.wake_if_needed(state);

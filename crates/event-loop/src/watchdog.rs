@@ -5,33 +5,34 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::unistd::Pid;
+use parking_lot::MutexGuard;
 use tracing::warn;
 
-use crate::threads::Shared;
+use crate::threads::{Locked, Shared};
 use crate::width::{Usage, Width};
 
 /// A task that runs for longer stalls its thread. It is also the time between two looks, so others wait for at most twice as long.
 const STALL: Duration = Duration::from_millis(5);
-/// The same right behind a stall: every client that wants the same lock will stall a thread too, one after the other.
+/// The same once a client is found waiting: every other that wants the same lock will stall a thread too, one after the other.
 const NEXT_STALL: Duration = Duration::from_micros(250);
 /// The watchdog rests when there was no request for so long: it looks only this often, until one comes.
 const UNUSED: Duration = Duration::from_millis(100);
 
 /// Runs for ever.
 pub fn watch(shared: &Arc<Shared>, most: usize, is_always_wide: &dyn Fn() -> bool) {
-    let (mut limit, mut last_use, mut last_stall) = (STALL, Instant::now(), Instant::now());
+    let (mut limit, mut last_use, mut last_waiter) = (STALL, Instant::now(), Instant::now());
     let (mut width, mut has_failed) = (Width::new(most, last_use), false);
     loop {
         let least = if is_always_wide() { most } else { 1 };
         let (mut state, now) = (shared.state.lock(), Instant::now());
         let usage = Usage { busy: state.busy, processor: Duration::from_nanos(shared.used.load(Relaxed)) };
-        let stalls = state.stalls;
         state.review(width.follow(usage, now).max(least), limit, now);
         let is_stalled = state.stalled() > 0;
-        if state.stalls > stalls {
-            last_stall = now;
+        if note_waiters(&mut state) {
+            last_waiter = now;
         }
-        limit = if is_stalled && now < last_stall + STALL { NEXT_STALL } else { STALL };
+        limit = if is_stalled && now < last_waiter + STALL { NEXT_STALL } else { STALL };
         if std::mem::take(&mut state.is_in_use) || is_stalled {
             last_use = now;
         }
@@ -45,4 +46,20 @@ pub fn watch(shared: &Arc<Shared>, most: usize, is_always_wide: &dyn Fn() -> boo
         }
         thread::park_timeout(if rests { UNUSED } else { limit });
     }
+}
+
+/// Finds the clients that were taken to compute but wait, most likely for a slot's lock; whether there are any.
+fn note_waiters(state: &mut MutexGuard<'_, Locked>) -> bool {
+    let mut found =
+        Vec::from_iter(state.computing.iter().filter_map(|thread| Some((*thread, *state.ids.get(thread)?))));
+    if !found.is_empty() {
+        MutexGuard::unlocked(state, || found.retain(|(_, id)| is_waiting(*id)));
+    }
+    found.iter().filter(|(thread, _)| state.computing.remove(thread)).count() > 0
+}
+
+/// Processor time would not tell: a thread gets none while it waits for a core either.
+fn is_waiting(thread: Pid) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with('S'))
 }

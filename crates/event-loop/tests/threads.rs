@@ -48,6 +48,27 @@ fn timers_and_all_classes_go_on_beside_blocked_tasks_also_after_a_rest() {
 }
 
 #[test]
+fn clients_that_compute_get_few_threads() {
+    let (event_loop, stop, begun) =
+        (start(1), Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let clients = [(); 40].map(|()| {
+        let (stop, begun) = (stop.clone(), begun.clone());
+        event_loop.task(Class::Client, async move {
+            begun.fetch_add(1, SeqCst);
+            while !stop.load(SeqCst) {
+                std::hint::spin_loop();
+            }
+        })
+    });
+    result(&event_loop, Class::Apply, async { sleep(Duration::from_millis(300)).await });
+    let at_once = begun.load(SeqCst);
+    stop.store(true, SeqCst);
+    // Two, unless a thread was seen just as it waited for something else.
+    assert!(at_once < 6, "{at_once}");
+    clients.into_iter().for_each(|client| result(&event_loop, Class::Batch, client));
+}
+
+#[test]
 fn a_task_that_always_has_input_lets_others_run() {
     let (event_loop, stop) = (start(1), Arc::new(AtomicBool::new(false)));
     let stopped = stop.clone();
