@@ -140,10 +140,12 @@ impl<T: OptionalSend + OptionalSync> watch::WatchReceiver<OrderedWatch, T> for R
             let mut changed = pin!(shared.changed.notified());
             // Enlisted before looking, so that no change slips in between.
             changed.as_mut().enable();
+            // Before the look: the last sender may send and go on another thread.
+            let is_closed = shared.senders.load(Ordering::Acquire) == 0;
             if self.take_change() {
                 return Ok(());
             }
-            if shared.senders.load(Ordering::Acquire) == 0 {
+            if is_closed {
                 return Err(RecvError(()));
             }
             changed.await;

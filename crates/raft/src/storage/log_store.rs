@@ -63,6 +63,8 @@ pub struct Log {
     incomplete: VecDeque<u64>,
     /// How many appends came before those.
     completed: u64,
+    /// One has failed: no later one completes it.
+    has_failed: bool,
     /// The last entry purged.
     purged: Option<LogId>,
     /// The last entry that is not in memory: purged, or only in the files.
@@ -560,7 +562,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 /// Tells openraft how an append has ended. The earlier ones were written before it, though their threads may not have said so yet.
 fn complete(log: &Mutex<Log>, (number, callback): Completion, result: io::Result<()>) {
     let mut log = log.lock();
-    while result.is_ok() && log.completed < number {
+    log.has_failed |= result.is_err();
+    while !log.has_failed && log.completed < number {
         log.incomplete.pop_front();
         log.completed += 1;
     }
@@ -635,6 +638,10 @@ mod tests {
             complete(&store.log, (number, IOFlushed::noop()), Ok(()));
             assert!(store.has_kept(6) && !store.has_kept(7));
         }
+        store.log.lock().incomplete.push_back(8);
+        complete(&store.log, (3, IOFlushed::noop()), Err(io::Error::other("lost")));
+        complete(&store.log, (4, IOFlushed::noop()), Ok(()));
+        assert!(!store.has_kept(7));
     }
 
     #[tokio::test]
