@@ -85,6 +85,11 @@ impl Group {
         self.0.propose(proposal, None, done);
     }
 
+    /// The same for an entry that is refused in any other term, if one is given.
+    pub fn propose_in(&self, term: Option<u64>, proposal: Proposal, done: Done) {
+        self.0.propose(proposal, term, done);
+    }
+
     /// The group as this member sees it, now and after each change (progress figures may lag by a heartbeat, on a follower to
     /// which nothing comes by half a second).
     pub fn state(&self) -> watch::Receiver<GroupState> {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use tokio::sync::OwnedRwLockReadGuard;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::group::Group;
 use crate::proposal::{Done, Outcome, Proposal};
@@ -51,7 +51,7 @@ impl Group {
         if slotcast_base::broken::breaks(slotcast_base::broken::Rule::FillInLaterTerm) {
             return self.propose_until_applied(proposal, Box::new(done));
         }
-        self.0.propose(proposal, Some(term), Box::new(done));
+        self.0.propose_until(Instant::now(), proposal, Some(term), Box::new(done));
     }
 
     /// Waits until the entries of all pledges have their outcomes, and lets no pledge be given while the result lives. It gives up

@@ -22,7 +22,17 @@ const MAX_WAITING: usize = 1024;
 impl Inside {
     /// See [`crate::group::Group::propose`].
     pub fn propose(self: &Arc<Self>, proposal: Proposal, term: Option<u64>, done: Done) {
-        let until = Instant::now() + self.options.timing.election_max * 2;
+        self.propose_until(Instant::now() + self.options.timing.election_max * 2, proposal, term, done);
+    }
+
+    /// The same for one that may wait only until then.
+    pub fn propose_until(
+        self: &Arc<Self>,
+        until: Instant,
+        proposal: Proposal,
+        term: Option<u64>,
+        done: Done,
+    ) {
         let attempt = Attempt { proposal, term, promise: Promise::new(done), until };
         if attempt.proposal.bytes.len() > MAX_PROPOSAL || self.stopped.load(Ordering::Acquire) {
             return attempt.promise.keep(Outcome::NotLeader { leader: None });
@@ -71,7 +81,7 @@ impl Inside {
     /// our count, and would refuse the proposal again and again.
     fn wait(&self, attempt: Attempt) {
         let mut queue = self.queue.lock();
-        if attempt.term.is_none() && queue.waiting.len() < MAX_WAITING && Instant::now() < attempt.until {
+        if queue.waiting.len() < MAX_WAITING && Instant::now() < attempt.until {
             queue.waiting.push_back(attempt);
         } else {
             drop(queue);

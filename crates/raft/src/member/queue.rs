@@ -19,7 +19,7 @@ pub struct Queue {
 pub struct Attempt {
     /// What to propose.
     pub proposal: Proposal,
-    /// The term of its [pledge](crate::member::pledge), if it has one. Then it never waits.
+    /// The only term in which it may enter the log.
     pub term: Option<u64>,
     /// Whom to tell.
     pub promise: Promise,

@@ -178,8 +178,10 @@ impl Backlog {
         }
     }
 
-    pub(crate) fn last_lost(&self) -> BatchId {
-        self.state.lock().last_lost
+    /// The last batch that was lost, and whether any is under way and may yet be.
+    pub(crate) fn losses(&self) -> (BatchId, bool) {
+        let state = self.state.lock();
+        (state.last_lost, !state.proposed.is_empty())
     }
 
     pub(crate) fn has_open(&self) -> bool {

@@ -12,6 +12,9 @@ use crate::log::mailbox::ReturnAddress;
 /// What changes whenever fills may have been lost: the term, whether its first entry is applied, and the last lost batch.
 pub(crate) type Losses = (u64, bool, BatchId);
 
+/// No leader has this term, so an entry that is bound to it is refused.
+pub(crate) const NO_TERM: u64 = 0;
+
 /// When a leader has to propose a fence.
 #[derive(Default)]
 pub(crate) struct Fence {
@@ -24,6 +27,20 @@ pub(crate) struct Fence {
 }
 
 impl Fence {
+    /// Whether the last one had no outcome yet at the last [look](Fence::take_due).
+    pub fn is_under_way(&self) -> bool {
+        self.outcome.is_some()
+    }
+
+    /// The only term in which an entry would stand behind the fences that it needs; `None`: any.
+    pub fn term(&self) -> Option<u64> {
+        self.is_wanted.then_some(if self.has_failed || self.is_under_way() {
+            NO_TERM
+        } else {
+            self.covered.0
+        })
+    }
+
     /// If one has to go before any other entry: where its outcome is to be sent. One that has failed is repeated only under a lease,
     /// or it might be refused again and again.
     pub fn take_due(&mut self, losses: Losses, is_leased: impl FnOnce() -> bool) -> Option<ReturnAddress> {
@@ -52,10 +69,12 @@ mod tests {
         assert!(fence.take_due((1, true, 0), || true).is_none());
         fence.is_wanted = true;
         assert!(fence.take_due((1, true, 0), || true).is_none(), "switching fills on loses none");
+        assert_eq!(fence.term(), Some(1));
         let _first = fence.take_due((2, true, 0), || false).unwrap();
         assert!(fence.take_due((2, true, 0), || true).is_none());
         fence.take_due((2, true, 7), || false).unwrap().send(PieceReply::NotLeader);
         assert!(fence.take_due((2, true, 7), || false).is_none());
+        assert_eq!((fence.is_under_way(), fence.term()), (false, Some(NO_TERM)), "no write passes meanwhile");
         assert!(fence.take_due((2, true, 7), || true).is_some());
     }
 }

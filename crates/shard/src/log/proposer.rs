@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use crate::asker::PieceReply;
 use crate::fills::backlog::{Added, Backlog, Batch, BatchId};
-use crate::fills::fence::Fence;
+use crate::fills::fence::{Fence, NO_TERM};
 use crate::fills::pending_writes::PendingWrites;
 use crate::history::History;
 use crate::log::condition::{Condition, VOID};
@@ -287,13 +287,7 @@ impl Proposer {
 
     /// Proposes the next entry if it is due; when to look again, unless there is news.
     fn propose_next(self: &Arc<Self>, now: Instant) -> Option<Instant> {
-        let mut queue = self.queue.lock();
-        if let Some(reply) = self.due_fence(&mut queue, now) {
-            queue.pace.leaves(now);
-            drop(queue);
-            self.propose_fence(reply);
-            return Some(now);
-        }
+        let mut queue = self.behind_fences(self.queue.lock(), now)?;
         let due = queue.due(now)?;
         if due > now {
             return Some(due);
@@ -407,12 +401,13 @@ impl Proposer {
     }
 
     fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: LogTime, for_part: bool) {
-        self.propose_with(None, (pieces, bytes), time, for_part);
+        let term = self.queue.lock().fence.term().filter(|_| self.has_fences());
+        self.propose_with((None, term), (pieces, bytes), time, for_part);
     }
 
     fn propose_with(
         self: &Arc<Self>,
-        fills: Option<Batch>,
+        (fills, term): (Option<Batch>, Option<u64>),
         (pieces, bytes): (Vec<Piece>, Vec<u8>),
         time: LogTime,
         for_part: bool,
@@ -445,7 +440,7 @@ impl Proposer {
         let proposal = Proposal { bytes: Bytes::from(bytes), local: Some(local) };
         match pledge {
             Some(pledge) => self.group.propose_pledged(pledge, proposal, Box::new(done)),
-            None => self.group.propose(proposal, Box::new(done)),
+            None => self.group.propose_in(term, proposal, Box::new(done)),
         }
     }
 
@@ -479,11 +474,31 @@ impl Proposer {
         self.news.notify_one();
     }
 
-    fn due_fence(&self, queue: &mut Queue, now: Instant) -> Option<ReturnAddress> {
-        // A new history renews all versions by itself, and its entry has to be the first.
-        let (term, is_ready) = self.group.led_term().filter(|_| self.history.outdated().is_none())?;
-        let losses = (term, is_ready, self.fills.last_lost());
-        queue.fence.take_due(losses, || self.lease.is_valid(now)).filter(|_| self.version() >= FENCE_SINCE)
+    /// Gives the queue back unless its writes could get in front of a fence that is needed, or may yet be. Then something is under way.
+    fn behind_fences<'q>(
+        self: &Arc<Self>,
+        mut queue: MutexGuard<'q, Queue>,
+        now: Instant,
+    ) -> Option<MutexGuard<'q, Queue>> {
+        let Some((term, is_ready)) = self.group.led_term().filter(|_| self.has_fences()) else {
+            return Some(queue);
+        };
+        let (last_lost, may_lose) = self.fills.losses();
+        if let Some(reply) = queue.fence.take_due((term, is_ready, last_lost), || self.lease.is_valid(now)) {
+            queue.pace.leaves(now);
+            drop(queue);
+            self.propose_fence(reply);
+            return None;
+        }
+        let has_writes =
+            || !queue.long.is_empty() || queue.waiting.iter().any(|(piece, _)| !piece.steps.is_empty());
+        let waits = queue.fence.is_under_way() || may_lose && has_writes();
+        (!waits).then_some(queue)
+    }
+
+    /// A new history renews all versions by itself, and its entry has to be the first.
+    fn has_fences(&self) -> bool {
+        self.history.outdated().is_none() && self.version() >= FENCE_SINCE
     }
 
     fn propose_fence(self: &Arc<Self>, reply: ReturnAddress) {
@@ -494,7 +509,7 @@ impl Proposer {
             proposal::put(&Unit::Fence, &mut bytes);
             steps.push(PieceStep::Logged);
         }
-        self.propose(vec![Piece::of(reply, steps)], bytes, time, false);
+        self.propose_with((None, None), (vec![Piece::of(reply, steps)], bytes), time, false);
     }
 
     /// Scripts and long pieces share no entry with fills, and would never get their turn if those went on.
@@ -523,7 +538,8 @@ impl Proposer {
 
     /// Proposes the open batch, and behind it the pieces that fit.
     fn propose_fills(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>, time: LogTime, for_part: bool) {
-        let fitting = if queue.has_scripts { 0 } else { fitting(&queue.waiting, 0) };
+        let goes_alone = queue.has_scripts || queue.fence.term() == Some(NO_TERM);
+        let fitting = if goes_alone { 0 } else { fitting(&queue.waiting, 0) };
         let more = queue.waiting.iter().take(fitting).map(|(_, units)| units.len()).sum();
         let mut bytes = Vec::new();
         proposal::begin(self.version(), time, self.stamp.seed(), &mut bytes);
@@ -532,7 +548,7 @@ impl Proposer {
         let mut pieces = vec![Piece::of(ReturnAddress::here().0, steps)];
         pieces.extend(append(&mut queue.waiting, fitting, &mut bytes));
         drop(queue);
-        self.propose_with(batch, (pieces, bytes), time, for_part);
+        self.propose_with((batch, None), (pieces, bytes), time, for_part);
     }
 }
 
