@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use slotcast_near_cache::cache::Stats;
+use slotcast_testkit::client::connect;
 
 use crate::near_cache::{CHANGED, Scene, play};
 use crate::nodes::{Cluster, LIMIT};
@@ -15,10 +16,20 @@ fn assert_covered(stats: &Stats) {
     assert!((2..=3).contains(&stats.streams), "no node has all, and two or three have: {stats:?}");
 }
 
+/// Whether each of a node's three replicas knows its lineage, and so can be followed.
+fn offers_all(port: u16) -> bool {
+    let status = connect(port).ask("INVALIDATIONS STATUS");
+    let lineages = status.split("lineage").skip(1).filter_map(|rest| rest.split_once("(integer) "));
+    lineages.filter(|(_, number)| !number.starts_with('0')).count() == 3
+}
+
 #[test]
 fn all_shards_are_cached_and_stay_so_when_nodes_are_killed() {
     play(async {
-        let mut scene = Scene::of(Cluster::of(NODES, "near-many", &[])).await;
+        let cluster = Cluster::of(NODES, "near-many", &[]);
+        // A cache that comes earlier follows each shard where it finds it first, and moves to fewer nodes only after ten seconds.
+        cluster.eventually("all histories have begun", || cluster.ports.iter().copied().all(offers_all));
+        let mut scene = Scene::of(cluster).await;
         assert_covered(&scene.cache.stats());
         for dead in 0..NODES {
             let value = format!("after node {dead} has died");
