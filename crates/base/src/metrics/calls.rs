@@ -254,11 +254,13 @@ mod tests {
 
     #[test]
     fn calls_of_all_threads_are_summed() {
-        let calls = Calls::default();
+        let (calls, all) = (Calls::default(), std::sync::Barrier::new(3));
         std::thread::scope(|scope| {
             for _ in 0..3 {
                 scope.spawn(|| {
                     let figures = Calls::of(calls.here(), 7);
+                    // A thread that has ended leaves its figures to the next.
+                    all.wait();
                     (0..100).for_each(|n| assert_eq!(figures.call(), n));
                     figures.fail();
                     figures.took(Duration::from_micros(10), false);
