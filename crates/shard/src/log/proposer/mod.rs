@@ -413,7 +413,9 @@ impl Proposer {
         for_part: bool,
     ) {
         let (batch, pledge) = fills.map(|batch| (batch.id, batch.pledge)).unzip();
-        let (more_follows, count) = (pieces.is_empty() || self.history.outdated().is_some(), pieces.len());
+        let more_follows = pieces.is_empty() || self.history.outdated().is_some();
+        // A batch of fills and the condition of scripts are pieces too, but the next entry would wait for their writers in vain.
+        let writers = pieces.iter().filter(|piece| !piece.reply.is_closed()).count();
         let pieces: Arc<Pieces> = Arc::new(Mutex::new(pieces));
         let local: Local = pieces.clone();
         let this = self.clone();
@@ -434,7 +436,7 @@ impl Proposer {
                 // sender is dropped with it, and the connection learns that nobody knows.
                 Outcome::Applied { .. } | Outcome::Unknown => {}
             }
-            this.note_return(time, count, for_part);
+            this.note_return(time, writers, for_part);
             this.news.notify_one();
         };
         let proposal = Proposal { bytes: Bytes::from(bytes), local: Some(local) };
