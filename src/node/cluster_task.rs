@@ -199,7 +199,7 @@ async fn live(config: Arc<Config>, hosted: Hosted, transport: Arc<dyn Transport>
     let keep = join(migrate(&cluster, &hosted, config.clone()), compare(&cluster, &hosted));
     let arrange = join(keep, cluster.arrange(hosted.clock, shape));
     let stop = tokio::select! {
-        _ = join4(hosted.follow(cluster.opened(), cluster.view()), go_home, change, arrange) => stopping.recv().await,
+        _ = join4(hosted.follow(cluster.opened(), cluster.view(), &config), go_home, change, arrange) => stopping.recv().await,
         stop = stopping.recv() => stop,
     };
     let (drain, done) = stop.unzip();

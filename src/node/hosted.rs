@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Clock;
 use slotcast_cluster::shards::{Factory, OpenShards};
+use slotcast_config::Config;
+use slotcast_config::setting::{FillAck, Live};
 use slotcast_keyspace::Keyspace;
 use slotcast_raft::group::Group;
 use slotcast_raft::workers::Workers;
@@ -29,6 +31,17 @@ pub type Keyspaces = Arc<ArcSwap<BTreeMap<GroupId, Arc<Keyspace>>>>;
 
 /// Makes who hears of a shard's effects; called anew for each copy.
 pub type Observers = Arc<dyn Fn(GroupId) -> Arc<dyn Observer> + Send + Sync>;
+
+/// See [`Proposer::expect_fills`].
+pub fn expect_fills(shards: &Shards, live: &Live) {
+    if live.fill_ack == FillAck::Leader {
+        shards
+            .load()
+            .values()
+            .filter_map(|shard| shard.proposer())
+            .for_each(|proposer| proposer.expect_fills());
+    }
+}
 
 /// See the module's documentation.
 #[derive(Clone)]
@@ -85,10 +98,19 @@ impl Hosted {
     }
 
     /// Follows the groups that run here, for ever. `view`: the cluster as this node sees it.
-    pub async fn follow(&self, mut opened: watch::Receiver<OpenShards>, view: Arc<ArcSwap<View>>) {
+    pub async fn follow(
+        &self,
+        mut opened: watch::Receiver<OpenShards>,
+        view: Arc<ArcSwap<View>>,
+        config: &Config,
+    ) {
+        let shards = Arc::downgrade(&self.shards);
+        config.on_change(move |live| shards.upgrade().iter().for_each(|shards| expect_fills(shards, live)));
         loop {
             let groups = opened.borrow_and_update().clone();
-            let attached = |(id, group): (&GroupId, &Group)| Some((*id, self.attached(*id, group, &view)?));
+            let attached = |(id, group): (&GroupId, &Group)| {
+                Some((*id, self.attached(*id, group, &view, &config.live())?))
+            };
             self.publish(groups.iter().filter_map(attached).collect());
             self.groups.store(groups.clone());
             self.forget(&groups);
@@ -99,11 +121,21 @@ impl Hosted {
     }
 
     /// A group's shard, with the way through the group's log.
-    fn attached(&self, id: GroupId, group: &Group, view: &Arc<ArcSwap<View>>) -> Option<Arc<Shard>> {
+    fn attached(
+        &self,
+        id: GroupId,
+        group: &Group,
+        view: &Arc<ArcSwap<View>>,
+        live: &Live,
+    ) -> Option<Arc<Shard>> {
         let shard = self.made(id)?;
         if shard.proposer().is_none_or(|proposer| proposer.group().member() != group.member()) {
             let (stamp, history) = (shard.stamp.clone(), shard.history.clone());
-            shard.attach(Proposer::new(group.clone(), stamp, history, shard.fills.clone(), view.clone()));
+            let proposer = Proposer::new(group.clone(), stamp, history, shard.fills.clone(), view.clone());
+            shard.attach(proposer.clone());
+            if live.fill_ack == FillAck::Leader {
+                proposer.expect_fills();
+            }
         }
         Some(shard)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::share;
-use slotcast_config::setting::{FillAck, OutputLimit};
+use slotcast_config::setting::OutputLimit;
 use slotcast_keyspace::memory::totals::Usage;
 use slotcast_keyspace::reclaim::uses::Counting;
 use slotcast_session::context::Context;
@@ -13,6 +13,7 @@ use slotcast_session::shared::clients::Patience;
 use tokio::time::Instant;
 use tracing::info;
 
+use crate::node::hosted::expect_fills;
 use crate::node::stall_watch::StallWatch;
 use crate::node::vouching::Vouching;
 use crate::server::Server;
@@ -38,7 +39,7 @@ pub async fn keep(server: Arc<Server>) {
         server.count_uses();
         let begun = Instant::now();
         begin_histories(&server);
-        expect_fills(&server);
+        expect_fills(&server.shards, &server.context.config.live());
         fit_ghosts(&server.context);
         server.context.metrics.sample(server.context.clock.now(), server.context.used_memory());
         limit_logs(&server.context, started.elapsed());
@@ -80,17 +81,6 @@ pub fn begin_histories(server: &Server) {
         {
             proposer.begin_history();
         }
-    }
-}
-
-fn expect_fills(server: &Server) {
-    if server.context.config.live().fill_ack == FillAck::Leader {
-        server
-            .shards
-            .load()
-            .values()
-            .filter_map(|shard| shard.proposer())
-            .for_each(|proposer| proposer.expect_fills());
     }
 }
 

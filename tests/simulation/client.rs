@@ -154,6 +154,12 @@ impl Client {
         self.connections[self.at].as_ref().is_some_and(|there| there.watches)
     }
 
+    /// Whether its connection to a node is still open.
+    pub fn is_connected_to(&mut self, node: usize) -> bool {
+        self.hear();
+        self.connections[node].is_some()
+    }
+
     /// Ends WATCH wherever it is in force.
     pub fn unwatch(&mut self) {
         self.connections.iter_mut().flatten().for_each(Connection::unwatch);

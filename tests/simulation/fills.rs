@@ -148,6 +148,14 @@ fn depose_leader(world: &mut World, seed: u64) -> Option<usize> {
     };
     let present = step(world, step(world, present, old, true), old, false);
     world.step_until(PATIENCE, |_| present.is_finished());
+    let lost = world.wait_for(lost, PATIENCE)?;
+    let loading = Loader::begin(
+        Owner::new(world, seed, OWNERS + 4, &shared).plain,
+        lost.1.name.clone(),
+        others.clone(),
+    );
+    let loader = world.wait_for(world.spawn(loading), PATIENCE)?;
+    let lost = world.spawn(async { lost });
     // The followers get this fill, and their leader never learns that.
     others.iter().for_each(|other| world.network.cut(address(*other), address(old)));
     let pending = step(world, pending, old, true);
@@ -161,6 +169,13 @@ fn depose_leader(world: &mut World, seed: u64) -> Option<usize> {
     let new = *others.iter().find(|node| leads(world, **node))?;
     let late = step(world, late, new, true);
     world.step_until(PATIENCE, |_| late.is_finished());
+    let lost = world.spawn(async move {
+        let (owner, key) = lost.await.unwrap();
+        if let Some(loader) = loader.filter(|_| key.value.is_some()) {
+            loader.store_too_late(new).await;
+        }
+        (owner, key)
+    });
     world.resume_all();
     let all =
         [present, pending, lost, step(world, late, old, true)].map(|last| step(world, last, new, false));
@@ -174,6 +189,43 @@ fn depose_leader(world: &mut World, seed: u64) -> Option<usize> {
         world.wait_for(step(world, last, old, false), PATIENCE)?;
     }
     Some(shared.misses.load(Relaxed))
+}
+
+/// A client that has found a key absent, and stores what it has loaded unless the key was written meanwhile.
+struct Loader {
+    client: Client,
+    key: String,
+    version: String,
+}
+
+impl Loader {
+    /// Takes the key's version, and watches it at these nodes. `None`: one of them does not answer in time.
+    async fn begin(mut client: Client, key: String, nodes: Vec<usize>) -> Option<Loader> {
+        let (request, mut version) =
+            (Request::Commands(vec![command(&["WATCH", &key]), command(&["VERSION", &key])]), None);
+        for node in nodes {
+            let Ok(Outcome::Replies(replies)) = client.request_at(node, &request).await else { return None };
+            version = String::from_utf8(replies.last()?.as_bytes()?.to_vec()).ok();
+        }
+        Some(Loader { client, key, version: version? })
+    }
+
+    /// After a SET of the key that was acknowledged, whether it is lost or not.
+    async fn store_too_late(mut self, node: usize) {
+        let watching = self
+            .client
+            .is_connected_to(node)
+            .then(|| Request::Transaction(vec![command(&["SET", &self.key, "0"])]));
+        let comparing =
+            Request::Commands(vec![command(&["SET", &self.key, "0", "IFVERSION", &self.version])]);
+        for request in watching.into_iter().chain([comparing]) {
+            if let Ok(Outcome::Replies(replies)) = self.client.request_at(node, &request).await
+                && replies == [Frame::Simple("OK".into())]
+            {
+                self.client.trace.violation(format!("an old value is stored over a lost fill: {request:?}"));
+            }
+        }
+    }
 }
 
 /// What an owner knows of a key.

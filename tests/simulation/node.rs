@@ -138,7 +138,8 @@ impl Node {
                 Server { routes: Some(cluster.changed()), ..rooms.server(Arc::new(context), &hosted) };
             let server = Arc::new(server);
             let (follower, opened, view) = (hosted.clone(), cluster.opened(), cluster.view());
-            tokio::spawn(async move { follower.follow(opened, view).await });
+            let settings = config.clone();
+            tokio::spawn(async move { follower.follow(opened, view, &settings).await });
             let (comparer, replicas) = (cluster.clone(), hosted.clone());
             tokio::spawn(async move { compare(&comparer, &replicas).await });
             forwarding::serve(&server, cluster.bus());

@@ -47,10 +47,12 @@ pub enum Rule {
     FillInLaterTerm,
     /// A SET is an early fill although the lease has run out.
     FillWithoutLease,
+    /// A fence leaves the versions of absent keys as they are.
+    FillUnfenced,
 }
 
 /// All of them, by the names to ask for them by.
-pub const ALL: [(&str, Rule); 18] = [
+pub const ALL: [(&str, Rule); 19] = [
     ("acknowledged-early", Rule::AcknowledgedEarly),
     ("read-without-lease", Rule::ReadWithoutLease),
     ("vote-forgotten", Rule::VoteForgotten),
@@ -69,6 +71,7 @@ pub const ALL: [(&str, Rule); 18] = [
     ("fill-unseen", Rule::FillUnseen),
     ("fill-in-later-term", Rule::FillInLaterTerm),
     ("fill-without-lease", Rule::FillWithoutLease),
+    ("fill-unfenced", Rule::FillUnfenced),
 ];
 
 /// Whether a rule is to be broken.

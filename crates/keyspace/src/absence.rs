@@ -99,6 +99,7 @@ mod tests {
             lock(keyspace).put_bytes(b"k", b"", Deadline::Never);
             lock(keyspace).flush();
         }));
+        assert!(!stays_absent(|keyspace| lock(keyspace).renew_absence(slot_of(b"k"))));
         assert!(!stays_absent(|keyspace| keyspace.vacate(std::iter::once(slot_of(b"k")))));
         assert!(!stays_absent(|keyspace| keyspace.succeed_by(Arc::new(keyspace.successor()))));
     }

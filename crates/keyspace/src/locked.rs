@@ -413,7 +413,7 @@ impl<'k> Locked<'k> {
         Some((number, slot))
     }
 
-    /// Gives all absent keys of a held slot another version.
+    /// Gives all absent keys of a held slot another version, also for those who watch them.
     pub fn renew_absence(&mut self, number: u16) {
         let keyspace = self.keyspace;
         let Some(slot) = self.held_slot_mut(number) else { return };
@@ -421,6 +421,7 @@ impl<'k> Locked<'k> {
             keyspace.before_change(number, slot, None);
         }
         slot.count_removal();
+        keyspace.absences.lose_track(number);
     }
 
     /// The slot a key is looked up in: the held one, if there is one.

@@ -65,6 +65,8 @@ impl<'a> Dispatch<'a> {
     fn find_unseen(&self, entry: &Entry, args: Args<'_>, slot: Option<u16>) -> Option<Unsettled> {
         let (command, mut found) = (entry.command, Unsettled::new());
         match (entry.session, entry.name) {
+            // It is only queued.
+            (_, name) if name != "exec" && self.session.transaction.is_open() => return None,
             // It executes in the log, behind them. A blocking one looks at its keys first.
             (None, _) if command.may_change(args) && !command.flags.has(Flags::BLOCKING) => return None,
             (None, _) | (_, "watch") => match slot.zip(only_key(command)) {

@@ -55,6 +55,10 @@ impl Shard {
 
     /// Applies a [fence](crate::fills::fence) to this database.
     pub(crate) fn fence(&self) {
+        #[cfg(feature = "broken")]
+        if breaks(Rule::FillUnfenced) {
+            return;
+        }
         for slot in (0..SLOTS as u16).filter(|slot| self.ownership.serves(*slot)) {
             Locked::new(&self.keyspace, &Needs::Slot(slot), 0, 0, &Nobody).renew_absence(slot);
         }

@@ -184,8 +184,9 @@ impl Backlog {
         (state.last_lost, !state.proposed.is_empty())
     }
 
-    pub(crate) fn has_open(&self) -> bool {
-        self.state.lock().open.is_some()
+    /// The term in which the open batch was acknowledged; `None`: there is none.
+    pub(crate) fn open_term(&self) -> Option<u64> {
+        self.state.lock().open.as_ref().map(|batch| batch.pledge.term())
     }
 
     /// The open batch, and when an entry is to be asked for.

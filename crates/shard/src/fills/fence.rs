@@ -13,7 +13,7 @@ use crate::log::mailbox::ReturnAddress;
 pub(crate) type Losses = (u64, bool, BatchId);
 
 /// No leader has this term, so an entry that is bound to it is refused.
-pub(crate) const NO_TERM: u64 = 0;
+const NO_TERM: u64 = 0;
 
 /// When a leader has to propose a fence.
 #[derive(Default)]

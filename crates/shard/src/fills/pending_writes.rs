@@ -76,6 +76,13 @@ impl PendingWrites {
     }
 }
 
+impl WriteGuard {
+    /// Whether its piece may give any key a value.
+    pub fn has_keys(&self) -> bool {
+        self.keys.as_ref().is_none_or(|keys| !keys.is_empty())
+    }
+}
+
 impl Drop for WriteGuard {
     fn drop(&mut self) {
         let Some(keys) = &self.keys else {
@@ -154,7 +161,8 @@ mod tests {
         }
         let mut eviction = Vec::new();
         put_evict_unchanged([(&b"a"[..], 1)].into_iter(), &mut eviction);
-        let _evicting = writes.note(Some(&eviction));
+        let evicting = writes.note(Some(&eviction));
+        assert!(!evicting.has_keys() && writes.note(None).has_keys());
         assert_eq!(written(&writes), "");
     }
 }

@@ -9,8 +9,7 @@ use slotcast_base::log_clock::LogTime;
 use tokio::time::Instant;
 
 use crate::fills::backlog::{Added, BatchId};
-use crate::fills::fence::NO_TERM;
-use crate::fills::pending_writes::PendingWrites;
+use crate::fills::pending_writes::{PendingWrites, WriteGuard};
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
 use crate::log::proposal::{self, FENCE_SINCE, Unit};
@@ -21,8 +20,8 @@ impl Proposer {
         &self.pending_writes
     }
 
-    /// To be called a few times a second while the node has `fill-ack leader`, also on a follower. A new leader then proposes its
-    /// [fence](crate::fills::fence) although nobody writes, and not between some later WATCH and its EXEC.
+    /// To be called as soon as the node has `fill-ack leader`, also on a follower, and then a few times a second. So a new leader proposes
+    /// its [fence](crate::fills::fence) although nobody writes, and not between some later WATCH and its EXEC.
     pub fn expect_fills(&self) {
         self.queue.lock().fence.is_wanted = true;
         self.news.notify_one();
@@ -34,7 +33,9 @@ impl Proposer {
         mut queue: MutexGuard<'q, Queue>,
         now: Instant,
     ) -> Option<MutexGuard<'q, Queue>> {
-        let Some((term, is_ready)) = self.group.led_term().filter(|_| self.has_fences()) else {
+        // A fence would begin a new history, although the present one may yet be proven to go on.
+        let is_early = self.history.outdated().is_some() && queue.waiting.is_empty() && queue.long.is_empty();
+        let Some((term, is_ready)) = self.group.led_term().filter(|_| self.has_fences() && !is_early) else {
             return Some(queue);
         };
         let (last_lost, may_lose) = self.fills.losses();
@@ -44,20 +45,22 @@ impl Proposer {
             self.propose_fence(reply);
             return None;
         }
-        let has_writes =
-            || !queue.long.is_empty() || queue.waiting.iter().any(|(piece, _)| !piece.steps.is_empty());
+        let has_writes = || !queue.long.is_empty() || queue.waiting.iter().any(|(piece, _)| may_store(piece));
         let waits = queue.fence.is_under_way() || may_lose && has_writes();
         (!waits).then_some(queue)
     }
 
-    /// A new history renews all versions by itself, and its entry has to be the first.
     pub(super) fn has_fences(&self) -> bool {
-        self.history.outdated().is_none() && self.version() >= FENCE_SINCE
+        self.version() >= FENCE_SINCE
     }
 
     fn propose_fence(self: &Arc<Self>, reply: ReturnAddress) {
         let (time, mut bytes, mut steps) = (self.stamp.departs(), Vec::new(), Vec::new());
         proposal::begin(self.version(), time, self.stamp.seed(), &mut bytes);
+        if let Some(beginning) = self.beginning() {
+            bytes.extend_from_slice(&beginning);
+            steps.push(PieceStep::Logged);
+        }
         for selection in self.shard().map(Rehearse::selections).unwrap_or_default() {
             proposal::put_selection(selection, &mut bytes);
             proposal::put(&Unit::Fence, &mut bytes);
@@ -97,7 +100,8 @@ impl Proposer {
         time: LogTime,
         for_part: bool,
     ) {
-        let goes_alone = queue.has_scripts || queue.fence.term() == Some(NO_TERM);
+        let goes_alone = queue.has_scripts
+            || queue.fence.term().is_some_and(|fenced| Some(fenced) != self.fills.open_term());
         let fitting = if goes_alone { 0 } else { fitting(&queue.waiting, 0) };
         let more = queue.waiting.iter().take(fitting).map(|(_, units)| units.len()).sum();
         let mut bytes = Vec::new();
@@ -109,4 +113,9 @@ impl Proposer {
         drop(queue);
         self.propose_with((batch, None), (pieces, bytes), time, for_part);
     }
+}
+
+/// Whether it could give a key an old value. Evictions cannot, and a full cache always has some waiting.
+fn may_store(piece: &Piece) -> bool {
+    !piece.steps.is_empty() && piece.guard.as_ref().is_none_or(WriteGuard::has_keys)
 }

@@ -303,7 +303,7 @@ impl Proposer {
             queue.waiting.push_front((Piece::unasked(), beginning));
         }
         let time = self.stamp.departs();
-        if self.fills.has_open() {
+        if self.fills.open_term().is_some() {
             self.propose_fills(queue, time, part_fits);
             return self.queue.lock().due(now);
         }
