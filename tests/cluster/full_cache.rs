@@ -150,8 +150,6 @@ fn writes_to_one_shard_evict_the_cold_keys_of_a_shard_that_another_node_leads() 
         let (cold, recent) =
             (named(&idle, 0..LIMIT / VALUE * 55 / 100), named(&busy, 0..LIMIT / VALUE * 65 / 100));
         cache.write(&cold, VALUE, &[]);
-        // A leader that evicts nothing tells the others of its keys twice a second, and nothing shows that they have heard.
-        std::thread::sleep(std::time::Duration::from_secs(1));
         cache.write(&recent, VALUE, &[]);
         let (cold, recent) = (cache.percent_left(&cold), cache.percent_left(&recent));
         assert!(cold < 75 && recent >= 90, "{cold} % of the cold keys are left, {recent} % of the recent");

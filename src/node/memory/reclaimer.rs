@@ -134,7 +134,7 @@ impl Reclaimer {
         }
         let expires = now >= self.rests || !full.is_empty();
         full.retain(|fill| policy.is_some_and(|policy| replicas.can_evict(*fill, policy)));
-        if self.survey.is_due(live.maxmemory, budget, !full.is_empty(), now) {
+        if self.survey.is_due(live.maxmemory, replicas, !full.is_empty(), now) {
             self.make_survey(replicas, &live, now);
         }
 

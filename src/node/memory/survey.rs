@@ -18,8 +18,11 @@ use crate::server::memory::budget::{Budget, Fill, Peer, Replica, Replicas, Repor
 
 /// Between two surveys while keys are evicted: a cache may turn over in a fraction of a second.
 const OFTEN: Duration = Duration::from_millis(20);
-/// While none are.
+/// While none are ...
 const SELDOM: Duration = Duration::from_millis(500);
+/// ... and the node's keys grow or shrink by less than this part. Otherwise a leader that fills the cache between two surveys would
+/// know of no colder keys than its own.
+const STEADY_PART: u64 = 16;
 /// A silent node is taken to have been at most so full.
 const SILENT_FILL: f64 = 0.98;
 
@@ -36,6 +39,8 @@ pub struct Survey {
     limit: u64,
     /// When that last changed.
     changed: Option<Instant>,
+    /// The bytes of its replicas then.
+    used: u64,
     /// Of the keyspaces that this node leads.
     coldness: BTreeMap<Database, Coldness>,
     /// Of this node's evictions.
@@ -46,8 +51,8 @@ impl Survey {
     /// None was made yet.
     pub fn new(bus: Option<Bus>, budget: &Budget) -> Self {
         let reports = bus.map(|bus| Reports::begin(bus, budget.changed.clone()));
-        let (made, limit, changed, coldness, shares) = Default::default();
-        Self { reports, made, limit, changed, coldness, shares }
+        let (made, limit, changed, used, coldness, shares) = Default::default();
+        Self { reports, made, limit, changed, used, coldness, shares }
     }
 
     /// Takes in what other nodes have said.
@@ -65,13 +70,14 @@ impl Survey {
 
     /// Whether it is time for another, on a node with this limit. While no node has one, none is needed; but a peer that keeps
     /// to one may have missed that this node has none any more.
-    pub fn is_due(&self, limit: u64, budget: &Budget, evicts: bool, now: Instant) -> bool {
+    pub fn is_due(&self, limit: u64, replicas: Replicas<'_>, evicts: bool, now: Instant) -> bool {
         let mut heard = self.reports.iter().flat_map(Reports::heard);
         let is_needed = limit > 0
-            || !budget.peers.load().is_empty()
+            || !replicas.budget.peers.load().is_empty()
             || heard.any(|heard| !heard.is_silent(now) && heard.report.obeys);
-        let pause = if evicts { OFTEN } else { SELDOM };
-        limit != self.limit || is_needed && self.made.is_none_or(|made| made + pause <= now)
+        let is_steady = || used(replicas).abs_diff(self.used) <= self.used / STEADY_PART;
+        let pause = || if evicts || !is_steady() { OFTEN } else { SELDOM };
+        limit != self.limit || is_needed && self.made.is_none_or(|made| made + pause() <= now)
     }
 
     /// Makes one of what was sampled, and tells the other nodes.
@@ -87,7 +93,7 @@ impl Survey {
         if let Some((reports, changed)) = self.reports.as_mut().zip(self.changed) {
             reports.forget_silent(changed, now);
         }
-        (self.made, self.limit, self.coldness) = (Some(now), limit, coldness);
+        (self.made, self.limit, self.used, self.coldness) = (Some(now), limit, used(replicas), coldness);
         self.conclude(replicas, now);
         let Some((reports, view)) = self.reports.as_ref().zip(replicas.view) else { return };
         let shards = replicas.shards.iter().map(|(id, shard)| {
@@ -133,6 +139,10 @@ impl Survey {
         let peers = limited.map(|heard| peer(heard, view, &known, now)).filter(|peer| !is_implied(peer));
         replicas.budget.peers.store(Arc::new(peers.collect()));
     }
+}
+
+fn used(replicas: Replicas<'_>) -> u64 {
+    replicas.shards.values().map(|shard| replicas.counted(shard, None)).sum()
 }
 
 /// What holds of another node's report now.
