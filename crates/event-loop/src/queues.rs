@@ -2,11 +2,15 @@
 //!
 //! A **round** is the time between two polls of the sockets. A task waits here at most once, so the number of tasks bounds the queues.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use crate::class::Class;
 
 const CLASSES: usize = Class::ALL.len();
+/// Rounds that requests wait for replication before they go first. One request may take as long as ten rounds, and heartbeats need
+/// their share of the time, not of the turns.
+const HEAD_START: u32 = 12;
 
 /// One queue per class.
 pub struct Queues<T> {
@@ -15,15 +19,15 @@ pub struct Queues<T> {
     deferred: Vec<(Class, T)>,
     /// Of this round.
     order: [Class; CLASSES],
-    /// The classes that have had tasks ready since the round began, and none run.
-    passed_over: [bool; CLASSES],
+    /// For each class, the rounds that have begun since it has had tasks ready and none run.
+    waited: [u32; CLASSES],
 }
 
 impl<T> Queues<T> {
     /// Empty ones.
     pub fn new() -> Self {
-        let (ready, deferred, passed_over) = Default::default();
-        Queues { ready, deferred, order: Class::ALL, passed_over }
+        let (ready, deferred, waited) = Default::default();
+        Queues { ready, deferred, order: Class::ALL, waited }
     }
 
     /// Takes a task. One that has yielded comes behind the requests that have arrived meanwhile, unless it is part of replication:
@@ -42,8 +46,13 @@ impl<T> Queues<T> {
 
     /// The task of a class that has waited longest.
     pub fn pop(&mut self, class: Class) -> Option<T> {
-        self.passed_over[class as usize] = false;
+        self.waited[class as usize] = 0;
         self.ready[class as usize].pop_front()
+    }
+
+    /// How many tasks of a class are ready.
+    pub fn len(&self, class: Class) -> usize {
+        self.ready[class as usize].len()
     }
 
     /// Whether a task waits for the next round.
@@ -51,16 +60,18 @@ impl<T> Queues<T> {
         !self.deferred.is_empty()
     }
 
-    /// The sockets have been polled. A class that got nothing of the last round goes first in this one, so none starves.
+    /// The sockets have been polled. The classes that have waited longest go first, so none starves.
     pub fn begin_round(&mut self) {
-        match self.passed_over.contains(&true) {
-            true => self.order.sort_by_key(|class| !self.passed_over[*class as usize]),
-            false => self.order = Class::ALL,
-        }
+        let head_start = |class: Class| if class.serves_requests() { 0 } else { HEAD_START };
+        self.order = Class::ALL;
+        self.order
+            .sort_by_key(|class| Reverse(self.waited[*class as usize].saturating_add(head_start(*class))));
         for (class, task) in self.deferred.drain(..) {
             self.ready[class as usize].push_back(task);
         }
-        self.passed_over = self.ready.each_ref().map(|queue| !queue.is_empty());
+        for (waited, ready) in self.waited.iter_mut().zip(&self.ready) {
+            *waited = waited.saturating_add(u32::from(!ready.is_empty()));
+        }
     }
 }
 
@@ -86,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn no_class_starves_although_every_task_takes_a_whole_round() {
+    fn replication_gets_most_rounds_of_an_overloaded_loop_and_no_class_starves() {
         let (mut queues, mut run) = (Queues::new(), Vec::new());
         Class::ALL.into_iter().for_each(|class| queues.push(class, class, false));
         for _ in 0..100 {
@@ -95,6 +106,10 @@ mod tests {
             queues.push(class, class, false);
             run.push(class);
         }
-        assert!(run.windows(CLASSES).all(|rounds| Class::ALL.iter().all(|class| rounds.contains(class))));
+        assert!(run.iter().filter(|class| !class.serves_requests()).count() > 75);
+        assert!(
+            run.windows(HEAD_START as usize + 2 * CLASSES)
+                .all(|rounds| Class::ALL.iter().all(|class| rounds.contains(class)))
+        );
     }
 }

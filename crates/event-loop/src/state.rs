@@ -11,6 +11,8 @@ use crate::queues::Queues;
 
 /// The sockets are polled after so long, however many tasks are ready.
 const ROUND: Duration = Duration::from_millis(1);
+/// A task that runs for longer stalls its thread.
+pub const STALL: Duration = Duration::from_millis(5);
 /// Threads that the tasks of one class may stall. Then none of that class runs until a thread is free; the others go on.
 const MAX_STALLED: usize = 256;
 /// The same for clients that compute and do not wait, for each thread that may be active. More would not end any sooner, and would take
@@ -166,11 +168,11 @@ impl<T> State<T> {
         self.stalled.iter().sum()
     }
 
-    /// Has so many threads be active from now on, without those whose task has run for longer than `limit`.
+    /// Has so many threads be active from now on, without those whose task has run for too long: a client's, for `limit`.
     pub fn review(&mut self, width: usize, limit: Duration, now: Instant) {
         for (thread, activity) in self.threads.iter_mut().enumerate() {
             if let Activity::Running(class, since) = *activity
-                && now >= since + limit
+                && now >= since + if class == Class::Client { limit } else { STALL }
             {
                 *activity = Activity::Stalled(class);
                 self.stalled[class as usize] += 1;
@@ -187,13 +189,11 @@ impl<T> State<T> {
 mod tests {
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(5);
-
     /// With its first thread polling, and these tasks ready.
     fn polling(width: usize, tasks: &[Class]) -> (State<Class>, Instant) {
         let now = Instant::now();
         let mut state = State::new(width, now);
-        state.review(width, LIMIT, now);
+        state.review(width, STALL, now);
         assert_eq!((state.take_sleeper(), state.step(0, now)), (Some(0), Step::Poll));
         assert_eq!(state.take_sleeper(), None);
         tasks.iter().for_each(|class| state.queues.push(*class, *class, false));
@@ -213,10 +213,10 @@ mod tests {
     fn another_thread_stands_in_for_a_stalled_one_until_that_is_back() {
         let (mut state, now) = polling(1, &[Class::Apply]);
         state.step(0, now);
-        state.review(1, LIMIT, now + LIMIT / 2);
+        state.review(1, Duration::ZERO, now + STALL / 2);
         assert_eq!(state.take_sleeper(), None);
-        let now = now + LIMIT;
-        state.review(1, LIMIT, now);
+        let now = now + STALL;
+        state.review(1, STALL, now);
         assert_eq!((state.take_sleeper(), state.step(1, now)), (Some(1), Step::Poll));
         assert_eq!((state.step(0, now), state.take_sleeper()), (Step::Sleep, None));
         assert_eq!((state.step(1, now), state.take_sleeper()), (Step::Sleep, Some(0)));

@@ -9,12 +9,12 @@ use nix::unistd::Pid;
 use parking_lot::MutexGuard;
 use tracing::warn;
 
+use crate::state::STALL;
 use crate::threads::{Locked, Shared};
 use crate::width::{Usage, Width};
 
-/// A task that runs for longer stalls its thread. It is also the time between two looks, so others wait for at most twice as long.
-const STALL: Duration = Duration::from_millis(5);
-/// The same once a client is found waiting: every other that wants the same lock will stall a thread too, one after the other.
+/// Between two looks there is a [`STALL`], so others wait for at most twice as long. This takes its place, for clients, once one is found
+/// waiting: every other that wants the same lock will stall a thread too, one after the other.
 const NEXT_STALL: Duration = Duration::from_micros(250);
 /// The watchdog rests when there was no request for so long: it looks only this often, until one comes.
 const UNUSED: Duration = Duration::from_millis(100);
@@ -58,8 +58,9 @@ fn note_waiters(state: &mut MutexGuard<'_, Locked>) -> bool {
     found.iter().filter(|(thread, _)| state.computing.remove(thread)).count() > 0
 }
 
-/// Processor time would not tell: a thread gets none while it waits for a core either.
+/// Processor time would not tell: a thread gets none while it waits for a core either. Where `/proc` cannot be read it counts as
+/// waiting, or two clients at a lock would stop all others.
 fn is_waiting(thread: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with('S'))
+    stat.rsplit_once(") ").is_none_or(|(_, state)| state.starts_with('S'))
 }
