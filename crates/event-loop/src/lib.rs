@@ -16,13 +16,14 @@ mod width;
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
 
 use async_task::{ScheduleInfo, Task, WithInfo};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::class::Class;
-use crate::threads::Shared;
+use crate::threads::{READY_CLIENTS, STAYS, Shared};
 
 static INSTALLED: OnceLock<EventLoop> = OnceLock::new();
 
@@ -113,6 +114,16 @@ pub async fn behind_clients() {
     if let Some(installed) = INSTALLED.get() {
         installed.task(Class::Batch, async {}).await;
     }
+}
+
+/// Has a client's task run again behind the other clients that are ready, if there are at least so many.
+pub fn poll_behind_clients(least: usize, task: &mut Context<'_>) -> Poll<()> {
+    if READY_CLIENTS.get() < least {
+        return Poll::Ready(());
+    }
+    STAYS.set(true);
+    task.waker().wake_by_ref();
+    Poll::Pending
 }
 
 /// Those of the process's loop; zeros without one.

@@ -1,5 +1,6 @@
 //! The threads that carry out the steps of the loop's [`State`].
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
@@ -23,6 +24,13 @@ use crate::state::{State, Step};
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// Between two readings of a thread's processor time, which is a system call.
 const METERING: Duration = Duration::from_millis(2);
+
+thread_local! {
+    /// The other clients that were ready when this thread's task began.
+    pub static READY_CLIENTS: Cell<usize> = const { Cell::new(0) };
+    /// That task has woken itself to run again in this round, not to yield.
+    pub static STAYS: Cell<bool> = const { Cell::new(false) };
+}
 
 /// What the threads of a loop share.
 pub struct Shared {
@@ -84,7 +92,7 @@ impl Shared {
     /// Takes a task that is ready, from any thread.
     pub fn schedule(&self, class: Class, task: Runnable, has_yielded: bool) {
         let mut state = self.state.lock();
-        state.queues.push(class, task, has_yielded);
+        state.queues.push(class, task, has_yielded && !STAYS.take());
         let poller = state.poller.take();
         drop(state);
         poller.into_iter().for_each(Waker::wake);
@@ -141,6 +149,7 @@ impl Shared {
         }
         let mut state = self.state.lock();
         let step = state.step(number, now);
+        READY_CLIENTS.set(state.queues.len(Class::Client));
         if state.is_in_use
             && let Some(watchdog) = state.resting.take()
         {

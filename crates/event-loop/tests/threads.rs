@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Barrier};
+use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::{EventLoop, Options};
+use slotcast_event_loop::{EventLoop, Options, poll_behind_clients};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -119,4 +120,18 @@ fn control_tasks_never_overlap_and_no_wake_up_is_lost() {
     let own = [(); 4].map(|()| event_loop.task(Class::Control, counting()));
     own.into_iter().for_each(|task| result(&event_loop, Class::Batch, task));
     assert_eq!(count.load(SeqCst), 4 * TURNS);
+}
+
+#[test]
+fn a_client_goes_behind_the_others_only_if_enough_are_ready() {
+    let event_loop = start(1);
+    let has_passed = |least| {
+        let mut polls = 0;
+        std::future::poll_fn(move |task| {
+            polls += 1;
+            if polls > 1 { Poll::Ready(true) } else { poll_behind_clients(least, task).map(|()| false) }
+        })
+    };
+    assert!(result(&event_loop, Class::Client, has_passed(0)));
+    assert!(!result(&event_loop, Class::Client, has_passed(1)));
 }

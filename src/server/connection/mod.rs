@@ -377,6 +377,9 @@ impl Connection {
                     }
                     false => ready!(self.poll_receive(task, scratch))?,
                 };
+                if matches!(halt, Halt::Starved) {
+                    ready!(self.poll_batch_replies(task, &mut scratch.output));
+                }
                 if let Some(turn) = self.end_turn(task, halt, scratch)? {
                     return Poll::Ready(Ok(turn));
                 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
+use slotcast_event_loop::poll_behind_clients;
 use tokio::time::sleep;
 
 use crate::server::connection::Connection;
@@ -14,8 +15,31 @@ use crate::server::connection::Connection;
 const READ_AHEAD_AFTER: Duration = Duration::from_millis(20);
 /// Bytes that are sent stay in memory until they are more than this, and more than half of all.
 const KEEP_SENT: usize = 1 << 20;
+/// A turn's replies wait for those of other connections if at least so many are ready ...
+const BATCHED_CLIENTS: usize = 4;
+/// ... and it has at most so many bytes, since they are copied for that.
+const BATCHED_BYTES: usize = 4 << 10;
 
 impl Connection {
+    /// Keeps a turn's replies until the other ready connections have had theirs. A client process then wakes up once for the
+    /// replies to all its connections. Whatever else is to be sent or waited for is left to the end of the turn.
+    #[inline]
+    pub(super) fn poll_batch_replies(
+        &mut self,
+        task: &mut TaskContext<'_>,
+        replies: &mut Vec<u8>,
+    ) -> Poll<()> {
+        let are_plain = (1..=BATCHED_BYTES).contains(&replies.len())
+            && !self.outbox.is_waiting()
+            && self.outbox.amendments.count() == 0
+            && !self.server.journal.is_on();
+        if !are_plain || poll_behind_clients(BATCHED_CLIENTS, task).is_ready() {
+            return Poll::Ready(());
+        }
+        self.output.append(replies);
+        Poll::Pending
+    }
+
     /// Sends as much of `out` as the socket takes and keeps the rest.
     pub(crate) fn send_or_keep(&mut self, task: &mut TaskContext<'_>, out: &[u8]) -> io::Result<()> {
         let mut sent = 0;
