@@ -412,6 +412,8 @@ fn any_node_lists_the_caches_of_all_nodes() {
     let home = leader(&cluster, "{b}");
     let [port, other, third] = [0, 1, 2].map(|n| cluster.ports[(home + n) % NODES]);
     let at = *confirmed(port).values().next().unwrap();
+    // A position that is read there before the shard's history has begun has no lag.
+    confirmed(other);
     let (mut subscriber, _) = Stream::subscribe(port, "");
     assert_eq!(subscriber.ask("INVALIDATIONS IDENTIFY 0123456789abcdef shop rust"), ok);
     assert_eq!(subscriber.ask(&format!("INVALIDATIONS ACK {at} 999:1:1")), ok);

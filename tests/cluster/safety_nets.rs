@@ -53,8 +53,9 @@ fn an_entry_that_panics_everywhere_stops_its_shard_until_it_is_skipped() {
     let mut cluster = Cluster::start("panics", &[]);
     for words in [["SET", "a", "1"], ["SET", "{a}x", "poison"], ["SET", "{a}y", "1"], ["SET", "{a}z", "1"]] {
         assert_eq!(cluster.ask(&words), "+OK");
+        // A follower logs a commit that it has heard of with its next entry, and replays no further.
+        cluster.has_equal_copies();
     }
-    cluster.has_equal_copies();
     (0..NODES).for_each(|n| cluster.stop(n));
     poison(&mut cluster, 0..NODES);
     (0..NODES).for_each(|n| cluster.run(n));

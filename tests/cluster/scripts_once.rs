@@ -193,6 +193,9 @@ fn what_a_script_reads_is_tracked_and_what_it_calls_is_counted() {
 fn a_transaction_s_reads_are_executed_only_where_they_are_answered() {
     let (cluster, mut client, port) = one_shard("unanswered", &["--notify-keyspace-scope", "cluster"]);
     let follower = cluster.ports.iter().find(|other| **other != port).unwrap();
+    // Or the listener could hear of an earlier write.
+    assert_eq!(client.ask("SET {a}earlier 1"), "OK");
+    cluster.has_equal_copies();
     let mut listener = connect(*follower);
     assert_eq!(listener.ask("CONFIG SET notify-keyspace-events Em$"), "OK");
     listener.ask("PSUBSCRIBE __keyevent@0__:*");

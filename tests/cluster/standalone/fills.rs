@@ -152,7 +152,7 @@ fn an_orderly_stop_loses_no_fill() {
     let (mut cluster, leader) = filling("fills-stop", &[]);
     let port = cluster.ports[leader];
     let writer = std::thread::spawn(move || {
-        let mut client = Plain(connect(port));
+        let mut client = connect(port);
         (0..).take_while(|nth| client.ask(&format!("SET key:{nth} 1")) == "OK").count()
     });
     cluster.eventually("it fills", || early_fills(port) > 100);

@@ -28,6 +28,8 @@ fn standing(cluster: &Cluster, node: usize) -> [Plain; 4] {
     tracker.ask("HELLO 3");
     tracker.says("CLIENT TRACKING ON BCAST PREFIX jobs", "OK");
     until_blocked(cluster, node, 2);
+    // A replica that has just come back is passed over, and then the leader says what `$` is. It hears of a node's waiters in order.
+    Plain::at(cluster, node).says("BLPOP nothing 0.001", "(nil)");
     [worker, reader, subscriber, tracker]
 }
 
