@@ -133,6 +133,7 @@ fn leader(cluster: &Cluster, key: &str) -> usize {
 #[test]
 fn a_subscriber_that_was_away_is_told_exactly_what_has_changed_wherever_it_comes_back() {
     let mut cluster = Cluster::start("stream", &[]);
+    cluster.has_equal_copies();
     let (stream, shards) = Stream::subscribe(cluster.ports[0], "");
     assert!(shards.values().all(|(status, _)| status == "fresh"), "{shards:?}");
     let mut at = positions(&shards);
@@ -347,6 +348,7 @@ fn lineages(at: &BTreeMap<u32, Position>) -> Vec<u64> {
 fn a_lineage_outlasts_restarts_of_single_nodes_but_no_restore() {
     let mut cluster = Cluster::start("restore", &["--cluster-shards", "6"]);
     let first = lineages(&confirmed(cluster.ports[0]));
+    cluster.ports.iter().for_each(|port| assert_eq!(lineages(&confirmed(*port)), first));
     // Idle shards. A node that is killed may come back as the leader of its old term.
     for (n, end) in [(0, Cluster::stop as fn(&mut Cluster, usize)), (1, Cluster::kill), (2, Cluster::stop)] {
         end(&mut cluster, n);

@@ -72,6 +72,7 @@ fn status(port: u16, path: &str) -> String {
 fn every_node_looks_like_the_same_standalone_redis() {
     let Nodes { cluster, standalone, .. } = Nodes::start("looks", &["--cluster-shards", "1"]);
     assert_eq!(said(standalone[0], "SELECT 3\r\nSET a 1"), "+OK +OK");
+    cluster.has_equal_copies();
     let mut ids = Vec::new();
     for port in standalone.iter().copied() {
         assert!(said(port, "HELLO").contains("mode standalone role master"));
@@ -133,6 +134,8 @@ fn it_does_not_matter_which_node_a_connection_reaches() {
     cluster
         .eventually("a transaction's setting arrives", || said(standalone[2], "CONFIG GET hz") == "*2 hz 11");
 
+    let has_probe = |port: &&u16| said(**port, "READONLY\r\nEXISTS probe") == "+OK :1";
+    cluster.eventually("no event is on its way", || cluster.ports.iter().filter(has_probe).count() == 2);
     let each =
         |ports: &[u16], request| ports.iter().map(|port| subscriber(*port, request)).collect::<Vec<_>>();
     let (mut sharded, mut plain) =

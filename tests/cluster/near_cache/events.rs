@@ -70,6 +70,7 @@ fn who_keeps_things_elsewhere_is_told_what_has_changed_also_while_it_was_away() 
             let since = since.positions.values().copied();
             NearCache::connect_since(options(&cluster), since).await.unwrap()
         };
+        cluster.has_equal_copies();
         let (cache, mut events) = connect(&Store::default()).await;
         let mut first = Store::default();
         first.hear(&mut events, 0).await;
