@@ -178,10 +178,16 @@ impl Backlog {
         }
     }
 
-    /// The last batch that was lost, and whether any is under way and may yet be.
-    pub(crate) fn losses(&self) -> (BatchId, bool) {
+    /// The last batch that was lost, and whether a fill may yet be lost of a key that one of these writes names; `None` names all.
+    /// Both are of one moment, because a loss also takes its keys out of the backlog.
+    pub(crate) fn losses<'k>(
+        &self,
+        mut writes: impl Iterator<Item = Option<&'k [KeyHash]>>,
+    ) -> (BatchId, bool) {
         let state = self.state.lock();
-        (state.last_lost, !state.proposed.is_empty())
+        let Some((newest, _)) = state.proposed.back() else { return (state.last_lost, false) };
+        let is_proposed = |key| state.keys.get(key).is_some_and(|batch| batch <= newest);
+        (state.last_lost, writes.any(|keys| keys.is_none_or(|keys| keys.iter().any(is_proposed))))
     }
 
     /// The term in which the open batch was acknowledged; `None`: there is none.
@@ -239,4 +245,22 @@ impl Backlog {
 
 fn cell_of(key: KeyHash) -> usize {
     key.0 as usize % FILTER_CELLS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_hears_of_a_loss_or_waits_for_the_proposed_fills_of_its_keys() {
+        let (backlog, [proposed, open, other]) = (Backlog::default(), [1, 2, 3].map(KeyHash));
+        backlog.newest.store(2, Relaxed);
+        backlog.state.lock().proposed.push_back((1, 0));
+        backlog.state.lock().keys.extend([(proposed, 1), (open, 2)]);
+        let losses = |keys: Option<&[KeyHash]>| backlog.losses([Some(&[][..]), keys].into_iter());
+        assert_eq!(losses(Some(&[open, other])), (0, false));
+        assert_eq!([losses(Some(&[other, proposed])), losses(None)], [(0, true); 2]);
+        backlog.settle(1, None);
+        assert_eq!([losses(Some(&[proposed])), losses(None)], [(1, false); 2]);
+    }
 }

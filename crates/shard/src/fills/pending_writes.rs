@@ -77,9 +77,9 @@ impl PendingWrites {
 }
 
 impl WriteGuard {
-    /// Whether its piece may give any key a value.
-    pub fn has_keys(&self) -> bool {
-        self.keys.as_ref().is_none_or(|keys| !keys.is_empty())
+    /// Those to which its piece may give a value; `None`: any.
+    pub fn keys(&self) -> Option<&[KeyHash]> {
+        self.keys.as_deref()
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
         let mut eviction = Vec::new();
         put_evict_unchanged([(&b"a"[..], 1)].into_iter(), &mut eviction);
         let evicting = writes.note(Some(&eviction));
-        assert!(!evicting.has_keys() && writes.note(None).has_keys());
+        assert_eq!((evicting.keys(), writes.note(None).keys()), (Some(&[][..]), None));
         assert_eq!(written(&writes), "");
     }
 }

@@ -9,7 +9,7 @@ use slotcast_base::log_clock::LogTime;
 use tokio::time::Instant;
 
 use crate::fills::backlog::{Added, BatchId};
-use crate::fills::pending_writes::{PendingWrites, WriteGuard};
+use crate::fills::pending_writes::PendingWrites;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
 use crate::log::proposal::{self, FENCE_SINCE, Unit};
@@ -38,15 +38,18 @@ impl Proposer {
         let Some((term, is_ready)) = self.group.led_term().filter(|_| self.has_fences() && !is_early) else {
             return Some(queue);
         };
-        let (last_lost, may_lose) = self.fills.losses();
+        let is_due = queue.due(now).is_some_and(|due| due <= now);
+        let pieces =
+            queue.waiting.iter().map(|(piece, _)| piece).chain(queue.long.iter().map(|long| &long.piece));
+        let writes = pieces.take_while(|_| is_due).filter(|piece| !piece.steps.is_empty());
+        let (last_lost, may_lose) = self.fills.losses(writes.map(|piece| piece.guard.as_ref()?.keys()));
         if let Some(reply) = queue.fence.take_due((term, is_ready, last_lost), || self.lease.is_valid(now)) {
             queue.pace.leaves(now);
             drop(queue);
             self.propose_fence(reply);
             return None;
         }
-        let has_writes = || !queue.long.is_empty() || queue.waiting.iter().any(|(piece, _)| may_store(piece));
-        let waits = queue.fence.is_under_way() || may_lose && has_writes();
+        let waits = queue.fence.is_under_way() || may_lose;
         (!waits).then_some(queue)
     }
 
@@ -113,9 +116,4 @@ impl Proposer {
         drop(queue);
         self.propose_with((batch, None), (pieces, bytes), time, for_part);
     }
-}
-
-/// Whether it could give a key an old value. Evictions cannot, and a full cache always has some waiting.
-fn may_store(piece: &Piece) -> bool {
-    !piece.steps.is_empty() && piece.guard.as_ref().is_none_or(WriteGuard::has_keys)
 }
