@@ -208,6 +208,19 @@ impl Fleet {
         }
     }
 
+    /// Waits until a counter of `INFO stats` shows at any node that the run is in its state.
+    pub async fn until_counted(&self, counter: &str) -> Result<(), String> {
+        let has_counted = async || {
+            for member in self.members() {
+                if self.field(member, "stats", counter).await? != "0" {
+                    return Some(());
+                }
+            }
+            None
+        };
+        self.until(&format!("{counter} stays 0"), has_counted).await
+    }
+
     /// A field of a node's INFO.
     pub async fn field(&self, index: usize, section: &str, name: &str) -> Option<String> {
         let reply = ask(self.nodes[index].address, &["INFO", section], HANG).await?;

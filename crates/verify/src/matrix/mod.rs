@@ -24,7 +24,7 @@ use crate::matrix::fleet::{Fleet, MAX_NODES, MAXMEMORY, Site};
 use crate::matrix::link::{Link, Outcome};
 use crate::matrix::scene::{Case, GLANCE, HANG, PREFIX, progress, value};
 use crate::matrix::selection::Run;
-use crate::matrix::setup::{Event, State};
+use crate::matrix::setup::{Event, State, Way};
 use crate::network::Network;
 
 /// Without an event, the workloads run for so long.
@@ -111,19 +111,16 @@ async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network
     let mut filler = JoinSet::new();
     if run.setup.has(State::Full) {
         filler.spawn_local(fill(fleet.case.clone()));
-        let evicts = async || {
-            for member in fleet.members() {
-                if fleet.field(member, "stats", "evicted_keys").await? != "0" {
-                    return Some(());
-                }
-            }
-            None
-        };
-        fleet.until("no key is evicted", evicts).await?;
+        fleet.until_counted("evicted_keys").await?;
     }
     let start = |(workload, case): (&&workloads::Workload, &Case)| spawn_local((workload.run)(case.clone()));
     let tasks: Vec<_> = run.workloads.iter().zip(cases).map(start).collect();
     progress(cases).await;
+    // A follower's writes wait for the quorum, so only these ways are sure to fill early.
+    let reaches_leader = matches!(run.setup.way, Way::Cluster | Way::Leader | Way::Sentinel);
+    if run.setup.has(State::Early) && reaches_leader && run.workloads.iter().any(|it| it.name == "fills") {
+        fleet.until_counted("early_fills").await?;
+    }
     if run.setup.event == Event::None {
         sleep(UNEVENTFUL).await;
         progress(cases).await;
