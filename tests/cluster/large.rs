@@ -29,7 +29,7 @@ fn leader(cluster: &Cluster, key: &str) -> u16 {
     *cluster.ports.iter().find(leads).unwrap()
 }
 
-fn elections(cluster: &Cluster) -> usize {
+pub fn elections(cluster: &Cluster) -> usize {
     (0..NODES).map(|n| cluster.log(n).matches("leads now").count()).sum()
 }
 

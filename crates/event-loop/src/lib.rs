@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::class::Class;
-use crate::threads::{READY_CLIENTS, STAYS, Shared};
+use crate::threads::{OWN, READY_CLIENTS, STAYS, Shared};
 
 static INSTALLED: OnceLock<EventLoop> = OnceLock::new();
 
@@ -116,6 +116,14 @@ pub async fn behind_clients() {
     }
 }
 
+/// Does the work of another node's client as that of an own one: it may wait for locks or take long, and only so many compute at once.
+pub async fn as_client<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
+    match INSTALLED.get() {
+        Some(installed) => installed.task(Class::Client, async { work() }).await,
+        None => work(),
+    }
+}
+
 /// Has a client's task run again behind the other clients that are ready, if there are at least so many.
 pub fn poll_behind_clients(least: usize, task: &mut Context<'_>) -> Poll<()> {
     if READY_CLIENTS.get() < least {
@@ -124,6 +132,28 @@ pub fn poll_behind_clients(least: usize, task: &mut Context<'_>) -> Poll<()> {
     STAYS.set(true);
     task.waker().wake_by_ref();
     Poll::Pending
+}
+
+/// Takes a lock that a slow request may hold. A client that has stalled there goes on only when few others compute: hundreds may get
+/// their locks at once, and together they would take the processor from the heartbeats.
+#[cold]
+pub fn wait_for_lock<G>(lock: impl Fn() -> G) -> G {
+    // A destructor may take a lock while its thread ends.
+    let may_go_on = || {
+        OWN.try_with(|own| own.get().is_none_or(|(shared, number)| shared.try_resume(*number)))
+            .unwrap_or(true)
+    };
+    loop {
+        let guard = lock();
+        if may_go_on() {
+            return guard;
+        }
+        // Or its shard's entries would wait for the slow requests of other shards.
+        drop(guard);
+        while !may_go_on() {
+            std::thread::park();
+        }
+    }
 }
 
 /// Those of the process's loop; zeros without one.

@@ -3,7 +3,7 @@
 //! Threads are numbered. The **active** ones are the first `width` that are not **stalled**, which is caught in a slow task.
 //! An active thread sleeps only while another polls, so somebody always hears the sockets or is about to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::class::Class;
@@ -56,6 +56,8 @@ pub struct State<T> {
     /// The threads that clients have stalled, unless they were found to wait for something.
     pub computing: BTreeSet<usize>,
     max_computing: usize,
+    /// Those whose lock has become free, and that wait for a place among the computing. Each is here at most once.
+    resuming: VecDeque<usize>,
     /// By number. At least `width` of them are not stalled.
     threads: Vec<Activity>,
     is_polled: bool,
@@ -77,6 +79,7 @@ impl<T> State<T> {
             is_in_use: false,
             computing: BTreeSet::new(),
             max_computing: COMPUTING_PER_THREAD * threads,
+            resuming: VecDeque::new(),
             threads: vec![Activity::Asleep; threads],
             is_polled: false,
             is_controlled: false,
@@ -125,10 +128,56 @@ impl<T> State<T> {
 
     fn next(&self) -> Option<Class> {
         self.queues.next(|class| match class {
-            Class::Client if self.computing.len() >= self.max_computing => false,
+            Class::Client if !self.may_compute() => false,
             Class::Control => !self.is_controlled,
             _ => self.stalled[class as usize] < MAX_STALLED,
         })
+    }
+
+    fn may_compute(&self) -> bool {
+        self.computing.len() + self.resuming.len() < self.max_computing
+    }
+
+    /// A thread has waited for a lock and has it now. False: it has to sleep, and to ask again when it is woken.
+    pub fn try_resume(&mut self, thread: usize) -> bool {
+        if self.threads[thread] != Activity::Stalled(Class::Client) {
+            return true;
+        }
+        // The watchdog takes all for computing that it finds awake, also on their way here.
+        if self.computing.len() > self.max_computing {
+            self.computing.remove(&thread);
+        }
+        if !self.computing.contains(&thread) && !self.resuming.contains(&thread) {
+            match self.may_compute() {
+                true => _ = self.computing.insert(thread),
+                false => self.resuming.push_back(thread),
+            }
+        }
+        self.computing.contains(&thread)
+    }
+
+    fn is_in_request(&self, thread: usize) -> bool {
+        self.threads[thread] == Activity::Stalled(Class::Client) && !self.resuming.contains(&thread)
+    }
+
+    /// The stalled clients of which only the system knows whether they compute.
+    pub fn in_requests(&self) -> impl Iterator<Item = usize> {
+        (0..self.threads.len()).filter(|thread| self.is_in_request(*thread))
+    }
+
+    /// A thread was seen to compute. It may have ended its task since.
+    pub fn note_computing(&mut self, thread: usize) {
+        if self.is_in_request(thread) {
+            self.computing.insert(thread);
+        }
+    }
+
+    /// A thread that may resume now, and has to be woken.
+    pub fn take_resumed(&mut self) -> Option<usize> {
+        if self.computing.len() >= self.max_computing {
+            return None;
+        }
+        self.resuming.pop_front().inspect(|thread| _ = self.computing.insert(*thread))
     }
 
     /// Whether the thread that polls must not wait for the sockets.
@@ -253,5 +302,41 @@ mod tests {
         state.queues.push(Class::Apply, Class::Apply, false);
         assert_eq!(state.step(MAX_STALLED, now), Step::Run(Class::Apply));
         assert_eq!(state.step(7, now), Step::Run(Class::Client));
+    }
+
+    /// Four clients have stalled at locks, and a fifth is ready.
+    fn four_waiting() -> (State<Class>, Instant) {
+        let (mut state, now) = polling(1, &[Class::Client; 5]);
+        for thread in 0..4 {
+            state.step(thread, now);
+            state.review(1, Duration::ZERO, now);
+            state.computing.remove(&thread);
+        }
+        (state, now)
+    }
+
+    #[test]
+    fn clients_that_have_waited_resume_a_few_at_a_time_and_before_new_ones() {
+        let (mut state, now) = four_waiting();
+        assert_eq!(
+            [0, 1, 3, 2, 3, 1].map(|thread| state.try_resume(thread)),
+            [true, true, false, false, false, true]
+        );
+        assert_eq!((state.take_resumed(), state.step(0, now)), (None, Step::Poll));
+        assert_eq!([state.take_resumed(), state.take_resumed()], [Some(3), None]);
+        [0, 2].into_iter().for_each(|thread| state.note_computing(thread));
+        assert!(state.in_requests().eq([1, 3]) && state.computing == [1, 3].into());
+        // It waits again, perhaps for a lock that the last one took earlier.
+        state.computing.remove(&1);
+        assert_eq!((state.take_resumed(), state.try_resume(2), state.has_work()), (Some(2), true, false));
+        state.step(2, now);
+        assert_eq!((state.take_resumed(), state.step(0, now)), (None, Step::Run(Class::Client)));
+    }
+
+    #[test]
+    fn being_found_awake_gives_a_client_no_place() {
+        let (mut state, _) = four_waiting();
+        (0..4).for_each(|thread| state.note_computing(thread));
+        assert_eq!([0, 1, 2, 3].map(|thread| state.try_resume(thread)), [false, false, true, true]);
     }
 }

@@ -1,12 +1,12 @@
 //! The threads that carry out the steps of the loop's [`State`].
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -26,6 +26,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const METERING: Duration = Duration::from_millis(2);
 
 thread_local! {
+    /// This thread's loop, and its number there.
+    pub static OWN: OnceCell<(Arc<Shared>, usize)> = const { OnceCell::new() };
     /// The other clients that were ready when this thread's task began.
     pub static READY_CLIENTS: Cell<usize> = const { Cell::new(0) };
     /// That task has woken itself to run again in this round, not to yield.
@@ -38,6 +40,8 @@ pub struct Shared {
     pub state: Mutex<Locked>,
     /// Nanoseconds of processor time that they have used.
     pub used: AtomicU64,
+    /// Whether any was stalled at the watchdog's last look. It keeps brief waits for a lock away from the state's lock.
+    pub has_stalled: AtomicBool,
     stack: usize,
 }
 
@@ -84,7 +88,8 @@ impl Shared {
             ids: BTreeMap::new(),
             resting: None,
         });
-        let shared = Arc::new(Shared { reactor, state, used: AtomicU64::new(0), stack });
+        let (used, has_stalled) = Default::default();
+        let shared = Arc::new(Shared { reactor, state, used, has_stalled, stack });
         shared.wake_if_needed(shared.state.lock())?;
         Ok(shared)
     }
@@ -100,6 +105,9 @@ impl Shared {
 
     /// Wakes or starts a further thread, if the state has work for one.
     pub fn wake_if_needed(self: &Arc<Self>, mut state: MutexGuard<'_, Locked>) -> io::Result<()> {
+        while let Some(number) = state.take_resumed() {
+            state.started.get(&number).into_iter().for_each(Thread::unpark);
+        }
         // Tasks that were ready may have been kept from running until now.
         if state.poller.is_some() && state.has_work() {
             state.poller.take().into_iter().for_each(Waker::wake);
@@ -117,9 +125,15 @@ impl Shared {
         Ok(())
     }
 
+    /// See [`State::try_resume`].
+    pub fn try_resume(&self, number: usize) -> bool {
+        !self.has_stalled.load(Relaxed) || self.state.lock().try_resume(number)
+    }
+
     /// A thread's life.
     fn work(self: Arc<Self>, number: usize) {
         self.state.lock().ids.insert(number, gettid());
+        OWN.with(|own| _ = own.set((self.clone(), number)));
         let mut metered = (Instant::now(), Duration::ZERO);
         loop {
             // One task per poll, so that each has tokio's whole budget and yields when that is spent.

@@ -1,5 +1,6 @@
 //! The thread that does nothing but look at the loop: it replaces threads that have stalled, and fits their number to the load.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
@@ -16,20 +17,27 @@ use crate::width::{Usage, Width};
 /// Between two looks there is a [`STALL`], so others wait for at most twice as long. This takes its place, for clients, once one is found
 /// waiting: every other that wants the same lock will stall a thread too, one after the other.
 const NEXT_STALL: Duration = Duration::from_micros(250);
+/// Clients that were found waiting are looked at again so often: they may have waited only for the allocator, or another brief lock.
+const RECOUNT: Duration = Duration::from_millis(20);
 /// The watchdog rests when there was no request for so long: it looks only this often, until one comes.
 const UNUSED: Duration = Duration::from_millis(100);
 
 /// Runs for ever.
 pub fn watch(shared: &Arc<Shared>, most: usize, is_always_wide: &dyn Fn() -> bool) {
     let (mut limit, mut last_use, mut last_waiter) = (STALL, Instant::now(), Instant::now());
-    let (mut width, mut has_failed) = (Width::new(most, last_use), false);
+    let (mut width, mut has_failed, mut last_recount) = (Width::new(most, last_use), false, last_use);
     loop {
         let least = if is_always_wide() { most } else { 1 };
         let (mut state, now) = (shared.state.lock(), Instant::now());
         let usage = Usage { busy: state.busy, processor: Duration::from_nanos(shared.used.load(Relaxed)) };
         state.review(width.follow(usage, now).max(least), limit, now);
         let is_stalled = state.stalled() > 0;
-        if note_waiters(&mut state) {
+        shared.has_stalled.store(is_stalled, Relaxed);
+        let mut threads = state.computing.clone();
+        if is_stalled && now >= last_recount + RECOUNT {
+            (threads, last_recount) = (state.in_requests().collect(), now);
+        }
+        if note_waiters(&mut state, threads) {
             last_waiter = now;
         }
         limit = if is_stalled && now < last_waiter + STALL { NEXT_STALL } else { STALL };
@@ -48,14 +56,20 @@ pub fn watch(shared: &Arc<Shared>, most: usize, is_always_wide: &dyn Fn() -> boo
     }
 }
 
-/// Finds the clients that were taken to compute but wait, most likely for a slot's lock; whether there are any.
-fn note_waiters(state: &mut MutexGuard<'_, Locked>) -> bool {
-    let mut found =
-        Vec::from_iter(state.computing.iter().filter_map(|thread| Some((*thread, *state.ids.get(thread)?))));
-    if !found.is_empty() {
-        MutexGuard::unlocked(state, || found.retain(|(_, id)| is_waiting(*id)));
+/// Finds which of these clients wait, most likely for a slot's lock; whether any of those was taken to compute.
+fn note_waiters(state: &mut MutexGuard<'_, Locked>, threads: BTreeSet<usize>) -> bool {
+    let ids =
+        Vec::from_iter(threads.into_iter().filter_map(|thread| {
+            Some((thread, *state.ids.get(&thread)?, state.computing.contains(&thread)))
+        }));
+    if ids.is_empty() {
+        return false;
     }
-    found.iter().filter(|(thread, _)| state.computing.remove(thread)).count() > 0
+    let (waiting, computing): (Vec<_>, Vec<_>) =
+        MutexGuard::unlocked(state, || ids.into_iter().partition(|(_, id, _)| is_waiting(*id)));
+    computing.into_iter().for_each(|(thread, ..)| state.note_computing(thread));
+    // One that has begun to count meanwhile has got its lock since it was looked at.
+    waiting.iter().filter(|(thread, _, counted)| *counted && state.computing.remove(thread)).count() > 0
 }
 
 /// Processor time would not tell: a thread gets none while it waits for a core either. Where `/proc` cannot be read it counts as

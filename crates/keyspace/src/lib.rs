@@ -42,6 +42,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use slotcast_event_loop::wait_for_lock;
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::Sources;
 use slotcast_wire::slot::SLOTS;
@@ -303,7 +304,8 @@ impl Keyspace {
 
     /// One slot, for those who only look or count. Changes go through [`locked::Locked`], which notes them.
     pub fn lock(&self, slot: u16) -> MutexGuard<'_, Slot> {
-        self.slots[slot as usize % SLOTS].slot.lock()
+        let slot = &self.slots[slot as usize % SLOTS].slot;
+        slot.try_lock().unwrap_or_else(|| wait_for_lock(|| slot.lock()))
     }
 
     /// The hash by which a slot's table finds this key.

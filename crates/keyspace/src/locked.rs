@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 use slotcast_base::time::Millis;
 use slotcast_base::version::NEWEST;
+use slotcast_event_loop::wait_for_lock;
 use slotcast_wire::slot::{SLOTS, slot_of};
 use smallvec::SmallVec;
 
@@ -158,10 +159,15 @@ impl<'k> Locked<'k> {
         seed: u64,
         audience: &'k dyn Audience,
     ) -> Self {
+        let gate = &keyspace.gate;
         let gate = match needs {
             Needs::Nothing | Needs::Slot(_) => Gate::Open,
-            Needs::Slots(_) | Needs::Everything => Gate::Shared { _guard: keyspace.gate.read() },
-            Needs::AtLeast(_) => Gate::Alone { _guard: keyspace.gate.write() },
+            Needs::Slots(_) | Needs::Everything => {
+                Gate::Shared { _guard: gate.try_read().unwrap_or_else(|| wait_for_lock(|| gate.read())) }
+            }
+            Needs::AtLeast(_) => {
+                Gate::Alone { _guard: gate.try_write().unwrap_or_else(|| wait_for_lock(|| gate.write())) }
+            }
         };
         let held = match needs {
             Needs::Nothing => Held::Nothing,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use slotcast_command::error::CommandError;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::spawn_joined;
+use slotcast_event_loop::{as_client, spawn_joined};
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Write};
@@ -34,7 +34,7 @@ pub async fn answer(
     let until = Instant::now() + patience(message.len());
     while Instant::now() < until {
         let there = (server.clone(), shard.clone(), message.clone());
-        let admitted = server.workers.call(move || admit(&there.0, &there.1, &there.2)).await??;
+        let admitted = as_client(move || admit(&there.0, &there.1, &there.2)).await?;
         // Asked behind the wait, in which an earlier sending may have ended.
         if let Some(outcome) = collect(shard, tag) {
             return Some(outcome);

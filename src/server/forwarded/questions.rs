@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use slotcast_command::blocking::awaited::{Awaited, with_last_ids};
 use slotcast_command::needs::needs;
+use slotcast_event_loop::as_client;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::territory::Territory;
@@ -62,7 +63,7 @@ pub async fn answer(
             let (there, applied) =
                 ((server.clone(), shard.clone(), group.clone(), message.clone()), shard.history.applied());
             let (outcomes, is_final) =
-                server.workers.call(move || look(&there.0, (&there.1, &there.2), &there.3)).await??;
+                as_client(move || look(&there.0, (&there.1, &there.2), &there.3, until)).await?;
             if is_final
                 || timeout_at(until, group.until_applied(applied + 1)).await.is_err()
                 || Instant::now() >= until
@@ -90,6 +91,7 @@ fn look(
     server: &Server,
     (first, group): (&Arc<Shard>, &Group),
     message: &[u8],
+    until: Instant,
 ) -> Option<(Vec<Bytes>, bool)> {
     let mut is_final = true;
     let mut each = |errand| match errand {
@@ -124,8 +126,9 @@ fn look(
     };
     let (mut outcomes, mut length) = (Vec::<Bytes>::new(), 0);
     for errand in Errand::all_of(message).ok()?.1 {
-        // A reply for which the answer has no room is not made.
-        let is_put_off = length > MAX_JOINED && matches!(errand, Errand::Read { .. });
+        // A reply for which the answer has no room is not made, nor one that its sender would give up and ask for again.
+        let is_put_off =
+            matches!(errand, Errand::Read { .. }) && (length > MAX_JOINED || Instant::now() >= until);
         let outcome = if is_put_off { Outcome::Running.bytes().into() } else { each(errand) };
         length += outcome.len();
         outcomes.push(outcome);
