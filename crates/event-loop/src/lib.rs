@@ -116,14 +116,6 @@ pub async fn behind_clients() {
     }
 }
 
-/// Does the work of another node's client as that of an own one: it may wait for locks or take long, and only so many compute at once.
-pub async fn as_client<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
-    match INSTALLED.get() {
-        Some(installed) => installed.task(Class::Client, async { work() }).await,
-        None => work(),
-    }
-}
-
 /// Has a client's task run again behind the other clients that are ready, if there are at least so many.
 pub fn poll_behind_clients(least: usize, task: &mut Context<'_>) -> Poll<()> {
     if READY_CLIENTS.get() < least {

@@ -65,6 +65,7 @@ impl Shard {
             waiters: Waiters::default(),
             stalled: self.stalled.clone(),
             remote_sessions: Default::default(),
+            remote_readers: self.remote_readers.clone(),
             tickets: self.tickets.clone(),
             spare: Default::default(),
             last_fulfilled: Default::default(),

@@ -40,7 +40,7 @@ use slotcast_keyspace::databases::Databases;
 use slotcast_keyspace::effect::{Audience, Nobody};
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::overlay::Spare;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::apply::samples::Samples;
@@ -58,6 +58,9 @@ use crate::migration::departure::Departure;
 use crate::migration::ownership::Ownership;
 use crate::observer::Observer;
 use crate::stamp::Stamper;
+
+/// Messages of other nodes' reads that a shard executes at once. Further ones wait for their turn.
+const REMOTE_READERS: usize = 4;
 
 /// A shard's copy on this node.
 pub struct Shard {
@@ -93,6 +96,8 @@ pub struct Shard {
     pub stalled: Arc<Notify>,
     /// On a leader: which of them are other nodes'.
     pub remote_sessions: Sessions,
+    /// On a leader: a permit for each worker that reads for other nodes.
+    pub remote_readers: Arc<Semaphore>,
     /// On a stand-in: this node's requests that wait in the leader's queues.
     pub tickets: Arc<Tickets>,
     /// On a leader: where the last scripts have run.
@@ -148,6 +153,7 @@ impl Shard {
             waiters: Waiters::default(),
             stalled: Arc::default(),
             remote_sessions: Sessions::default(),
+            remote_readers: Arc::new(Semaphore::new(REMOTE_READERS)),
             spare: Mutex::default(),
             last_fulfilled: AtomicU64::default(),
             samples: Samples::default(),

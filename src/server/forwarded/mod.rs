@@ -1,12 +1,12 @@
 //! The leader's side of [forwarding](slotcast_shard::forwarding): it does the errands of all nodes' standalone clients, its own too.
 //!
-//! This runs in the bus's tasks, which also carry the heartbeats, so whatever touches keys or copies much runs as a client's task or on a
-//! worker. An empty answer means: send it all again.
+//! This runs in the bus's tasks, which also carry the heartbeats, so whatever touches keys or copies much goes to a worker. An empty answer means: send it all again.
 
 pub mod limits;
 mod queries;
 mod questions;
 mod queues;
+mod readers;
 mod writes;
 
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use slotcast_command::error::CommandError;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::{as_client, spawn_joined};
+use slotcast_event_loop::spawn_joined;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Write};
@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::server::Server;
 use crate::server::dispatch::step::Refusal;
 use crate::server::forwarded::limits::{MAX_JOINED, patience};
+use crate::server::forwarded::readers::in_turn;
 use crate::server::forwarded::writes::examine;
 use crate::server::script::attendant::{Attendant, bytes_of, has_gone};
 use crate::server::wait::pending::UNCERTAIN;
@@ -34,12 +35,13 @@ pub async fn answer(
     let until = Instant::now() + patience(message.len());
     while Instant::now() < until {
         let there = (server.clone(), shard.clone(), message.clone());
-        let admitted = as_client(move || admit(&there.0, &there.1, &there.2)).await?;
+        let admitted = in_turn(server, shard, until, move || admit(&there.0, &there.1, &there.2)).await;
         // Asked behind the wait, in which an earlier sending may have ended.
         if let Some(outcome) = collect(shard, tag) {
             return Some(outcome);
         }
-        match admitted {
+        let Some(admitted) = admitted else { break };
+        match admitted? {
             Ok(job) if server.forwarded_scripts.lock().insert(tag.id()) => {
                 let running =
                     spawn_joined(Class::Control, execute(server.clone(), shard.clone(), (tag, proto), job));

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use slotcast_command::blocking::awaited::{Awaited, with_last_ids};
 use slotcast_command::needs::needs;
-use slotcast_event_loop::as_client;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::territory::Territory;
@@ -27,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::server::Server;
 use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, patience};
 use crate::server::forwarded::queues;
+use crate::server::forwarded::readers::in_turn;
 use crate::server::script::spared::{SPARED_SINCE, Spared};
 use crate::server::wait::copies::Tally;
 
@@ -62,8 +62,13 @@ pub async fn answer(
         false => loop {
             let (there, applied) =
                 ((server.clone(), shard.clone(), group.clone(), message.clone()), shard.history.applied());
-            let (outcomes, is_final) =
-                as_client(move || look(&there.0, (&there.1, &there.2), &there.3, until)).await?;
+            let work = move || look(&there.0, (&there.1, &there.2), &there.3, until);
+            let found = match errands.iter().any(|errand| matches!(errand, Errand::Read { .. })) {
+                true => in_turn(server, shard, until, work).await,
+                false => Some(server.workers.call(work).await?),
+            };
+            let Some(found) = found else { break vec![Outcome::Running.bytes().into(); errands.len()] };
+            let (outcomes, is_final) = found?;
             if is_final
                 || timeout_at(until, group.until_applied(applied + 1)).await.is_err()
                 || Instant::now() >= until
@@ -126,9 +131,9 @@ fn look(
     };
     let (mut outcomes, mut length) = (Vec::<Bytes>::new(), 0);
     for errand in Errand::all_of(message).ok()?.1 {
-        // A reply for which the answer has no room is not made, nor one that its sender would give up and ask for again.
-        let is_put_off =
-            matches!(errand, Errand::Read { .. }) && (length > MAX_JOINED || Instant::now() >= until);
+        // A reply for which the answer has no room is not made, nor one that could make those before it miss their call.
+        let is_full = length > MAX_JOINED || length > 0 && Instant::now() >= until;
+        let is_put_off = is_full && matches!(errand, Errand::Read { .. });
         let outcome = if is_put_off { Outcome::Running.bytes().into() } else { each(errand) };
         length += outcome.len();
         outcomes.push(outcome);

@@ -4,9 +4,9 @@ use std::fs::{read_dir, read_to_string};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{RELAY, with_a_relay};
+use super::{RELAY, has_reply, with_a_relay};
 use crate::large::elections;
-use crate::nodes::Cluster;
+use crate::nodes::{Cluster, ask};
 use crate::standalone::{Plain, leader};
 
 const READERS: usize = 200;
@@ -26,6 +26,11 @@ fn runnable_threads(pid: u32) -> usize {
     threads
         .filter(|it| read_to_string(it.path().join("stat")).is_ok_and(|stat| stat.contains(") R ")))
         .count()
+}
+
+fn stalls(cluster: &Cluster, node: usize) -> String {
+    let stats = ask(cluster.ports[node], &["INFO", "stats"]).unwrap();
+    stats.lines().find(|line| line.starts_with("eventloop_stalls:")).unwrap().into()
 }
 
 /// Has all readers ask at a node, so far apart.
@@ -60,7 +65,9 @@ fn readers_that_all_get_their_locks_at_once_take_turns() {
     // A client holds the locks, and then an entry.
     for command in ["EXISTS", "DEL"] {
         holder.ask(&format!("MULTI; {command}{keys}{}", "; LCS 0 0 LEN".repeat(CALLS)));
+        let before = stalls(&cluster, leader);
         holder.send("EXEC");
+        cluster.eventually("it holds the locks", || stalls(&cluster, leader) != before);
         few_compute_at_once(&cluster, (leader, leader), Duration::ZERO);
         assert_eq!(holder.next(), format!("[0{}]", format!(" {LENGTH}").repeat(CALLS)));
     }
@@ -72,4 +79,14 @@ fn relayed_reads_take_turns_whether_they_share_messages_or_not() {
     for spacing in [2, 0].map(Duration::from_millis) {
         few_compute_at_once(&cluster, (leader, RELAY), spacing);
     }
+}
+
+#[test]
+fn a_relayed_read_does_not_queue_behind_the_leaders_own_clients() {
+    let (cluster, leader) = with_texts("crowd-own");
+    let mut readers = [(); READERS].map(|()| Plain::at(&cluster, leader));
+    readers.iter_mut().for_each(|reader| reader.says("PING", "PONG"));
+    (0..).zip(&mut readers).for_each(|(key, reader)| _ = reader.send(&format!("LCS {key} {key} LEN")));
+    Plain::at(&cluster, RELAY).says("GET other", "(nil)");
+    assert!(readers.iter().filter(|reader| has_reply(reader)).count() < READERS * 3 / 4);
 }
