@@ -9,6 +9,7 @@
 //!
 //! `SIMULATION_SEED=n cargo test --test simulation one_seed -- --nocapture` shows seed n, event by event;
 //! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on. A third as many runs with early [`fills`] come on top.
+//! `SIMULATION_LOG=debug` adds the nodes' logs, and openraft's.
 
 mod absence;
 mod client;
@@ -44,9 +45,10 @@ use crate::wire::Lie;
 const SEEDS: u64 = 6;
 /// With `SIMULATION_SEEDS` also these, which have failed once: a member that came back when its life was over; a follower with
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
-/// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; one whose deposed
+/// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; two whose deposed
 /// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage.
-const ONCE_FAILED: [u64; 14] = [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010];
+const ONCE_FAILED: [u64; 15] =
+    [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010, 1_000_103];
 /// Always these, for one shard and for nodes that lack a copy, both with logs on disks.
 const LAYOUTS: [u64; 2] = [11, 13];
 /// Those that are run twice, to see that they replay: one of each durability. The second has a full cache under the adaptive
@@ -64,6 +66,10 @@ fn one_seed() {
     let lie = lie.and_then(|name| Lie::ALL.iter().find(|(known, ..)| *known == name)).map(|(_, lie, _)| *lie);
     let shown = std::env::var("SIMULATION_QUIET").is_err() && number("SIMULATION_SEED").is_some();
     let seed = number("SIMULATION_SEED").unwrap_or(1);
+    if let Ok(level) = std::env::var("SIMULATION_LOG") {
+        let level: tracing::Level = level.parse().expect("a log level");
+        tracing_subscriber::fmt().with_max_level(level).without_time().with_ansi(false).init();
+    }
     let trace = Trace::new(shown);
     let telling = std::thread::spawn({
         let trace = trace.clone();

@@ -39,14 +39,16 @@ impl Inside {
         if term == heard && term == descent.followed.load(Ordering::Acquire) {
             return true;
         }
+        // One that has been deposed lacks what came after it, and that says nothing against this member. openraft takes
+        // nothing of it, and tells it the later term: it may hear of that from nobody else, and be the only one who can be elected.
+        if term < self.log.term() {
+            return true;
+        }
         if descent.heard.fetch_max(term, Ordering::AcqRel) > term {
             return false; // What it commits might not be in the log of a later one that is being asked.
         }
         match self.log.committed().filter(|id| era_of(term_of(id)) != era_of(term)) {
             None => descent.followed.store(term, Ordering::Release),
-            // One that has been deposed lacks what came after it, and that says nothing against this member. openraft takes
-            // nothing of it, and tells it the later term: it may hear of that from nobody else.
-            Some(_) if term < self.log.term() => {}
             Some(_) if !descent.asking.swap(true, Ordering::AcqRel) => {
                 self.spawn(self.clone().ask_for_committed(*leader, node));
                 return false;

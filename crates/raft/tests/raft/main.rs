@@ -4,6 +4,7 @@
 mod batching;
 mod chaos;
 mod cluster;
+mod deposed;
 mod doubt;
 mod durable;
 mod lease;
