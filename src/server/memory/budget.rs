@@ -181,12 +181,15 @@ impl<'a> Replicas<'a> {
         (bytes - doubled.unwrap_or(0)).max(0) as u64 + shard.fills.bytes()
     }
 
-    /// Whether a node has any key that the policy lets go.
+    /// Whether a node may have any key that the policy lets go.
     pub fn can_evict(self, fill: Fill<'_>, policy: Policy) -> bool {
         let here = self.shards.values().filter(|shard| fill.holds(shard.id));
-        let mut elsewhere = fill.peer.into_iter().flat_map(|peer| &peer.shards);
+        let reported = fill.peer.into_iter().flat_map(|peer| &peer.shards);
+        // Shares are 0 between two leaders too, so they alone are no reason to refuse a write.
+        let knows_none = || reported.clone().all(|(id, _)| self.sizes(*id).is_none());
+        let mut elsewhere = reported.clone().filter(|(id, _)| self.sizes(**id).is_none());
         here.flat_map(|shard| shard.keyspace.databases()).any(|keyspace| policy.allows(keyspace.usage()) > 0)
-            || elsewhere.any(|(id, replica)| !self.shards.contains_key(id) && replica.share > 0.0)
+            || elsewhere.any(|(_, replica)| replica.share > 0.0 || knows_none())
     }
 }
 
@@ -259,6 +262,24 @@ mod tests {
         let pressure = &Pressure::default();
         let to_evict = |used| Fill { limit: 25_600, used, peer: None, pressure }.to_evict();
         assert_eq!([25_500, 25_501, 30_000].map(to_evict), [0, 101, 4_600]);
+    }
+
+    #[test]
+    fn a_replica_that_is_still_to_be_built_says_nothing_of_what_a_peer_can_evict() {
+        let shard = |id| (GroupId(id), Arc::new(Shard::new(GroupId(id), Arc::new(Nobody), Clock::System, 1)));
+        let (shards, budget) = (&BTreeMap::from([shard(1), shard(2)]), &Budget::default());
+        let can_evict = |share| {
+            let held = [1, 2].map(|id| (GroupId(id), Replica { share, ..Replica::default() }));
+            let report = Report { limit: 9, obeys: false, shards: held.into() };
+            let fill = Fill { limit: 9, used: 10, peer: Some(&report), pressure: &budget.pressure };
+            Replicas { shards, view: None, budget }
+                .can_evict(fill, Policy { volatile: false, first: First::Random })
+        };
+        assert_eq!([0.0, 0.5].map(can_evict), [true, true]);
+        shards[&GroupId(1)].history.begin(7);
+        assert_eq!([0.0, 0.5].map(can_evict), [false, true]);
+        shards[&GroupId(2)].history.begin(7);
+        assert_eq!([0.0, 0.5].map(can_evict), [false, false]);
     }
 
     #[test]
