@@ -156,6 +156,7 @@ fn announced(startup: &Startup, announce: &Announce) -> Announced {
     Announced {
         host: announce.host().map(str::to_owned),
         hostname: announce.hostname.clone(),
+        zone: announce.zone(),
         ports: ports(startup.port, startup.tls_port),
         replica_ports: ports(startup.replica_port, startup.tls_replica_port),
         standalone: StandalonePorts {

@@ -89,6 +89,8 @@ pub struct Announce {
     /// Ask [`Announce::host`].
     pub ip: String,
     pub hostname: String,
+    /// Ask [`Announce::zone`].
+    pub zone: String,
     pub port: u16,
     pub tls_port: u16,
     pub bus_port: u16,
@@ -96,6 +98,11 @@ pub struct Announce {
 }
 
 impl Announce {
+    /// `availability-zone`. Valkey accepts any text, but it has to fit on a line of INFO and into the topology.
+    pub fn zone(&self) -> String {
+        self.zone.chars().take(LONGEST_NAME).map(|char| if char.is_control() { ' ' } else { char }).collect()
+    }
+
     /// The address or name that `cluster-announce-ip` gives. A wildcard is none: nobody can be sent there.
     pub fn host(&self) -> Option<&str> {
         let is_wildcard = || self.ip.parse().is_ok_and(|address: IpAddr| address.is_unspecified());

@@ -280,6 +280,9 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("cluster-region", "\"\"", Field::Text(|s| &mut s.cluster_region),
         "Where this node stands. All shards are led in the region of the nodes that formed the cluster, and every other one \
          follows with a copy of each, for reads (replica-port), until CLUSTER PROMOTE makes it the one that leads. Empty: wherever shards are led."),
+    live("availability-zone", "\"\"", Field::Text(|s| &mut s.announce.zone),
+        "A name shared by the nodes that may fail together, such as a data centre or a rack. The replicas of each shard spread over \
+         the zones, and clients can prefer those of their own. Empty: the node fails alone."),
     startup("cluster-port", "0", Field::Port(|s| &mut s.cluster_port),
         "The port the other nodes connect to. 0: port + 10000 (tls-port + 10000 with port 0)."),
     live("cluster-announce-ip", "\"\"", Field::Text(|s| &mut s.announce.ip),

@@ -50,7 +50,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("slave-ignore-maxmemory", "yes"), ("repl-ping-slave-period", "10"), ("cluster-slave-validity-factor", "10"),
     // Valkey's.
     ("tcp-keepalive-probes", "3"), ("max-new-connections-per-cycle", "10"), ("max-new-tls-connections-per-cycle", "1"),
-    ("prefetch-batch-max-size", "16"), ("availability-zone", ""), ("extended-redis-compatibility", "no"),
+    ("prefetch-batch-max-size", "16"), ("extended-redis-compatibility", "no"),
     ("hide-user-data-from-log", "yes"), ("log-format", "legacy"), ("log-timestamp-format", "legacy"), ("rdb-version-check", "strict"),
     ("dual-channel-replication-enabled", "no"), ("commandlog-request-larger-than", "1048576"),
     ("commandlog-large-request-max-len", "128"), ("commandlog-reply-larger-than", "1048576"), ("commandlog-large-reply-max-len", "128"),

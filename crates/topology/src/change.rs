@@ -354,6 +354,7 @@ mod tests {
         Node {
             host: "127.0.0.1".into(),
             hostname: String::new(),
+            zone: String::new(),
             port,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -109,6 +109,9 @@ pub struct Node {
     /// Where it stands, as `cluster-region` says (see [`regions`]); empty: at home. Named only since [`regions::SINCE`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
+    /// Its `availability-zone`; empty: none. Named only since [`Node::ZONE_SINCE`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// Where other nodes reach it (`ip:port`).
     pub bus: std::net::SocketAddr,
     /// Drawn when a node begins anew: another one means that what it held is gone.
@@ -190,6 +193,14 @@ impl Topology {
 impl Node {
     /// Earlier versions would lose `hostname` from their snapshots.
     pub const HOSTNAME_SINCE: u16 = 5;
+    /// Earlier versions would lose `zone` from their snapshots, and form a cluster without regard to it.
+    pub const ZONE_SINCE: u16 = 6;
+
+    /// As a topology of this version records it. A node names its zone before it knows its cluster's version.
+    pub fn recorded_in(&self, version: u16) -> Node {
+        let zone = if version >= Self::ZONE_SINCE { self.zone.clone() } else { String::new() };
+        Node { zone, ..self.clone() }
+    }
 
     /// Its host name, if it has one.
     pub fn name(&self) -> Option<&str> {

@@ -424,6 +424,7 @@ mod tests {
         Node {
             host: "h".into(),
             hostname: String::new(),
+            zone: String::new(),
             port,
             tls_port: 0,
             replica_ports: Default::default(),

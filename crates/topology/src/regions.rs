@@ -140,6 +140,7 @@ mod tests {
         Node {
             host: "h".into(),
             hostname: String::new(),
+            zone: String::new(),
             port: u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),

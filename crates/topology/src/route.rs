@@ -52,6 +52,7 @@ mod tests {
         let node = |port| Node {
             host: "h".into(),
             hostname: String::new(),
+            zone: String::new(),
             port,
             tls_port: 0,
             replica_ports: Default::default(),

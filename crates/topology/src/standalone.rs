@@ -55,6 +55,7 @@ mod tests {
             let node = Node {
                 host: "h".into(),
                 hostname: String::new(),
+                zone: String::new(),
                 port: u16::from(n),
                 tls_port: 0,
                 replica_ports: Ports::default(),

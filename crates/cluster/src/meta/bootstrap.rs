@@ -128,9 +128,10 @@ fn conflict(me: &Hello, seeds: &[Seed]) -> Option<String> {
 /// members of this one.
 pub fn plan(nodes: &[Hello], shards: usize, copies: usize, cluster: ClusterId, draw: u32) -> Plan {
     let first = (MemberId::from(draw) + 1) * 1000 + 1;
+    let version = nodes.iter().map(|hello| hello.node.version).min().unwrap_or_default();
     Plan {
         cluster,
-        nodes: nodes.iter().map(|hello| (hello.id, hello.node.clone())).collect(),
+        nodes: nodes.iter().map(|hello| (hello.id, hello.node.recorded_in(version))).collect(),
         meta: nodes.iter().map(|hello| hello.id).zip(first..).collect(),
         shards: if shards == 0 { nodes.len() } else { shards },
         copies: copies.min(nodes.len()),
@@ -155,7 +156,7 @@ pub struct Applicant<'a> {
 ///
 /// An empty node gets the place of one that is gone: at once if it has its address, as one that was set up anew has;
 /// otherwise when the other has been silent for `replace_after`, since that may still come back from somewhere. A node
-/// that does come back after that is a new one.
+/// that does come back after that is a new one. Of several that are gone, one of its own zone comes first.
 ///
 /// In a region that went on alone ([`alone`](slotcast_topology::alone)) a node with a copy that nobody has taken over from is
 /// replaced by none, however long it has been silent: it may have the only copy there is, from which alone the shard can go on.
@@ -207,7 +208,7 @@ pub fn admit(
             known.client_port()
         ));
     }
-    let join = Change::Join { id: *id, node: (*node).clone() };
+    let join = Change::Join { id: *id, node: node.recorded_in(topology.version) };
     if topology.nodes.contains_key(id) {
         return Ok(join);
     }
@@ -215,14 +216,16 @@ pub fn admit(
     // What a node of another region had is of no use here.
     let is_near = |known: &Node| known.region == node.region || same_place(known);
     let near = others().filter(|(_, known)| is_near(known));
-    let gone = near.filter_map(|(other, known)| Some((same_place(known), find(*other).err()?, *other)));
+    let gone = near.filter_map(|(other, known)| {
+        Some((same_place(known), known.zone == node.zone, find(*other).err()?, *other))
+    });
     let went_alone = topology.origin.is_some();
     let is_needed = |id| went_alone && topology.shards.values().any(|shard| shard.counts_on(id));
-    match gone.filter(|(_, silent, old)| *silent < replace_after || !is_needed(*old)).max() {
-        Some((same_place, silent, old)) if !is_needed(old) && (same_place || silent >= replace_after) => {
-            Ok(Change::Replace { old, id: *id, node: (*node).clone() })
+    match gone.filter(|(.., silent, old)| *silent < replace_after || !is_needed(*old)).max() {
+        Some((same_place, _, silent, old)) if !is_needed(old) && (same_place || silent >= replace_after) => {
+            Ok(Change::Replace { old, id: *id, node: node.recorded_in(topology.version) })
         }
-        Some((_, _, old)) => Err(format!(
+        Some((.., old)) => Err(format!(
             "it gets the place of node {} when that has been silent for {} seconds (cluster-replace-after)",
             old.short(),
             replace_after.as_secs()
@@ -244,6 +247,7 @@ mod tests {
         let node = Node {
             host: "h".into(),
             hostname: String::new(),
+            zone: String::new(),
             port: 7000 + u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),

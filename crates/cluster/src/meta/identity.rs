@@ -230,6 +230,7 @@ impl NodeIdentity {
                 Default::default()
             },
             region: if is_told { self.site.region.clone() } else { String::new() },
+            zone: if known == 0 || known >= Node::ZONE_SINCE { announced.zone } else { String::new() },
             bus,
             incarnation,
             version: understood(),

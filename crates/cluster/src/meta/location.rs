@@ -17,6 +17,8 @@ pub struct Announced {
     pub host: Option<String>,
     /// A name for clients only; empty: none.
     pub hostname: String,
+    /// Its `availability-zone`; empty: none.
+    pub zone: String,
     /// Where it serves what it leads.
     pub ports: Ports,
     /// Where clients see it as a replica.

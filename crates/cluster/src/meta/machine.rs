@@ -89,6 +89,7 @@ mod tests {
         let node = Node {
             host: "h".into(),
             hostname: String::new(),
+            zone: String::new(),
             port: 7001,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -170,6 +170,7 @@ impl Desk {
         if let Err(why) = propose_here(&self.identity, &group, &change).await {
             return Answer::Unavailable(why);
         }
+        let node = node.recorded_in(topology.version);
         let topology = identity.topology().borrow().clone();
         match (topology.nodes.get(&id), topology.meta.get(&id)) {
             (Some(known), Some(member)) if *known == node => {

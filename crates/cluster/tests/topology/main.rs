@@ -382,6 +382,7 @@ fn who_is_no_member_changes_nothing_and_nobody_speaks_for_another() {
     let node = TopologyNode {
         host: "h".into(),
         hostname: String::new(),
+        zone: String::new(),
         port: 1,
         tls_port: 0,
         replica_ports: Default::default(),
@@ -422,6 +423,7 @@ fn seeds_that_prepared_for_a_cluster_whose_first_node_died_are_empty_again() {
         let node = |bus: SocketAddr| TopologyNode {
             host: "h".into(),
             hostname: String::new(),
+            zone: String::new(),
             port: 1,
             tls_port: 0,
             replica_ports: Default::default(),

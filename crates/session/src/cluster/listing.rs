@@ -43,6 +43,7 @@ fn slots_node(endpoint: &Endpoint<'_>, tls: bool, naming: Naming, reply: &mut Re
     let others = [("ip", Some(ip.as_str())), ("hostname", endpoint.node.name())];
     let others = others.iter().filter_map(|(field, value)| Some((field, (*value)?)));
     let others = others.filter(|(_, value)| Some(*value) != host.as_deref());
+    let others = others.chain(zone(endpoint).map(|zone| (&"availability-zone", zone)));
     reply.map(others.clone().count());
     for (field, value) in others {
         reply.bulk(field.as_bytes());
@@ -73,7 +74,7 @@ fn shard_node(endpoint: &Endpoint<'_>, role: &str, naming: Naming, reply: &mut R
     let hostname = endpoint.node.name();
     let ports = [("port", endpoint.ports.plain), ("tls-port", endpoint.ports.tls)];
     let ports = ports.iter().filter(|(_, port)| *port != 0);
-    reply.map(6 + ports.clone().count() + usize::from(hostname.is_some()));
+    reply.map(6 + ports.clone().count() + hostname.iter().chain(&zone(endpoint)).count());
     let text = |reply: &mut Reply<'_>, field: &str, value: &str| {
         reply.bulk(field.as_bytes());
         reply.bulk(value.as_bytes());
@@ -92,6 +93,13 @@ fn shard_node(endpoint: &Endpoint<'_>, role: &str, naming: Naming, reply: &mut R
     reply.bulk(b"replication-offset");
     reply.integer(0);
     text(reply, "health", if endpoint.answers { "online" } else { "fail" });
+    if let Some(zone) = zone(endpoint) {
+        text(reply, "availability-zone", zone);
+    }
+}
+
+fn zone<'v>(endpoint: &Endpoint<'v>) -> Option<&'v str> {
+    Some(endpoint.node.zone.as_str()).filter(|zone| !zone.is_empty())
 }
 
 /// CLUSTER NODES: `id ip:port@bus-port[,hostname] flags master ping pong epoch link ranges`, a line a node: first all

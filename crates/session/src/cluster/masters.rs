@@ -177,6 +177,7 @@ mod tests {
             let node = |n: u8| Node {
                 host: "h".into(),
                 hostname: String::new(),
+                zone: String::new(),
                 port: u16::from(n),
                 tls_port: 0,
                 replica_ports: Ports { plain: 100 + u16::from(n), tls: 0 },

@@ -126,7 +126,8 @@ pub(crate) fn parse_hello(args: Args<'_>) -> Result<Hello<'_>, CommandError> {
 }
 
 fn describe(session: &Session, context: &Context, reply: &mut Reply<'_>) {
-    reply.map(7);
+    let zone = context.config.live().announce.zone();
+    reply.map(7 + usize::from(!zone.is_empty()));
     for (field, text) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply.bulk(field.as_bytes());
         reply.bulk(text.as_bytes());
@@ -144,6 +145,10 @@ fn describe(session: &Session, context: &Context, reply: &mut Reply<'_>) {
     }
     reply.bulk(b"modules");
     reply.array(0);
+    if !zone.is_empty() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 fn auth(

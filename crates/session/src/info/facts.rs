@@ -30,6 +30,7 @@ const SLOT_PATIENCE: Duration = Duration::from_millis(1);
 pub struct Facts {
     pub clustered: bool,
     pub region: String,
+    pub zone: String,
     pub waits: Option<String>,
     pub vitals: Vitals,
     pub run_id: String,
@@ -98,6 +99,7 @@ impl Facts {
         Self {
             clustered: context.shows_cluster(kind),
             region: context.config.startup.cluster_region.clone(),
+            zone: live.announce.zone(),
             waits: context.view().and_then(|view| view.waits.clone()),
             vitals: Vitals::read(),
             run_id: context.run_id.to_string(),

@@ -35,7 +35,7 @@ macro_rules! lines {
 
 fn server(facts: &Facts) -> Vec<(String, String)> {
     let executable = std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default();
-    let mut server = lines! {
+    lines! {
         "redis_version": REDIS_VERSION,
         "slotcast_version": VERSION,
         "redis_mode": if facts.clustered { "cluster" } else { "standalone" },
@@ -51,12 +51,9 @@ fn server(facts: &Facts) -> Vec<(String, String)> {
         "hz": facts.hz,
         "configured_hz": facts.hz,
         "executable": executable,
-    };
-    // By Valkey's name: its clients find the replicas near to them by it.
-    if !facts.region.is_empty() {
-        server.push(("availability_zone".to_owned(), facts.region.clone()));
+        // Valkey's clients find the replicas near to them by it, so a region stands in for a zone.
+        "availability_zone": if facts.zone.is_empty() { &facts.region } else { &facts.zone },
     }
-    server
 }
 
 fn clients(facts: &Facts) -> Vec<(String, String)> {

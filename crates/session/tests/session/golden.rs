@@ -68,6 +68,7 @@ fn cluster(name: Option<&str>) -> View {
     let node = |port| Node {
         host: host(port),
         hostname: String::new(),
+        zone: String::new(),
         port,
         tls_port: 0,
         replica_ports: Default::default(),
