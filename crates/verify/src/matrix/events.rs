@@ -3,15 +3,16 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use futures::future::try_join_all;
 use slotcast_wire::slot::slot_of;
 use tokio::process::Command;
 use tokio::time::sleep;
 
 use crate::connection::ask;
 use crate::disk::fail_syncs;
-use crate::matrix::fleet::Fleet;
+use crate::matrix::fleet::{Fleet, NODES_PER_ZONE};
 use crate::matrix::link::{Link, words};
-use crate::matrix::scene::{Case, HANG, LANE_SLOTS, progress};
+use crate::matrix::scene::{Case, HANG, Harm, LANE_SLOTS, progress};
 use crate::matrix::setup::{Event, Way, word};
 use crate::network::{Network, Sender};
 use crate::{members, slots};
@@ -48,7 +49,7 @@ impl Director<'_> {
         let (way, event, entry) = (scene.setup.way, scene.setup.event, scene.entry.get());
         let leader = if way.is_single() { entry } else { fleet.leader().await? };
         let mut victims = match event {
-            Event::None => Vec::new(),
+            Event::None | Event::Backup => Vec::new(),
             Event::Add => vec![fleet.nodes.len() - 1],
             Event::Reshard => vec![leader],
             // There is no replica to rebuild at a relaying node, and it gains one if the leader leaves.
@@ -63,7 +64,12 @@ impl Director<'_> {
             scene.calm_since.set(None);
             scene.victims.borrow_mut().insert(victim);
             *scene.phase.borrow_mut() = format!("at {} of node {}", word(&event), victim + 1);
+            scene.set_harm(Harm::Changing);
             self.hit(event, victim).await?;
+            // Health cannot speak for a node that has yet to join.
+            if event != Event::Add {
+                scene.set_harm(Harm::Undone);
+            }
             *scene.phase.borrow_mut() = format!("after {} of node {}", word(&event), victim + 1);
             fleet.settled().await?;
             scene.calm_since.set(Some(Instant::now()));
@@ -82,12 +88,13 @@ impl Director<'_> {
 
     async fn hit(&self, event: Event, victim: usize) -> Result<(), String> {
         match event {
-            Event::None => Ok(()),
+            Event::None | Event::Backup => Ok(()),
             Event::Kill | Event::Stop => {
                 self.end(victim, event == Event::Stop).await?;
                 self.others_serve().await;
                 self.start(victim)
             }
+            Event::Zone => self.lose_zone(victim / NODES_PER_ZONE).await,
             Event::Cutoff => self.cut_off(victim).await,
             Event::Disk => self.fail_disk(victim).await,
             Event::Add => {
@@ -103,8 +110,18 @@ impl Director<'_> {
 
     async fn others_serve(&self) {
         if !self.fleet.scene.setup.way.is_single() {
+            self.fleet.scene.set_harm(Harm::Done);
             progress(self.cases).await;
+            self.fleet.scene.set_harm(Harm::Changing);
         }
+    }
+
+    async fn lose_zone(&self, zone: usize) -> Result<(), String> {
+        let mut nodes = zone * NODES_PER_ZONE..(zone + 1) * NODES_PER_ZONE;
+        self.fleet.scene.victims.borrow_mut().extend(nodes.clone());
+        try_join_all(nodes.clone().map(|node| self.end(node, false))).await?;
+        self.others_serve().await;
+        nodes.try_for_each(|node| self.start(node))
     }
 
     async fn end(&self, victim: usize, gracefully: bool) -> Result<(), String> {
@@ -122,7 +139,7 @@ impl Director<'_> {
 
     /// Clients come as soon as the port is open.
     fn start(&self, victim: usize) -> Result<(), String> {
-        self.fleet.scene.starting.set(Some(victim));
+        self.fleet.scene.starting.borrow_mut().insert(victim);
         self.fleet.scene.avoided.borrow_mut().remove(&victim);
         self.fleet.start(victim)
     }

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,9 @@ use crate::node::{Launch, Node, sentinel_address, standalone_address};
 use crate::{members, network, slots};
 
 /// Nodes that a run has at most.
-pub const MAX_NODES: usize = 5;
+pub const MAX_NODES: usize = 6;
+/// With [`Event::Zone`], neighbours by address share a zone, so that a placement which ignores zones fails.
+pub const NODES_PER_ZONE: usize = 2;
 /// `maxmemory` of a full node.
 pub const MAXMEMORY: usize = 32 << 20;
 /// The peak RSS that a node may reach, besides what a client makes it buffer. The keys take 50 MB at most; the rest is
@@ -41,6 +43,8 @@ pub struct Site<'a> {
 /// The nodes of one run.
 pub struct Fleet {
     pub nodes: Vec<Node>,
+    /// The server's binary.
+    pub server: PathBuf,
     pub scene: Rc<Scene>,
     /// Takes the findings that are no single workload's.
     pub case: Case,
@@ -55,6 +59,7 @@ impl Fleet {
     pub fn new(setup: &Setup, site: &Site<'_>, folder: &Path, seed: u64) -> Fleet {
         let founders = match setup.way {
             Way::Single | Way::Journal => 1,
+            _ if setup.event == Event::Zone => REPLICAS * NODES_PER_ZONE,
             Way::Relay => REPLICAS + 1,
             _ => REPLICAS + usize::from(setup.event == Event::Remove),
         };
@@ -63,7 +68,8 @@ impl Fleet {
                 Some(_) => SocketAddr::new(network::address(index), site.port),
                 None => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), site.port + index as u16),
             };
-            let launch = Launch { server: site.server.into(), flags: flags(setup, address), faketime: None };
+            let launch =
+                Launch { server: site.server.into(), flags: flags(setup, index, address), faketime: None };
             Node::new(index + 1, address, folder, site.network.map(|_| network::namespace(index)), launch)
         };
         let nodes: Vec<Node> = (0..founders + usize::from(setup.event == Event::Add)).map(node).collect();
@@ -71,6 +77,7 @@ impl Fleet {
         scene.avoided.borrow_mut().extend(founders..nodes.len());
         Fleet {
             nodes,
+            server: site.server.into(),
             case: Case::new(&scene),
             scene,
             members: RefCell::new((0..founders).collect()),
@@ -132,7 +139,7 @@ impl Fleet {
     /// Waits until every member serves, is in good health, and agrees with the others about the leaders.
     pub async fn settled(&self) -> Result<(), String> {
         self.until_ok(async || self.at_rest().await).await?;
-        self.scene.starting.set(None);
+        self.scene.starting.borrow_mut().clear();
         Ok(())
     }
 
@@ -230,7 +237,7 @@ impl Fleet {
 }
 
 /// All timeouts are the defaults.
-fn flags(setup: &Setup, address: SocketAddr) -> Vec<String> {
+fn flags(setup: &Setup, index: usize, address: SocketAddr) -> Vec<String> {
     let mut flags = request(&["--protected-mode", "no", "--enable-debug-command", "yes"]);
     let mut add = |words: &[&str]| flags.extend(request(words));
     match setup.way {
@@ -241,6 +248,9 @@ fn flags(setup: &Setup, address: SocketAddr) -> Vec<String> {
             add(&["--cluster-enabled", "yes", "--cluster-shards", shards]);
             add(&["--sentinel-port", &sentinel_address(address).port().to_string()]);
         }
+    }
+    if setup.event == Event::Zone {
+        add(&["--availability-zone", &format!("zone-{}", index / NODES_PER_ZONE)]);
     }
     if setup.has(State::Full) {
         // Only the filler's keys have a deadline, so only they may be evicted.

@@ -11,7 +11,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::{Connection, ask, request};
-use crate::matrix::scene::{Case, DATABASE, GLANCE, HANG, USER};
+use crate::matrix::scene::{Case, DATABASE, GLANCE, HANG, Harm, USER};
 use crate::matrix::setup::{Event, State, Way};
 use crate::node::{sentinel_address, standalone_address};
 use crate::slots::{self, Lead};
@@ -197,7 +197,7 @@ impl Link {
             return vec![Outcome::Refused; requests.len()];
         };
         let (was_starting, had_recovered) = (self.is_starting(), self.case.scene.has_recovered.get());
-        let mut replies = Vec::new();
+        let (began, mut replies) = (Instant::now(), Vec::new());
         let exchange = async {
             // A node that closes the connection may have answered some.
             let _ = connection.write(requests).await;
@@ -220,16 +220,17 @@ impl Link {
                 self.case.hangs(format!("{command} hangs at node {node}, after {got} of {of} replies"));
             }
         }
-        let may_fail = self.case.scene.has_failure() && !had_recovered;
-        let judge =
-            |(reply, words): (Frame, &Vec<String>)| self.judge(reply, &words[0], was_starting, may_fail);
+        let was_good = self.case.scene.harm_since(began) == Some(Harm::Denied);
+        let may_fail = self.case.scene.has_failure() && !had_recovered && !was_good;
+        let may_load = (was_starting || self.is_starting()) && !was_good;
+        let judge = |(reply, words): (Frame, &Vec<String>)| self.judge(reply, &words[0], may_load, may_fail);
         let mut outcomes: Vec<Outcome> = replies.into_iter().zip(requests).map(judge).collect();
         outcomes.resize(requests.len(), rest);
         outcomes
     }
 
     fn is_starting(&self) -> bool {
-        self.case.scene.starting.get() == Some(self.node)
+        self.case.scene.starting.borrow().contains(&self.node)
     }
 
     /// Judges a connection that the node has closed; gives the outcome of the requests that it has not answered.
@@ -249,7 +250,7 @@ impl Link {
         Outcome::Refused
     }
 
-    fn judge(&mut self, reply: Frame, command: &str, was_starting: bool, may_fail: bool) -> Outcome {
+    fn judge(&mut self, reply: Frame, command: &str, may_load: bool, may_fail: bool) -> Outcome {
         let Some(error) = reply.as_error() else { return Outcome::Done(reply) };
         let scene = self.case.scene.clone();
         let code = error.split(' ').next().unwrap_or_default();
@@ -258,7 +259,7 @@ impl Link {
             "MOVED" => scene.setup.way == Way::Cluster,
             // The error that has caused it is judged.
             "EXECABORT" => true,
-            "CLUSTERDOWN" | "LOADING" if was_starting || self.is_starting() => true,
+            "CLUSTERDOWN" | "LOADING" if may_load => true,
             "CLUSTERDOWN" | "UNCERTAIN" => may_fail && !scene.setup.way.is_single(),
             // A script holds its keys for as long as its writes find no majority.
             "BUSY" => may_fail && !scene.setup.way.is_single(),

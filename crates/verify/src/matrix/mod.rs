@@ -4,8 +4,10 @@
 //! work side by side, the event happens, and each workload checks what it was told against what is there. To add a
 //! feature, add a row to [`workloads::WORKLOADS`].
 
+mod backup;
 mod events;
 mod fleet;
+mod health;
 mod ledger;
 mod link;
 mod scene;
@@ -19,6 +21,7 @@ use std::time::{Duration, Instant};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
+use crate::matrix::backup::Backup;
 use crate::matrix::events::Director;
 use crate::matrix::fleet::{Fleet, MAX_NODES, MAXMEMORY, Site};
 use crate::matrix::link::{Link, Outcome};
@@ -108,9 +111,13 @@ async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network
         }
     }
     // Dropping a set ends its tasks.
-    let mut filler = JoinSet::new();
+    let mut background = JoinSet::new();
+    let is_cluster = !run.setup.way.is_single();
+    if is_cluster {
+        background.spawn_local(health::watch(fleet.case.clone()));
+    }
     if run.setup.has(State::Full) {
-        filler.spawn_local(fill(fleet.case.clone()));
+        background.spawn_local(fill(fleet.case.clone()));
         fleet.until_counted("evicted_keys").await?;
     }
     let start = |(workload, case): (&&workloads::Workload, &Case)| spawn_local((workload.run)(case.clone()));
@@ -125,7 +132,10 @@ async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network
         sleep(UNEVENTFUL).await;
         progress(cases).await;
     }
-    let played = Director { fleet, network, cases }.play().await;
+    let played = match run.setup.event {
+        Event::Backup => Backup::take(run, fleet, cases).await.map(Some),
+        _ => Director { fleet, network, cases }.play().await.map(|()| None),
+    };
     *fleet.scene.phase.borrow_mut() = "at the end".into();
     fleet.scene.is_over.set(true);
     let ended = Instant::now();
@@ -141,7 +151,11 @@ async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network
             case.fail("the workload has panicked");
         }
     }
-    played
+    background.shutdown().await;
+    if let Some(backup) = played? {
+        backup.restore(run, fleet, cases).await?;
+    }
+    if is_cluster { health::lose_a_node(fleet).await } else { Ok(()) }
 }
 
 /// Fills the nodes with keys that may be evicted, and keeps them full.

@@ -36,6 +36,19 @@ const RUSH: Duration = Duration::from_millis(3);
 /// Findings that are kept for one cell.
 const MAX_FINDINGS: usize = 4;
 
+/// How far an event has taken nodes out of their cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Harm {
+    /// It is being done or undone, so health may say anything.
+    Changing,
+    /// A node is out. Health must not be `good`.
+    Done,
+    /// The cluster is left to repair itself.
+    Undone,
+    /// Health has said `good` since. Clients must be served.
+    Denied,
+}
+
 /// The state of one run.
 pub struct Scene {
     pub setup: Setup,
@@ -47,8 +60,10 @@ pub struct Scene {
     pub avoided: RefCell<BTreeSet<usize>>,
     /// The nodes that the event has hit so far.
     pub victims: RefCell<BTreeSet<usize>>,
-    /// A node that was started and is not known to be ready.
-    pub starting: Cell<Option<usize>>,
+    /// The nodes that were started and are not known to be ready.
+    pub starting: RefCell<BTreeSet<usize>>,
+    /// The workloads have ended, and a node is killed whatever the event was.
+    pub is_put_to_the_test: Cell<bool>,
     /// The nodes are well again after a failure, and every client has got on. Later requests may get no error.
     pub has_recovered: Cell<bool>,
     /// Since when the nodes are at rest. `None`: an event is under way.
@@ -61,6 +76,8 @@ pub struct Scene {
     pub is_over: Cell<bool>,
     /// Bytes that each node may hold on top of its bound, because a client has made it buffer them.
     pub buffered: RefCell<Vec<usize>>,
+    /// And since when.
+    harm: Cell<(Harm, Instant)>,
     tags: [String; LANES],
     rng: RefCell<SmallRng>,
 }
@@ -78,7 +95,9 @@ impl Scene {
             entry: Cell::new(0),
             avoided: RefCell::default(),
             victims: RefCell::default(),
-            starting: Cell::new(None),
+            starting: RefCell::default(),
+            is_put_to_the_test: Cell::new(false),
+            harm: Cell::new((Harm::Undone, Instant::now())),
             has_recovered: Cell::new(false),
             calm_since: Cell::new(Some(Instant::now())),
             rush: Cell::new(Instant::now()),
@@ -89,6 +108,16 @@ impl Scene {
         }
     }
 
+    pub fn set_harm(&self, harm: Harm) {
+        self.harm.set((harm, Instant::now()));
+    }
+
+    /// The harm, if it has been the same from this time on.
+    pub fn harm_since(&self, time: Instant) -> Option<Harm> {
+        let (harm, since) = self.harm.get();
+        (since <= time).then_some(harm)
+    }
+
     /// Whether the event has begun.
     pub fn has_begun(&self) -> bool {
         !self.victims.borrow().is_empty()
@@ -96,7 +125,7 @@ impl Scene {
 
     /// Whether something has failed, so that clients may see errors.
     pub fn has_failure(&self) -> bool {
-        self.has_begun() && !self.setup.event.is_planned()
+        self.has_begun() && !self.setup.event.is_planned() || self.is_put_to_the_test.get()
     }
 
     /// Whether this node has failed, now or earlier.

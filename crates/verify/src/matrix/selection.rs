@@ -8,7 +8,7 @@ use crate::matrix::setup::{Event, Setup, State, Way, word};
 use crate::matrix::workloads::{WORKLOADS, Workload};
 
 /// The gate's selection. It has every value at least once.
-const GATE: [&str; 14] = [
+const GATE: [&str; 16] = [
     "single-stop-db-huge",
     "journal-kill-full-user",
     "journal-disk-db",
@@ -20,6 +20,8 @@ const GATE: [&str; 14] = [
     "follower-stop-db-user",
     "follower-disk",
     "follower-add-shards-full",
+    "follower-zone-shards",
+    "relay-backup-db",
     "relay-none-huge",
     "relay-kill-shards",
     "sentinel-cutoff-early",
@@ -132,7 +134,7 @@ mod tests {
     fn the_gate_has_every_value() {
         let values = |runs: &[Run]| runs.iter().flat_map(Run::cells).flatten().collect::<BTreeSet<_>>();
         let all = values(&possible());
-        assert_eq!(all.len(), 7 + 9 + 2 * 6 + WORKLOADS.len());
+        assert_eq!(all.len(), 7 + 11 + 2 * 6 + WORKLOADS.len());
         assert_eq!(values(&select(&[]).unwrap()), all);
     }
 
@@ -149,7 +151,7 @@ mod tests {
                 "{first} {second}"
             );
         }
-        assert!(runs.len() <= 56, "{} runs take too long", runs.len());
+        assert!(runs.len() <= 68, "{} runs take too long", runs.len());
     }
 
     #[test]

@@ -51,12 +51,19 @@ pub enum Event {
     Reshard,
     /// Its replica is made to differ, so that the cluster replaces it while the process lives.
     Rebuild,
+    /// Its whole zone is killed, and restarted: two of six nodes.
+    Zone,
+    /// A backup is taken through it. That is restored when the clients have ended.
+    Backup,
 }
 
 impl Event {
     /// Whether an operator would do it on purpose, and expect that clients see no error.
     pub fn is_planned(self) -> bool {
-        matches!(self, Event::None | Event::Stop | Event::Add | Event::Remove | Event::Reshard)
+        matches!(
+            self,
+            Event::None | Event::Stop | Event::Add | Event::Remove | Event::Reshard | Event::Backup
+        )
     }
 }
 
@@ -115,7 +122,8 @@ impl Setup {
 
     /// Why these values do not go together.
     pub fn conflict(&self) -> Option<&'static str> {
-        let suits_one_node = matches!(self.event, Event::None | Event::Stop | Event::Kill | Event::Disk);
+        let suits_one_node =
+            matches!(self.event, Event::None | Event::Stop | Event::Kill | Event::Disk | Event::Backup);
         if self.way.is_single() && (self.has(State::Shards) || self.has(State::Early) || !suits_one_node) {
             Some("a single node has no shards and no peers")
         } else if self.way == Way::Single && !self.event.is_planned() {

@@ -7,12 +7,21 @@ use std::time::Instant;
 use futures::future::join_all;
 
 use crate::matrix::ledger::Tally;
-use crate::matrix::link::{Link, Outcome};
+use crate::matrix::link::{Link, Outcome, integer};
 use crate::matrix::scene::{Case, LANES, number};
 use crate::matrix::setup::State;
 
 pub async fn run(case: Case) {
     tokio::join!(join_all((0..LANES).map(|lane| count(&case, lane))), overwrite(&case), trespass(&case));
+}
+
+/// The counters.
+pub async fn audit(case: Case) -> Vec<i64> {
+    let (mut link, mut counts) = (Link::new(&case), Vec::new());
+    for key in (0..LANES).map(|lane| case.scene.key(lane, "counter")) {
+        counts.push(link.insist(&key, &["GET", &key]).await.as_ref().and_then(integer).unwrap_or(-1));
+    }
+    counts
 }
 
 /// Reads at another node than it writes: reads are linearizable on every node.

@@ -26,27 +26,41 @@ pub struct Workload {
     pub run: Start,
     /// A part that would starve the other workloads, and so runs alone, before them.
     pub burst: Option<Start>,
+    /// Checks that its keys are those of one moment, and gives figures of them that begin at 0 and never fall.
+    pub audit: fn(Case) -> LocalBoxFuture<'static, Vec<i64>>,
     /// Whether the product offers the feature there.
     pub suits: fn(&Setup) -> bool,
 }
 
 const fn row(name: &'static str, run: Start) -> Workload {
-    Workload { name, run, burst: None, suits: |_| true }
+    Workload { name, run, burst: None, audit: |_| async { Vec::new() }.boxed_local(), suits: |_| true }
 }
 
 /// All rows.
 pub static WORKLOADS: [Workload; 9] = [
-    row("counters", |case| counters::run(case).boxed_local()),
+    Workload {
+        audit: |case| counters::audit(case).boxed_local(),
+        ..row("counters", |case| counters::run(case).boxed_local())
+    },
     row("fills", |case| fills::run(case).boxed_local()),
-    row("sums", |case| sums::run(case).boxed_local()),
+    Workload {
+        audit: |case| sums::audit(case).boxed_local(),
+        ..row("sums", |case| sums::run(case).boxed_local())
+    },
     Workload {
         burst: Some(|case| queues::burst(case).boxed_local()),
         ..row("queues", |case| queues::run(case).boxed_local())
     },
-    row("streams", |case| streams::run(case).boxed_local()),
+    Workload {
+        audit: |case| streams::audit(case).boxed_local(),
+        ..row("streams", |case| streams::run(case).boxed_local())
+    },
     row("pubsub", |case| pubsub::run(case).boxed_local()),
     Workload { suits: tracking::suits, ..row("tracking", |case| tracking::run(case).boxed_local()) },
-    row("walks", |case| walks::run(case).boxed_local()),
+    Workload {
+        audit: |case| walks::audit(case).boxed_local(),
+        ..row("walks", |case| walks::run(case).boxed_local())
+    },
     Workload {
         burst: Some(|case| pipelines::burst(case).boxed_local()),
         ..row("pipelines", |case| pipelines::run(case).boxed_local())

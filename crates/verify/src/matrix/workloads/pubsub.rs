@@ -96,13 +96,13 @@ async fn publish(case: &Case, channel: &str, sent: &RefCell<Vec<Sent>>) {
     let mut pool: Vec<Link> = (0..POOL).map(|offset| Link::new(case).elsewhere(offset).keyless()).collect();
     for message in (0..).take_while(|_| case.goes_on()) {
         let link = &mut pool[message as usize % POOL];
-        let (index, starting) = (message as usize, case.scene.starting.get());
+        let (index, starting) = (message as usize, case.scene.starting.borrow().clone());
         let is_after_recovery = case.scene.has_recovered.get();
         sent.borrow_mut().push(Sent { at: Instant::now(), by: None, is_refused: false, is_after_recovery });
         // Large messages are few, or a subscriber that the machine holds up would exceed its output buffer's limit.
         let lane = usize::from(message % VOLLEY != 0);
         let outcome = link.call(channel, &["PUBLISH", channel, &case.scene.value(lane, message)]).await;
-        let is_ready = ![starting, case.scene.starting.get()].contains(&Some(link.node()));
+        let is_ready = !(&starting | &case.scene.starting.borrow()).contains(&link.node());
         sent.borrow_mut()[index].by =
             (matches!(outcome, Outcome::Done(_)) && is_ready).then_some(link.node());
         sent.borrow_mut()[index].is_refused = outcome == Outcome::Refused;
@@ -132,7 +132,7 @@ async fn subscribe(
         let mut subscription = Subscription { node: link.node(), first, heard: Vec::new(), is_open: true };
         while !is_done(&subscription) {
             // Its peers may not reach a starting node yet.
-            if case.scene.starting.get() == Some(link.node()) {
+            if case.scene.starting.borrow().contains(&link.node()) {
                 subscription.first = sent.borrow().len();
             }
             let Ok(frame) = timeout(GLANCE, link.listen()).await else { continue };

@@ -20,6 +20,23 @@ pub async fn run(case: Case) {
     join_all(STREAMS.map(|lane| serve(&case, lane))).await;
 }
 
+/// How many entries each stream has been given, and how many groups it has.
+pub async fn audit(case: Case) -> Vec<i64> {
+    let (mut link, mut figures) = (Link::new(&case), Vec::new());
+    for key in STREAMS.map(|lane| case.scene.key(lane, "stream")) {
+        let info = match link.insist(&key, &["EXISTS", &key]).await {
+            Some(Frame::Integer(1)) => link.insist(&key, &["XINFO", "STREAM", &key]).await,
+            _ => None,
+        };
+        let field = |name: &str| {
+            let mut pairs = elements(info.as_ref()?).chunks_exact(2);
+            integer(&pairs.find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?[1])
+        };
+        figures.extend(["entries-added", "groups"].map(|name| field(name).unwrap_or(0)));
+    }
+    figures
+}
+
 struct Stream<'a> {
     case: &'a Case,
     lane: usize,

@@ -24,6 +24,25 @@ pub async fn run(case: Case) {
     join_all((0..CLIENTS).map(|client| transfer(&case, client))).await;
 }
 
+/// The money that has moved in each lane, which its clients' counters must explain.
+pub async fn audit(case: Case) -> Vec<i64> {
+    let (mut link, mut moved) = (Link::new(&case), Vec::new());
+    for lane in 0..LANES {
+        let counters = (0..CLIENTS).map(|client| format!("transfers:{client}"));
+        let names = ["from".to_owned(), "to".to_owned()].into_iter().chain(counters);
+        let keys: Vec<String> = names.map(|name| case.scene.key(lane, &name)).collect();
+        let read: Vec<&str> = ["MGET"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+        let reply = link.insist(&keys[0], &read).await.unwrap_or(Frame::Null);
+        match &elements(&reply).iter().filter_map(integer).collect::<Vec<_>>()[..] {
+            [from, to, counts @ ..] if from + to == 0 && *to == 7 * counts.iter().sum::<i64>() => {
+                moved.push(*to)
+            }
+            torn => case.fail(format!("the balances and counters {torn:?} are not of one moment")),
+        }
+    }
+    moved
+}
+
 struct Teller<'a> {
     case: &'a Case,
     link: Link,

@@ -63,6 +63,15 @@ pub async fn run(case: Case) {
     }
 }
 
+/// How many of the walked keys exist.
+pub async fn audit(case: Case) -> Vec<i64> {
+    let (mut link, mut found) = (Link::new(&case), 0);
+    for key in (0..KEYS.0).map(|number| format!("{PREFIX}walk:{number}")) {
+        found += i64::from(link.insist(&key, &["EXISTS", &key]).await == Some(Frame::Integer(1)));
+    }
+    vec![found]
+}
+
 fn judge(case: &Case, how: &str, walk: &Option<BTreeSet<String>>, keys: &BTreeSet<String>) {
     if let Some(walk) = walk.as_ref().filter(|walk| *walk != keys) {
         case.fail(format!("{how} gives {} keys instead of the {}", walk.len(), keys.len()));
