@@ -59,6 +59,7 @@ use crate::node::supervision::{PidFile, tell_ready, tell_stopping};
 use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
+use crate::server::admin::refusals::Refusals;
 use crate::server::admin::scraping;
 use crate::server::connection::handshakes::Handshakes;
 use crate::server::connection::{listener, unix};
@@ -413,11 +414,20 @@ fn server(
         ..rooms.context(cluster.me, users, hosted)
     });
     let ClusterTask { bus, disk, inspector, changed, .. } = cluster;
-    let examiner = Some(Examiner::begin(context.clone(), bus.clone(), disk.clone(), inspector.clone()));
+    let refusals =
+        Refusals { shards: hosted.shards.clone(), scripts: Arc::default(), is_stopping: Arc::default() };
     Server {
+        scripts: refusals.scripts.clone(),
+        is_stopping: refusals.is_stopping.clone(),
         routes: Some(changed.clone()),
         handshakes,
-        examiner,
+        examiner: Some(Examiner::begin(
+            context.clone(),
+            bus.clone(),
+            disk.clone(),
+            inspector.clone(),
+            refusals,
+        )),
         all_nodes: Some(AllNodes::begin(context.clone(), bus.clone())),
         redirects: Some(Redirects::begin(
             context.clone(),

@@ -85,7 +85,7 @@ pub struct Server {
     /// Takes invalidations to connections of other nodes; `None` in single-node mode.
     pub redirects: Option<Arc<Redirects>>,
     /// The node is shutting down: load balancers are to send it no more clients.
-    pub is_stopping: AtomicBool,
+    pub is_stopping: Arc<AtomicBool>,
     /// It has acknowledged an early fill since it started. Until then no read looks for one.
     pub has_filled: AtomicBool,
     /// Its connections answer what they have begun, before it stops.

@@ -57,6 +57,59 @@ fn health_names_a_node_that_is_down_and_what_to_do() {
     assert_eq!(until(asked, |said| said[0] == "good"), ["good"]);
 }
 
+fn until_good(port: u16) {
+    until(port, |said| said[0] == "good");
+}
+
+#[test]
+fn health_is_never_older_than_its_question() {
+    let cluster = Cluster::start("health-now", &[]);
+    until_good(cluster.ports[0]);
+    cluster.signal(2, "STOP");
+    assert_ne!(health(cluster.ports[0])[0], "good");
+}
+
+#[test]
+fn health_is_not_good_before_a_follower_has_caught_up() {
+    let mut cluster = Cluster::start("health-lag", &["--cluster-shards", "1"]);
+    cluster.is_led_at_home();
+    cluster.stop(2);
+    // Few entries and few bytes, but much to apply.
+    cluster.ask(&["SET", "{a}text", &"ab".repeat(1 << 20)]);
+    for _ in 0..400 {
+        cluster.ask(&["BITOP", "NOT", "{a}text", "{a}text"]);
+    }
+    let memory = |port| {
+        let info = ask(port, &["INFO", "memory"]).unwrap();
+        info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse::<u64>().ok()).unwrap()
+    };
+    cluster.ask(&["SETRANGE", "last", "20000000", "1"]);
+    cluster.run(2);
+    until_good(cluster.ports[0]);
+    assert!(memory(cluster.ports[2]) > 20_000_000);
+}
+
+#[test]
+fn a_node_that_turns_requests_away_is_named() {
+    let cluster = Cluster::start("health-refusals", &["--maxmemory-policy", "volatile-lru"]);
+    cluster.ask(&["SETRANGE", "large", "4000000", "1"]);
+    let (asked, name) = (cluster.ports[0], format!("127.0.0.1:{}", cluster.ports[1]));
+    let mut operator = Connection::open(cluster.ports[1]);
+    for (cause, words, remedy) in [
+        ("CLIENT PAUSE 600000 WRITE", "CLIENT PAUSE", "CLIENT UNPAUSE"),
+        ("CONFIG SET maxclients 1", "refuses new clients", "CONFIG SET maxclients 100"),
+        ("CONFIG SET maxmemory 3mb", "no key is evicted", "CONFIG SET maxmemory 0"),
+    ] {
+        until_good(asked);
+        assert_eq!(operator.ask(cause), "+OK");
+        until(asked, |said| {
+            said[0] == "degraded" && said.iter().any(|line| line.contains(&name) && line.contains(words))
+        });
+        assert_eq!(operator.ask(remedy), "+OK");
+    }
+    until_good(asked);
+}
+
 /// A cluster that `scripts/cluster` has started, and removes.
 struct Scripted {
     dir: PathBuf,

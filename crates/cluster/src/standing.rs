@@ -8,11 +8,14 @@ use slotcast_base::id::{GroupId, MemberId};
 use slotcast_raft::group::Group;
 use slotcast_topology::Topology;
 use slotcast_topology::health::{Difference, Position, Standing};
+use tokio::time::Instant;
 
 use crate::meta::identity::NodeIdentity;
 
 /// A member that has heard no leader for so long is not waiting for an ordinary election.
 const UNLED: Duration = Duration::from_secs(2);
+/// A replica whose state is older than this would hold up a failover. Entries say nothing of that: one may be a byte or a megabyte.
+const STALE: Duration = Duration::from_secs(1);
 
 /// Looks at this node's part. A cheap handle, usable from every thread.
 #[derive(Clone)]
@@ -45,6 +48,9 @@ impl Inspector {
             }
         }
         let is_governed = identity.group().is_some_and(|group| self.is_led(&group));
+        if is_governed && identity.group().is_some_and(|group| !self.is_fresh(&group)) {
+            troubles.push("is behind in the metadata group. Wait for it.".to_owned());
+        }
         let reached = |id: &GroupId| Some((*id, Position::Reached(identity.member_of(*id)?.reached())));
         let positions = topology.shards.keys().filter_map(reached).chain(identity.panics.lock().clone());
         let groups = topology.shards.keys().filter_map(|id| identity.member_of(*id)).chain(identity.group());
@@ -64,6 +70,20 @@ impl Inspector {
             Some(difference) => differences.insert(shard, difference),
             None => differences.remove(&shard),
         };
+    }
+
+    /// The groups whose members here cannot show that they have applied all that was acknowledged a moment ago.
+    pub fn stale(&self) -> BTreeSet<GroupId> {
+        let (identity, topology) = (&self.0, self.0.topology().borrow().clone());
+        let held = topology.shards.iter().filter(|(_, shard)| shard.copies.contains_key(&identity.site.me));
+        let groups = held.filter_map(|(id, _)| identity.member_of(*id)).chain(identity.group());
+        groups.filter(|group| !self.is_fresh(group)).map(|group| group.id()).collect()
+    }
+
+    fn is_fresh(&self, group: &Group) -> bool {
+        let (now, limit) = (Instant::now(), STALE.max(self.0.site.timing.election_max * 3));
+        group.lease().is_valid(now)
+            || group.as_of().is_some_and(|as_of| now.saturating_duration_since(as_of) <= limit)
     }
 
     fn is_led(&self, group: &Group) -> bool {
@@ -96,6 +116,11 @@ impl Inspector {
                 those(&|group| group.is_some_and(|group| !self.is_led(group))),
                 "hears no leader of these shards",
                 "If others do, look at the network between them",
+            ),
+            (
+                those(&|group| group.is_some_and(|group| self.is_led(group) && !self.is_fresh(group))),
+                "lacks acknowledged writes of these shards",
+                "Wait for it to catch up before another node is stopped",
             ),
             (
                 those(&|group| group.is_some_and(|group| group.state().borrow().stalled_since.is_some())),

@@ -12,7 +12,6 @@ use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
 use slotcast_base::id::NodeId;
 use slotcast_cluster::standing::Inspector;
-use slotcast_config::setting::EvictionPolicy;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::wal::disk::is_shortage;
@@ -23,7 +22,9 @@ use slotcast_topology::Node;
 use slotcast_topology::health::{Health, Known, Report, Standing, examine};
 use slotcast_topology::view::View;
 use tokio::sync::{Mutex, Semaphore, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::server::admin::refusals::{Refusals, evicts_nothing};
 
 /// The bus's service number.
 const HEALTH_SERVICE: u8 = 4;
@@ -31,8 +32,10 @@ const HEALTH_SERVICE: u8 = 4;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// For a look at the disk, which may hang. There is one at a time: others wait for it as long.
 const DISK_PATIENCE: Duration = Duration::from_millis(500);
-/// Who asks so soon after another gets the same answer, however many ask.
-const FRESH: Duration = Duration::from_millis(250);
+/// After a handover a replica needs some heartbeats to show that it is up to date. A node waits so long before it says otherwise.
+const PROOF_PATIENCE: Duration = Duration::from_millis(300);
+/// Between two looks for that proof, and between two examinations, however many clients ask.
+const PACE: Duration = Duration::from_millis(20);
 /// What a log may need beside the largest snapshot, however small that is.
 const LOG_BYTES: u64 = 128 << 20;
 
@@ -47,9 +50,10 @@ pub struct Examiner {
     /// How the log's disk is; none: nothing is kept there.
     disk: Option<watch::Receiver<Condition>>,
     inspector: Inspector,
+    refusals: Refusals,
     /// Held while a thread looks at the disk.
     look: Arc<Semaphore>,
-    /// The last answer, and when it came. Held while the next is found out.
+    /// The last answer, and when its examination began. Held while the next is found out.
     last: Mutex<Option<(Instant, Health)>>,
 }
 
@@ -60,17 +64,16 @@ impl Examiner {
         bus: Bus,
         disk: Option<watch::Receiver<Condition>>,
         inspector: Inspector,
+        refusals: Refusals,
     ) -> Arc<Self> {
         let (look, last) = (Arc::new(Semaphore::new(1)), Mutex::default());
-        let examiner = Arc::new(Self { context, bus, disk, inspector, look, last });
+        let examiner = Arc::new(Self { context, bus, disk, inspector, refusals, look, last });
         let asked = Arc::downgrade(&examiner);
         let answer = move |_: NodeId, _: Bytes| {
             let asked = asked.upgrade();
             let answered = async move {
-                let report = match asked {
-                    Some(examiner) => examiner.report().await,
-                    None => Report::default(),
-                };
+                let Some(examiner) = asked else { return Bytes::new() };
+                let report = examiner.report().await;
                 // Names and numbers only: it cannot fail.
                 serde_json::to_vec(&report).unwrap_or_default().into()
             };
@@ -82,18 +85,23 @@ impl Examiner {
 
     /// What this node says of itself.
     async fn report(&self) -> Report {
-        let context = &self.context;
+        let (context, asked) = (&self.context, Instant::now());
+        while !self.inspector.stale().is_empty() && asked.elapsed() < PROOF_PATIENCE {
+            sleep(PACE).await;
+        }
         let keyspaces = context.keyspaces.load_full();
         let replica_bytes = BTreeMap::from_iter(keyspaces.iter().map(|(shard, first)| {
             (*shard, first.databases().map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum())
         }));
         let largest: u64 = replica_bytes.values().copied().max().unwrap_or(0);
         let limit = context.config.live().maxmemory;
-        let refuses = limit > 0 && context.config.live().maxmemory_policy == EvictionPolicy::NoEviction;
+        let refuses = limit > 0 && evicts_nothing(context);
         let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
         let looked = timeout(DISK_PATIENCE, self.look()).await;
-        let is_silent = looked.is_err() && condition.is_some();
-        let (free, standing) = looked.ok().flatten().unzip();
+        let is_silent = looked.is_err();
+        let (free, mut standing) = looked.ok().flatten().unzip();
+        standing.iter_mut().for_each(|standing| standing.troubles.extend(self.refusals.troubles(context)));
+        let (view, stale) = (context.view(), self.inspector.stale());
         let free = free.flatten().filter(|_| condition.is_some());
         let disk_trouble = match condition {
             Some(Condition::Full) => Some("it is full".to_owned()),
@@ -108,7 +116,10 @@ impl Examiner {
             disk_trouble,
             disk: free.map(|free| (free, largest + LOG_BYTES)),
             memory: refuses.then(|| (context.used_memory(), limit)),
-            led: context.led(),
+            // A leader that no majority has backed lately serves nobody.
+            led: context.led().into_iter().filter(|(shard, _)| !stale.contains(shard)).collect(),
+            refused_slots: view.as_ref().map(|view| self.refusals.slots(view)).unwrap_or_default(),
+            unreached: view.map(|view| view.unreachable.clone()).unwrap_or_default(),
             standing,
             durability: context.config.matching(&["durability"]).pop().map(|(_, setting)| setting),
             maxmemory: limit,
@@ -131,14 +142,18 @@ impl Examiner {
         tokio::task::spawn_blocking(look).await.ok()
     }
 
-    /// How the cluster is.
+    /// How the cluster is. Clients share an examination only if it began after they asked: one may have just stopped a node.
     pub async fn health(&self) -> Health {
+        let asked = Instant::now();
         let mut last = self.last.lock().await;
-        if let Some((_, health)) = last.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
-            return health.clone();
+        match &*last {
+            Some((began, health)) if *began > asked => return health.clone(),
+            Some((began, _)) => sleep_until(*began + PACE).await,
+            None => {}
         }
+        let began = Instant::now();
         let health = self.examine().await;
-        *last = Some((Instant::now(), health.clone()));
+        *last = Some((began, health.clone()));
         health
     }
 

@@ -6,6 +6,7 @@ pub mod caches;
 pub(crate) mod examining;
 pub(crate) mod merging;
 mod readiness;
+pub(crate) mod refusals;
 pub(crate) mod scraping;
 pub(crate) mod sentinel;
 pub(crate) mod skipping;

@@ -93,6 +93,11 @@ impl Lab {
         }
     }
 
+    /// Nothing that a machine sends to this address arrives any more.
+    pub fn cut(&self, name: &str, address: &str) {
+        sh(&format!("nsenter --net=/run/netns/{name} ip route add blackhole {address}"));
+    }
+
     /// A machine that reaches [`HOST`] and no other machine. Returns its address.
     pub fn container(&mut self, name: &str) -> String {
         let (address, gateway) = (format!("172.17.{}.2", self.links), format!("172.17.{}.1", self.links));

@@ -284,3 +284,21 @@ fn a_node_in_no_cluster_yet_tells_tools_what_it_announces_and_refuses_nonsense()
     }
     assert!(ask(&["CLUSTER", "NODES"]).contains(line));
 }
+
+/// Every request is served, but the leader's death would stop the shard.
+#[test]
+fn health_is_not_good_while_two_followers_cannot_reach_each_other() {
+    in_lab(|lab| {
+        let addresses = place(lab, 10);
+        let seeds = addresses.clone().map(|address| format!("{address}:6379"));
+        for (name, address) in MACHINES.iter().zip(&addresses) {
+            lab.run(
+                name,
+                &format!("--bind {address} --cluster-shards 1 --cluster-seeds {}", seeds.join(" ")),
+            );
+        }
+        until(&seeds[0], "CLUSTER HEALTH", |health| health.trim() == "good");
+        lab.cut(MACHINES[1], &addresses[2]);
+        tells(&seeds[0], "CLUSTER HEALTH", &["degraded", "10.9.0.11:6379 does not reach 10.9.0.12:6379"]);
+    });
+}

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
+use slotcast_base::version::FIRST;
 use slotcast_wire::slot::SLOTS;
 
 use crate::Shard;
 use crate::copies::{CopyState, Led};
 use crate::view::View;
 
-/// A copy that votes lacks fewer entries than this, unless something holds it up.
+/// The fewest voters that bear the loss of one.
+const REDUNDANT: usize = 3;
+/// A copy that votes lacks fewer entries than this, unless something holds it up. From version 6 its node tells of a lag by itself.
 const LAGS: u64 = 10_000;
 /// Clocks further apart than this are told of.
 const CLOCKS_MILLIS: u64 = 1_000;
@@ -46,6 +49,10 @@ pub struct Report {
     pub maxmemory: u64,
     /// Since version 6: what the keys of each of its replicas take.
     pub replica_bytes: BTreeMap<GroupId, u64>,
+    /// Since version 6: how many of their slots the shards that it leads refuse.
+    pub refused_slots: BTreeMap<GroupId, usize>,
+    /// Since version 6: the nodes that it does not reach.
+    pub unreached: BTreeSet<NodeId>,
 }
 
 /// A node's part in its cluster.
@@ -88,7 +95,7 @@ pub enum Difference {
 pub enum Known {
     /// What it says, and by how many milliseconds its clock is ahead of this node's for certain.
     Says(Report, i64),
-    /// It answers, but not this question: an earlier version.
+    /// It answers, but not this question: it is of the first version, starting or overloaded.
     Reticent,
     /// It has not answered for so long.
     Silent(Duration),
@@ -97,7 +104,7 @@ pub enum Known {
 /// How a cluster is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// It is as it was configured to be.
+    /// Clients are served now, and any one node may die, unless the cluster was given too few for that.
     #[default]
     Good,
     /// All slots are served; something is to be done.
@@ -137,11 +144,13 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     found.extend(case.shards());
     found.extend(case.regions());
     found.extend(case.cut_off());
+    found.extend(case.reports().flat_map(|(id, report)| case.gaps(id, report)));
+    found.extend(case.fragile());
     found.extend(nodes.iter().flat_map(|(id, known)| case.node(*id, known)));
     let weaknesses = [case.ungoverned(), case.unsettled(), case.durabilities()];
     found.extend(weaknesses.into_iter().flatten().map(|sentence| (State::Degraded, sentence)));
     let moves = case.leaving().into_iter().chain(case.migrating()).chain(case.versions());
-    let moves = moves.chain(case.fragile()).chain(case.remarks());
+    let moves = moves.chain(case.remarks());
     found.extend(moves.map(|sentence| (State::Good, sentence)));
     found.sort_by_key(|(state, _)| std::cmp::Reverse(*state));
     let state = found.first().map(|(state, _)| *state).unwrap_or_default();
@@ -332,7 +341,14 @@ impl Case<'_> {
         let led =
             self.reports().flat_map(|(_, report)| &report.standing).flat_map(|standing| &standing.voters);
         let known = led.filter(|(group, _)| **group == GroupId::META || topology.shards.contains_key(group));
-        let lacking = known.filter(|(group, voters)| !voters.is_superset(&wanted(**group)));
+        // A member that was replaced is gone, but still counts against the majority.
+        let is_replaced = |group: &GroupId, member: &MemberId| match topology.shards.get(group) {
+            Some(shard) => !shard.copies.values().chain(shard.leaving.values()).any(|held| held == member),
+            None => !topology.meta.values().any(|held| held == member),
+        };
+        let lacking = known.filter(|(group, voters)| {
+            !voters.is_superset(&wanted(**group)) || voters.iter().any(|member| is_replaced(group, member))
+        });
         let groups: BTreeSet<GroupId> = lacking.map(|(group, _)| *group).collect();
         let groups: Vec<String> = groups.iter().map(GroupId::to_string).collect();
         (!groups.is_empty()).then(|| {
@@ -355,14 +371,40 @@ impl Case<'_> {
             .then(|| format!("Nodes differ in durability: {}. Only the weakest holds.", all.join("; ")))
     }
 
-    /// Not wrong: somebody has chosen so few nodes or copies.
-    fn fragile(&self) -> Option<String> {
-        let fragile = self.view.topology.shards.iter().filter(|(_, shard)| shard.voting().count() < 3);
+    /// What clients of one node miss, or would miss after a failover, although all is well as seen from here.
+    fn gaps(&self, id: NodeId, report: &Report) -> Vec<(State, String)> {
+        let name = self.name(id);
+        let refuses = |(GroupId(shard), count): (&GroupId, &usize)| {
+            (
+                State::Down,
+                format!(
+                    "Shard {shard} refuses {count} of its slots. If this stays so, see the log of {name}."
+                ),
+            )
+        };
+        let unreached =
+            report.unreached.iter().filter(|other| self.nodes.contains_key(other) && self.lives(**other));
+        let unreached = Some(self.names(unreached)).filter(|names| !names.is_empty() && self.lives(id));
+        let cut = unreached.map(|names| {
+            (State::Degraded, format!("{name} does not reach {names}. Look at the network between them."))
+        });
+        report.refused_slots.iter().map(refuses).chain(cut).collect()
+    }
+
+    /// Not wrong if somebody has chosen so few nodes or copies.
+    fn fragile(&self) -> Option<(State, String)> {
+        let topology = &self.view.topology;
+        let possible = topology.shape.map_or(0, |shape| shape.copies).min(topology.at_home().count());
+        let state = if possible < REDUNDANT { State::Good } else { State::Degraded };
+        let fragile = topology.shards.iter().filter(|(_, shard)| shard.voting().count() < REDUNDANT);
         let fragile: Vec<String> = fragile.map(|(id, _)| id.0.to_string()).collect();
         (!fragile.is_empty()).then(|| {
-            format!(
-                "These shards bear no loss of a node, which takes three copies on three nodes: {}.",
-                fragile.join(", ")
+            let shards = fragile.join(", ");
+            (
+                state,
+                format!(
+                    "These shards bear no loss of a node, which takes three copies on three nodes: {shards}."
+                ),
             )
         })
     }
@@ -397,6 +439,9 @@ impl Case<'_> {
             }
             _ if self.view.unreachable.contains(&id) => {
                 vec![format!("{name} has been started again and is on its way back. Wait for it.")]
+            }
+            Known::Reticent if self.view.topology.nodes.get(&id).is_some_and(|node| node.version > FIRST) => {
+                vec![format!("{name} does not say how it is. If this stays so, see its log.")]
             }
             Known::Reticent => Vec::new(),
             Known::Says(report, ahead) => self.troubles(&name, report, *ahead),
@@ -468,7 +513,7 @@ impl Case<'_> {
         for (id, node) in &self.view.topology.nodes {
             let software = match self.nodes.get(id) {
                 Some(Known::Says(report, _)) => report.software.as_str(),
-                Some(Known::Reticent) => "an earlier version",
+                Some(Known::Reticent) if node.version == FIRST => "an earlier version",
                 _ => continue,
             };
             by_version.entry((node.version, software)).or_default().push(*id);
@@ -640,8 +685,33 @@ mod tests {
             examine(&view, &nodes)
         };
         assert_says(&with(&[1, 2, 3], &first), State::Good, &[]);
+        assert_says(&with(&[1, 2, 3, 99], &first), State::Degraded, &["in these groups: meta."]);
         assert_says(&with(&[1, 2], &first), State::Degraded, &["in these groups: meta."]);
         assert_says(&with(&[1, 2, 3], &BTreeSet::new()), State::Degraded, &["in these groups: shard-1."]);
+    }
+
+    #[test]
+    fn what_only_another_node_notices_is_not_good() {
+        let with = |known| {
+            let (mut view, mut nodes) = (view(&[], 3), well());
+            std::sync::Arc::make_mut(&mut view.topology).nodes.values_mut().for_each(|node| node.version = 6);
+            nodes.insert(id(2), known);
+            examine(&view, &nodes)
+        };
+        let cut = Report { unreached: [id(3)].into(), ..leading(&[2]) };
+        assert_says(&with(Known::Says(cut, 0)), State::Degraded, &["h:7002 does not reach h:7003"]);
+        let refusing = Report { refused_slots: [(GroupId(2), 500)].into(), ..leading(&[2]) };
+        assert_says(&with(Known::Says(refusing, 0)), State::Down, &["Shard 2 refuses 500 of its slots"]);
+        assert_says(&with(Known::Reticent), State::Degraded, &["h:7002 does not say how it is"]);
+    }
+
+    #[test]
+    fn too_few_replicas_are_good_only_if_no_more_are_wanted() {
+        for (copies, state) in [(2, State::Good), (3, State::Degraded)] {
+            let mut view = view(&[], 2);
+            std::sync::Arc::make_mut(&mut view.topology).shape = Some(crate::Shape { shards: 3, copies });
+            assert_says(&examine(&view, &well()), state, &["bear no loss of a node"]);
+        }
     }
 
     #[test]

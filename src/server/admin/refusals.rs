@@ -1,0 +1,79 @@
+//! Why a node refuses or holds back requests although its replicas are well.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use arc_swap::ArcSwap;
+use slotcast_base::id::GroupId;
+use slotcast_config::setting::EvictionPolicy::*;
+use slotcast_session::context::Context;
+use slotcast_session::shared::outage::Outage;
+use slotcast_shard::Shard;
+use slotcast_topology::view::View;
+
+use crate::server::script::long::LongScripts;
+
+/// The parts of a server that turn requests away.
+pub struct Refusals {
+    /// Its replicas.
+    pub shards: Arc<ArcSwap<BTreeMap<GroupId, Arc<Shard>>>>,
+    /// Its scripts that hold keys.
+    pub scripts: Arc<LongScripts>,
+    /// Whether it is shutting down.
+    pub is_stopping: Arc<AtomicBool>,
+}
+
+impl Refusals {
+    /// In sentences that go on from the node's name.
+    pub fn troubles(&self, context: &Context) -> impl Iterator<Item = String> {
+        let live = context.config.live();
+        let overdue_since = context.clock.now().saturating_sub(live.busy_reply_threshold.as_millis() as u64);
+        let found = [
+            (self.is_stopping.load(Relaxed), "is shutting down. Stop no other node until it is back."),
+            (
+                matches!(context.outage(), Some(Outage::CutOff | Outage::Leaderless)),
+                "sends its clients away, because it reaches no leader. Look at its network.",
+            ),
+            (context.users.table().is_behind, "has yet to learn the cluster's users. Wait for it."),
+            (context.is_paused(), "holds requests back for a CLIENT PAUSE. CLIENT UNPAUSE ends that."),
+            (
+                self.scripts.busy(overdue_since, |_| true).is_some(),
+                "answers BUSY for the keys of a long script. SCRIPT KILL or FUNCTION KILL ends it.",
+            ),
+            (
+                context.clients.len() >= live.maxclients,
+                "refuses new clients at maxclients. Raise it, or look for a leak with CLIENT LIST.",
+            ),
+        ];
+        found.into_iter().filter(|(holds, _)| *holds).map(|(_, sentence)| sentence.to_owned())
+    }
+
+    /// For the shards that are led here: how many of their slots they refuse, although no migration is at them.
+    pub fn slots(&self, view: &View) -> BTreeMap<GroupId, usize> {
+        let (shards, topology) = (self.shards.load(), &view.topology);
+        let refused = |shard: &Arc<Shard>| {
+            let is_due = |slot: &u16| {
+                topology.slots.owner(*slot) == Some(shard.id) && topology.migrations.of(*slot).is_none()
+            };
+            (shard.id, shard.ownership.refused().iter().filter(is_due).count())
+        };
+        let led = shards.values().filter(|shard| view.serves(shard.id) && shard.ownership.is_partial());
+        led.map(refused).filter(|(_, count)| *count > 0).collect()
+    }
+}
+
+/// Whether the policy lets none of the node's keys go, so that writes are refused at `maxmemory`.
+pub fn evicts_nothing(context: &Context) -> bool {
+    match context.config.live().maxmemory_policy {
+        NoEviction => true,
+        AllKeysAdaptive | AllKeysLru | AllKeysLfu | AllKeysRandom => false,
+        VolatileAdaptive | VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl => {
+            let keyspaces = context.keyspaces.load();
+            keyspaces
+                .values()
+                .flat_map(|first| first.databases())
+                .all(|keyspace| keyspace.usage().volatile <= 0)
+        }
+    }
+}
