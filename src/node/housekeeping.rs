@@ -22,6 +22,10 @@ use crate::server::push::observed::window;
 
 /// Between two looks at all clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(1);
+/// Without files, all Raft logs together may take this part of `maxmemory` while snapshots are sent, or so many bytes. Beyond it the
+/// follower will need another snapshot.
+const BACKLOG_PART: usize = 5;
+const MIN_BACKLOG: usize = 200 << 20;
 
 /// Keeps house for ever.
 pub async fn keep(server: Arc<Server>) {
@@ -112,7 +116,12 @@ pub fn limit_logs(context: &Context, uptime: Duration) {
     context.rings.retire(uptime.as_millis() as u64, age, window(&live, &context.rings));
     let budget = live.log_memory(context.config.startup.durability);
     let each = share::cap(budget, groups.values().map(|group| group.log_memory()));
-    groups.values().for_each(|group| group.limit_log_memory(each));
+    let all: usize = groups.values().map(|group| group.log_memory()).sum();
+    let most = (live.maxmemory > 0).then(|| (live.maxmemory as usize / BACKLOG_PART).max(MIN_BACKLOG));
+    for group in groups.values() {
+        group.limit_log_memory(each);
+        group.limit_snapshot_backlog(most.map(|most| (most + group.log_memory()).saturating_sub(all)));
+    }
 }
 
 /// Adds up how long shards have no leader; `time` has passed since the last look.

@@ -28,6 +28,7 @@ mod ports;
 mod pubsub;
 mod reads;
 mod regions;
+mod repair_memory;
 mod replicas;
 mod request_cases;
 mod restart;

@@ -189,6 +189,22 @@ impl Keyspace {
     pub fn succeed_by(self: &Arc<Self>, successor: Arc<Keyspace>) {
         self.scripts.succeed_by(&successor.scripts);
         self.libraries.succeed_by(&successor.libraries);
+        self.swap_keys(&successor);
+        discard(successor);
+    }
+
+    /// Takes the keys out of all databases, as [`Keyspace::succeed_by`] does. They are freed when what it returns has run.
+    pub fn take_keys(self: &Arc<Self>) -> impl FnOnce() + Send + use<> {
+        let taken = Arc::new(self.successor());
+        self.swap_keys(&taken);
+        move || {
+            for guarded in taken.databases().flat_map(|keyspace| keyspace.slots.iter()) {
+                *guarded.slot.lock() = Slot::default();
+            }
+        }
+    }
+
+    fn swap_keys(self: &Arc<Self>, successor: &Arc<Keyspace>) {
         let numbers = self.databases().chain(successor.databases()).map(|keyspace| keyspace.number);
         for number in std::collections::BTreeSet::from_iter(numbers) {
             let (ours, theirs) = (self.database(number), successor.database(number));
@@ -200,7 +216,6 @@ impl Keyspace {
                 }
             });
         }
-        discard(successor);
     }
 
     /// Exchanges what two keyspaces of one hash seed hold: `each` hands over all their slots, by number.
@@ -228,6 +243,11 @@ impl Keyspace {
     /// What the keys take, all slots together.
     pub fn usage(&self) -> Usage {
         self.totals.sum()
+    }
+
+    /// The bytes of the keys in all databases, of which this is the first.
+    pub fn total_bytes(self: &Arc<Self>) -> u64 {
+        self.databases().map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum()
     }
 
     /// A number that grows by about one with each change, over all databases together.

@@ -132,7 +132,7 @@ impl Group {
     /// Whether the state here is at most so much older than the leader's.
     pub fn is_within(&self, limit: Duration, now: Instant) -> bool {
         let is_sound = self.0.condemned.get().is_none() && self.0.outside.progress.halted().is_none();
-        is_sound && self.0.inbox.freshness.is_within(limit, now)
+        is_sound && !self.0.outside.progress.is_vacant() && self.0.inbox.freshness.is_within(limit, now)
     }
 
     /// The last moment as of which a quorum is known to have stood behind the state here: by this member's lease if it
@@ -371,6 +371,12 @@ impl Group {
     /// Keeps them below this, as far as entries are applied.
     pub fn limit_log_memory(&self, bytes: usize) {
         self.0.log_limit.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Lets a log without files grow up to this while a follower is sent a snapshot and will need what comes after it. `None`: a
+    /// few times [`log_bytes`](crate::state::GroupOptions::log_bytes).
+    pub fn limit_snapshot_backlog(&self, bytes: Option<usize>) {
+        self.0.backlog_limit.store(bytes.map_or(0, |bytes| bytes.max(1)), Ordering::Relaxed);
     }
 
     /// The last log index in the newest snapshot file.

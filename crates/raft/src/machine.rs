@@ -8,7 +8,7 @@ use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
 
 use crate::recovery::continuity::Continuity;
-use crate::workers::Workers;
+use crate::workers::{Work, Workers};
 
 /// Bytes in one snapshot chunk, at most; a machine cuts its snapshot into pieces of this size or less.
 pub const MAX_SNAPSHOT_CHUNK: usize = 1 << 20;
@@ -69,6 +69,12 @@ pub trait Machine: Send + 'static {
     /// What makes the states in which snapshots from elsewhere are put together. It outlives the borrow: chunks come
     /// in while entries are applied.
     fn stager(&self) -> Stager;
+
+    /// Gives its state up for a snapshot that [needs the room](Staged::needs_room). Nothing is applied or cut until a snapshot is
+    /// installed. The work that it returns frees the memory.
+    fn vacate(&mut self) -> Work {
+        Box::new(|| {})
+    }
 }
 
 /// [`Machine::replay`], one entry after the other.
@@ -87,6 +93,11 @@ pub fn apply_each<M: Machine + ?Sized>(
 pub trait Staged: Send {
     /// Takes the next chunk in, while entries are applied.
     fn take(&mut self, chunk: &Bytes) -> Result<(), InstallError>;
+
+    /// Once it is too large to grow on beside the machine's state: the index of an entry that it covers, as late a one as it knows.
+    fn needs_room(&self) -> Option<u64> {
+        None
+    }
 
     /// Replaces the machine's whole state; called between two applies. On an error the member stops
     /// ([`crate::state::GroupState::failed`]) and must be replaced by a new one.

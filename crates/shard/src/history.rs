@@ -37,6 +37,8 @@ pub struct History {
     turn: Mutex<()>,
     /// When a beginning was last proposed.
     proposed: AtomicU64,
+    /// Before this moment of the process's clock the replica's keys may have been missing.
+    whole_since: AtomicU64,
 }
 
 impl History {
@@ -66,6 +68,23 @@ impl History {
     /// A history begins, here or by a snapshot.
     pub fn begin(&self, lineage: u64) {
         self.lineage.store(lineage, Ordering::Release);
+    }
+
+    /// The keys are about to be dropped for a snapshot. Until that is installed the replica is of no history, like a new one.
+    pub fn vacate(&self) {
+        self.whole_since.store(Millis::MAX, Ordering::SeqCst);
+        self.begin(0);
+    }
+
+    /// A snapshot has been installed, at `now` by the process's clock.
+    pub fn refill(&self, now: Millis) {
+        let _ = self.whole_since.compare_exchange(Millis::MAX, now + 1, Ordering::SeqCst, Ordering::SeqCst);
+    }
+
+    /// Whether a read that began at this moment of the process's clock may have missed keys. To be asked after the read.
+    #[inline]
+    pub fn was_vacant_since(&self, begun: Millis) -> bool {
+        begun < self.whole_since.load(Ordering::SeqCst)
     }
 
     /// To be called once the invalidation log is of the lineage that has begun: the replica's own proves its continuity.
@@ -133,6 +152,17 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_read_that_began_before_the_keys_were_back_does_not_count() {
+        let history = History::default();
+        history.refill(5);
+        assert!(!history.was_vacant_since(0));
+        history.vacate();
+        assert!(history.was_vacant_since(20));
+        history.refill(30);
+        assert_eq!([20, 30, 31].map(|begun| history.was_vacant_since(begun)), [true, true, false]);
+    }
 
     #[test]
     fn a_history_is_to_begin_when_there_is_none() {

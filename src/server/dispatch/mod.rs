@@ -533,7 +533,7 @@ impl<'a> Dispatch<'a> {
             self.out.truncate(mark);
             return Step::Retry(Obstacle::Script);
         }
-        if self.is_revoked(shard.id) {
+        if self.is_revoked(shard) {
             self.out.truncate(mark);
             return Step::Retry(Obstacle::Lease(shard.clone()));
         }

@@ -48,10 +48,14 @@ impl<'a> Dispatch<'a> {
         self.leased.iter().all(|leased| leased.is_valid(Instant::now()))
     }
 
-    /// Whether the lease is revoked under which a shard has just been read.
+    /// Whether the lease is revoked under which a shard has just been read, or its keys were dropped for a snapshot.
     #[inline]
-    pub(crate) fn is_revoked(&self, shard: GroupId) -> bool {
-        self.leased.iter().any(|leased| leased.shard == shard && leased.lease().is_none_or(Lease::is_revoked))
+    pub(crate) fn is_revoked(&self, shard: &Shard) -> bool {
+        shard.history.was_vacant_since(self.now)
+            || self
+                .leased
+                .iter()
+                .any(|leased| leased.shard == shard.id && leased.lease().is_none_or(Lease::is_revoked))
     }
 
     /// Whether the turn has taken so long that another leader may have been elected before one of its reads.
@@ -76,6 +80,7 @@ impl<'a> Dispatch<'a> {
             limit => proposer.group().is_within(limit, Instant::now()),
         };
         shard.proposer().inspect(|proposer| proposer.group().note_reader()).is_some_and(within)
+            && !shard.history.was_vacant_since(self.now)
     }
 
     /// A shard that may be served now: under its lease, or after the leadership was confirmed.
@@ -165,7 +170,7 @@ impl Dispatch<'_> {
         let (occasion, mark) = (self.occasion(any), self.out.len());
         let mut reply = Reply::new(self.out, self.session.proto);
         any.read_over(&shown, (command, args), needs, occasion, &mut reply);
-        if let Some(shard) = shards.values().find(|shard| self.is_revoked(shard.id)) {
+        if let Some(shard) = shards.values().find(|shard| is_shown(shard.id) && self.is_revoked(shard)) {
             self.out.truncate(mark);
             return Step::Retry(Obstacle::Lease(shard.clone()));
         }

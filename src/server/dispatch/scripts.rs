@@ -135,7 +135,7 @@ impl<'a> Dispatch<'a> {
                 // Asked behind it, as for a read.
                 Ran::Through(ends, index, tally) => match scripted.slot {
                     Some(slot) if !shard.ownership.serves(slot) => Unfinished::Step(Step::PARK),
-                    Some(_) if self.is_revoked(shard.id) => {
+                    slot if (slot.is_some() || self.is_standalone()) && self.is_revoked(shard) => {
                         Unfinished::Step(Step::Retry(Obstacle::Lease(shard.clone())))
                     }
                     _ => {

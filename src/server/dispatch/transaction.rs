@@ -134,7 +134,8 @@ impl<'a> Dispatch<'a> {
         if needs.into_iter().any(|needs| shard.ownership.missing(&needs).is_some()) {
             return Err(Step::PARK);
         }
-        if !self.reads_are_current() {
+        let has_read = scripted.slot.is_some() || self.is_standalone() && !data.is_empty();
+        if !self.reads_are_current() || has_read && self.is_revoked(shard) {
             return Err(Step::Retry(Obstacle::Lease(shard.clone())));
         }
         self.out.extend_from_slice(&stamp.unwrap_or_default());

@@ -30,7 +30,7 @@ impl Dispatch<'_> {
             if !shard.ownership.serves(slot) {
                 return Step::PARK;
             }
-            if self.is_revoked(shard.id) {
+            if self.is_revoked(shard) {
                 return Step::Retry(Obstacle::Lease(shard.clone()));
             }
             let watched = Watched { database: self.session.database, key: key.into(), stamp };

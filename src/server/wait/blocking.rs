@@ -56,7 +56,7 @@ impl<'a> Dispatch<'a> {
             }
         }
         let fixed = with_last_ids(command, args, &shard.lock(needs, shard.stamp.now()));
-        if self.is_revoked(shard.id) {
+        if self.is_revoked(shard) {
             return Some(Step::Retry(Obstacle::Lease(shard.clone())));
         }
         let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());

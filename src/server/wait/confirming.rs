@@ -28,6 +28,12 @@ impl Connection {
             return self.ask_leaders(shard).await;
         }
         let until = self.patience(Instant::now());
+        let context = &self.server.context;
+        if shard.history.was_vacant_since(context.clock.now()) && !context.leads(shard.id) {
+            // A replica read has met a snapshot, and goes to the leader now.
+            tokio::task::yield_now().await;
+            return Instant::now() < until;
+        }
         if let Some(proposer) = shard.proposer()
             && let Ok(Ok(())) = timeout_at(until, proposer.group().read_barrier()).await
         {

@@ -24,7 +24,7 @@ use crate::rpc::quorum::Quorum;
 use crate::runtime::draw;
 use crate::runtime::types::TypeConfig;
 use crate::state::{Follower, GroupState};
-use crate::storage::retention::{AWAY, Lacking, MAX_UNSENT, PROMPT, Trim, UNSURE};
+use crate::storage::retention::{AWAY, Lacking, MAX_UNSENT, PROMPT, Trim, UNSURE, findable};
 use crate::storage::saving::Saving;
 
 /// While entries come their progress is published this often, or as often as heartbeats are sent; who leads and who belongs,
@@ -35,7 +35,7 @@ const RESTING: u32 = 2;
 /// Between two looks at a follower to which nothing comes. Each puts its election off, before the timer for that wakes the thread.
 const REST: Duration = Duration::from_millis(300);
 /// While a snapshot is being sent the log after its cut stays in memory up to this many times `GroupOptions::log_bytes`, if there
-/// are no files.
+/// are no files and the node sets no other limit.
 const SENDING_FACTOR: usize = 4;
 
 /// Why a member stops whose leader does not continue what it has committed.
@@ -192,7 +192,7 @@ impl Driver {
         let leads = metrics.state == ServerState::Leader;
         let own_term =
             metrics.last_applied.is_some_and(|id| id.committed_leader_id().term == metrics.current_term);
-        let ready = leads && own_term;
+        let ready = leads && own_term && !self.inside.outside.progress.is_vacant();
         let published = Published {
             term: metrics.current_term,
             leader: metrics.current_leader,
@@ -253,7 +253,7 @@ impl Driver {
         let state = inside.state.borrow();
         let link = |node| Link { node, connections: bus.connections(node), answers: bus.is_reachable(node) };
         self.succession.look(state.leader.map(|(_, node)| link(node)), now);
-        if inside.outside.eligibility.doubt.lock().is_some() {
+        if inside.outside.eligibility.doubt.lock().is_some() || inside.outside.progress.is_vacant() {
             return None;
         }
         let lease = inside.options.timing.election_max;
@@ -323,25 +323,28 @@ impl Driver {
 
     /// Keeps the log within its memory; what has to be purged for that.
     fn trim(&self, metrics: &Metrics, lacking: &Lacking) -> Option<Purge> {
-        let Inside { log, log_limit, options, .. } = &*self.inside;
+        let Inside { log, log_limit, backlog_limit, options, outside, .. } = &*self.inside;
         let limit = options.log_bytes.min(log_limit.load(Ordering::Relaxed));
-        let mut extent = log.fit(limit, metrics.last_applied?.index, lacking.all());
+        let (end, findable) = (log.in_files().end, findable(self.inside.kept.newest_bytes()));
+        let needed = lacking.all().filter(|index| end.saturating_sub(*index) <= findable);
+        let mut extent = log.fit(limit, metrics.last_applied?.index, needed);
         let (bytes, has_files) = (log.bytes(), log.behind_it().is_some());
         let unsent = lacking
             .prompt
             .iter()
             .filter(|_| bytes <= limit.saturating_add(MAX_UNSENT.min(options.log_bytes)));
-        let behind_cuts = lacking
-            .cuts
-            .iter()
-            .filter(|_| !has_files && bytes <= options.log_bytes.saturating_mul(SENDING_FACTOR));
+        let backlog_limit = match backlog_limit.load(Ordering::Relaxed) {
+            0 => options.log_bytes.saturating_mul(SENDING_FACTOR),
+            limit => limit,
+        };
+        let behind_cuts = lacking.cuts.iter().filter(|_| !has_files && bytes <= backlog_limit);
         if let Some(stays) = unsent.chain(behind_cuts).filter(|index| **index >= extent.in_memory).min() {
             extent.excess =
                 extent.excess.filter(|_| *stays > extent.in_memory).map(|last| last.min(stays - 1));
         }
         let Trim { spill, purge } = extent.trim();
         spill.into_iter().for_each(|upto| log.spill(upto));
-        let upto = purge?;
+        let upto = purge.or(outside.must_purge.load(Ordering::Relaxed).then_some(0))?;
         if metrics.purged.is_some_and(|purged| purged.index >= upto) {
             return None;
         }

@@ -49,6 +49,8 @@ pub struct Inside {
     pub log: LogStore,
     /// Its part of the node's memory for logs.
     pub log_limit: AtomicUsize,
+    /// See [`Group::limit_snapshot_backlog`](crate::group::Group::limit_snapshot_backlog); 0: the default.
+    pub backlog_limit: AtomicUsize,
     pub outside: Arc<Outside>,
     pub state: watch::Sender<GroupState>,
     pub lease: Lease,
@@ -109,6 +111,9 @@ impl Inside {
             false if matches!(message, Message::Transfer(_)) && !self.log.takes_entries() => {
                 Answer::Refused("this node cannot lead: its disk takes nothing".into())
             }
+            false if matches!(message, Message::Transfer(_)) && self.outside.progress.is_vacant() => {
+                Answer::Refused("this member cannot lead: it waits for a snapshot".into())
+            }
             false if !is_admitted => {
                 Answer::Refused("this member's log may lack its end: it takes no part in that".into())
             }
@@ -150,7 +155,7 @@ impl Inside {
 
     /// What its inbox hands messages to.
     pub fn receiver(&self) -> Receiver<'_> {
-        Receiver { raft: &self.raft, log: &self.log, outside: &self.outside }
+        Receiver { raft: &self.raft, log: &self.log, outside: &self.outside, applier: &self.applier }
     }
 
     /// Something comes: the driver shall look often.

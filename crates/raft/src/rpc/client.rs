@@ -66,6 +66,8 @@ pub struct Outside {
     pub echoes: Mutex<BTreeMap<MemberId, ClockEcho>>,
     /// Entries before this index are wanted away now: a follower that needs them gets a snapshot.
     pub floor: AtomicU64,
+    /// A follower takes the log not even from its beginning. openraft sends a snapshot only once something is purged.
+    pub must_purge: AtomicBool,
     /// Snapshots being sent or just sent, by number: the log after them must stay.
     pub cuts: Mutex<BTreeMap<u64, KeptFrom>>,
     /// Is told when a follower waits for a cut.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
@@ -13,14 +14,16 @@ use slotcast_base::log_clock::LogTime;
 use tokio::time::Instant;
 
 use crate::format::wire::{Answer, Message};
-use crate::machine::{MAX_SNAPSHOT_CHUNK, Staged, Stager};
+use crate::machine::{MAX_SNAPSHOT_CHUNK, Stager};
 use crate::reads::freshness::{Freshness, FreshnessGrant};
 use crate::rpc::client::Outside;
+use crate::rpc::staging::{GIVEN_UP, Staging};
 use crate::runtime::types::{SnapshotMeta, TypeConfig, Vote};
+use crate::storage::applier::Applier;
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_file::{Finished, SnapshotError, Unfinished};
-use crate::storage::state_machine::{Adapter, RaftSnapshot, SnapshotBody};
+use crate::storage::state_machine::{Adapter, RaftSnapshot};
 use crate::workers::{Strand, Workers};
 
 /// Bytes of a snapshot taken in, at most; a longer one is refused.
@@ -35,9 +38,6 @@ const STALE: Duration = Duration::from_secs(30);
 
 /// After the disk could not take a snapshot others are refused for so long, before a byte of them is taken.
 const DISK_PAUSE: Duration = Duration::from_secs(5);
-
-/// Why nothing more of a snapshot is taken.
-const GIVEN_UP: &str = "the snapshot has been given up";
 
 /// A member's inbox.
 pub struct Inbox {
@@ -59,10 +59,27 @@ pub struct Receiver<'a> {
     pub raft: &'a Raft<TypeConfig, Adapter>,
     pub log: &'a LogStore,
     pub outside: &'a Outside,
+    pub applier: &'a Strand<Applier>,
 }
 
-/// Its chunks are taken into a state of its own as they come, and into a file where there are files, so that at no time
-/// there is more of it in memory than that state. A sender waits for each chunk to be answered, so few are waiting.
+impl Receiver<'_> {
+    /// Gives the machine's state up for a snapshot that covers this entry, if the sender is its leader and its log lacks the
+    /// entry. That one is committed, so this member could win no election anyway. Its log and its vote stay.
+    fn make_room(&self, sender: MemberId, covered: u64) {
+        let is_behind = self.log.last().is_none_or(|last| last.index < covered);
+        let is_leader = self.raft.metrics().borrow_watched().current_leader == Some(sender);
+        if is_behind && is_leader && self.outside.progress.note_vacant() {
+            tracing::info!(
+                "{}: this node's replica drops its keys to make room for a snapshot",
+                self.outside.group
+            );
+            self.applier.post(|applier| applier.workers().start(applier.vacate()));
+        }
+    }
+}
+
+/// Its chunks are [staged](Staging) as they come, and taken into a file where there are files. A sender waits for each chunk to be
+/// answered, so few are waiting.
 struct Incoming {
     transfer: (MemberId, u64),
     last_chunk: Instant,
@@ -72,8 +89,7 @@ struct Incoming {
     file: Option<IncomingFile>,
 }
 
-/// The state is gone after a chunk that it could not take.
-type IncomingState = Strand<Option<Box<dyn Staged>>>;
+type IncomingState = Strand<Staging>;
 
 /// The chunks of the file are written one after the other, in the order in which they asked for the lock; it is gone
 /// after a failure.
@@ -103,8 +119,16 @@ impl Inbox {
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(error) => Err(error.to_string()),
             },
+            Message::SnapshotChunk { .. }
+                if self.kept.has_files() && receiver.outside.progress.is_vacant() =>
+            {
+                Err("an earlier snapshot is being loaded".into())
+            }
             Message::SnapshotChunk { transfer, number, chunk } => {
-                self.take_chunk(transfer, number, chunk).await.map(|()| Answer::Accepted)
+                self.take_chunk(transfer, number, chunk).await.map(|covered| {
+                    covered.into_iter().for_each(|covered| receiver.make_room(transfer.0, covered));
+                    Answer::Accepted
+                })
             }
             Message::SnapshotEnd { transfer, chunks, vote, meta } => match self.complete(transfer, chunks) {
                 Ok(complete) => self.install(raft, vote, meta, complete).await,
@@ -117,16 +141,28 @@ impl Inbox {
     /// Takes entries in, and notes how new they make the state.
     async fn append(
         &self,
-        Receiver { raft, log, outside }: Receiver<'_>,
-        request: AppendEntriesRequest<TypeConfig>,
+        Receiver { raft, log, outside, .. }: Receiver<'_>,
+        mut request: AppendEntriesRequest<TypeConfig>,
         under_lease: Option<FreshnessGrant>,
         time: Option<LogTime>,
     ) -> Result<Answer, String> {
         if !request.entries.is_empty() && log.is_backlog_over(outside.progress.applied(), MAX_UNAPPLIED) {
             return Err("its machine is far behind the log".into());
         }
+        // A member that has dropped its state can use no entries, and says that they conflict until it gets a snapshot. But only a
+        // snapshot that is beyond its own commit can be installed, so it helps a leader to get that far.
+        let needs_snapshot =
+            outside.progress.is_vacant() && !self.kept.has_files() && request.leader_commit > log.committed();
+        let conflicts = needs_snapshot && !request.entries.is_empty();
+        if needs_snapshot {
+            (request.entries, request.leader_commit) = (Vec::new(), None);
+        }
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let response = raft.append_entries(request).await.map_err(stopped)?;
+        let response = match raft.append_entries(request).await.map_err(stopped)? {
+            higher @ AppendEntriesResponse::HigherVote(_) => higher,
+            _ if conflicts => AppendEntriesResponse::Conflict,
+            response => response,
+        };
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             *self.heard.lock() = Instant::now();
         }
@@ -154,12 +190,18 @@ impl Inbox {
         self.incoming.lock().take_if(|snapshot| snapshot.last_chunk + STALE < now);
     }
 
-    async fn take_chunk(&self, transfer: (MemberId, u64), number: u32, chunk: Bytes) -> Result<(), String> {
+    /// Answers as [`Staging::take`] does.
+    async fn take_chunk(
+        &self,
+        transfer: (MemberId, u64),
+        number: u32,
+        chunk: Bytes,
+    ) -> Result<Option<u64>, String> {
         let (staged, file) = self.admit(transfer, number, &chunk)?;
         let give_up = || drop(self.incoming.lock().take_if(|snapshot| snapshot.transfer == transfer));
         // Both are asked before anything is waited for, so that chunks keep their order.
-        let copy = chunk.clone();
-        let taken = staged.call(move |staged| stage(staged, &copy));
+        let (copy, has_file) = (chunk.clone(), file.is_some());
+        let taken = staged.call(move |staged| staged.take(&copy, has_file));
         if let Some(file) = file {
             write(&file, chunk).await.inspect_err(|_| give_up()).map_err(|error| self.note_disk(&error))?;
         }
@@ -206,7 +248,7 @@ impl Inbox {
             last_chunk: Instant::now(),
             chunks: 0,
             bytes: 0,
-            staged: Strand::new(Some((self.stager)()), self.workers.clone()),
+            staged: Strand::new(Staging::InMemory((self.stager)()), self.workers.clone()),
             file: file.map(|file| Arc::new(tokio::sync::Mutex::new(Some(file)))),
         })
     }
@@ -224,14 +266,14 @@ impl Inbox {
         meta: SnapshotMeta,
         complete: Incoming,
     ) -> Result<Answer, String> {
-        let staged = complete.staged.call(Option::take).await.flatten().ok_or(GIVEN_UP)?;
+        let staged = complete.staged.call(std::mem::take).await.ok_or(GIVEN_UP)?;
         let file = match &complete.file {
             Some(file) => Some(self.finish(file, &meta).await?),
             None => None,
         };
         let bytes = complete.bytes;
         tracing::info!(bytes, upto = ?meta.last_log_id.map(|id| id.index), "installing a snapshot");
-        let snapshot = RaftSnapshot { meta, snapshot: SnapshotBody::Received(staged, file) };
+        let snapshot = RaftSnapshot { meta, snapshot: staged.finish(file)? };
         let installed: Result<_, Fatal<TypeConfig>> = raft.install_full_snapshot(vote, snapshot).await;
         installed.map(|response| Answer::Installed(response.vote)).map_err(|error| error.to_string())
     }
@@ -252,14 +294,6 @@ impl Inbox {
 
 fn stopped(error: RaftError<TypeConfig>) -> String {
     format!("the member has stopped: {error}")
-}
-
-fn stage(staged: &mut Option<Box<dyn Staged>>, chunk: &Bytes) -> Result<(), String> {
-    staged.as_mut().ok_or(GIVEN_UP)?.take(chunk).map_err(|error| {
-        *staged = None;
-        tracing::error!(%error, "a snapshot from another member: are the nodes of different versions?");
-        error.to_string()
-    })
 }
 
 async fn write(file: &IncomingFile, chunk: Bytes) -> Result<(), SnapshotError> {
@@ -303,11 +337,18 @@ mod tests {
     }
 
     fn take(inbox: &Inbox, transfer: (MemberId, u64), number: u32, text: &'static str) -> Result<(), String> {
-        inbox.take_chunk(transfer, number, Bytes::from_static(text.as_bytes())).now_or_never().unwrap()
+        inbox
+            .take_chunk(transfer, number, Bytes::from_static(text.as_bytes()))
+            .now_or_never()
+            .unwrap()
+            .map(drop)
     }
 
     fn install(complete: Incoming) {
-        complete.staged.post(|staged| staged.take().unwrap().install().unwrap());
+        complete.staged.post(|staged| match std::mem::take(staged) {
+            Staging::InMemory(staged) => staged.install().unwrap(),
+            _ => panic!("it is not in memory"),
+        });
     }
 
     #[test]

@@ -5,3 +5,4 @@ pub(crate) mod inbox;
 pub(crate) mod network;
 mod pipeline;
 pub(crate) mod quorum;
+mod staging;

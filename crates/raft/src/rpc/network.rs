@@ -47,6 +47,8 @@ const CHUNK_PAUSE: Duration = Duration::from_millis(1);
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time to install a snapshot once all is there.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// And for each of its chunks: the follower may have to read them all back from its disk.
+const INSTALL_PER_CHUNK: Duration = Duration::from_millis(20);
 /// Time a follower has to get the log after its snapshot before that may be purged.
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// Snapshots one node sends at a time, over all its groups; further ones are cut later.
@@ -215,7 +217,7 @@ impl Client {
         let transfer = (self.outside.member, count);
         let chunks = self.send_chunks(transfer, cut).await?;
         let end = Message::SnapshotEnd { transfer, chunks, vote, meta: snapshot.meta };
-        match self.call(Lane::Bulk, &end, INSTALL_TIMEOUT).await? {
+        match self.call(Lane::Bulk, &end, INSTALL_TIMEOUT + INSTALL_PER_CHUNK * chunks).await? {
             Answer::Installed(vote) => {
                 kept.is_installed = true;
                 Ok(SnapshotResponse::new(vote))

@@ -235,6 +235,9 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             }
         }
         let answer = answer.and_then(|answer| self.client.appended(answer, asked));
+        if prev.is_none() && matches!(answer, Ok(AppendEntriesResponse::Conflict)) {
+            self.client.outside.must_purge.store(true, Ordering::Relaxed);
+        }
         Poll::Ready(Some(match answer {
             Ok(response) => stream_result(response, prev, last),
             Err(error) => Err(unreachable(error)),

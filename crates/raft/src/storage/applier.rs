@@ -2,7 +2,7 @@
 //!
 //! Everything here may take long, and runs on the machine's workers. Raft's tasks see only the [`Progress`].
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use crate::format::encoding::log_id_of;
 use crate::halt::{Halt, Skips, contain, panic_at};
-use crate::machine::{InstallError, Machine, Staged, TooNew};
+use crate::machine::{InstallError, Machine, Staged, Stager, TooNew};
 use crate::proposal::Proposal;
 use crate::reads::lease::Lease;
 use crate::recovery::era::{era_of, term_of};
@@ -22,7 +22,7 @@ use crate::runtime::types::{Entry, LogId, SnapshotMeta, StoredMembership};
 use crate::storage::kept::Kept;
 use crate::storage::pulling::Pulling;
 use crate::storage::snapshot_file::SnapshotError;
-use crate::workers::Workers;
+use crate::workers::{Work, Workers};
 
 /// Tasks that are noted as waiting for an entry; beyond it all are woken, and those that still wait say so again.
 const MAX_WAITING: usize = 1 << 20;
@@ -37,6 +37,7 @@ pub struct Progress {
     /// The same entry's id, and the tasks that wait for a later one: each once.
     last: Mutex<(Option<LogId>, Vec<Waker>)>,
     halted: OnceLock<Halt>,
+    vacant: AtomicBool,
     /// Wakes the driver when the machine has stopped.
     pub stops: Notify,
     /// The member's, which ends for good when the machine panics.
@@ -79,6 +80,16 @@ impl Progress {
         Poll::Pending
     }
 
+    /// Whether the machine has given its state up for a snapshot, or is about to. Such a member neither leads nor is read.
+    pub fn is_vacant(&self) -> bool {
+        self.vacant.load(Ordering::Acquire)
+    }
+
+    /// It is about to. False: that was known.
+    pub fn note_vacant(&self) -> bool {
+        !self.vacant.swap(true, Ordering::AcqRel)
+    }
+
     /// Why the machine applies nothing more.
     pub fn halted(&self) -> Option<&Halt> {
         self.halted.get()
@@ -93,6 +104,8 @@ pub struct Applier {
     progress: Arc<Progress>,
     /// Whether a panic only halts this member.
     contains_panics: bool,
+    /// The machine has no state. The snapshot that it waits for will cover the entries that come meanwhile.
+    is_vacant: bool,
     skips: (GroupId, Arc<Skips>),
 }
 
@@ -107,7 +120,15 @@ impl Applier {
     ) -> Result<(Applier, Vec<Entry>), SnapshotError> {
         let (meta, rest) = kept.load(&machine.stager())?.unwrap_or_default();
         let (membership, contains_panics) = (meta.last_membership, !machine.workers().are_inline());
-        let mut applier = Applier { machine, applied: None, membership, progress, contains_panics, skips };
+        let mut applier = Applier {
+            machine,
+            applied: None,
+            membership,
+            progress,
+            contains_panics,
+            is_vacant: false,
+            skips,
+        };
         applier.arrive(meta.last_log_id);
         Ok((applier, rest))
     }
@@ -143,6 +164,7 @@ impl Applier {
         let id = entry.log_id;
         self.enter(id)?;
         match entry.payload {
+            EntryPayload::Normal(_) if self.is_vacant => {}
             EntryPayload::Normal(proposal) if self.skips(id.index, &proposal.bytes) => {
                 tracing::warn!("{}: entry {} is skipped, as an operator has asked", self.skips.0, id.index);
             }
@@ -178,17 +200,31 @@ impl Applier {
         Ok(())
     }
 
-    /// The state as it is now. `None` while an earlier cut is being pulled, or if the machine has stopped inside an entry.
+    /// The state as it is now. `None` while an earlier cut is being pulled, or if the machine is vacant or has stopped.
     pub fn cut(&mut self) -> Option<Pulling> {
-        if self.progress.halted().is_some() {
+        if self.is_vacant || self.progress.halted().is_some() {
             return None;
         }
         Some(Pulling::new(self.machine.snapshot()?, self.machine.workers()))
     }
 
+    /// See [`Machine::vacate`].
+    pub fn vacate(&mut self) -> Work {
+        self.progress.note_vacant();
+        self.is_vacant = true;
+        self.machine.vacate()
+    }
+
+    /// See [`Machine::stager`].
+    pub fn stager(&self) -> Stager {
+        self.machine.stager()
+    }
+
     /// Replaces the state by a snapshot's.
     pub fn install(&mut self, meta: SnapshotMeta, staged: Box<dyn Staged>) -> Result<(), InstallError> {
         staged.install()?;
+        self.is_vacant = false;
+        self.progress.vacant.store(false, Ordering::Release);
         self.membership = meta.last_membership;
         self.arrive(meta.last_log_id);
         Ok(())

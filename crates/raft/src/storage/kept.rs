@@ -77,13 +77,21 @@ impl Kept {
     /// Makes a whole file the one a restart begins with. The member cannot go on without that, so an error is one of the whole disk.
     pub async fn publish(&self, file: Finished) -> Result<(), SnapshotError> {
         let index = file.index();
-        let published = file.publish().await;
-        if let Err(error @ SnapshotError::Io(..)) = &published {
-            self.wal.iter().for_each(|wal| wal.fail(error));
-        }
-        published?;
+        file.publish().await.inspect_err(|error| self.note_failure(error))?;
         self.note(index);
         Ok(())
+    }
+
+    /// The member stops for an error. If that is the disk's, it must not be replaced: its files may be intact.
+    pub fn note_failure(&self, error: &SnapshotError) {
+        if matches!(error, SnapshotError::Io(..)) {
+            self.wal.iter().for_each(|wal| wal.fail(error));
+        }
+    }
+
+    /// Whether snapshots are kept on disk.
+    pub fn has_files(&self) -> bool {
+        self.dir.is_some()
     }
 
     /// Leave to send a snapshot, unless as many as may be are being sent.

@@ -26,7 +26,7 @@ use crate::format::stored::{decode_payload, encode_payload};
 use crate::format::wire::{MEMBERSHIP, NORMAL};
 use crate::proposal::VITAL;
 use crate::runtime::types::{Entry, LogId, TypeConfig, Vote};
-use crate::storage::retention::{Extent, MAX_FINDABLE};
+use crate::storage::retention::Extent;
 use crate::wal::Key;
 use crate::wal::disk::{SHORTAGE_PAUSE, is_shortage};
 use crate::wal::flush::Condition;
@@ -289,7 +289,7 @@ impl LogStore {
     /// that are `needed`. Entries up to `applied` are in the state.
     pub fn fit(&self, limit: usize, applied: u64, needed: impl Iterator<Item = u64>) -> Extent {
         let found = self.in_files();
-        let needed = needed.filter(|index| found.contains(index) && found.end - index <= MAX_FINDABLE);
+        let needed = needed.filter(|index| found.contains(index));
         let first = needed.fold(found.end.saturating_sub((limit / 2 / PLACE_BYTES) as u64), u64::min);
         if let Some(((wal, key), upto)) = self.durable.as_ref().zip(first.checked_sub(1)) {
             wal.overlook(*key, upto.min(applied));

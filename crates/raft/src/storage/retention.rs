@@ -11,8 +11,10 @@ use std::time::Duration;
 pub const AWAY: Duration = Duration::from_secs(60);
 /// Of a follower that has not answered this leader yet, it is assumed that it lacks so many entries from before.
 pub const UNSURE: u64 = 1024;
-/// Entries that can be found in the files for followers that lack them, at most, whatever memory the log may take.
-pub const MAX_FINDABLE: u64 = 1 << 20;
+/// Entries that can be found in the files for followers that lack them, whatever memory the log may take ...
+const FINDABLE: u64 = 1 << 20;
+/// ... or one for so many bytes of the member's snapshot, which takes the longer to send the larger it is.
+const BYTES_PER_FINDABLE: u64 = 256;
 /// A follower is prompt if it has answered within this time.
 pub const PROMPT: Duration = Duration::from_secs(1);
 /// Bytes beyond its limit that a log keeps in memory for prompt followers: they are a few entries behind at any time.
@@ -21,10 +23,23 @@ pub const MAX_UNSENT: usize = 4 << 20;
 const SPARE_FACTOR: u64 = 16;
 /// ... and this part of what is free on the disk.
 const SPARE_PART: u64 = 4;
+/// For a follower that is catching up they may take so many times the node's snapshots, as the log between two of them does.
+const AWAITED_FACTOR: u64 = 2;
 
 /// Bytes of files that may stay though they need not: for a follower, or to put a snapshot off.
 pub fn spare(log_bytes: usize, free: u64) -> u64 {
     SPARE_FACTOR.saturating_mul(log_bytes as u64).min(free / SPARE_PART)
+}
+
+/// The same for a follower that answers or is sent a snapshot, on a node whose snapshots have so many bytes. If the files went, it
+/// would need another snapshot, and fall as far behind during that.
+pub fn spare_for_awaited(log_bytes: usize, snapshots: u64, free: u64) -> u64 {
+    spare(log_bytes, free).max(snapshots.saturating_mul(AWAITED_FACTOR).min(free / SPARE_PART))
+}
+
+/// How many entries a follower may lack and still get them from the files, if the member's snapshot has so many bytes.
+pub fn findable(snapshot: u64) -> u64 {
+    FINDABLE.max(snapshot / BYTES_PER_FINDABLE)
 }
 
 /// The first entries that others lack.
@@ -81,6 +96,14 @@ impl Extent {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_is_kept_for_a_follower_grows_with_the_snapshot_as_far_as_the_disk_has_room() {
+        const GB: u64 = 1 << 30;
+        let kept = |snapshots, free| spare_for_awaited(64 << 20, snapshots * GB, free * GB) / GB;
+        assert_eq!([kept(0, 100), kept(4, 100), kept(4, 8)], [1, 8, 2]);
+        assert_eq!([findable(0), findable(4 * GB)], [1 << 20, 16 << 20]);
+    }
 
     #[test]
     fn only_what_is_neither_in_memory_nor_in_the_files_is_purged() {

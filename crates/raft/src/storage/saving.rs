@@ -112,7 +112,8 @@ impl Saving {
     /// most for one that is silent.
     fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), lacking: &Lacking, spare: u64) {
         let Some(covered) = self.covered.filter(|_| self.covered > self.released) else { return };
-        let (readable, most) = (wal.readable(key), retention::spare(inside.options.log_bytes, wal.free()));
+        let readable = wal.readable(key);
+        let most = retention::spare_for_awaited(inside.options.log_bytes, snapshot_bytes(inside), wal.free());
         let is_awaited = |index: &u64| lacking.prompt.contains(index) || lacking.cuts.contains(index);
         let most = |index: &u64| if is_awaited(index) { most } else { spare };
         let has_room = inside.log.takes_entries();

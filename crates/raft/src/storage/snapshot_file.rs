@@ -21,7 +21,7 @@ use tokio::task::spawn_blocking;
 
 use crate::format::encoding::{Malformed, put_snapshot_meta, snapshot_meta};
 use crate::format::stored::{decode_payload, encode_payload};
-use crate::machine::{CutLost, InstallError, Staged};
+use crate::machine::{CutLost, InstallError, Staged, Stager};
 use crate::runtime::types::{Entry, SnapshotMeta};
 use crate::state::GroupOptions;
 use crate::storage::pulling::Pulling;
@@ -153,6 +153,20 @@ impl SnapshotDir {
         self.set_aside_where(is_foreign)?;
         let Some(newest) = self.newest()? else { return Ok(None) };
         self.read(&newest.name, |chunk| staged.take(chunk)).map(Some)
+    }
+
+    /// Reads the snapshot that has been published for this index, while the member runs. Waits out a shortage.
+    pub async fn stage(&self, index: u64, stager: &Stager) -> Result<Box<dyn Staged>, SnapshotError> {
+        loop {
+            let (dir, mut staged) = (self.clone(), stager());
+            let read = move || dir.read(&dir.name(index), |chunk| staged.take(chunk)).map(|_| staged);
+            match self.blocking(read).await {
+                Err(SnapshotError::Io(_, error)) if is_shortage(&error) => {
+                    tokio::time::sleep(SHORTAGE_PAUSE).await
+                }
+                read => return read,
+            }
+        }
     }
 
     /// Whether this member has a whole file, be it that of an heir that was never started.
@@ -442,6 +456,11 @@ impl Finished {
     /// The last index it covers.
     pub fn index(&self) -> u64 {
         self.index
+    }
+
+    /// Where it is.
+    pub fn dir(&self) -> SnapshotDir {
+        self.dir.clone()
     }
 
     /// Gives the file its name and removes the group's older ones: from here on a restart begins with it. Member ids are

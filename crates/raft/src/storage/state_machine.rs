@@ -32,6 +32,8 @@ pub enum SnapshotBody {
     Cut(Pulling, OwnedSemaphorePermit),
     /// All of one, received: the state it makes, and its file where snapshots are kept on disk.
     Received(Box<dyn Staged>, Option<Finished>),
+    /// All of one, received into a file only: its state does not fit beside the machine's.
+    Spooled(Finished),
     /// No cut now: the machine has one for a file.
     Busy,
     /// Only the fact that the log up to here could be had as a snapshot: openraft purges nothing else.
@@ -67,6 +69,17 @@ impl Adapter {
     pub async fn cut(&mut self) -> Option<(SnapshotMeta, Pulling)> {
         let cut = self.applier.call(Applier::cut).await.flatten()?;
         Some((self.handed.clone(), cut))
+    }
+
+    /// Frees the machine's state, and then reads the next one from a file. The file counts first, so a crash loses nothing.
+    async fn load(&mut self, file: Finished) -> Result<Box<dyn Staged>, io::Error> {
+        let (dir, index) = (file.dir(), file.index());
+        self.kept.publish(file).await.map_err(io::Error::other)?;
+        let vacated = self.applier.call(|applier| (applier.vacate(), applier.workers(), applier.stager()));
+        let (free, workers, stager) = vacated.await.ok_or_else(ended)?;
+        workers.call(free).await.ok_or_else(ended)?;
+        let staged = dir.stage(index, &stager).await;
+        staged.inspect_err(|error| self.kept.note_failure(error)).map_err(io::Error::other)
     }
 
     /// An error ends openraft's core.
@@ -115,12 +128,15 @@ impl RaftStateMachine<TypeConfig> for Adapter {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, body: SnapshotBody) -> Result<(), io::Error> {
-        let SnapshotBody::Received(staged, file) = body else {
-            return Err(io::Error::other("only a received snapshot can be installed"));
+        let staged = match body {
+            SnapshotBody::Received(staged, None) => staged,
+            SnapshotBody::Received(staged, Some(file)) => {
+                self.kept.publish(file).await.map_err(io::Error::other)?;
+                staged
+            }
+            SnapshotBody::Spooled(file) => self.load(file).await?,
+            _ => return Err(io::Error::other("only a received snapshot can be installed")),
         };
-        if let Some(file) = file {
-            self.kept.publish(file).await.map_err(io::Error::other)?;
-        }
         self.handed = meta.clone();
         let meta = meta.clone();
         let installed = self.applier.call(move |applier| applier.install(meta, staged)).await;

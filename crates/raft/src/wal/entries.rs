@@ -72,7 +72,8 @@ impl Entries {
                 let start = (at.1 - run.at.1) as u32;
                 run.bodies.push(start..start + length);
             }
-            _ => {
+            whole => {
+                whole.into_iter().for_each(|run| run.bodies.shrink_to_fit());
                 self.0.push_back(Run { term, first: index, at, bodies: std::iter::once(0..length).collect() })
             }
         }

@@ -12,6 +12,7 @@ mod leaving;
 mod pauses;
 mod scale;
 mod slow;
+mod vacating;
 mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};

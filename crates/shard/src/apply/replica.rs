@@ -7,7 +7,7 @@ use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
 use slotcast_raft::machine::{Cut, Local, Machine, Stager, TooNew};
 use slotcast_raft::recovery::continuity::Continuity;
-use slotcast_raft::workers::Workers;
+use slotcast_raft::workers::{Work, Workers};
 
 use crate::Shard;
 use crate::apply::machine::ShardMachine;
@@ -89,5 +89,14 @@ impl Machine for Replica {
 
     fn stager(&self) -> Stager {
         self.machine.stager()
+    }
+
+    fn vacate(&mut self) -> Work {
+        let Shard { departure, history, keyspace, .. } = &*self.machine.shard;
+        // A migration that it began as a leader must copy no empty slot.
+        let mut departure = departure.lock();
+        *departure = None;
+        history.vacate();
+        Box::new(keyspace.take_keys())
     }
 }

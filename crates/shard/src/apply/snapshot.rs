@@ -86,7 +86,17 @@ pub fn stager(shard: Arc<Shard>, there: Arc<Mutex<Unfinished>>) -> Stager {
         let keys = Some(Keys { first: Arc::new(shard.keyspace.successor()), readers: BTreeMap::new() });
         let (shard, there, unfinished) = (shard.clone(), there.clone(), Unfinished::default());
         let (ownership, marks) = Default::default();
-        Box::new(StagedShard { shard, head: None, there, unfinished, missing: 0, ownership, marks, keys })
+        Box::new(StagedShard {
+            shard,
+            head: None,
+            there,
+            unfinished,
+            missing: 0,
+            ownership,
+            marks,
+            bytes: 0,
+            keys,
+        })
     })
 }
 
@@ -122,6 +132,9 @@ impl Keys {
     }
 }
 
+/// A snapshot is put together beside the replica's keys while one of the two has at most so many bytes.
+const MAX_BESIDE: u64 = 4 << 20;
+
 /// A snapshot of the shard on its way in.
 struct StagedShard {
     shard: Arc<Shard>,
@@ -136,6 +149,8 @@ struct StagedShard {
     /// Which slots it serves.
     ownership: Ownership,
     marks: Marks,
+    /// Of all chunks so far.
+    bytes: u64,
     /// The other chunks. Gone when it is installed.
     keys: Option<Keys>,
 }
@@ -176,7 +191,13 @@ impl StagedShard {
 
 impl Staged for StagedShard {
     fn take(&mut self, chunk: &Bytes) -> Result<(), InstallError> {
+        self.bytes += chunk.len() as u64;
         self.read(chunk).ok_or_else(unfit)
+    }
+
+    fn needs_room(&self) -> Option<u64> {
+        let are_large = self.bytes > MAX_BESIDE && self.shard.keyspace.total_bytes() > MAX_BESIDE;
+        self.head.filter(|_| are_large).map(|head| head.index)
     }
 
     fn install(mut self: Box<Self>) -> Result<(), InstallError> {
@@ -203,6 +224,7 @@ impl Staged for StagedShard {
         *self.shard.marks.lock() = std::mem::take(&mut self.marks);
         self.shard.databases().for_each(|database| database.look_for_all());
         self.shard.history.note_begun();
+        self.shard.history.refill(self.shard.stamp.clock.clock().now());
         Ok(())
     }
 }
