@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::frame::Frame;
 
 use crate::node::{Node, binary};
 
@@ -136,4 +137,31 @@ fn a_node_starts_with_whatever_acl_save_has_written() {
     assert!(before.contains("user e on ~* "), "{before}");
     assert_eq!(admin.ask("ACL SAVE"), "OK");
     assert_eq!(Node::start(&flags).connect().ask("ACL LIST"), before);
+}
+
+#[test]
+fn config_set_takes_the_current_value_of_every_directive() {
+    let folder = Folder::new("current-values");
+    let pidfile = format!("{}/pid", folder.0.display());
+    for flags in [&[][..], &["--daemonize", "yes", "--supervised", "auto", "--pidfile", &pidfile]] {
+        let node = Node::start(flags);
+        let mut client = node.connect();
+        client.send(b"CONFIG GET *\r\n");
+        let Some(Frame::Array(all)) = client.next() else { panic!("no list") };
+        assert!(all.len() > 600, "{} names and values", all.len());
+        let mut refused = Vec::new();
+        for pair in all.chunks(2) {
+            let [Frame::Bulk(name), Frame::Bulk(value)] = pair else { panic!("{pair:?}") };
+            client.send([&b"CONFIG"[..], b"SET", name, value].iter().collect::<OwnedArgs>().encoded());
+            if !matches!(client.next(), Some(Frame::Simple(_))) {
+                refused.push(String::from_utf8_lossy(name));
+            }
+        }
+        let hidden = "sentinel-password user rename-command cluster-secret masterauth primaryauth";
+        assert_eq!(refused.join(" "), hidden, "CONFIG GET does not show their values");
+        assert_eq!(client.ask("CONFIG SET Syslog-Enabled NO rdbchecksum yes"), "OK");
+        assert!(client.ask("CONFIG SET hz 20 pidfile other").contains("immutable"));
+        client.send(b"CONFIG GET *\r\n");
+        assert_eq!(client.next(), Some(Frame::Array(all)));
+    }
 }

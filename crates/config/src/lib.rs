@@ -236,6 +236,9 @@ impl Config {
         for (name, value) in pairs {
             let name = String::from_utf8_lossy(name.as_ref()).into_owned();
             let refused = |reason: String| SetError::Refused(name.clone(), reason);
+            if self.is_fixed_at(&name, value.as_ref()) {
+                continue;
+            }
             if unused::is_immutable(&name) {
                 return Err(refused("can't set immutable config".to_owned()));
             }
@@ -266,6 +269,19 @@ impl Config {
             watchers.iter().for_each(|watcher| watcher(&live));
         }
         Ok(())
+    }
+
+    /// Whether an immutable directive has this value already: tools send back what CONFIG GET gave them. A secret never has, or
+    /// the reply would confirm a guess.
+    fn is_fixed_at(&self, name: &str, value: &[u8]) -> bool {
+        let is_startup = |row: &Directive| !matches!(row.value, Value::Live(_));
+        let is_same = |(_, now): &(&str, String)| match now.as_str() {
+            "yes" | "no" | "auto" | "systemd" | "upstart" => value.eq_ignore_ascii_case(now.as_bytes()),
+            _ => value == now.as_bytes(),
+        };
+        (unused::is_immutable(name) || table::find(name).is_some_and(is_startup))
+            && !is_secret(name.as_bytes())
+            && self.matching(&[name]).iter().any(is_same)
     }
 
     fn set_one(&self, row: &Directive, value: &[u8], live: &mut Live) -> Result<(), String> {
@@ -509,7 +525,9 @@ mod tests {
             refusal("min-replicas-to-write", "1")
                 .contains("only the default \"0\". If it were ignored, writes")
         );
-        for (name, value) in [("daemonize", "yes"), ("Daemonize", "no"), ("replicaof", ""), ("logfile", "")] {
+        for (name, value) in
+            [("daemonize", "yes"), ("Supervised", "auto"), ("replicaof", "a 1"), ("logfile", "a")]
+        {
             assert!(refusal(name, value).ends_with("can't set immutable config"), "{name}");
         }
         assert!(

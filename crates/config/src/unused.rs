@@ -121,7 +121,7 @@ const MANY: &[&str] = &[
     "ignore-warnings", "rdma-bind",
 ];
 
-/// Those that Redis reads only when it starts: CONFIG SET refuses them, whatever the value.
+/// Those that Redis reads only when it starts: CONFIG SET refuses to change them.
 #[rustfmt::skip] // by subject
 const IMMUTABLE: &[&str] = &[
     "daemonize", "always-show-logo", "set-proc-title", "io-threads-do-reads",
@@ -168,7 +168,7 @@ pub fn takes_many(name: &str) -> Option<bool> {
     (accept(name, "").is_some() || pass_over(name, &[]).is_some()).then(|| MANY.contains(&name))
 }
 
-/// Whether CONFIG SET refuses the directive of this name, in either case.
+/// Whether CONFIG SET refuses to change the directive of this name, in either case.
 pub fn is_immutable(name: &str) -> bool {
     IMMUTABLE.iter().any(|immutable| immutable.eq_ignore_ascii_case(name))
 }
