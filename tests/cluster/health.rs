@@ -146,8 +146,11 @@ fn the_exit_code_of_status_says_how_the_cluster_is() {
     let port = std::iter::repeat_with(in_a_row).flatten().next().expect("ports")[0];
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("scripted-{}", std::process::id()));
     let cluster = Scripted { dir, port };
-    let (code, said) = cluster.run(&["up"]);
+    let (code, said) = cluster.run(&["--flags=--hz 11", "up"]);
     assert_eq!(code, Some(0), "{said}");
+    assert_eq!(cluster.run(&["--flags=--hz 11", "up"]).0, Some(0));
+    let (code, said) = cluster.run(&["--flags=--hz 1", "up"]);
+    assert!(code == Some(1) && said.contains("other settings, and keep them: 1, 2, 3"), "{said}");
     let until = |wanted: i32, sentence: &str| {
         let begun = Instant::now();
         loop {

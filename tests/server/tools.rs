@@ -215,6 +215,12 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     let other_port = (base + 1).to_string();
     let (code, said) = cluster(&["up", "--base-port", &other_port]);
     assert!(code == Some(1) && said.contains(&first), "{said}");
+    // The plain `up` below shows that they are not remembered either.
+    for new in [&["up", "--", "--maxmemroy", "100mb"][..], &["up", "--metrics-port", "0"]] {
+        let (code, said) = cluster(new);
+        assert!(code == Some(1) && said.contains("other settings, and keep them: 1, 2, 3"), "{said}");
+    }
+    assert_eq!(cluster(&[&up[..], &["--quiet"]].concat()), (Some(0), String::new()));
 
     let mut client = connect(base + 3);
     fill(&mut client);

@@ -90,6 +90,7 @@ fn wait_until(patience: Duration, mut is_so: impl FnMut() -> bool) -> bool {
 fn up(nodes: &[Node], matches: &ArgMatches) -> Result<(), String> {
     let mut plan = if matches.get_flag("forget") { Plan::default() } else { Plan::recall(nodes) };
     plan.amend(matches);
+    check_running(nodes, &plan)?;
     let probe = Probe::new(&plan)?;
     let program = matches.get_one::<PathBuf>("binary").cloned().map_or_else(std::env::current_exe, Ok);
     let program = program.map_err(|error| format!("this program's file is not known: {error}"))?;
@@ -122,6 +123,23 @@ fn up(nodes: &[Node], matches: &ArgMatches) -> Result<(), String> {
         wait_until(SETTLE_TIMEOUT, || nodes.iter().all(|node| health(&[node], &probe).exit_code() == 0));
         status(nodes, &probe);
     }
+    Ok(())
+}
+
+/// `up` restarts no node, so it has to say which ones do not get its settings. New ones that no node gets are refused.
+fn check_running(nodes: &[Node], plan: &Plan) -> Result<(), String> {
+    let differing = nodes.iter().filter(|node| plan.differs_on(node, nodes));
+    let numbers = Vec::from_iter(differing.map(|node| node.number.to_string())).join(", ");
+    if numbers.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "these nodes already run with other settings, and keep them: {numbers}. Run `slotcast cluster down`, and then this command again"
+    );
+    if nodes.iter().all(|node| node.pid().is_some()) && *plan != Plan::recall(nodes) {
+        return Err(message);
+    }
+    warn!("{message}");
     Ok(())
 }
 

@@ -6,9 +6,11 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::SystemTime;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -59,6 +61,14 @@ impl Node {
         let (pid, birth) = text.trim().split_once(' ')?;
         let pid = pid.parse().ok().filter(|pid| *pid > 0)?;
         (inspect(pid)?.1 == birth).then_some(pid)
+    }
+
+    /// The arguments that it runs with, and when it was started.
+    pub fn launch(&self) -> Option<(Vec<OsString>, SystemTime)> {
+        let line = fs::read(format!("/proc/{}/cmdline", self.pid()?)).ok()?;
+        let words = line.strip_suffix(&[0])?.split(|byte| *byte == 0).skip(1);
+        let started = fs::metadata(self.dir.with_extension("pid")).ok()?.modified().ok()?;
+        Some((words.map(|word| OsString::from_vec(word.to_vec())).collect(), started))
     }
 
     /// `running`, `paused` or `stopped`.

@@ -1,5 +1,6 @@
 //! The flags that a trial cluster's nodes start with. They are kept in each node's `dir`, so that a later `up` need not repeat them.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -25,7 +26,7 @@ const FURTHER_PORTS: [(&str, Option<i32>); 4] = [
 const FILE: &str = "trial.json";
 
 /// What `up` was told; `None`: the default.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     config: Option<PathBuf>,
     shards: Option<u16>,
@@ -69,6 +70,23 @@ impl Plan {
 
     /// A node's arguments. An error: one of its ports cannot be used.
     pub fn arguments(&self, node: &Node, all: &[Node]) -> Result<Vec<OsString>, String> {
+        self.arguments_with(node, all, |port, option| free(port, option).map(i32::from))
+    }
+
+    /// Whether a node runs with other settings: its flags differ, or the file was edited after its start.
+    pub fn differs_on(&self, node: &Node, all: &[Node]) -> bool {
+        let Some((running, started)) = node.launch() else { return false };
+        let edited = self.config.as_ref().and_then(|file| fs::metadata(file).ok()?.modified().ok());
+        let wanted = self.arguments_with(node, all, |port, _| Ok(port)).unwrap_or_default();
+        settings(&wanted) != settings(&running) || edited.is_some_and(|edited| edited > started)
+    }
+
+    fn arguments_with(
+        &self,
+        node: &Node,
+        all: &[Node],
+        free: fn(i32, &str) -> Result<i32, String>,
+    ) -> Result<Vec<OsString>, String> {
         let mut words = vec!["--cluster-enabled".to_owned(), "yes".into(), "--cluster-seeds".into()];
         words.extend(all.iter().map(|node| format!("{HOST}:{}", node.port)));
         words.extend(self.shards.iter().flat_map(|shards| ["--cluster-shards".into(), shards.to_string()]));
@@ -93,6 +111,13 @@ impl Plan {
         arguments.extend(words.into_iter().map(OsString::from));
         Ok(arguments)
     }
+}
+
+/// The file, and each flag with its values, except those that only form a cluster.
+fn settings(arguments: &[OsString]) -> BTreeSet<&[OsString]> {
+    const FORMING: [&str; 4] = ["--dir", "--cluster-enabled", "--cluster-seeds", "--cluster-shards"];
+    let flags = arguments.chunk_by(|_, next| !next.as_encoded_bytes().starts_with(b"--"));
+    flags.filter(|flag| FORMING.iter().all(|name| flag[0] != *name)).collect()
 }
 
 /// Otherwise `up` would take another server's answers for those of its node, and write to it.
