@@ -75,7 +75,7 @@ impl Checked {
     pub fn each(&self, take: &mut dyn FnMut(Outgoing<'_>) -> Result<(), String>) -> Result<(), String> {
         let Some(first) = &self.replayed else {
             let read = read_dump(&self.path, self.now, &mut |item, _| match item {
-                Item::Key(Key { database, name, value, deadline, past }) => {
+                Item::Key(Key { database, name, value, deadline, past, .. }) => {
                     take(Outgoing { database, name: &name, value: value.as_ref(), deadline, past })
                 }
                 Item::Functions(_) => Ok(()),

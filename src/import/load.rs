@@ -103,7 +103,7 @@ impl Loader<'_> {
         Ok(expired)
     }
 
-    fn put(&self, Key { database, name, value, deadline, past }: Key) -> Result<(), String> {
+    fn put(&self, Key { database, name, value, deadline, past, .. }: Key) -> Result<(), String> {
         let count = self.databases;
         let Some(number) = u32::try_from(database).ok().filter(|number| *number < count) else {
             return Err(format!(

@@ -149,10 +149,11 @@ fn append(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     Ok(())
 }
 
-fn setrange_within(args: Args<'_>, _: usize, limit: usize) -> Result<usize, CommandError> {
+/// A string that is beyond the limit already can be overwritten, which is how a restore fills it.
+fn setrange_within(args: Args<'_>, length: usize, limit: usize) -> Result<usize, CommandError> {
     let (offset, more) = (integer(args.at(2))?, args.at(3).len());
     match usize::try_from(offset).ok().filter(|_| more > 0).map_or(0, |offset| offset.saturating_add(more)) {
-        end if end <= limit => Ok(end),
+        end if end <= limit.max(length) => Ok(end),
         _ => Err(CommandError::STRING_TOO_LONG),
     }
 }
@@ -163,7 +164,7 @@ fn setrange(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Out
         .map_err(|_| CommandError::text("ERR offset is out of range"))?;
     let mut len = keys.string(key)?.map_or(0, <[u8]>::len);
     if !part.is_empty() {
-        setrange_within(args, len, MAX_STRING)?;
+        setrange_within(args, 0, MAX_STRING)?;
         let end = offset + part.len();
         len = keys.edit_bytes(key, |value| {
             if value.len() < end {

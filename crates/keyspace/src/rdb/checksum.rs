@@ -1,6 +1,6 @@
 //! The checksum of files and payloads: CRC-64 with the polynomial of Jones.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
@@ -32,7 +32,7 @@ impl Sum {
     }
 }
 
-/// Sums up and counts what is read through it.
+/// Sums up and counts what is read or written through it.
 pub struct Summed<R> {
     from: R,
     /// Of what was read.
@@ -54,6 +54,19 @@ impl<R: Read> Read for Summed<R> {
         self.sum.add(&into[..count]);
         self.count += count as u64;
         Ok(count)
+    }
+}
+
+impl<W: Write> Write for Summed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.from.write(bytes)?;
+        self.sum.add(&bytes[..count]);
+        self.count += count as u64;
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.from.flush()
     }
 }
 

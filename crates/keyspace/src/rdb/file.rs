@@ -1,15 +1,18 @@
 //! A file of keys (`dump.rdb`): its version, then keys with their values by database, then a checksum of all that.
 
+use std::fs::File;
 use std::io::{BufReader, Read};
 
 use slotcast_base::time::Millis;
+use slotcast_base::version::NEWEST;
 
 use crate::memory::record::Record;
 use crate::rdb::checksum::Summed;
+use crate::rdb::content::{Content, Place, elements};
 use crate::rdb::payload::{FUNCTIONS, VERSION, is_known, put_library};
 use crate::rdb::source::{Source, put_length, put_string, read_array, read_length, read_string};
 use crate::rdb::unfit::Unfit;
-use crate::rdb::value::{VALKEY, kind, put_value, read_value};
+use crate::rdb::value::{VALKEY, kind, put_value, put_value_slice, read_value};
 use crate::reclaim::uses::Past;
 use crate::snapshot::item::Form;
 use crate::types::value::Value;
@@ -27,6 +30,10 @@ const DEADLINE_SECONDS: u8 = 253;
 const DATABASE: u8 = 254;
 const END: u8 = 255;
 
+// The names of remarks: the release that has written a file, and since format 6 its format.
+const RELEASE: &str = "slotcast-ver";
+const FORMAT: &str = "slotcast-format";
+
 /// A key and all that the file says of it.
 #[derive(Debug)]
 pub struct Key {
@@ -40,6 +47,20 @@ pub struct Key {
     pub deadline: Option<Millis>,
     /// What was remembered of its uses.
     pub past: Past,
+    /// Where a large value is that was [skimmed](Reader::skimming); `value` is then only its last part.
+    pub place: Option<Place>,
+}
+
+impl Key {
+    /// All of its value, given the file that it was read from.
+    pub fn content<'a>(&'a self, file: &'a File) -> Content<'a> {
+        Content { last: self.value.as_ref(), stored: self.place.as_ref().map(|place| (file, place)) }
+    }
+
+    /// Whether it has no elements, so that it is to be left out.
+    pub fn is_empty(&self) -> bool {
+        self.place.is_none() && self.value.is_spent()
+    }
 }
 
 /// What a file holds.
@@ -56,6 +77,8 @@ pub struct Reader<R> {
     from: Summed<BufReader<R>>,
     version: u16,
     database: u64,
+    skims: bool,
+    is_before_format_6: bool,
 }
 
 impl<R: Read> Reader<R> {
@@ -70,8 +93,18 @@ impl<R: Read> Reader<R> {
             Some(version) if !is_known(version) => {
                 Err(Unfit::new(format!("it is of version {version}, which isn't known here")))
             }
-            Some(version) => Ok(Self { from, version, database: 0 }),
+            Some(version) => Ok(Self { from, version, database: 0, skims: false, is_before_format_6: false }),
         }
+    }
+
+    /// Has it check large values part by part and keep only their [`Place`], so that it needs little memory.
+    pub fn skimming(self) -> Self {
+        Self { skims: true, ..self }
+    }
+
+    /// Whether the remarks so far show a slotcast of a format before 6.
+    pub fn is_before_format_6(&self) -> bool {
+        self.is_before_format_6
     }
 
     /// Bytes that were read.
@@ -95,7 +128,11 @@ impl<R: Read> Reader<R> {
                 DATABASE => self.database = read_length(from)?,
                 SIZES => _ = (read_length(from)?, read_length(from)?),
                 SLOT_SIZES => _ = (read_length(from)?, read_length(from)?, read_length(from)?),
-                REMARK => _ = (read_string(from)?, read_string(from)?),
+                REMARK => match (read_string(from)?, read_string(from)?) {
+                    (name, _) if name == RELEASE.as_bytes() => self.is_before_format_6 = true,
+                    (name, _) if name == FORMAT.as_bytes() => self.is_before_format_6 = false,
+                    _ => {}
+                },
                 FUNCTIONS => return Ok(Some(Item::Functions(read_string(from)?))),
                 MODULE => {
                     let _ = (read_length(from)?, read_length(from)?, read_length(from)?);
@@ -110,14 +147,27 @@ impl<R: Read> Reader<R> {
                 END => return self.end(),
                 kind => {
                     let name = read_string(from)?;
-                    let value = read_value(kind, self.version, from).map_err(|Unfit(why)| {
+                    let (value, place) = self.value(kind).map_err(|Unfit(why)| {
                         Unfit::new(format!("the key {}: {why}", name.escape_ascii()))
                     })?;
                     let database = self.database;
-                    return Ok(Some(Item::Key(Key { database, name, value, deadline, past })));
+                    return Ok(Some(Item::Key(Key { database, name, value, deadline, past, place })));
                 }
             }
         }
+    }
+
+    fn value(&mut self, kind: u8) -> Result<(Value, Option<Place>), Unfit> {
+        let (version, start, mut earlier) = (self.version, self.position(), 0);
+        let count = &mut |part: Value| {
+            earlier += elements(&part.as_ref());
+            Ok(())
+        };
+        let value = match self.skims {
+            true => read_value(kind, version, &mut Source::in_parts(&mut self.from, count))?,
+            false => read_value(kind, version, &mut Source::new(&mut self.from, u64::MAX))?,
+        };
+        Ok((value, (earlier > 0).then(|| Place { kind, version, bytes: start..self.position(), earlier })))
     }
 
     /// Compares the checksum: there is none before version 5, and zero stands for none.
@@ -151,22 +201,25 @@ fn skip_module(from: &mut Source<'_>) -> Result<(), Unfit> {
 pub const RECORDS: Form = Form {
     slot: |_, _, _| {},
     record: put_record,
-    slice: put_whole,
+    slice: put_slice,
     functions: put_library,
     script: |_, _| {},
 };
 
-/// Such a file is written by a thread of its own, which holds no lock meanwhile: one slice will do.
-fn put_whole(record: &Record, _first: usize, _bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
-    put_record(record, out);
-    None
+/// See [`Form::slice`]. Nothing else may come between the slices of a record.
+fn put_slice(record: &Record, first: usize, bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
+    let value = record.value();
+    if first == 0 {
+        put_key(out, record.key(), record.expires_at(), kind(&value));
+    }
+    put_value_slice(out, &value, first, bytes)
 }
 
 /// Appends the beginning of a file.
 pub fn put_head(out: &mut Vec<u8>, now: Millis) {
     out.extend_from_slice(format!("REDIS{VERSION:04}").as_bytes());
-    for (name, remark) in [("slotcast-ver", env!("CARGO_PKG_VERSION")), ("ctime", &(now / 1000).to_string())]
-    {
+    let (time, format) = ((now / 1000).to_string(), NEWEST.to_string());
+    for (name, remark) in [(RELEASE, env!("CARGO_PKG_VERSION")), ("ctime", &time), (FORMAT, &format)] {
         out.push(REMARK);
         put_string(out, name.as_bytes());
         put_string(out, remark.as_bytes());
@@ -184,14 +237,19 @@ pub fn put_database(out: &mut Vec<u8>, number: u64, keys: u64, volatile: u64) {
 
 /// Appends a key of the database put before.
 pub fn put_record(record: &Record, out: &mut Vec<u8>) {
-    if let Some(deadline) = record.expires_at() {
+    let value = record.value();
+    put_key(out, record.key(), record.expires_at(), kind(&value));
+    put_value(out, &value);
+}
+
+/// Appends what stands in front of a value of this type.
+pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], deadline: Option<Millis>, kind: u8) {
+    if let Some(deadline) = deadline {
         out.push(DEADLINE);
         out.extend_from_slice(&deadline.to_le_bytes());
     }
-    let value = record.value();
-    out.push(kind(&value));
-    put_string(out, record.key());
-    put_value(out, &value);
+    out.push(kind);
+    put_string(out, name);
 }
 
 /// What stands behind the last key; the checksum of the whole file, this included, follows.
@@ -229,7 +287,7 @@ mod tests {
         while let Some(item) = reader.item()? {
             read.push(match item {
                 Item::Functions(source) => format!("functions {}", source.escape_ascii()),
-                Item::Key(Key { database, name, value, deadline, past }) => {
+                Item::Key(Key { database, name, value, deadline, past, .. }) => {
                     format!(
                         "{database} {} {deadline:?} {:?} {}",
                         name.escape_ascii(),

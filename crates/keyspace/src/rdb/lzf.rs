@@ -21,7 +21,10 @@ pub fn unpack(mut packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
             let start = out.len().checked_sub(back).ok_or(Unfit::DAMAGED)?;
             let count = (control >> 5) + more + 2;
             // What is copied may only come into being by the copying.
-            (start..start + count).for_each(|at| out.push(out[at]));
+            match back {
+                1 => out.resize(out.len() + count, out[start]),
+                _ => (start..start + count).for_each(|at| out.push(out[at])),
+            }
             packed = rest;
         }
         if out.len() > len {
@@ -29,6 +32,15 @@ pub fn unpack(mut packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
         }
     }
     if out.len() == len { Ok(out) } else { Err(Unfit::DAMAGED) }
+}
+
+/// So many zero bytes, packed.
+pub fn packed_zeros(len: usize) -> Vec<u8> {
+    /// The most that one reference repeats.
+    const RUN: usize = 264;
+    // A reference needs a byte in front of it.
+    let runs = len.saturating_sub(1) / RUN;
+    [[0, 0].repeat(len - runs * RUN), [0xe0, 0xff, 0].repeat(runs)].concat()
 }
 
 #[cfg(test)]
@@ -47,6 +59,11 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn zeros_are_packed(len in 0..1000usize) {
+            prop_assert_eq!(unpack(&packed_zeros(len), len), Ok(vec![0; len]));
+        }
+
         #[test]
         fn nonsense_is_refused(packed: Vec<u8>, len in 0..4000usize) {
             prop_assert!(unpack(&packed, len).is_ok_and(|out| out.len() == len) || unpack(&packed, len).is_err());

@@ -11,6 +11,8 @@
 
 pub mod checksum;
 mod compact;
+pub mod content;
+pub mod dialect;
 pub mod file;
 mod listpack;
 mod lzf;
@@ -18,4 +20,5 @@ pub mod payload;
 mod source;
 mod stream;
 pub mod unfit;
+pub mod valkey;
 mod value;

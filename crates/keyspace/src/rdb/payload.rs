@@ -1,9 +1,11 @@
 //! What DUMP gives and RESTORE takes: a value behind its type, the format's version, a checksum.
 
 use crate::rdb::checksum::checksum;
-use crate::rdb::source::{Source, put_string, read_array, read_string};
+use crate::rdb::dialect::Dialect;
+use crate::rdb::source::{Source, put_length, put_string, put_zeros, read_array, read_string};
 use crate::rdb::unfit::Unfit;
-use crate::rdb::value::{REDIS_8_8, kind, put_value, read_value};
+use crate::rdb::value::{REDIS_8_8, VALKEY, VALKEY_HASH, kind, put_valkey_fields, put_value, read_value};
+use crate::types::hash::Hash;
 use crate::types::value::{Value, ValueRef};
 
 /// The version that is written: Redis 7.0's, which all later ones read.
@@ -34,9 +36,29 @@ pub enum Refused {
 
 /// A value as a payload.
 pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
-    let mut out = vec![kind(&value)];
-    put_value(&mut out, &value);
-    sealed(out)
+    dump_in(Dialect::Redis, &value)
+}
+
+/// The same for a server that reads this dialect.
+pub fn dump_in(dialect: Dialect, value: &ValueRef<'_>) -> Vec<u8> {
+    if let (Dialect::Valkey, ValueRef::Collection(value)) = (dialect, value)
+        && let Value::Hash(hash @ Hash::Dated(_)) = &**value
+    {
+        let mut out = vec![VALKEY_HASH];
+        put_length(&mut out, hash.count(0) as u64);
+        put_valkey_fields(&mut out, hash);
+        return sealed(out, VALKEY);
+    }
+    let mut out = vec![kind(value)];
+    put_value(&mut out, value);
+    sealed(out, VERSION)
+}
+
+/// A string of so many zero bytes, as a payload of about a hundredth of that.
+pub fn dump_zeros(len: usize) -> Vec<u8> {
+    let mut out = vec![kind(&ValueRef::Bytes(b""))];
+    put_zeros(&mut out, len);
+    sealed(out, VERSION)
 }
 
 /// Appends a library of functions.
@@ -49,11 +71,11 @@ pub fn put_library(text: &[u8], out: &mut Vec<u8>) {
 pub fn dump_libraries<'a>(texts: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     texts.for_each(|text| put_library(text, &mut out));
-    sealed(out)
+    sealed(out, VERSION)
 }
 
-fn sealed(mut out: Vec<u8>) -> Vec<u8> {
-    out.extend_from_slice(&VERSION.to_le_bytes());
+fn sealed(mut out: Vec<u8>, version: u16) -> Vec<u8> {
+    out.extend_from_slice(&version.to_le_bytes());
     let sum = checksum(&out);
     out.extend_from_slice(&sum.to_le_bytes());
     out
@@ -107,8 +129,8 @@ mod tests {
     use slotcast_base::version::NEWEST;
 
     use super::*;
+    use crate::rdb::value::put_value_slice;
     use crate::types::consumer_group::Group;
-    use crate::types::hash::Hash;
     use crate::types::list::{End, List};
     use crate::types::set::Set;
     use crate::types::sorted_set::SortedSet;
@@ -173,6 +195,21 @@ mod tests {
             for value in values(&texts) {
                 let restored = restore(&dump(value.as_ref()), NEWEST).unwrap();
                 prop_assert_eq!(parts(&restored), parts(&value));
+                let restored = restore(&dump_in(Dialect::Valkey, &value.as_ref()), NEWEST).unwrap();
+                prop_assert_eq!(parts(&restored), parts(&value));
+            }
+        }
+
+        #[test]
+        fn slices_are_short_and_make_the_value(bytes in 0..3000usize) {
+            for value in values(&Vec::from_iter((0..300).map(|n| format!("{n:>60}").into_bytes()))) {
+                let (mut out, mut next) = (vec![kind(&value.as_ref())], Some(0));
+                while let Some(first) = next {
+                    let before = out.len();
+                    next = put_value_slice(&mut out, &value.as_ref(), first, bytes);
+                    prop_assert!(out.len() - before < bytes + 4000);
+                }
+                prop_assert_eq!(parts(&read(&out, VERSION).unwrap()), parts(&value));
             }
         }
 

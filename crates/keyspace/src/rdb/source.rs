@@ -4,25 +4,46 @@ use std::io::Read;
 
 use slotcast_wire::number::{parse_i64, write_i64};
 
-use crate::rdb::lzf::unpack;
+use crate::rdb::lzf::{packed_zeros, unpack};
 use crate::rdb::unfit::Unfit;
+use crate::types::value::{Typed, Value};
 
 /// The longest string that a keyspace holds. A longer one is refused.
 const MAX_STRING: u64 = u32::MAX as u64 - 1;
 /// Room that is taken for a string before its bytes have come.
 const ADVANCE: usize = 64 << 10;
+/// Memory at which the elements so far are handed over, where a value is read in parts.
+const PART_BYTES: usize = 4 << 20;
+
+/// Takes a part of a value: some of its elements, as a value of the same type.
+pub type TakePart<'a> = &'a mut dyn FnMut(Value) -> Result<(), Unfit>;
 
 /// Where pieces are read from.
 pub struct Source<'a> {
     from: &'a mut dyn Read,
     /// Bytes that packed strings may still become, all together.
     room: u64,
+    /// Takes all parts of a large value but the last. `None`: values are read whole.
+    take_part: Option<TakePart<'a>>,
 }
 
 impl<'a> Source<'a> {
     /// With so much room for what is packed.
     pub fn new(from: &'a mut dyn Read, room: u64) -> Self {
-        Self { from, room }
+        Self { from, room, take_part: None }
+    }
+
+    /// One that hands over all parts of a large value but the last, which is returned as the value.
+    pub fn in_parts(from: &'a mut dyn Read, take_part: TakePart<'a>) -> Self {
+        Self { from, room: u64::MAX, take_part: Some(take_part) }
+    }
+
+    /// Hands the elements so far over, if they make a part.
+    pub fn hand_over(&mut self, value: &mut impl Typed) -> Result<(), Unfit> {
+        match &mut self.take_part {
+            Some(take) if value.memory() > PART_BYTES => take(std::mem::take(value).into_value()),
+            _ => Ok(()),
+        }
     }
 
     /// Takes some of that room.
@@ -83,7 +104,25 @@ pub fn read_length(from: &mut Source<'_>) -> Result<u64, Unfit> {
 
 /// A string.
 pub fn read_string(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
-    let number = match read_begin(from)? {
+    read_behind(read_begin(from)?, from)
+}
+
+/// A string that is a key's value, and so may be read in parts. A packed one is always whole.
+pub fn read_string_value(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
+    let mut left = match read_begin(from)? {
+        Begin::Length(length @ ..=MAX_STRING) if from.take_part.is_some() => length,
+        begin => return read_behind(begin, from),
+    };
+    while left > PART_BYTES as u64 {
+        let part = Value::Bytes(read_bytes(from, PART_BYTES as u64)?);
+        from.take_part.as_mut().map_or(Ok(()), |take| take(part))?;
+        left -= PART_BYTES as u64;
+    }
+    read_bytes(from, left)
+}
+
+fn read_behind(begin: Begin, from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
+    let number = match begin {
         Begin::Length(length) => return read_bytes(from, length),
         Begin::Form(0) => i8::from_le_bytes(read_array(from)?).into(),
         Begin::Form(1) => i16::from_le_bytes(read_array(from)?).into(),
@@ -140,6 +179,15 @@ pub fn put_string(out: &mut Vec<u8>, text: &[u8]) {
             out.extend_from_slice(text);
         }
     }
+}
+
+/// Appends a string of so many zero bytes, packed.
+pub fn put_zeros(out: &mut Vec<u8>, len: usize) {
+    let packed = packed_zeros(len);
+    out.push(0xc3);
+    put_length(out, packed.len() as u64);
+    put_length(out, len as u64);
+    out.extend(packed);
 }
 
 #[cfg(test)]

@@ -27,12 +27,15 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// A stream of this type (each adds something to the one before).
 pub fn read_stream(kind: u8, from: &mut Source<'_>) -> Result<Stream, Unfit> {
-    let mut stream = Stream::default();
+    let (mut stream, mut newest, mut is_whole) = (Stream::default(), None, true);
     for _ in 0..read_length(from)? {
+        let len = stream.len();
+        from.hand_over(&mut stream)?;
+        is_whole &= stream.len() == len;
         let first = read_string(from)?;
         let first = id(first.as_slice().try_into().map_err(|_| Unfit::DAMAGED)?);
         let listpack = read_string(from)?;
-        read_entries(&mut stream, first, &read_listpack(&listpack)?, from)?;
+        read_entries(&mut stream, &mut newest, first, &read_listpack(&listpack)?, from)?;
     }
     let added = read_length(from)?;
     let mut marks = Marks { last: read_id(from)?, added, deleted: StreamId::MIN };
@@ -41,13 +44,13 @@ pub fn read_stream(kind: u8, from: &mut Source<'_>) -> Result<Stream, Unfit> {
         marks.deleted = read_id(from)?;
         marks.added = read_length(from)?;
     }
-    if stream.last().is_some_and(|last| last.id > marks.last) {
+    if newest > Some(marks.last) {
         return Err(Unfit::DAMAGED);
     }
     stream.set_marks(marks);
     for _ in 0..read_length(from)? {
         let name = read_string(from)?;
-        let group = read_group(kind, &stream, from)?;
+        let group = read_group(kind, is_whole.then_some(&stream), from)?;
         if !stream.add_group(&name, group) {
             return Err(Unfit::DAMAGED);
         }
@@ -89,6 +92,7 @@ impl<'a, 'b> Rest<'a, 'b> {
 
 fn read_entries(
     stream: &mut Stream,
+    newest: &mut Option<StreamId>,
     first: StreamId,
     elements: &[Element<'_>],
     from: &mut Source<'_>,
@@ -111,7 +115,7 @@ fn read_entries(
         if flags & DELETED != 0 {
             continue;
         }
-        if stream.last().is_some_and(|last| last.id >= id) {
+        if newest.replace(id) >= Some(id) {
             return Err(Unfit::DAMAGED);
         }
         let fields: Vec<_> = pairs.iter().map(|(name, value)| (name.text(), value.text())).collect();
@@ -122,12 +126,13 @@ fn read_entries(
     Ok(())
 }
 
-fn read_group(kind: u8, stream: &Stream, from: &mut Source<'_>) -> Result<Group, Unfit> {
+/// `stream`: none if it is read in parts.
+fn read_group(kind: u8, stream: Option<&Stream>, from: &mut Source<'_>) -> Result<Group, Unfit> {
     let last = read_id(from)?;
     let read = if kind > 15 {
         Some(read_length(from)?).filter(|read| *read != UNKNOWN)
     } else {
-        stream.ordinal(last)
+        stream.and_then(|stream| stream.ordinal(last))
     };
     let mut group = Group::new(last, read);
     let mut pending = BTreeMap::<StreamId, (Millis, u64)>::new();
@@ -190,11 +195,34 @@ pub fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
     let mut count = 0;
     while let Some(first) = entries.peek().map(|entry| entry.id) {
         put_raw_id_string(&mut nodes, first);
-        put_string(&mut nodes, &node(&mut entries));
+        put_string(&mut nodes, &node(next_entries(&mut entries)));
         count += 1;
     }
     put_length(out, count);
     out.append(&mut nodes);
+    put_marks_and_groups(out, stream);
+}
+
+/// Appends a stream from a block on, until `out` has `until` bytes; with which block to go on, if with any.
+///
+/// Each block becomes one listpack, because their number stands in front. So the bytes differ between replicas, unlike DUMP's.
+pub fn put_stream_slice(out: &mut Vec<u8>, stream: &Stream, first: usize, until: usize) -> Option<usize> {
+    if first == 0 {
+        put_length(out, stream.blocks() as u64);
+    }
+    for (next, block) in (first + 1..).zip(stream.blocks_from(first)) {
+        let entries: Vec<_> = block.collect();
+        put_raw_id_string(out, entries.first().map_or(StreamId::MIN, |entry| entry.id));
+        put_string(out, &node(entries));
+        if out.len() >= until {
+            return Some(next);
+        }
+    }
+    put_marks_and_groups(out, stream);
+    None
+}
+
+fn put_marks_and_groups(out: &mut Vec<u8>, stream: &Stream) {
     let Marks { last, added, deleted } = stream.marks();
     put_length(out, stream.len() as u64);
     put_id(out, last);
@@ -210,19 +238,22 @@ fn put_raw_id_string(out: &mut Vec<u8>, id: StreamId) {
     put_raw_id(out, id);
 }
 
-/// A listpack of the next entries; there is one.
-fn node<'a>(entries: &mut std::iter::Peekable<impl Iterator<Item = Entry<'a>>>) -> Vec<u8> {
-    let (mut body, mut taken) = (Vec::new(), 0);
-    let mut size = 0;
+/// The entries of the next listpack.
+fn next_entries<'a>(entries: &mut impl Iterator<Item = Entry<'a>>) -> Vec<Entry<'a>> {
+    let (mut body, mut size) = (Vec::new(), 0);
     while size < NODE_BYTES && body.len() < NODE_ENTRIES {
         let Some(entry) = entries.next() else { break };
         size += entry.fields().map(|(name, value)| name.len() + value.len()).sum::<usize>();
         body.push(entry);
-        taken += 1;
     }
+    body
+}
+
+/// A listpack of these entries; there is one.
+fn node(body: Vec<Entry<'_>>) -> Vec<u8> {
     let mut listpack = Listpack::default();
     let Some(first) = body.first().copied() else { return listpack.finish() };
-    listpack.push_integer(taken);
+    listpack.push_integer(body.len() as i64);
     listpack.push_integer(0);
     listpack.push_integer(first.fields().len() as i64);
     first.fields().for_each(|(name, _)| listpack.push_text(name));

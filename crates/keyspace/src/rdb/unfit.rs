@@ -40,3 +40,9 @@ impl From<Malformed> for Unfit {
         Unfit::DAMAGED
     }
 }
+
+impl From<Unfit> for io::Error {
+    fn from(Unfit(why): Unfit) -> Self {
+        io::Error::new(io::ErrorKind::InvalidData, why)
+    }
+}

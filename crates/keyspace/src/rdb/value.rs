@@ -5,8 +5,10 @@ use slotcast_wire::number::parse_f64;
 
 use crate::rdb::compact::{read_intset, read_ziplist, read_zipmap};
 use crate::rdb::listpack::{Element, read_listpack};
-use crate::rdb::source::{Source, put_length, put_string, read_array, read_bytes, read_length, read_string};
-use crate::rdb::stream::{put_stream, read_stream};
+use crate::rdb::source::{
+    Source, put_length, put_string, read_array, read_bytes, read_length, read_string, read_string_value,
+};
+use crate::rdb::stream::{put_stream, put_stream_slice, read_stream};
 use crate::rdb::unfit::Unfit;
 use crate::types::collection::Collection;
 use crate::types::hash::{Hash, MAX_DEADLINE};
@@ -23,7 +25,7 @@ pub const REDIS_8_8: u16 = 14;
 /// The value behind its type's number. `version`: of the format, since Redis and Valkey use some numbers for different things.
 pub fn read_value(kind: u8, version: u16, from: &mut Source<'_>) -> Result<Value, Unfit> {
     Ok(match kind {
-        0 => Value::Bytes(read_string(from)?),
+        0 => Value::Bytes(read_string_value(from)?),
         1 => read_each(from, |from, list: &mut List| {
             list.push(End::Right, &read_string(from)?);
             Ok(())
@@ -87,6 +89,7 @@ fn read_each<T: Typed>(
 ) -> Result<Value, Unfit> {
     let mut value = T::default();
     for _ in 0..read_length(from)? {
+        from.hand_over(&mut value)?;
         read(from, &mut value)?;
     }
     Ok(value.into_value())
@@ -222,21 +225,93 @@ fn put_set(out: &mut Vec<u8>, set: &Set) {
 /// One whose fields have deadlines as Redis has it since 7.4: counted from the first, which is 1.
 fn put_hash(out: &mut Vec<u8>, hash: &Hash) {
     let first = hash.next_lapse();
-    out.extend(first.iter().flat_map(|first| first.to_le_bytes()));
+    put_hash_head(out, hash);
+    hash.iter(0).for_each(|pair| put_field(out, hash, first, pair));
+}
+
+fn put_hash_head(out: &mut Vec<u8>, hash: &Hash) {
+    out.extend(hash.next_lapse().iter().flat_map(|first| first.to_le_bytes()));
     put_length(out, hash.count(0) as u64);
+}
+
+fn put_field(out: &mut Vec<u8>, hash: &Hash, first: Option<Millis>, (field, value): (&[u8], &[u8])) {
+    if let Some(first) = first {
+        put_length(out, hash.deadline(field).map_or(0, |deadline| deadline - first + 1));
+    }
+    put_string(out, field);
+    put_string(out, value);
+}
+
+/// The type of a hash with deadlines in Valkey's versions.
+pub const VALKEY_HASH: u8 = 22;
+
+/// Appends the fields of such a hash, without their number.
+pub fn put_valkey_fields(out: &mut Vec<u8>, hash: &Hash) {
     for (field, value) in hash.iter(0) {
-        if let Some(first) = first {
-            put_length(out, hash.deadline(field).map_or(0, |deadline| deadline - first + 1));
-        }
         put_string(out, field);
         put_string(out, value);
+        out.extend(hash.deadline(field).map_or(-1, |deadline| deadline as i64).to_le_bytes());
     }
 }
 
 fn put_sorted_set(out: &mut Vec<u8>, set: &SortedSet) {
     put_length(out, set.len() as u64);
-    for (member, score) in set.iter() {
-        put_string(out, member);
-        out.extend_from_slice(&score.to_le_bytes());
+    set.iter().for_each(|pair| put_member(out, pair));
+}
+
+fn put_member(out: &mut Vec<u8>, (member, score): (&[u8], f64)) {
+    put_string(out, member);
+    out.extend_from_slice(&score.to_le_bytes());
+}
+
+/// Appends about so many bytes of a value, from a position on; with which position to go on, if with any.
+pub fn put_value_slice(out: &mut Vec<u8>, value: &ValueRef<'_>, first: usize, bytes: usize) -> Option<usize> {
+    let until = out.len().saturating_add(bytes);
+    let value = match value {
+        ValueRef::Bytes(text) => return put_string_slice(out, text, first, bytes),
+        ValueRef::Collection(value) => &**value,
+    };
+    let len = value.collection().map_or(0, |(_, collection)| collection.len());
+    match value {
+        Value::Hash(hash) if first == 0 => put_hash_head(out, hash),
+        Value::List(_) | Value::Set(_) | Value::SortedSet(_) if first == 0 => put_length(out, len as u64),
+        _ => {}
     }
+    let written = match value {
+        Value::Bytes(text) => return put_string_slice(out, text, first, bytes),
+        Value::Stream(stream) => return put_stream_slice(out, stream, first, until),
+        Value::List(list) => put_until(out, until, list.range(first..len), put_string),
+        Value::Set(set) => put_until(out, until, (first..len).filter_map(|at| set.at(at)), put_string),
+        Value::SortedSet(set) => put_until(out, until, set.range(first..len), put_member),
+        Value::Hash(hash) => {
+            let earliest = hash.next_lapse();
+            put_until(out, until, first..len, |out, at| {
+                hash.at(at, 0).into_iter().for_each(|pair| put_field(out, hash, earliest, pair));
+            })
+        }
+    };
+    written.map(|written| first + written).filter(|next| *next < len)
+}
+
+/// Appends elements until `out` has so many bytes; how many, unless they have run out before.
+fn put_until<T>(
+    out: &mut Vec<u8>,
+    until: usize,
+    mut elements: impl Iterator<Item = T>,
+    put: impl Fn(&mut Vec<u8>, T),
+) -> Option<usize> {
+    let last = elements.position(|element| {
+        put(out, element);
+        out.len() >= until
+    });
+    last.map(|last| last + 1)
+}
+
+fn put_string_slice(out: &mut Vec<u8>, text: &[u8], first: usize, bytes: usize) -> Option<usize> {
+    if first == 0 {
+        put_length(out, text.len() as u64);
+    }
+    let end = text.len().min(first.saturating_add(bytes.max(1)));
+    out.extend_from_slice(&text[first..end]);
+    (end < text.len()).then_some(end)
 }

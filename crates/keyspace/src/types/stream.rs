@@ -177,6 +177,11 @@ impl Stream {
         self.0.blocks.len()
     }
 
+    /// The entries of each block, from the block with this number on. No block is empty.
+    pub(crate) fn blocks_from(&self, number: usize) -> impl Iterator<Item = impl Iterator<Item = Entry<'_>>> {
+        self.0.blocks.iter().skip(number).map(|(first, block)| block.entries(*first).map(|(_, entry)| entry))
+    }
+
     /// The oldest entry.
     pub fn first(&self) -> Option<Entry<'_>> {
         self.range(StreamId::MIN, StreamId::MAX).next()

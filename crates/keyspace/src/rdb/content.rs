@@ -1,0 +1,125 @@
+//! A value that may be too large to hold in memory, so that it is read from its file part by part.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+
+use crate::rdb::dialect::Dialect;
+use crate::rdb::payload::dump_in;
+use crate::rdb::source::Source;
+use crate::rdb::unfit::Unfit;
+use crate::rdb::value::read_value;
+use crate::types::value::{Value, ValueRef};
+
+const READ_BYTES: usize = 256 << 10;
+
+/// Where a large value is in its file.
+#[derive(Debug)]
+pub struct Place {
+    pub(super) kind: u8,
+    pub(super) version: u16,
+    pub(super) bytes: Range<u64>,
+    /// The elements of all parts but the last.
+    pub(super) earlier: usize,
+}
+
+impl Place {
+    /// The value's bytes. The file's position stays, because its reader goes on from there.
+    pub(super) fn open<'a>(&self, file: &'a File) -> impl Read + use<'a> {
+        let from = ReadAt { file, position: self.bytes.start };
+        BufReader::with_capacity(READ_BYTES, from.take(self.bytes.end - self.bytes.start))
+    }
+
+    /// All of the value at once.
+    pub(super) fn whole(&self, file: &File) -> Result<Value, Unfit> {
+        read_value(self.kind, self.version, &mut Source::new(&mut self.open(file), u64::MAX))
+    }
+}
+
+struct ReadAt<'a> {
+    file: &'a File,
+    position: u64,
+}
+
+impl Read for ReadAt<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(into, self.position)?;
+        self.position += count as u64;
+        Ok(count)
+    }
+}
+
+/// A collection's elements, or a string's bytes.
+pub(super) fn elements(value: &ValueRef<'_>) -> usize {
+    match value {
+        ValueRef::Bytes(bytes) => bytes.len(),
+        ValueRef::Collection(value) => match &**value {
+            Value::Hash(hash) => hash.count(0),
+            value => value.collection().map_or(0, |(_, collection)| collection.len()),
+        },
+    }
+}
+
+/// A value as a sequence of parts, each a value of the same type. One that is in memory is its only part.
+pub struct Content<'a> {
+    /// The last part. A stream's has its marks and groups.
+    pub last: ValueRef<'a>,
+    pub(super) stored: Option<(&'a File, &'a Place)>,
+}
+
+impl<'a> From<ValueRef<'a>> for Content<'a> {
+    fn from(last: ValueRef<'a>) -> Self {
+        Self { last, stored: None }
+    }
+}
+
+impl Content<'_> {
+    /// Whether the last part is all of it.
+    pub fn is_in_memory(&self) -> bool {
+        self.stored.is_none()
+    }
+
+    /// A collection's elements, or a string's bytes.
+    pub fn elements(&self) -> usize {
+        self.stored.map_or(0, |(_, place)| place.earlier) + elements(&self.last)
+    }
+
+    /// Its bytes in the file, or in memory.
+    pub fn size(&self) -> u64 {
+        match (self.stored, &self.last) {
+            (Some((_, place)), _) => place.bytes.end - place.bytes.start,
+            (None, ValueRef::Bytes(bytes)) => bytes.len() as u64,
+            (None, ValueRef::Collection(value)) => value.memory() as u64,
+        }
+    }
+
+    /// Calls `take` with each part, until it fails.
+    pub fn each<E: From<Unfit>>(
+        &self,
+        mut take: impl FnMut(&ValueRef<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if let Some((file, place)) = self.stored {
+            let mut failure = None;
+            let take_part = &mut |part: Value| {
+                failure = take(&part.as_ref()).err();
+                failure.as_ref().map_or(Ok(()), |_| Err(Unfit::new("it is not read on")))
+            };
+            let read = read_value(
+                place.kind,
+                place.version,
+                &mut Source::in_parts(&mut place.open(file), take_part),
+            );
+            read.map_err(|why| failure.unwrap_or_else(|| why.into()))?;
+        }
+        take(&self.last)
+    }
+
+    /// All of it as one payload, however much memory that takes.
+    pub fn dump(&self, dialect: Dialect) -> Result<Vec<u8>, Unfit> {
+        Ok(match self.stored {
+            Some((file, place)) => dump_in(dialect, &place.whole(file)?.as_ref()),
+            None => dump_in(dialect, &self.last),
+        })
+    }
+}
