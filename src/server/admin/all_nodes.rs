@@ -4,6 +4,7 @@
 //! The node that a client asks checks its rights and executes the request first. Nodes that are down are left out: they have no
 //! clients, and start with the settings of their files.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,11 +30,16 @@ use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::server::admin::key_counts::{self, KeyCounts};
 
 /// The bus's service number.
 const ALL_NODES_SERVICE: u8 = 14;
 /// For a node's answer.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// For counts of keys. INFO is answered without those that are late: clients probe a node with it.
+const COUNTS_PATIENCE: Duration = Duration::from_millis(500);
 /// Bytes of one node's answer; a longer one is an error.
 const MAX_ANSWER: usize = 16 << 20;
 /// Requests that a node has under way; others wait.
@@ -93,6 +99,9 @@ impl AllNodes {
 
     /// The whole reply to a request that this node has answered with `own`.
     pub async fn answer(&self, request: Args<'_>, own: &[u8], reply: &mut Reply<'_>) {
+        if is_word(request.name(), "info") {
+            return self.count_keys(own, reply).await;
+        }
         let parts = match self.ask_others(request).await {
             Ok(parts) => parts,
             Err(why) => return reply.error(&format!("ERR Not all nodes have executed this: {why}")),
@@ -105,6 +114,36 @@ impl AllNodes {
             Ok(()) => tally.write(reply),
             Err(_) => reply.error("ERR Another node's answer does not decode"),
         }
+    }
+
+    /// INFO with the keys of all shards, each as its leader counts them, or without a leader as any replica does.
+    async fn count_keys(&self, own: &[u8], reply: &mut Reply<'_>) {
+        let (Some(view), Ok((_, Some(Frame::Bulk(text) | Frame::Verbatim(_, text))))) =
+            (self.context.view(), FrameDecoder::default().decode(own))
+        else {
+            return reply.raw(own);
+        };
+        let is_up = |node: &NodeId| *node == view.me || self.bus.is_reachable(*node);
+        let counters = Vec::from_iter(view.topology.shards.iter().map(|(id, shard)| {
+            (id, view.leader(*id).into_iter().chain(shard.copies.keys().copied()).find(is_up))
+        }));
+        let is_asked = |id: &NodeId| *id != view.me && counters.iter().any(|(_, node)| *node == Some(*id));
+        let asked = view.topology.nodes.iter().filter(|(id, _)| is_asked(id)).map(async |(id, node)| {
+            let (peer, body) =
+                (Peer { node: Some(*id), addr: node.bus }, Bytes::from_static(b"*1\r\n$4\r\nINFO\r\n"));
+            let answer =
+                self.bus.call(peer, Lane::Messages, ALL_NODES_SERVICE, body, COUNTS_PATIENCE).await.ok()?;
+            Some((*id, serde_json::from_slice::<KeyCounts>(answer.strip_prefix(&[DONE])?).ok()?))
+        });
+        let answers = match timeout(COUNTS_PATIENCE, self.turns.acquire()).await {
+            Ok(_turn) => BTreeMap::from_iter(join_all(asked).await.into_iter().flatten()),
+            Err(_) => BTreeMap::new(),
+        };
+        let here = key_counts::own(&self.context);
+        let shards = counters
+            .iter()
+            .filter_map(|(id, node)| node.and_then(|node| answers.get(&node)?.get(id)).or(here.get(id)));
+        reply.verbatim("txt", key_counts::with_section(&String::from_utf8_lossy(&text), shards).as_bytes());
     }
 
     async fn ask_others(&self, request: Args<'_>) -> Result<Vec<Bytes>, String> {
@@ -196,6 +235,8 @@ fn execute(context: &Context, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Comm
     let request = request.args(body);
     if is_config_set(request) {
         config::change(context, request)?;
+    } else if is_word(request.name(), "info") {
+        answer.extend(serde_json::to_vec(&key_counts::own(context)).unwrap_or_default());
     } else if is_word(request.name(), "client") {
         about_clients(context, request, &mut answer)?;
     } else {

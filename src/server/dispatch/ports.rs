@@ -10,8 +10,11 @@ use slotcast_session::entry::Entry;
 use slotcast_session::shared::outage::Outage;
 use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
+use tokio::time::Instant;
 
 use crate::server::admin::all_nodes::{CLIENTS_SINCE, is_error, is_for_all_nodes};
+use crate::server::admin::key_counts;
+use crate::server::dispatch::standalone::FRESH;
 use crate::server::dispatch::step::{Obstacle, Step};
 use crate::server::dispatch::{Dispatch, READ_ONLY};
 use crate::server::push::amendments::Amendment;
@@ -106,6 +109,9 @@ impl Dispatch<'_> {
             "client|tracking" if is_error(own, &NO_TARGET) && version >= CLIENTS_SINCE => {
                 Amendment::Redirect(args.into())
             }
+            "info" if version >= CLIENTS_SINCE && self.lacks_a_replica() && key_counts::has_section(own) => {
+                Amendment::AllNodes(args.into(), own.to_vec())
+            }
             _ if is_for_all_nodes(entry, own, version) => Amendment::AllNodes(args.into(), own.to_vec()),
             _ => return,
         };
@@ -113,6 +119,20 @@ impl Dispatch<'_> {
         self.out.truncate(mark);
         self.reply().ok();
         self.amend_later(mark, amendment);
+    }
+
+    /// Whether some shard has no replica on this node that is up to date.
+    fn lacks_a_replica(&self) -> bool {
+        let Some(view) = &self.view else { return false };
+        !view.topology.shards.keys().all(|id| {
+            view.serves(*id)
+                || self.shards.get(id).is_some_and(|shard| {
+                    shard
+                        .lend_proposer()
+                        .as_ref()
+                        .is_some_and(|proposer| proposer.group().is_within(FRESH, Instant::now()))
+                })
+        })
     }
 
     /// The reply from `mark` on must not leave as it is.
