@@ -15,6 +15,7 @@ use tracing::warn;
 
 use crate::import::source::Source;
 use crate::node::dump;
+use crate::node::journal::export;
 use crate::node::leftovers::{command_for, redis_log};
 
 /// Names that are tried for a `dump.rdb` that is kept; if all are taken, the log says that it is not.
@@ -60,12 +61,27 @@ pub fn load(config: &Config, first: &Arc<Keyspace>, had_journal: bool) -> Result
             }
             Ok(Loaded { saved: 0, named: vec![log] })
         }
-        None if has_dump => {
-            dump::load(config, first, &Source::file(&kept), true)?;
-            Ok(Loaded { saved: first.changes(), named: vec![kept] })
-        }
-        None => Ok(Loaded::default()),
+        None => load_dump(config, first),
     }
+}
+
+/// Fills them from `dump.rdb`, if there is one that counts.
+pub fn load_dump(config: &Config, first: &Arc<Keyspace>) -> Result<Loaded, String> {
+    let kept = dump::path(config);
+    if !kept.try_exists().map_err(|error| format!("{}: {error}", kept.display()))? {
+        return Ok(Loaded::default());
+    }
+    if export::keeps_nothing(&config.live()) && export::is_outdated(&kept) {
+        warn!(
+            "{} is not loaded: it was written for an append-only log that is off now, and keys have changed since. To get \
+             the keys of that time back: {}",
+            kept.display(),
+            command_for(config, &kept)
+        );
+    } else {
+        dump::load(config, first, &Source::file(&kept), true)?;
+    }
+    Ok(Loaded { saved: first.changes(), named: vec![kept] })
 }
 
 /// Gives a `dump.rdb` that was not loaded a second name, since the next save takes its first.

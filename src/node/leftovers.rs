@@ -1,4 +1,6 @@
 //! Files of keys in `dir` that a node has not loaded. Each is named in the log, with the command that brings it in.
+//!
+//! Loading adds keys and removes none. So of several states of the same keys, a cluster node offers only one.
 
 use std::path::{Path, PathBuf, absolute};
 
@@ -8,7 +10,7 @@ use tracing::warn;
 use crate::client::target::Address;
 use crate::import::source::{entries, holds_append_only_files, sources_among};
 use crate::node::dump;
-use crate::node::journal::folder::Folder;
+use crate::node::journal::folder::{Folder, Standing};
 
 /// Files that get a line of their own; further ones are counted. `dir` is the working directory by default, which may hold anything.
 const MAX_NAMED: usize = 32;
@@ -73,9 +75,18 @@ pub fn name(config: &Config, named: &[PathBuf]) {
     });
     let why = match is_cluster {
         true => "a cluster takes keys only while it runs",
-        false => "the node begins with other files, or with none",
+        false => {
+            "the node begins with other files, or with none (on top of later keys, it would bring deleted ones back)"
+        }
     };
+    let states = if is_cluster { states(config, &found) } else { Vec::new() };
     for path in found.iter().take(MAX_NAMED) {
+        if let Some((counting, others)) = states.split_first()
+            && others.iter().any(|other| real(other) == real(path))
+        {
+            name_superseded(path, counting);
+            continue;
+        }
         let command = command_for(config, path);
         warn!(
             "{} is not loaded: {why}. Unless its keys were taken over before, bring them in with: {command}",
@@ -88,21 +99,54 @@ pub fn name(config: &Config, named: &[PathBuf]) {
     name_other_mode(config, dir);
 }
 
+/// The states of one server's keys in `dir`, beginning with the one that a single node would load.
+fn states(config: &Config, found: &[PathBuf]) -> Vec<PathBuf> {
+    let (dump, journal) = (dump::path(config), Folder::of(&config.startup.dir));
+    let mut states = Vec::from_iter(Some(dump.clone()).filter(|dump| dump.is_file()));
+    let log_wins = config.live().appendonly && !journal.path().is_dir() && !dump::is_ours(&dump);
+    if let Some(log) = redis_log(config) {
+        states.insert(if log_wins { 0 } else { states.len() }, log);
+    }
+    if has_unsaved_writes(config, &journal) {
+        states.insert(0, journal.path().to_owned());
+    }
+    let set_aside = dump.with_extension("redis-");
+    let is_set_aside = |path: &&PathBuf| path.to_string_lossy().starts_with(&*set_aside.to_string_lossy());
+    states.extend(found.iter().filter(is_set_aside).cloned());
+    states
+}
+
+fn has_unsaved_writes(config: &Config, journal: &Folder) -> bool {
+    !matches!(journal.chain(), Ok(None))
+        && !matches!(journal.standing(&dump::path(config)), Ok(Standing::Same | Standing::Replaced))
+}
+
+fn name_superseded(path: &Path, counting: &Path) {
+    warn!(
+        "{} is not loaded: {} counts in its place. Never load both, or deleted keys come back",
+        path.display(),
+        counting.display()
+    );
+}
+
 /// What slotcast itself has left there with the other value of `cluster-enabled`.
 fn name_other_mode(config: &Config, dir: &Path) {
     let journal = Folder::of(dir);
-    if config.startup.cluster_enabled && journal.path().is_dir() {
+    if config.startup.cluster_enabled && has_unsaved_writes(config, &journal) {
         warn!(
             "{} is not loaded: it is a single node's log. Copy it into an empty folder /tmp/single, start and stop \
              `slotcast --dir /tmp/single --port 0`, and bring its keys in with: {}",
             journal.path().display(),
             command_for(config, Path::new("/tmp/single/dump.rdb"))
         );
+    } else if config.startup.cluster_enabled && journal.path().is_dir() && dump::path(config).is_file() {
+        name_superseded(journal.path(), &dump::path(config));
     }
     if !config.startup.cluster_enabled && dir.join("wal").is_dir() {
         warn!(
             "{} is not loaded: it is a cluster node's log, and cluster-enabled is no. While no node runs there, \
-             `slotcast --salvage {}` writes its keys to a file; bring them in with: {}",
+             `slotcast --salvage {}` writes its keys to a file. If this node has older keys, send it FLUSHALL, or deleted \
+             ones stay. Then bring the file in with: {}",
             dir.join("wal").display(),
             quoted(dir),
             command_for(config, &dir.join("salvaged.rdb"))

@@ -21,6 +21,7 @@ use tracing::{error, info, warn};
 use crate::node::dump::{path, save, save_for_good};
 use crate::node::first_keys::{self, Loaded};
 use crate::node::hosted::Keyspaces;
+use crate::node::journal::export;
 use crate::node::journal::folder::{Folder, Standing};
 use crate::node::journal::replay::replay;
 use crate::node::journal::rewrite::rewrite;
@@ -108,6 +109,15 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<Loaded, String
     let (name, file) = (folder.path().display(), dump.display());
     let failed = |error| format!("{name}: {error}");
     match (folder.chain().map_err(failed)?, folder.standing(&dump).map_err(failed)?) {
+        (Some(_), _) if folder.was_abandoned() && export::keeps_nothing(&config.live()) => {
+            warn!(
+                "{name} is not loaded: it ends where appendonly was turned off. The next save removes it; to load it, \
+                 start with appendonly yes"
+            );
+            folder.abandon();
+            export::outdate(&dump);
+            first_keys::load_dump(config, first)
+        }
         (Some(_), Standing::Diverged) => Err(format!(
             "{file} was replaced, but {name} has writes that were never saved to it. Each may hold what the other \
              lacks: move away the one that you do not want"
@@ -115,17 +125,16 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<Loaded, String
         (Some(chain), standing) if standing == Standing::Ahead || standing == Standing::Same && is_wanted => {
             let (base, log) = replay((first, config.startup.databases), &folder, chain.clone())?;
             folder.adopt();
+            let mut is_saved = standing == Standing::Same;
             if is_wanted {
-                folder.note_saved(false).and_then(|()| folder.prune(base.generation)).map_err(failed)?;
+                folder.resume().and_then(|()| folder.prune(base.generation)).map_err(failed)?;
                 writer::start(config, &first.journal).map_err(failed)?;
                 first.journal.recovered(base, log);
                 first.journal.begin(*chain.end(), first.lineage.load(Ordering::Acquire));
             } else {
-                save(first, &dump, Clock::System.machine())?;
-                folder.remove().map_err(failed)?;
-                info!("appendonly is no: {file} has all writes of {name}, which is removed");
+                is_saved = retire(config, first, &folder)?;
             }
-            let saved = if standing == Standing::Same || !is_wanted { first.changes() } else { 0 };
+            let saved = if is_saved { first.changes() } else { 0 };
             Ok(Loaded { saved, named: Vec::new() })
         }
         (chain, standing) => {
@@ -142,14 +151,34 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<Loaded, String
     }
 }
 
+/// Moves the writes of a journal that was replayed into `dump.rdb`; whether they are there. A full disk does not stop the start.
+fn retire(config: &Config, first: &Arc<Keyspace>, folder: &Folder) -> Result<bool, String> {
+    let (dump, name) = (path(config), folder.path().display());
+    let is_export = export::is_next(&dump, &config.live());
+    if let Err(why) = save(first, &dump, Clock::System.machine()) {
+        warn!("appendonly is no, but {name} stays until the next save: {why}");
+        folder.abandon();
+        return Ok(false);
+    }
+    if is_export {
+        export::mark(&dump);
+    }
+    folder.remove().map_err(|error| format!("{name}: {error}"))?;
+    info!("appendonly is no: {} has all writes of {name}, which is removed", dump.display());
+    Ok(true)
+}
+
 /// Saves once, as SAVE and BGSAVE ask for it.
 pub async fn save_now(server: &Server) -> Result<(), String> {
     let context = &server.context;
     let (first, path, now) = (first(&context.keyspaces)?, path(&context.config), context.clock.machine());
     own_directory(&context.config).map_err(|error| error.to_string())?;
+    let abandoned = Some(Folder::of(&context.config.startup.dir)).filter(Folder::is_abandoned);
     let saved = apart(move || {
         let saved = first.changes();
-        save(&first, &path, now).map(|_| saved)
+        save(&first, &path, now)?;
+        // The next start would prefer it.
+        abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved)
     });
     let saved = saved.await??;
     context.saves.cover(saved);
@@ -172,6 +201,9 @@ pub async fn save_when_due(server: Arc<Server>) {
         tokio::time::sleep(LOOK).await;
         if let Ok(changes) = changes(&context.keyspaces).await {
             context.saves.look(changes);
+            if context.saves.status().changes() > 0 {
+                export::outdate(&path(&context.config));
+            }
         }
         let (live, now) = (context.config.live(), context.clock.now());
         if context.saves.is_due(&live.save, now) {
@@ -202,6 +234,7 @@ pub async fn end(server: &Server) -> Result<(), String> {
         info!("saving all keys before the end");
         let (first, path) = (first(&context.keyspaces)?, path(&context.config));
         let owned = own_directory(&context.config).map_err(|error| error.to_string());
+        let is_export = !is_due && export::is_next(&path, &context.config.live());
         match owned.and_then(|()| save_for_good(&first, &path, context.clock.machine())) {
             Ok(()) => is_saved = true,
             Err(why) if wish.force => error!("the keys are not saved: {why}"),
@@ -210,11 +243,18 @@ pub async fn end(server: &Server) -> Result<(), String> {
             }
             Err(why) => return Err(why),
         }
+        if is_saved && is_export {
+            export::mark(&path);
+        }
+    }
+    let changes = || first(&context.keyspaces).ok()?.changes_within(LOOK);
+    if !is_saved && changes() != Some(context.saves.status().saved) {
+        export::outdate(&path(&context.config));
     }
     // Without yielding: this thread's other tasks would wait for the slots, which stay locked.
     journal.block_until(Stage::Synced, false);
     let folder = Folder::of(&context.config.startup.dir);
-    if is_saved && journal.is_spoiled() {
+    if is_saved && (journal.is_spoiled() || folder.is_abandoned()) {
         // It lacks writes that the file has, and the next start would prefer it.
         if let Err(error) = folder.remove() {
             error!("{} lacks writes; remove it before the next start: {error}", folder.path().display());

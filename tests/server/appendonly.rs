@@ -208,12 +208,7 @@ fn a_torn_end_is_cut_off_and_damage_is_refused() {
 #[test]
 fn a_full_disk_refuses_writes_and_acknowledges_none_that_it_lacks() {
     let dir = folder("aof-full");
-    let limited = || {
-        let mut shell = Command::new("bash");
-        shell.args(["-c", "trap '' XFSZ; ulimit -f 1024; exec \"$0\" \"$@\"", &binary()]);
-        shell
-    };
-    let node = Node::start_by(limited, &[&["--dir", &dir], &ON[..]].concat());
+    let node = with_small_disk(&dir, &ON);
     let (mut writer, mut client) = (node.connect(), node.connect());
     let large = |letter: &str| format!("SET large {}", letter.repeat(600_000));
     write(&mut writer, &[&large("a")]);
@@ -282,4 +277,90 @@ fn a_save_by_a_node_that_never_read_the_log_is_not_passed_over() {
     write(&mut other.connect(), &["SET saved 1", "SAVE"]);
     drop(other);
     assert!(refusal(&dir).contains("move away the one that you do not want"));
+}
+
+#[test]
+fn a_node_that_keeps_nothing_brings_no_deleted_key_back() {
+    for way in ["live", "stopped", "killed"] {
+        let dir = folder(&format!("aof-deleted-{way}"));
+        let off = || Node::start(&["--dir", &dir]);
+        let mut node = start(&dir, &[]);
+        write(&mut node.connect(), &["SET token valid"]);
+        if way == "live" {
+            write(&mut node.connect(), &["CONFIG SET appendonly no"]);
+            until("the log is removed", || !file(&dir, "").exists());
+        } else {
+            if way == "stopped" {
+                stop(node)
+            } else {
+                drop(node)
+            }
+            stop(off());
+            node = off();
+        }
+        assert_eq!(node.connect().ask("DEL token"), "(integer) 1", "{way}");
+        if way == "killed" {
+            until("it notices", || Path::new(&dir).join("slotcast-export.outdated").exists());
+            drop(node);
+        } else {
+            stop(node);
+        }
+        let node = off();
+        assert_eq!(node.connect().ask("GET token"), "(nil)", "{way}");
+        write(&mut node.connect(), &["SET saved 1", "SAVE"]);
+        stop(node);
+        stop(start(&dir, &[]));
+        let node = off();
+        write(&mut node.connect(), &["SET unsaved 1"]);
+        stop(node);
+        assert_eq!(off().connect().ask("KEYS *"), "1) \"saved\"", "what was asked for stays");
+    }
+}
+
+/// A node whose files take 1 MiB each.
+fn with_small_disk(dir: &str, flags: &[&str]) -> Node {
+    let limited = || {
+        let mut shell = Command::new("bash");
+        shell.args(["-c", "trap '' XFSZ; ulimit -f 1024; exec \"$0\" \"$@\"", &binary()]);
+        shell
+    };
+    Node::start_by(limited, &[&["--dir", dir], flags].concat())
+}
+
+/// Sets a value of which such a file takes only one, even compressed.
+fn set_large(key: &str) -> String {
+    let letters = rand::random_iter::<u8>().map(|byte| char::from(b'0' + byte % 64));
+    format!("SET {key} {}", String::from_iter(letters.take(900_000)))
+}
+
+#[test]
+fn turning_it_off_on_a_full_disk_lets_writes_in_at_once() {
+    let on_again = ["CONFIG SET appendonly yes", "SET later 2", "WAITAOF 1 0 0"];
+    for (afterwards, flags, keys) in [
+        (&[][..], &[][..], "(empty array)"),
+        (&["SAVE"], &ON, "1) \"later\""),
+        (&on_again, &ON, "1) \"later\""),
+    ] {
+        let dir = folder(&format!("aof-full-off-{}", afterwards.len()));
+        let node = with_small_disk(&dir, &ON);
+        let (mut writer, mut client) = (node.connect(), node.connect());
+        write(&mut writer, &[&set_large("a")]);
+        writer.send(OwnedArgs::from_iter(set_large("b").split(' ')).encoded());
+        until_info(&node, "aof_last_write_status:err");
+        write(&mut client, &["CONFIG SET appendonly no", "SET later 1"]);
+        assert_eq!(writer.next().expect("a reply").to_string(), "OK");
+        until_info(&node, "rdb_last_bgsave_status:err");
+        assert!(file(&dir, "1.log").exists(), "no other file has its writes");
+        write(&mut client, &[&["DEL a b"], afterwards].concat());
+        drop(node);
+        assert_eq!(Node::start(&[&["--dir", &dir], flags].concat()).connect().ask("KEYS *"), keys);
+    }
+}
+
+#[test]
+fn a_node_starts_without_it_on_a_full_disk() {
+    let dir = folder("aof-full-start");
+    write(&mut start(&dir, &[]).connect(), &[&set_large("a"), &set_large("b")]);
+    assert_eq!(with_small_disk(&dir, &[]).connect().ask("DEL a"), "(integer) 1");
+    assert_eq!(start(&dir, &[]).connect().ask("EXISTS b"), "(integer) 1");
 }

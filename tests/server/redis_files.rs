@@ -277,3 +277,29 @@ fn a_log_of_the_other_mode_is_named_with_commands_that_bring_its_keys_in() {
     succeeds(&["--load", file, "--to", &format!("127.0.0.1:{}", single.port)]);
     answers(&single, &["GET single = 1", "GET clustered = 2"]);
 }
+
+#[test]
+fn a_cluster_node_offers_only_the_last_state_of_a_single_node() {
+    for (has_crashed, offered) in [(true, "slotcast-aof is not loaded"), (false, "dump.rdb is not loaded")] {
+        let (dir, port) = (folder(&format!("last-state-{has_crashed}")), next_port().to_string());
+        multi_part(&dir);
+        put(&dir, "dump.rdb", &rdb(&[("base", "0", 0)]));
+        let (single, _) = start(&dir, &ON);
+        answers(&single, &["SAVE = OK", "DEL base = 1"]);
+        if has_crashed {
+            drop(single)
+        } else {
+            stop(single)
+        }
+        let (log, seed) = (format!("{dir}/log"), format!("127.0.0.1:{port}"));
+        let mut command = Command::new(binary());
+        command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
+        let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
+        let _member = Node { child, port: port.parse().unwrap() };
+        until("it serves", || run(&["status", &seed]).0 == Some(0));
+        let said = fs::read_to_string(&log).unwrap();
+        let offers = Vec::from_iter(said.lines().filter(|line| line.contains("slotcast --load")));
+        assert!(offers.len() == 1 && offers[0].contains(offered), "{said}");
+        assert_eq!(said.matches("Never load both").count(), 3, "{said}");
+    }
+}

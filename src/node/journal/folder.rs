@@ -6,6 +6,7 @@
 //! | `N.log` | the writes since; during a rewrite, or after one that failed, further logs follow |
 //! | `dump` | the fingerprint of the `dump.rdb` that this node has loaded or written last |
 //! | `saved` | nothing. It is there from a graceful shutdown to the next start: that `dump.rdb` has all writes |
+//! | `abandoned` | nothing. The journal was turned off before its writes were saved, so it lacks the later ones |
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -14,6 +15,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
+
 /// Not Redis's `appendonlydir`, which may be there with files of another format.
 const NAME: &str = "slotcast-aof";
 const BASE: &str = "base";
@@ -21,9 +24,12 @@ const UNFINISHED: &str = "base.new";
 const LOG: &str = "log";
 const DUMP: &str = "dump";
 const SAVED: &str = "saved";
+const ABANDONED: &str = "abandoned";
 
 /// Whether this process has made or replayed the folder. Of another process's journal it cannot say what that holds.
 static IS_OURS: AtomicBool = AtomicBool::new(false);
+/// Whether this process has gone on without it. The disk may not have taken the file that says so.
+static IS_ABANDONED: AtomicBool = AtomicBool::new(false);
 
 /// The folder, whether it is there or not.
 #[derive(Clone)]
@@ -109,6 +115,39 @@ impl Folder {
         IS_OURS.load(Ordering::Acquire) && self.0.is_dir()
     }
 
+    /// This process goes on without it. It stays until the next save, as the only file with its writes.
+    pub fn abandon(&self) {
+        IS_ABANDONED.store(true, Ordering::Release);
+        let _ = File::create(self.0.join(ABANDONED)); // without it the next start replays the journal
+    }
+
+    /// Whether this process has abandoned it.
+    pub fn is_abandoned(&self) -> bool {
+        IS_ABANDONED.load(Ordering::Acquire)
+    }
+
+    /// Whether any process has.
+    pub fn was_abandoned(&self) -> bool {
+        self.0.join(ABANDONED).exists()
+    }
+
+    /// It is appended to again.
+    pub fn resume(&self) -> io::Result<()> {
+        absent_as_none(fs::remove_file(self.0.join(ABANDONED)))?;
+        self.note_saved(false)
+    }
+
+    /// Removes it if this process has abandoned it.
+    pub fn remove_abandoned(&self) -> Result<(), String> {
+        // A save must not remove the folder that a rewrite has made meanwhile.
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = TURN.lock();
+        if self.is_abandoned() {
+            self.remove().map_err(|error| format!("{}: {error}", self.0.display()))?;
+        }
+        Ok(())
+    }
+
     /// Removes it; a crash leaves all of it or nothing.
     pub fn remove(&self) -> io::Result<()> {
         let aside = self.0.with_extension("removed");
@@ -118,6 +157,7 @@ impl Folder {
             fs::remove_dir_all(&aside)?;
         }
         IS_OURS.store(false, Ordering::Release);
+        IS_ABANDONED.store(false, Ordering::Release);
         Ok(())
     }
 

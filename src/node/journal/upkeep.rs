@@ -1,6 +1,7 @@
 //! Rewrites a single node's journal when BGREWRITEAOF or its growth asks for it, and follows `CONFIG SET appendonly`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use slotcast_base::time::Millis;
@@ -9,6 +10,8 @@ use slotcast_keyspace::journal::queue::Sizes;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use crate::node::dump;
+use crate::node::journal::export;
 use crate::node::journal::folder::Folder;
 use crate::node::journal::rewrite::rewrite;
 use crate::node::single::{apart, first, own_directory};
@@ -22,14 +25,24 @@ const RETRY: Millis = 5_000;
 /// For ever.
 pub async fn keep(server: Arc<Server>) {
     let (context, journal, mut not_before) = (&server.context, &server.journal, 0);
-    let watching = server.clone();
+    let was_stopped = Arc::new(AtomicBool::new(false));
+    let (watching, stopping) = (server.clone(), was_stopped.clone());
     context.config.on_change(move |live| {
+        stopping.fetch_or(stop_if_failing(&watching, live), SeqCst);
         if live.appendonly && !watching.journal.is_on() {
             watching.context.rewrites.ask(watching.context.clock.now());
         }
     });
     loop {
         let is_asked = timeout(LOOK, context.rewrites.asked()).await.is_ok();
+        if was_stopped.swap(false, SeqCst) | stop_if_failing(&server, &context.config.live()) {
+            // A rewrite that was under way may have turned it on again.
+            journal.turn_off();
+            // Only once: each attempt fills the disk.
+            if let Err(why) = save(&server).await {
+                warn!("the append-only log is off, and its files stay until the next save: {why}");
+            }
+        }
         let (live, now) = (Arc::clone(&context.config.live()), context.clock.now());
         let is_due = || !journal.is_on() || journal.is_spoiled() || has_grown(journal.sizes(), &live);
         let done = if is_asked {
@@ -62,26 +75,50 @@ fn has_grown(Sizes { base, log, .. }: Sizes, live: &Live) -> bool {
 async fn rewrite_now(server: &Server) -> Result<(), String> {
     let (config, first) = (server.context.config.clone(), first(&server.context.keyspaces)?);
     own_directory(&config).map_err(|error| error.to_string())?;
-    apart(move || rewrite(&config, &first)).await??;
+    apart(move || Folder::of(&config.startup.dir).remove_abandoned().and_then(|()| rewrite(&config, &first)))
+        .await??;
     info!("the append-only log is rewritten");
     Ok(())
 }
 
-/// The journal goes only when `dump.rdb` has its writes.
-async fn turn_off(server: &Server) -> Result<(), String> {
+/// A journal that nobody wants must not refuse writes. Whether it was stopped.
+fn stop_if_failing(server: &Server, live: &Live) -> bool {
+    let stops = !live.appendonly && server.journal.failure().is_some();
+    if stops {
+        server.journal.turn_off();
+        Folder::of(&server.context.config.startup.dir).abandon();
+    }
+    stops
+}
+
+/// Brings the journal's writes into `dump.rdb`.
+async fn save(server: &Server) -> Result<(), String> {
     let context = &server.context;
     // One that is under way may have begun before the last write that was promised.
     while !context.saves.ask(context.clock.now()) {
         let _ = context.saves.ended().await;
     }
+    let dump = dump::path(&context.config);
+    let is_export = export::is_next(&dump, &context.config.live());
     context.saves.ended().await?;
+    if is_export {
+        export::mark(&dump);
+    }
+    Ok(())
+}
+
+/// A journal that works goes on until `dump.rdb` has its writes.
+async fn turn_off(server: &Server) -> Result<(), String> {
+    let context = &server.context;
+    save(server).await?;
     if context.config.live().appendonly {
         return Ok(());
     }
     let folder = Folder::of(&context.config.startup.dir);
     // First, so that CONFIG SET from now on begins a new one.
     server.journal.turn_off();
-    apart(move || folder.remove()).await?.map_err(|error| error.to_string())?;
+    folder.abandon();
+    apart(move || folder.remove_abandoned()).await??;
     info!("all keys are saved, and the append-only log is removed");
     Ok(())
 }
