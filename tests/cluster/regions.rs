@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::migrations::migrate;
 use crate::nodes::{Cluster, Connection, LIMIT, ask, is_arranged};
-use crate::writer::Writer;
+use crate::writer::{MOVED, Writer, keys};
 
 const KEYS: usize = 30;
 const AWAY: [&str; 2] = ["--cluster-region", "us"];
@@ -256,4 +257,30 @@ fn regions_mean_something_when_the_last_node_is_upgraded() {
             && masters(&cluster, 0) == [0, 1, 2]
             && is_arranged(cluster.ports[0])
     });
+}
+
+#[test]
+fn a_region_that_was_away_in_part_while_slots_moved_serves_them_all() {
+    let mut cluster =
+        Cluster::start("alone-moved", &["--cluster-region", "eu", "--cluster-park-timeout", "100"]);
+    cluster.write(0..KEYS);
+    let away = [(); 2].map(|()| cluster.add_with(&AWAY));
+    let has_some = |n: &usize| is_arranged(cluster.ports[*n]) && read(&cluster, &[*n]).contains(&1);
+    until(&cluster, "both follow", || away.iter().all(has_some) && read(&cluster, &away) == [1; KEYS]);
+    let key = keys("moved", 1, MOVED).remove(0);
+    let follows =
+        |n: &usize| !lines(cluster.ports[*n], &format!("READONLY\r\nGET {key}")).concat().contains("MOVED");
+    let [current, stale] = if follows(&3) { [3, 4] } else { [4, 3] };
+    cluster.kill(stale);
+    migrate(&cluster, 0, 1);
+    let target = format!(":{}@", cluster.ports[1]);
+    until(&cluster, "the slots have moved", || {
+        lines(cluster.ports[current], "CLUSTER NODES")
+            .iter()
+            .any(|line| line.contains(&target) && line.contains(" 0-"))
+    });
+    (0..3).for_each(|n| cluster.kill(n));
+    cluster.run_with(stale, &AWAY);
+    force(&cluster, stale);
+    assert_eq!(cluster.ask(&["INCR", &key]), ":1");
 }

@@ -20,6 +20,8 @@ use crate::types::value::{Typed, Value, ValueRef};
 
 /// Keys that a flush frees itself, in about a millisecond.
 const FLUSHED_IN_PLACE: i64 = 16 << 10;
+/// A key whose version lags by more is not the one that was chosen for eviction: SWAPDB has brought it.
+const MAX_VERSION_LAG: u32 = 1 << 16;
 
 impl Locked<'_> {
     /// Sets a key to a string. A deadline that has passed removes the key.
@@ -176,8 +178,17 @@ impl Locked<'_> {
 
     /// Evicts a key, unless it has another `version` by now; how it went, if it did.
     pub fn evict(&mut self, key: &[u8], version: Option<u32>) -> Option<Change> {
+        self.evict_if(key, |own| version.is_none_or(|version| version == own))
+    }
+
+    /// The same, and also if its version lags behind that, as on a replica that lacks an entry.
+    pub fn evict_up_to(&mut self, key: &[u8], version: u32) -> Option<Change> {
+        self.evict_if(key, |own| version.checked_sub(own).is_some_and(|lag| lag <= MAX_VERSION_LAG))
+    }
+
+    fn evict_if(&mut self, key: &[u8], is_meant: impl FnOnce(u32) -> bool) -> Option<Change> {
         let record = self.slot(key)?.find(self.keyspace().hash(key), key)?;
-        if version.is_some_and(|version| version != record.version()) {
+        if !is_meant(record.version()) {
             return None;
         }
         let Some(record) = self.take(key, Change::Evicted) else { return Some(Change::Expired) };

@@ -34,6 +34,7 @@ mod shift;
 pub mod snapshot;
 pub mod territory;
 pub mod types;
+pub mod version_alias;
 mod walk;
 
 use std::hash::{BuildHasher, RandomState};
@@ -61,6 +62,7 @@ use crate::reclaim::deadlines::Deadlines;
 use crate::reclaim::uses::Uses;
 use crate::reserved::Reserved;
 use crate::snapshot::ahead::Ahead;
+use crate::version_alias::Aliases;
 
 /// Keys whose memory is fetched together: enough to keep it busy, few enough to keep their requests in the cache.
 pub const FETCHED_AT_ONCE: usize = 64;
@@ -85,6 +87,8 @@ pub struct Keyspace {
     /// Which records expire soon.
     pub deadlines: Deadlines,
     absences: Absences,
+    /// The leader's versions of keys, for the entry that is being applied.
+    pub aliases: Aliases,
     /// By how many runs the tables have grown and shrunk so far; see `sample`.
     resized: AtomicU64,
     /// How many cuts were made; see `cut`.
@@ -164,6 +168,7 @@ impl Keyspace {
             uses: Uses::default(),
             deadlines: Deadlines::default(),
             absences: Absences::default(),
+            aliases: Aliases::default(),
             resized: AtomicU64::new(0),
             cuts: AtomicU32::new(0),
             cut: Mutex::default(),

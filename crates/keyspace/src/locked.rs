@@ -26,6 +26,7 @@ use crate::memory::slot::{KeyVersion, Slot};
 use crate::reclaim::uses::Use;
 use crate::territory::Territory;
 use crate::types::value::{Shelf, Typed, Value, ValueRef};
+use crate::version_alias::Alias;
 
 /// The key holds another type than the command is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -382,12 +383,18 @@ impl<'k> Locked<'k> {
     /// The state of a key, for WATCH.
     pub fn stamp(&self, key: &[u8]) -> KeyVersion {
         let Some(slot) = self.slot(key) else { return KeyVersion::Absent(0) };
-        slot.stamp(slot.find(self.keyspace.hash(key), key), self.peek(key).is_some())
+        let own = slot.stamp(slot.find(self.keyspace.hash(key), key), self.peek(key).is_some());
+        self.alias(key).map_or(own, |alias| alias.translate(own))
+    }
+
+    fn alias(&self, key: &[u8]) -> Option<Alias> {
+        self.keyspace.aliases.get(key).filter(|_| self.execution == Execution::Replicated)
     }
 
     /// The same as text, for clients: each change of the key makes it another one, for ever.
     pub fn version(&self, key: &[u8]) -> String {
-        let lineage = self.lineage.unwrap_or_else(|| self.keyspace.lineage.load(Ordering::Acquire));
+        let lineage = self.lineage.or_else(|| Some(self.alias(key)?.lineage));
+        let lineage = lineage.unwrap_or_else(|| self.keyspace.lineage.load(Ordering::Acquire));
         match self.stamp(key) {
             KeyVersion::Present(version) => format!("{lineage}-{version}"),
             KeyVersion::Absent(version) => format!("{lineage}-absent-{version}"),

@@ -56,6 +56,9 @@ pub trait Machine: Send + 'static {
     /// The entry at `index` is the first of another era: entries that were acknowledged may be missing before it.
     fn begin_era(&mut self, _index: u64) {}
 
+    /// In a salvage: so many entries are missing before the next one; 0: a part of the snapshot is.
+    fn note_gap(&mut self, _missing: u64) {}
+
     /// The threads on which it is called, and its cuts and staged states. By default Raft's own tasks do that: then every call
     /// must be short, and a panic is not [contained](crate::halt).
     fn workers(&self) -> Workers {

@@ -18,7 +18,8 @@ use tokio::sync::oneshot;
 use crate::Shard;
 use crate::asker::{Asker, Occasion, PieceReply};
 use crate::log::proposal::{
-    EVICT_UNCHANGED_SINCE, put_evict, put_evict_unchanged, put_expire, put_selection,
+    EVICT_UNCHANGED_SINCE, PREAMBLE_SINCE, put_evict, put_evict_unchanged, put_evict_up_to, put_expire,
+    put_selection,
 };
 
 impl Shard {
@@ -53,6 +54,9 @@ impl Shard {
         }
         match victims.is_empty() {
             true => {}
+            false if proposer.version() >= PREAMBLE_SINCE => {
+                put_evict_up_to(victims.iter().map(|victim| (&*victim.key, victim.version)), &mut units);
+            }
             false if proposer.version() >= EVICT_UNCHANGED_SINCE => {
                 put_evict_unchanged(victims.iter().map(|victim| (&*victim.key, victim.version)), &mut units);
             }
@@ -102,9 +106,10 @@ impl Shard {
                 let gone = match cause {
                     Cause::Expiry => locked.expire(key).then_some(Change::Expired),
                     Cause::Eviction(version) => locked.evict(key, version),
+                    Cause::EvictionUpTo(version) => locked.evict_up_to(key, version),
                 };
                 if locked.is_touched && keyspace.journal.is_on() {
-                    let is_eviction = matches!(cause, Cause::Eviction(_));
+                    let is_eviction = !matches!(cause, Cause::Expiry);
                     note(&Entry::Removal { now: locked.now(), database: keyspace.number, key, is_eviction });
                     locked.has_noted = true;
                 }

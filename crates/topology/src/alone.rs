@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::time::Millis;
 
+use crate::migrations::survey::{self, Survey};
 use crate::{Founder, Shard, Topology};
 
 /// More ids than a cluster ever hands out.
@@ -113,6 +114,8 @@ impl Topology {
         origin.clusters.insert(parting.from);
         origin.since = parting.now.max(self.epoch + 1);
         alone.migrations.begin_anew(self.shards.keys().copied(), origin.since);
+        alone.migrations.survey =
+            alone.nodes.values().all(|node| node.version >= survey::SINCE).then(Survey::new);
         let left = self.nodes.iter().filter(|(id, _)| !alone.nodes.contains_key(id));
         origin.left.extend(left.map(|(id, node)| (*id, node.bus)));
         alone.origin = Some(origin);

@@ -10,6 +10,7 @@ use slotcast_base::version::FIRST;
 
 use crate::accounts::AccountsChange;
 use crate::arrangement::{self, Arrangement, Wish};
+use crate::migrations::survey::{self, Holdings};
 use crate::migrations::{self, Ranges, Wanted};
 use crate::skips::{self, Skip};
 use crate::slot_map::SlotMap;
@@ -124,6 +125,13 @@ pub enum Change {
         /// When somebody said so.
         now: Millis,
     },
+    /// A shard's leader answers a [`survey`].
+    Surveyed {
+        /// Which shard.
+        shard: GroupId,
+        /// What its log says.
+        holdings: Holdings,
+    },
     /// No replica is to apply an entry.
     Skip(Skip),
     /// A shard's leader says so itself.
@@ -149,7 +157,7 @@ impl Change {
             Change::Lead { leadership, .. } => leadership.node == node,
             Change::Accounts(_) | Change::Migrate { .. } | Change::CancelMigrations { .. } => true,
             // Whoever leads the giver; who that is may be known there first.
-            Change::Migrated { .. } => true,
+            Change::Migrated { .. } | Change::Surveyed { .. } => true,
         }
     }
 
@@ -168,6 +176,7 @@ impl Change {
             Change::Promote { .. } => regions::SINCE,
             Change::Revive { .. } => revival::SINCE,
             Change::Skip(_) => skips::SINCE,
+            Change::Surveyed { .. } => survey::SINCE,
             Change::Reshape(_) | Change::Arrange(_) | Change::Spared { .. } | Change::Forget { .. } => {
                 arrangement::SINCE
             }
@@ -204,6 +213,10 @@ impl Topology {
             }
             Change::Migrated { transfer, slots, now, failed } => {
                 self.migrations.go_over((epoch, *now), *transfer, slots, &mut self.slots, failed.as_deref())
+            }
+            Change::Surveyed { shard, holdings } => {
+                let shards = Vec::from_iter(self.shards.keys().copied());
+                self.migrations.report(epoch, (*shard, holdings), &shards, &mut self.slots)
             }
             Change::CancelMigrations { of, now } => self.migrations.cancel(of, *now),
         };

@@ -67,6 +67,8 @@ pub enum Cause {
     Expiry,
     /// Memory is short; only if it still has this version, where one is named.
     Eviction(Option<u32>),
+    /// Memory is short; unless it has a newer version than this.
+    EvictionUpTo(u32),
 }
 
 /// A key that is to be evicted, unless it has changed since it was chosen.

@@ -65,7 +65,13 @@ pub fn salvage(
         let (mut machine, mut found) = (make(group), Salvaged::default());
         let dir = SnapshotDir::new(snapshots.clone(), 0, group, member);
         let mut next = take_snapshot(&dir, &mut *machine, &mut found)?;
+        if found.snapshot.is_some() {
+            machine.note_gap(0);
+        }
         for (index, place) in logs.remove(&(group, member)).unwrap_or_default().split_off(&next) {
+            if index > next {
+                machine.note_gap(index - next);
+            }
             found.missing += index - std::mem::replace(&mut next, index + 1);
             let body = wal.open(&name(place.segment))?.read_at(place.at, place.length)?;
             let Some(proposal) = proposal_in(&body) else { continue };

@@ -44,6 +44,8 @@ pub struct ShardMachine {
     requests: Vec<Request>,
     /// The long entry whose parts are coming in. Snapshots that are installed replace it.
     unfinished: Arc<Mutex<Unfinished>>,
+    /// Whether a salvage has missed entries.
+    has_gap: bool,
 }
 
 /// What one entry executes with.
@@ -133,7 +135,7 @@ impl<'a> Entry<'a> {
 impl ShardMachine {
     /// The machine of a shard's copy.
     pub fn new(shard: Arc<Shard>) -> Self {
-        Self { shard, scratch: Vec::new(), requests: Vec::new(), unfinished: Arc::default() }
+        Self { shard, scratch: Vec::new(), requests: Vec::new(), unfinished: Arc::default(), has_gap: false }
     }
 
     /// Executes the entry's next unit; what a transaction says of its replies.
@@ -213,6 +215,10 @@ impl ShardMachine {
                 let keys = keys.iter().map(|(key, version)| (*key, Cause::Eviction(Some(*version))));
                 self.remove(&mut entry.departure, keys, at);
             }
+            Unit::EvictUpTo(keys) => {
+                let keys = keys.iter().map(|(key, version)| (*key, Cause::EvictionUpTo(*version)));
+                self.remove(&mut entry.departure, keys, at);
+            }
             Unit::BeginHistory { after, lineage } => {
                 if self.shard.history.lineage() == *after {
                     self.shard.history.begin(*lineage);
@@ -227,7 +233,8 @@ impl ShardMachine {
             }
             Unit::Shift(shift) => self.shift(entry, *shift),
             Unit::Unchanged { shifts, slots } => {
-                self.note_condition(entry, self.shard.is_unchanged(*shifts, slots))
+                let holds = if self.has_gap { Shard::may_be_unchanged } else { Shard::is_unchanged };
+                self.note_condition(entry, holds(&self.shard, *shifts, slots))
             }
             Unit::Follows { unseen, shifts } => {
                 // The last entry that its leader had applied may be missing here, skipped or lost.
@@ -352,14 +359,17 @@ impl Machine for ShardMachine {
             self.shard.observer.applied(index);
             return Ok(());
         };
-        let Ok((rules, time, seed, units)) = proposal::decode(&whole) else {
-            return Err(TooNew("an unknown form of entries".into()));
+        let Ok((rules, time, seed, mut units)) = proposal::decode(&whole) else {
+            return Err(unknown_form(Malformed));
         };
         let (now, here) = (self.shard.stamp.advance(time), local.is_some());
+        let of_parts = std::mem::take(&mut self.unfinished.lock().preamble);
+        let preamble = units.take_preamble().unwrap_or(&of_parts);
         let units = Lookahead::new(units, std::mem::take(&mut self.requests));
         let shard = self.shard.clone();
         let mut departure = shard.departure.lock();
         departure.take_if(|departure| !departure.is_wanted());
+        let _aliased = shard.apply_preamble(preamble, index, now).map_err(unknown_form)?;
         let mut entry =
             Entry { index, rules, now, seed, here, departure: departure.as_mut(), ..Entry::new(units) };
         let mut scratch = std::mem::take(&mut self.scratch);
@@ -393,8 +403,11 @@ impl Machine for ShardMachine {
     }
 
     fn replay(&mut self, first: u64, term: u64, entries: &[&[u8]]) -> Result<(), TooNew> {
-        let split =
-            |entry| proposal::decode(entry).map(|(rules, time, seed, units)| ((rules, time, seed), units));
+        let split = |entry| {
+            proposal::decode(entry).map(|(rules, time, seed, mut units)| {
+                ((rules, time, seed, units.take_preamble().unwrap_or_default()), units)
+            })
+        };
         let Ok((heads, units)) = entries.iter().copied().map(split).collect::<Result<(Vec<_>, Vec<_>), _>>()
         else {
             return apply_each(self, first, term, entries); // Parts of a long entry are among them.
@@ -402,9 +415,11 @@ impl Machine for ShardMachine {
         self.unfinished.lock().enter(term);
         let units = Lookahead::of_several(units, std::mem::take(&mut self.requests));
         let (mut entry, mut replies) = (Entry::new(units), Vec::new());
-        for (nth, (rules, time, seed)) in heads.into_iter().enumerate() {
+        for (nth, (rules, time, seed, preamble)) in heads.into_iter().enumerate() {
             (entry.index, entry.rules, entry.seed, entry.is_void) = (first + nth as u64, rules, seed, false);
             (entry.now, entry.is_conditional) = (self.shard.stamp.advance(time), false);
+            let _aliased =
+                self.shard.apply_preamble(preamble, entry.index, entry.now).map_err(unknown_form)?;
             while entry.units.later_entries(&self.shard.keyspace) == Some(entries.len() - 1 - nth) {
                 replies.clear();
                 self.unit(&mut entry, Asker::default(), &mut Reply::new(&mut replies, Proto::Resp2));
@@ -418,6 +433,11 @@ impl Machine for ShardMachine {
         self.requests = entry.units.into_requests();
         send_all(entry.answers);
         Ok(())
+    }
+
+    fn note_gap(&mut self, missing: u64) {
+        self.has_gap = true;
+        self.unfinished.lock().note_gap(missing);
     }
 
     fn clock(&self) -> Option<Arc<LogClock>> {
@@ -442,6 +462,10 @@ impl Machine for ShardMachine {
     fn stager(&self) -> Stager {
         snapshot::stager(self.shard.clone(), self.unfinished.clone())
     }
+}
+
+fn unknown_form(_: Malformed) -> TooNew {
+    TooNew("an unknown form of entries".into())
 }
 
 /// A request of the log that this version does not know.

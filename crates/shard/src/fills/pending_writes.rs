@@ -114,7 +114,7 @@ fn keys_of(units: &[u8]) -> Option<Keys> {
                 requests.into_iter().try_for_each(&mut add)?;
             }
             // A full cache always has removals under way. They leave an absent key absent.
-            Unit::Expire(_) | Unit::Evict(_) | Unit::EvictUnchanged(_) => {}
+            Unit::Expire(_) | Unit::Evict(_) | Unit::EvictUnchanged(_) | Unit::EvictUpTo(_) => {}
             Unit::Selection(_) | Unit::Tag(_) => {}
             _ => return None,
         }

@@ -5,6 +5,7 @@
 //!      | 2 u8 | the same without rules, before version 4: those of version 2 hold
 //! ```
 //! If the units begin with a [condition](crate::log::condition), its `unseen` is known last: a u64 behind the bytes of the last part.
+//! So is a preamble, which follows that number with its length.
 //!
 //! A value of 64 MB as one entry would hold everything up on its way: the thread that carries heartbeats, the disk, the
 //! writes of others. Its parts are entries like all others, with others' writes between them; with the last one all of it
@@ -16,7 +17,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use slotcast_base::codec::{Malformed, put_u32, read_u32, take};
+use slotcast_base::codec::{Malformed, put_u32, read_bytes, read_u32, take};
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::version::understood;
 
@@ -82,6 +83,10 @@ pub struct Unfinished {
     length: usize,
     /// What there is of it; its header is written last.
     entry: Vec<u8>,
+    /// That of the entry which has just become whole.
+    pub preamble: Vec<u8>,
+    /// Entries that a salvage has missed since the last part.
+    missed: u64,
 }
 
 impl Unfinished {
@@ -89,6 +94,14 @@ impl Unfinished {
     pub fn enter(&mut self, term: u64) {
         if self.term != term {
             *self = Unfinished { term, ..Unfinished::default() };
+        }
+    }
+
+    /// Entries are missing. Two may be the end of this one and the beginning of another, whose further parts would seem to fit.
+    pub fn note_gap(&mut self, missing: u64) {
+        self.missed = self.missed.saturating_add(missing);
+        if self.missed > 1 {
+            self.entry = Vec::new();
         }
     }
 
@@ -116,9 +129,11 @@ impl Unfinished {
         let (part, mut rest) = part.split_at_checked(PART_BYTES.min(left)).ok_or(Malformed)?;
         let has_unseen = !rest.is_empty() && left <= PART_BYTES && understood() >= FOLLOWS_SINCE;
         let unseen = has_unseen.then(|| take(&mut rest).map(u64::from_le_bytes)).transpose()?;
+        let preamble = if has_unseen && !rest.is_empty() { read_bytes(&mut rest)? } else { &[] };
         if offset % PART_BYTES != 0 || !rest.is_empty() {
             return Err(Malformed);
         }
+        self.missed = 0;
         if offset == 0 {
             self.begin(header_len() + length);
         }
@@ -138,6 +153,7 @@ impl Unfinished {
         if let Some(unseen) = unseen {
             set_unseen(&mut whole[header.len()..], unseen);
         }
+        self.preamble = preamble.to_vec();
         Ok(Some(whole.into()))
     }
 
@@ -165,7 +181,7 @@ impl Unfinished {
     pub fn read(from: &mut &[u8]) -> Result<(Unfinished, usize), Malformed> {
         let term = u64::from_le_bytes(take(from)?);
         let (length, there) = (read_u32(from)? as usize, read_u32(from)? as usize);
-        Ok((Unfinished { term, length, entry: Vec::new() }, there))
+        Ok((Unfinished { term, length, ..Unfinished::default() }, there))
     }
 
     /// Adds the next of its bytes out of a snapshot.

@@ -1,7 +1,7 @@
 //! What a log entry of a shard holds, as bytes.
 //!
 //! ```text
-//! entry   = form u8 | leader's time u64 | seed u64 | unit*
+//! entry   = form u8 | leader's time u64 | seed u64 | (18 | length u32 | preamble)? | unit*
 //! form    = 1 | 3 | 5 | 8                     by the rules of which version of nodes it executes: 1, 2, 3 (4 has the same), 5
 //! unit    = 0 | length u32 | request          one request, the RESP bytes the client sent
 //!         | 1 | length u32 | transaction      what EXEC executes, with what WATCH demands
@@ -20,6 +20,7 @@
 //!         | 14 | length u32 | has effects u8 | told   among those: the replies of a script, before its writes (see `forwarding/outcome`)
 //!         | 15 | length u32 | unseen u64 | shifts u64   the rest of the entry is void if one from `unseen` on precedes it (see `condition`)
 //!         | 17 | length u32                   all absent keys get another version (see `fills/fence`)
+//!         | 19 | length u32 | (version u32 | key)*   as 8, and also those whose version lags a little
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
@@ -87,6 +88,10 @@ pub(crate) const READS_BETWEEN: u8 = 16;
 const FENCE: u8 = 17;
 /// Nodes know [`Unit::Fence`] since this version; there are no early fills before.
 pub const FENCE_SINCE: u16 = 6;
+const PREAMBLE: u8 = 18;
+const EVICT_UP_TO: u8 = 19;
+/// Nodes know preambles and [`Unit::EvictUpTo`] since this version.
+pub const PREAMBLE_SINCE: u16 = 6;
 /// Among the slots of [`Unit::Unchanged`], this bit makes a number that of a database.
 pub const DATABASE_BIT: u16 = 1 << 15;
 const HEADER: usize = 1 + 8 + 8;
@@ -111,6 +116,8 @@ pub enum Unit<'a> {
     Evict(Vec<&'a [u8]>),
     /// Keys to remove if they still have these versions: a write may have overtaken the choice.
     EvictUnchanged(Vec<(&'a [u8], u32)>),
+    /// The same, and also if their versions lag, as they do behind a lost entry.
+    EvictUpTo(Vec<(&'a [u8], u32)>),
     /// Another history begins (see [`History`](crate::history::History)).
     BeginHistory {
         /// The lineage so far; another one: nothing happens, the proposal came twice.
@@ -180,6 +187,12 @@ pub fn begin(rules: u16, time: LogTime, seed: u64, out: &mut Vec<u8>) {
     });
     out.extend_from_slice(&time.0.to_le_bytes());
     out.extend_from_slice(&seed.to_le_bytes());
+}
+
+/// An entry with a preamble in front of its units.
+pub fn with_preamble(entry: &[u8], preamble: &[u8]) -> Vec<u8> {
+    let (header, units) = entry.split_at(HEADER);
+    [header, &[PREAMBLE], &(preamble.len() as u32).to_le_bytes(), preamble, units].concat()
 }
 
 /// Appends a request.
@@ -253,7 +266,16 @@ pub fn put_evict<K: AsRef<[u8]>>(keys: &[K], out: &mut Vec<u8>) {
 
 /// Appends keys to remove if they still have these versions.
 pub fn put_evict_unchanged<'a>(keys: impl Iterator<Item = (&'a [u8], u32)>, out: &mut Vec<u8>) {
-    put_unit(EVICT_UNCHANGED, out, |out| {
+    put_victims(EVICT_UNCHANGED, keys, out);
+}
+
+/// Appends keys to remove unless they have newer versions.
+pub fn put_evict_up_to<'a>(keys: impl Iterator<Item = (&'a [u8], u32)>, out: &mut Vec<u8>) {
+    put_victims(EVICT_UP_TO, keys, out);
+}
+
+fn put_victims<'a>(kind: u8, keys: impl Iterator<Item = (&'a [u8], u32)>, out: &mut Vec<u8>) {
+    put_unit(kind, out, |out| {
         for (key, version) in keys {
             put_u32(out, version);
             put_bytes(out, key);
@@ -317,6 +339,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Expire(keys) => put_expire(keys, out),
         Unit::Evict(keys) => put_evict(keys, out),
         Unit::EvictUnchanged(keys) => put_evict_unchanged(keys.iter().copied(), out),
+        Unit::EvictUpTo(keys) => put_evict_up_to(keys.iter().copied(), out),
         Unit::BeginHistory { after, lineage } => put_begin_history(*after, *lineage, out),
         Unit::Fence => put_unit(FENCE, out, |_| {}),
         Unit::Shift(shift) => put_shift(*shift, out),
@@ -375,6 +398,12 @@ impl<'a> Units<'a> {
     /// Those in these bytes.
     pub fn of(bytes: &'a [u8]) -> Self {
         Units(bytes)
+    }
+
+    /// Takes the preamble in front of an entry's units, if it has one.
+    pub fn take_preamble(&mut self) -> Option<&'a [u8]> {
+        let mut rest = self.0.strip_prefix(&[PREAMBLE]).filter(|_| understood() >= PREAMBLE_SINCE)?;
+        read_bytes(&mut rest).ok().inspect(|_| self.0 = rest)
     }
 
     /// The bytes of those that are left.
@@ -441,13 +470,9 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
         EXPIRE => read_keys(body).map(Unit::Expire),
         EVICT => read_keys(body).map(Unit::Evict),
         EVICT_UNCHANGED if understood() >= EVICT_UNCHANGED_SINCE => {
-            let mut keys = Vec::new();
-            while !body.is_empty() {
-                let version = read_u32(&mut body)?;
-                keys.push((read_bytes(&mut body)?, version));
-            }
-            Ok(Unit::EvictUnchanged(keys))
+            read_victims(body).map(Unit::EvictUnchanged)
         }
+        EVICT_UP_TO if understood() >= PREAMBLE_SINCE => read_victims(body).map(Unit::EvictUpTo),
         BEGIN_HISTORY => {
             let mut next = || take(&mut body).map(u64::from_le_bytes);
             Ok(Unit::BeginHistory { after: next()?, lineage: next()? })
@@ -483,6 +508,15 @@ fn read_unchanged(mut body: &[u8]) -> Result<Unit<'_>, Malformed> {
         slots.push((slot, Fingerprint { versions, keys: read_u32(&mut body)? }));
     }
     Ok(Unit::Unchanged { shifts, slots })
+}
+
+fn read_victims(mut body: &[u8]) -> Result<Vec<(&[u8], u32)>, Malformed> {
+    let mut keys = Vec::new();
+    while !body.is_empty() {
+        let version = read_u32(&mut body)?;
+        keys.push((read_bytes(&mut body)?, version));
+    }
+    Ok(keys)
 }
 
 fn read_keys(mut body: &[u8]) -> Result<Vec<&[u8]>, Malformed> {

@@ -75,6 +75,10 @@ impl ShardMachine {
                 }
             }
             TransferStep::Refuse => self.shard.refuse_transfer(id),
+            TransferStep::Reconcile(slots) => {
+                self.shard.reconcile(entry.index, id, &slots);
+                entry.departure.iter_mut().for_each(|departure| departure.lose("its slots were reconciled"));
+            }
         }
     }
 
@@ -87,6 +91,7 @@ impl ShardMachine {
         while !pieces.is_empty() {
             match self.take_one(entry.index, &mut pieces) {
                 Ok(Ok(())) => *arrived.lock() = (id, keyspace.usage().bytes - before),
+                Ok(Err(Malformed)) if ownership.is_incomplete() => {}
                 Ok(Err(Malformed)) => {
                     self.shard.refuse_transfer(id);
                     return false;

@@ -215,7 +215,7 @@ impl Departure {
         if self.slots.contains(slot) && self.make_room() {
             let unit = match cause {
                 Cause::Expiry => Unit::Expire(vec![key]),
-                Cause::Eviction(_) => Unit::Evict(vec![key]),
+                Cause::Eviction(_) | Cause::EvictionUpTo(_) => Unit::Evict(vec![key]),
             };
             self.put(keyspace, (slot, 0), &unit, executed);
         }

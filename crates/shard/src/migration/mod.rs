@@ -3,5 +3,6 @@
 mod arrival;
 pub mod departure;
 pub mod ownership;
+mod repair;
 pub(crate) mod spanning;
 pub mod transfer;

@@ -17,6 +17,12 @@ use slotcast_keyspace::locked::Needs;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::slot::SLOTS;
 
+/// In a snapshot, added to the number of pieces taken: see [`Ownership::is_incomplete`].
+const INCOMPLETE: u32 = 1 << 31;
+
+/// How far a log has come: the last transfer decided, and the open one with its pieces. It never goes down.
+pub type Progress = (TransferId, Option<(TransferId, Option<u32>)>);
+
 /// See the module's documentation.
 pub struct Ownership {
     /// Slots that have gone, are about to go, or are not wholly here yet.
@@ -53,6 +59,7 @@ struct Transfer {
     slots: Slots,
     /// The taker: how many pieces it has taken. `None`: the giver, which has frozen the slots.
     taken: Option<u32>,
+    is_incomplete: bool,
 }
 
 /// One by which slots went over.
@@ -185,7 +192,7 @@ impl Ownership {
             return (false, Slots::default());
         }
         let staged = state.open.take().map(|open| open.slots).unwrap_or_default();
-        state.open = Some(Transfer { id, slots: slots.clone(), taken: None });
+        state.open = Some(Transfer { id, slots: slots.clone(), taken: None, is_incomplete: false });
         self.refuse_slots(slots.iter(), true);
         (true, staged)
     }
@@ -229,7 +236,7 @@ impl Ownership {
             Some(open) if open.taken.is_none() || open.id > id || number > 0 => None,
             None if number > 0 => None,
             open => {
-                let next = Transfer { id, slots: Slots::default(), taken: Some(1) };
+                let next = Transfer { id, slots: Slots::default(), taken: Some(1), is_incomplete: false };
                 Some(open.replace(next).map(|earlier| earlier.slots).unwrap_or_default())
             }
         }
@@ -282,6 +289,42 @@ impl Ownership {
         state.open.as_ref().filter(|open| open.taken.is_some()).map(|open| open.id)
     }
 
+    /// How far the log has come.
+    pub fn progress(&self) -> Progress {
+        let state = self.state.lock();
+        let open = state.open.as_ref().filter(|open| open.id > state.decided);
+        (state.decided, open.map(|open| (open.id, open.taken)))
+    }
+
+    /// The newest transfer that the log knows of.
+    pub fn newest(&self) -> TransferId {
+        let (decided, open) = self.progress();
+        open.map_or(decided, |(id, _)| id)
+    }
+
+    /// The slots that are frozen or staged.
+    pub fn in_transit(&self) -> Slots {
+        self.state.lock().open.as_ref().map(|open| open.slots.clone()).unwrap_or_default()
+    }
+
+    /// Taker: whether an entry with pieces of the open transfer was lost. Later pieces may not fit then, which is no reason to refuse.
+    pub fn is_incomplete(&self) -> bool {
+        self.state.lock().open.as_ref().is_some_and(|open| open.is_incomplete)
+    }
+
+    /// See [`Ownership::is_incomplete`].
+    pub fn note_loss(&self) {
+        self.state.lock().open.iter_mut().for_each(|open| open.is_incomplete = open.taken.is_some());
+    }
+
+    /// That of a shard which has just these slots behind a transfer.
+    pub fn settled(id: TransferId, slots: &Slots) -> Ownership {
+        let ownership = Ownership::default();
+        ownership.state.lock().decided = id;
+        ownership.refuse_slots(Slots::all().without(slots).iter(), true);
+        ownership
+    }
+
     /// Whether there is nothing to tell in a snapshot.
     pub fn is_whole(&self) -> bool {
         !self.is_partial() && *self.state.lock() == State::default()
@@ -293,7 +336,8 @@ impl Ownership {
         put_slots(out, &self.refused());
         put_id(out, state.decided);
         let open = state.open.as_ref();
-        let open = open.map(|open| (open.id, open.taken.map_or(0, |taken| taken + 1), &open.slots));
+        let flag = if open.is_some_and(|open| open.is_incomplete) { INCOMPLETE } else { 0 };
+        let open = open.map(|open| (open.id, open.taken.map_or(0, |taken| (taken + 1) | flag), &open.slots));
         let over = state.over.as_ref().map(|over| (over.id, 0, &over.slots));
         for transfer in [open, over] {
             out.push(transfer.is_some() as u8);
@@ -315,7 +359,12 @@ impl Ownership {
             _ => Err(Malformed),
         };
         let open = transfer()?;
-        let open = open.map(|(id, taken, slots)| Transfer { id, slots, taken: taken.checked_sub(1) });
+        let open = open.map(|(id, taken, slots)| Transfer {
+            id,
+            slots,
+            taken: (taken & !INCOMPLETE).checked_sub(1),
+            is_incomplete: taken & INCOMPLETE != 0,
+        });
         let over = transfer()?.map(|(id, _, slots)| Over { id, slots });
         *ownership.state.lock() = State { open, decided, over };
         if !refused.is_empty() {

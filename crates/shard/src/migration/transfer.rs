@@ -9,6 +9,7 @@
 //!          | 3 | number u32 | piece*           taker: take this
 //!          | 4 | number u32 | clock u64 | piece*   taker: take this, which is the last, and serve them
 //!          | 5                                 taker: refuse them
+//!          | 6 | slots                         either: behind this transfer it has these slots and no others (since version 6)
 //! piece    = 0 | slot u16 | length u32 | items           all of a slot
 //!          | 1 | slot u16 | version u32 | lineage u64 | length u32 | entry    what has been executed there since
 //!          | 2 | slot u16 | length u32 | name | length u32 | sha    the function that the next entry calls
@@ -21,6 +22,7 @@
 use slotcast_base::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
 use slotcast_base::id::TransferId;
 use slotcast_base::time::Millis;
+use slotcast_base::version::understood;
 use slotcast_tracking::slots::Slots;
 
 use crate::migration::ownership::{put_id, put_slots, read_id, read_slots};
@@ -32,6 +34,9 @@ const MORE: u8 = 3;
 
 /// Nodes know [`Piece::More`] since this [version](slotcast_base::version).
 pub const MORE_SINCE: u16 = 5;
+
+/// Nodes know [`TransferStep::Reconcile`] since this version.
+pub const RECONCILE_SINCE: u16 = 6;
 
 /// What a log says of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +65,8 @@ pub enum TransferStep<'a> {
     },
     /// Taker: it won't have them.
     Refuse,
+    /// Either, if its log has lost steps: all transfers up to this one are over, and have left it with these slots.
+    Reconcile(Slots),
 }
 
 impl TransferStep<'_> {
@@ -90,6 +97,10 @@ impl TransferStep<'_> {
                 out.extend_from_slice(pieces);
             }
             TransferStep::Refuse => out.push(5),
+            TransferStep::Reconcile(slots) => {
+                out.push(6);
+                put_slots(out, slots);
+            }
         }
     }
 }
@@ -108,6 +119,7 @@ pub fn read_step(mut from: &[u8]) -> Result<(TransferId, TransferStep<'_>), Malf
             pieces: std::mem::take(&mut from),
         },
         [5] => TransferStep::Refuse,
+        [6] if understood() >= RECONCILE_SINCE => TransferStep::Reconcile(read_slots(&mut from)?),
         _ => return Err(Malformed),
     };
     if from.is_empty() { Ok((id, step)) } else { Err(Malformed) }
@@ -201,6 +213,7 @@ mod tests {
             TransferStep::Take { number: 8, pieces: &pieces },
             TransferStep::Adopt { number: 9, clock: 77, pieces: &[] },
             TransferStep::Refuse,
+            TransferStep::Reconcile([1, 2, 9].into_iter().collect()),
         ] {
             let mut bytes = Vec::new();
             step.put(id, &mut bytes);

@@ -464,6 +464,22 @@ impl Shard {
         shifts == self.stamp.applied().shifts() && slots.iter().all(is_same)
     }
 
+    /// The same in a salvage that has missed entries, where slots lag behind what the draft has seen. Only a slot that is ahead shows
+    /// that another write came in between. The others take the draft's counters, so that the next comparison is exact.
+    pub(crate) fn may_be_unchanged(&self, shifts: u64, slots: &[(u16, Fingerprint)]) -> bool {
+        let (mut keyspace, mut holds) = (&self.keyspace, shifts == self.stamp.applied().shifts());
+        for (slot, seen) in slots {
+            if slot & DATABASE_BIT != 0 {
+                keyspace = self.keyspace.database((slot & !DATABASE_BIT).into());
+            } else if self.ownership.serves(*slot) && keyspace.version(*slot) <= seen.versions.0 {
+                keyspace.lock(*slot).set_versions(seen.versions);
+            } else {
+                holds = false;
+            }
+        }
+        holds
+    }
+
     /// Appends as of when a script's reply is true, if its client wants to know. EXEC says that itself.
     pub fn put_stamp(&self, job: &Job, (asker, index): (Asker, u64), out: &mut Vec<u8>) {
         if let (true, None, Some((command, args))) = (asker.stamped, &job.watched, job.requests.first()) {

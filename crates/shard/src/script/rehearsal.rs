@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use foldhash::HashSet;
+use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Millis;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage};
@@ -29,12 +30,14 @@ use tokio::time::Instant;
 use crate::Shard;
 use crate::asker::{Asker, PieceReply};
 use crate::forwarding::tag::Tag;
+use crate::log::compared::ComparedKeys;
 use crate::log::condition::{Condition, VOID};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, Waiting};
 use crate::log::proposal::{self, DATABASE_BIT, UNIT_HEAD, Unit, Units};
 use crate::log::proposer::{ENTRY_BYTES, Head, Proposer, Rehearse};
 use crate::log::selection::{Selection, Sorted};
+use crate::migration::ownership;
 use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job, Performed};
 use crate::script::{ALLOWANCE, patience};
@@ -84,6 +87,14 @@ impl Shard {
 }
 
 impl Rehearse for Shard {
+    fn progress(&self) -> ownership::Progress {
+        self.ownership.progress()
+    }
+
+    fn preamble(&self, has_ownership: bool, keys: &ComparedKeys, time: LogTime) -> Vec<u8> {
+        self.write_preamble(has_ownership, keys, time)
+    }
+
     fn selections(self: Arc<Self>) -> Vec<Selection> {
         self.databases().map(|database| database.selection()).collect()
     }
@@ -270,6 +281,9 @@ impl Rehearsal {
             Unit::Expire(keys) => self.follow_removals(keys.iter().map(|key| (*key, Cause::Expiry))),
             Unit::EvictUnchanged(keys) => self
                 .follow_removals(keys.iter().map(|(key, version)| (*key, Cause::Eviction(Some(*version))))),
+            Unit::EvictUpTo(keys) => {
+                self.follow_removals(keys.iter().map(|(key, version)| (*key, Cause::EvictionUpTo(*version))))
+            }
             // An answer among the units that were sent stands for a step that is not executed.
             Unit::Tag(_) | Unit::Answer([0, ..]) => Some(()),
             _ => None,
@@ -337,6 +351,7 @@ impl Rehearsal {
             match cause {
                 Cause::Expiry => _ = locked.expire(key),
                 Cause::Eviction(version) => _ = locked.evict(key, version),
+                Cause::EvictionUpTo(version) => _ = locked.evict_up_to(key, version),
             }
         }
         Some(())

@@ -7,7 +7,8 @@
 //! waits for all of it.
 //!
 //! Scripts run when their entry is formed, on the state that it will find. So no entry may be under way then: while scripts wait,
-//! entries go one at a time. The same holds when the [`Condition`] of a script that has run aside is checked.
+//! entries go one at a time. The same holds when the [`Condition`] of a script that has run aside is checked, and when the
+//! versions of [compared keys](ComparedKeys) are read for a preamble.
 //!
 //! Every connection has at most one piece under way, so what waits here is bounded by the connections' query
 //! buffers.
@@ -20,6 +21,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use slotcast_base::codec::put_bytes;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Alarm;
 use slotcast_event_loop::class::Class;
@@ -38,6 +40,7 @@ use crate::fills::backlog::{Backlog, Batch};
 use crate::fills::fence::Fence;
 use crate::fills::pending_writes::PendingWrites;
 use crate::history::History;
+use crate::log::compared::ComparedKeys;
 use crate::log::condition::{Condition, VOID};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::pace::Pace;
@@ -45,12 +48,15 @@ use crate::log::parts::{self, PART_BYTES};
 use crate::log::piece::{Piece, PieceStep, Pieces, Waiting};
 use crate::log::proposal;
 use crate::log::selection::Selection;
+use crate::migration::ownership::Progress;
 use crate::stamp::Stamper;
 
 /// Parts of a long piece on their way at once.
 const PARTS_IN_FLIGHT: usize = 3;
 /// Times that the sockets are polled for further writes before an entry leaves, at most.
 const POLLS: usize = 4;
+/// Entries that repeat the ownership after it has changed. Damage to a disk may take several neighbours.
+const RESTATEMENTS: u8 = 8;
 /// Bytes of an entry, unless a single piece is larger.
 pub const ENTRY_BYTES: usize = 256 << 10;
 /// Units of an entry, unless a single piece has more.
@@ -74,6 +80,12 @@ pub trait Rehearse: Send + Sync {
 
     /// The index behind the last entry applied if a condition holds, or else [`VOID`].
     fn check(&self, condition: &Condition) -> u64;
+
+    /// How far its transfers have come.
+    fn progress(&self) -> Progress;
+
+    /// The preamble of an entry with this time.
+    fn preamble(&self, has_ownership: bool, keys: &ComparedKeys, time: LogTime) -> Vec<u8>;
 
     /// The databases that have been used.
     fn selections(self: Arc<Self>) -> Vec<Selection>;
@@ -100,6 +112,10 @@ struct Queue {
     waiting: Waiting,
     /// Whether any of them has a script.
     has_scripts: bool,
+    /// Whether any of them may compare versions.
+    has_comparisons: bool,
+    /// The progress of transfers at the last entry, and how many entries are still to repeat the ownership.
+    restated: (Progress, u8),
     pace: Pace,
     fence: Fence,
     /// Pieces too long for an entry.
@@ -114,6 +130,7 @@ struct Queue {
 struct Long {
     piece: Piece,
     parts: VecDeque<Vec<u8>>,
+    compared: ComparedKeys,
 }
 
 impl Queue {
@@ -129,8 +146,18 @@ impl Queue {
 
     /// Whether the next entry may depend on the keys, so that none may be under way.
     fn needs_idle(&self) -> bool {
-        let is_to_be_checked = |long: &Long| long.parts.len() == 1 && long.piece.condition().is_some();
-        self.has_scripts || self.long.front().is_some_and(is_to_be_checked)
+        let is_to_be_checked = |long: &Long| {
+            long.parts.len() == 1 && (long.piece.condition().is_some() || !long.compared.is_empty())
+        };
+        self.has_scripts || self.has_comparisons || self.long.front().is_some_and(is_to_be_checked)
+    }
+
+    /// To be called when pieces have been taken; whether they may compare versions.
+    fn take_comparisons(&mut self) -> bool {
+        let had_any = self.has_comparisons;
+        self.has_comparisons =
+            had_any && self.waiting.iter().any(|(_, units)| !ComparedKeys::of(units).is_empty());
+        had_any
     }
 
     fn may_send_part(&self) -> bool {
@@ -139,12 +166,12 @@ impl Queue {
 
     /// The next part of a long piece; the piece itself comes with the last one. `None`: there is none, or it is the turn of
     /// the others, who get every second entry.
-    fn next_part(&mut self) -> Option<(Vec<u8>, Option<Piece>)> {
+    fn next_part(&mut self) -> Option<(Vec<u8>, Option<Long>)> {
         self.was_part = !self.long.is_empty() && (!self.was_part || self.waiting.is_empty());
         let long = self.long.front_mut().filter(|_| self.was_part)?;
         let part = long.parts.pop_front()?;
         let is_last = long.parts.is_empty();
-        Some((part, if is_last { self.long.pop_front().map(|long| long.piece) } else { None }))
+        Some((part, if is_last { self.long.pop_front() } else { None }))
     }
 }
 
@@ -160,6 +187,8 @@ impl Proposer {
         let queue = Mutex::new(Queue {
             waiting: VecDeque::new(),
             has_scripts: false,
+            has_comparisons: false,
+            restated: Default::default(),
             pace: Pace::new(Instant::now()),
             fence: Fence::default(),
             long: VecDeque::new(),
@@ -218,7 +247,9 @@ impl Proposer {
         match self.is_long(&units) && !has_scripts {
             true => self.queue_long(piece, units),
             false => {
+                let compares = !self.compared(&units).is_empty();
                 let mut queue = self.queue.lock();
+                queue.has_comparisons |= compares;
                 queue.has_scripts |= has_scripts || piece.condition().is_some();
                 queue.waiting.push_back((piece, units));
             }
@@ -268,8 +299,9 @@ impl Proposer {
             return refuse([piece]);
         }
         let parts = parts::cut(self.version(), &units);
+        let compared = self.compared(&units);
         drop(units);
-        self.queue.lock().long.push_back(Long { piece, parts });
+        self.queue.lock().long.push_back(Long { piece, parts, compared });
     }
 
     /// Has a history begin, if the present one is outdated and still there when it comes to it.
@@ -311,9 +343,9 @@ impl Proposer {
         // A beginning that went alone and was refused would be proposed again and again for the piece behind it.
         let least = if has_history { 1 } else { 2 };
         match part {
-            Some((part, piece)) => {
+            Some((part, ended)) => {
                 drop(queue);
-                self.propose_part(part, piece, time);
+                self.propose_part(part, ended, time);
             }
             None if queue.has_scripts => {
                 let fitting = fitting(&queue.waiting, least);
@@ -323,8 +355,9 @@ impl Proposer {
             }
             None => {
                 let (pieces, bytes) = self.gather(&mut queue.waiting, least, time);
+                let may_compare = queue.take_comparisons();
                 drop(queue);
-                self.propose(pieces, bytes, time, part_fits);
+                self.propose(pieces, self.with_preamble(bytes, may_compare, time), time, part_fits);
             }
         }
         self.queue.lock().due(now)
@@ -352,12 +385,49 @@ impl Proposer {
     }
 
     /// The last part, which has the piece, goes even if its condition has failed, so that the replicas free the other parts.
-    fn propose_part(self: &Arc<Self>, mut part: Vec<u8>, piece: Option<Piece>, time: LogTime) {
+    fn propose_part(self: &Arc<Self>, mut part: Vec<u8>, ended: Option<Long>, time: LogTime) {
         parts::stamp(&mut part, time, self.stamp.seed());
-        if let Some(condition) = piece.as_ref().and_then(Piece::condition).filter(|it| it.is_positional()) {
-            parts::put_unseen(self.shard().map_or(VOID, |shard| shard.check(condition)), &mut part);
+        if let Some(Long { piece, compared, .. }) = &ended {
+            let condition = piece.condition().filter(|condition| condition.is_positional());
+            let preamble = self.preamble(compared, time);
+            if condition.is_some() || preamble.is_some() {
+                let unseen = self.shard().zip(condition).map(|(shard, condition)| shard.check(condition));
+                parts::put_unseen(unseen.unwrap_or(VOID), &mut part);
+            }
+            if let Some(preamble) = preamble {
+                part.reserve_exact(size_of::<u32>() + preamble.len());
+                put_bytes(&mut part, &preamble);
+            }
         }
-        self.propose(Vec::from_iter(piece), part, time, true);
+        self.propose(Vec::from_iter(ended.map(|long| long.piece)), part, time, true);
+    }
+
+    /// The keys that a preamble is to name for these units.
+    fn compared(&self, units: &[u8]) -> ComparedKeys {
+        let keys = ComparedKeys::of(units);
+        if keys.is_empty() || self.version() >= proposal::PREAMBLE_SINCE {
+            keys
+        } else {
+            ComparedKeys::default()
+        }
+    }
+
+    /// That of the next entry, if it needs one.
+    fn preamble(&self, keys: &ComparedKeys, time: LogTime) -> Option<Vec<u8>> {
+        let shard = self.shard().filter(|_| self.version() >= proposal::PREAMBLE_SINCE)?;
+        let (progress, mut queue) = (shard.progress(), self.queue.lock());
+        let left = if queue.restated.0 == progress { queue.restated.1 } else { RESTATEMENTS };
+        queue.restated = (progress, left.saturating_sub(1));
+        drop(queue);
+        (left > 0 || !keys.is_empty()).then(|| shard.preamble(left > 0, keys, time))
+    }
+
+    fn with_preamble(&self, entry: Vec<u8>, may_compare: bool, time: LogTime) -> Vec<u8> {
+        let units = if may_compare { &entry[proposal::header_len()..] } else { &[] };
+        match self.preamble(&self.compared(units), time) {
+            Some(preamble) => proposal::with_preamble(&entry, &preamble),
+            None => entry,
+        }
     }
 
     /// Takes the pieces that fit into an entry, and `least` of them in any case.
@@ -384,9 +454,12 @@ impl Proposer {
         let mut queue = self.queue.lock();
         pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
         queue.has_scripts = queue.waiting.iter().any(|(piece, _)| piece.is_scripted());
+        queue.take_comparisons();
         drop(queue);
         match entry {
-            Some((pieces, bytes)) => self.propose(pieces, bytes, time, for_part),
+            Some((pieces, bytes)) => {
+                self.propose(pieces, self.with_preamble(bytes, true, time), time, for_part)
+            }
             None => self.note_return(time, taken, for_part),
         }
     }

@@ -4,12 +4,15 @@
 //! what its log says of transfers is in order. One that gets nowhere holds up no others. A migration goes in parts; of each the two shards' own logs decide, and the topology
 //! follows with [`Change::Migrated`](crate::change::Change). How slots are brought over is not known here.
 
+pub mod survey;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, TransferId};
 use slotcast_base::time::Millis;
 
+use crate::migrations::survey::{Holdings, Survey, corrections};
 use crate::slot_map::SlotMap;
 
 /// Nodes know migrations since this [version](slotcast_base::version).
@@ -33,6 +36,9 @@ pub struct Migrations {
     pub over: Vec<Migration>,
     /// How the slots of those shards have changed that ever took part.
     changed: BTreeMap<GroupId, Changed>,
+    /// While the slot map may lag behind the shards' logs. No migration is at work meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survey: Option<Survey>,
 }
 
 /// Slots that go from a shard to another.
@@ -125,6 +131,44 @@ impl Migrations {
         self.changed.extend(shards.map(|shard| (shard, Changed { taken: TransferId::default(), epoch })));
     }
 
+    /// The newest transfer of a shard whose outcome the slot map shows: a log that has come no further must agree with the map.
+    /// `None`: no slot has ever moved, or the map is in doubt.
+    pub fn settled(&self, shard: GroupId) -> Option<TransferId> {
+        let settled = match self.open.iter().find(|open| open.from == shard || open.to == shard) {
+            Some(open) => self.taken_by(open.to).max(TransferId::end_of(open.id.saturating_sub(1))),
+            None => TransferId::end_of(self.last),
+        };
+        (self.last > 0 && self.survey.is_none()).then_some(settled)
+    }
+
+    /// Takes a shard's report, and ends the [`survey`] when all `shards` have made theirs.
+    pub fn report(
+        &mut self,
+        epoch: u64,
+        (shard, holdings): (GroupId, &Holdings),
+        shards: &[GroupId],
+        owned: &mut SlotMap,
+    ) -> bool {
+        let Some(survey) = &mut self.survey else { return false };
+        survey.insert(shard, holdings.clone());
+        survey.retain(|shard, _| shards.contains(shard));
+        let Some(survey) = self.survey.take_if(|survey| survey.len() == shards.len()) else { return true };
+        for (slot, shard) in corrections(&survey, owned) {
+            self.begin_anew(owned.owner(slot).into_iter().chain([shard]), epoch);
+            owned.assign(slot, shard);
+        }
+        while let Some(at) = self.open.iter().position(|open| open.left(owned) == 0) {
+            self.end(at, State::Done);
+        }
+        // New numbers put all that the logs know into the past, where the map decides.
+        self.last = survey.values().map(|held| held.newest.migration).fold(self.last, u64::max);
+        for open in &mut self.open {
+            self.last += 1;
+            open.id = self.last;
+        }
+        true
+    }
+
     /// The epoch as of which a shard has the slots it has.
     pub fn epoch_of(&self, shard: GroupId) -> u64 {
         self.changed.get(&shard).map_or(0, |changed| changed.epoch)
@@ -150,7 +194,7 @@ impl Migrations {
         let shares = |other: &&Migration| {
             [other.from, other.to].iter().any(|shard| [migration.from, migration.to].contains(shard))
         };
-        self.open.iter().find(shares).is_some_and(|first| first.id == migration.id)
+        self.survey.is_none() && self.open.iter().find(shares).is_some_and(|first| first.id == migration.id)
     }
 
     fn end(&mut self, at: usize, state: State) {
@@ -287,6 +331,24 @@ mod tests {
         let failed = failed.map(str::to_owned);
         topology.apply(index, &Change::Migrated { transfer, slots, now: 6, failed });
         topology.epoch == index
+    }
+
+    #[test]
+    fn a_survey_holds_migrations_up_and_numbers_them_behind_all_that_the_logs_know() {
+        let mut topology = topology();
+        assert!(migrate(&mut topology, 1, vec![wanted(0, 9, 1, 2)]));
+        topology.migrations.survey = Some(Survey::new());
+        for (index, shard) in (2..).zip(SHARDS) {
+            let migrations = &topology.migrations;
+            assert!(!migrations.is_at_work(&migrations.open[0]) && migrations.settled(shard).is_none());
+            let holdings = Holdings { newest: TransferId::end_of(7), ..Holdings::default() };
+            topology.apply(index, &Change::Surveyed { shard, holdings });
+        }
+        let settled = |topology: &Topology| SHARDS.map(|shard| topology.migrations.settled(shard).unwrap());
+        assert_eq!(settled(&topology), [7, 7, 8].map(TransferId::end_of));
+        let transfer = TransferId { migration: 8, term: 1, turn: 1 };
+        topology.apply(9, &Change::Migrated { transfer, slots: vec![(0, 4)], now: 6, failed: None });
+        assert_eq!(settled(&topology), [transfer, transfer, TransferId::end_of(8)]);
     }
 
     #[test]

@@ -9,6 +9,9 @@
 //!
 //! Steps for the taker go to the node that leads it, over the bus, one after the other; they may get lost or come twice.
 
+mod reconciliation;
+mod steps;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,22 +28,20 @@ use slotcast_config::setting::EvictionPolicy;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::workers::{Strand, Workers};
 use slotcast_shard::Shard;
-use slotcast_shard::asker::PieceReply;
-use slotcast_shard::log::mailbox::ReturnAddress;
-use slotcast_shard::log::piece::{Piece, PieceStep};
-use slotcast_shard::log::proposal::put_transfer;
 use slotcast_shard::migration::departure::Departure;
 use slotcast_shard::migration::ownership::TransferState;
-use slotcast_shard::migration::transfer::{MORE_SINCE, TransferStep, read_step};
+use slotcast_shard::migration::transfer::{MORE_SINCE, Piece, TransferStep, read_step};
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
-use slotcast_topology::migrations::{Migration, Ranges, State, each};
+use slotcast_topology::migrations::{Migration, Ranges, State, Wanted, each};
 use slotcast_topology::view::View;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::slot::SLOTS;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::hosted::Hosted;
+use crate::node::migration::reconciliation::{keep_reconciled, reconcile};
+use crate::node::migration::steps::{log, submit, units_of};
 
 /// The bus's service number.
 const MIGRATION_SERVICE: u8 = 5;
@@ -72,9 +73,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Why a worker has not answered.
 const STOPPING: &str = "this node is stopping";
+/// What a taker says to a giver whose log has lost a transfer.
+const FORGOTTEN: &str =
+    "the source shard was recovered from a replica that had missed a part of this migration";
 
 /// Carries migrations out whose giver this node leads, and takes what others bring; for ever.
 pub async fn migrate(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
+    futures::future::join(drive(cluster, hosted, config), keep_reconciled(cluster, hosted)).await;
+}
+
+async fn drive(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
     let taker =
         Arc::new(Taker { hosted: hosted.clone(), view: cluster.view(), config, coming: Mutex::default() });
     let desk = taker.clone();
@@ -144,6 +152,7 @@ impl Giver<'_> {
     /// The next part of a migration.
     async fn advance(&mut self, view: &View, migration: &Migration) -> Result<(), String> {
         let giver = self.hosted.shards.load().get(&migration.from).cloned().ok_or("this node has no copy")?;
+        reconcile(&giver, &view.topology).await?;
         if let Some(frozen) = giver.ownership.giving() {
             self.decide(&giver, migration.to, frozen).await?;
         }
@@ -160,10 +169,12 @@ impl Giver<'_> {
         if slots.is_empty() {
             return Err("they have gone, and this node doesn't know yet where to".into());
         }
-        match self.bring(&giver, migration, slots).await? {
-            true => (self.since, self.at_once) = (None, (self.at_once * 2).min(AT_ONCE)),
+        match self.bring(&giver, migration, slots.clone()).await {
+            Err(why) if why == FORGOTTEN => self.start_over(&giver, migration, &slots).await?,
+            Err(why) => return Err(why),
+            Ok(true) => (self.since, self.at_once) = (None, (self.at_once * 2).min(AT_ONCE)),
             // No failure, however long the snapshot takes.
-            false => sleep(PAUSE).await,
+            Ok(false) => sleep(PAUSE).await,
         }
         Ok(())
     }
@@ -387,6 +398,21 @@ impl Giver<'_> {
         self.publish(end, Vec::new(), Some(why.to_owned())).await
     }
 
+    /// Replaces a migration by another for the slots that are left. The taker then drops what the topology has not given it.
+    async fn start_over(
+        &self,
+        giver: &Arc<Shard>,
+        migration: &Migration,
+        slots: &Slots,
+    ) -> Result<(), String> {
+        self.end(giver, migration, FORGOTTEN).await?;
+        if migration.is_arranged {
+            return Ok(()); // The planner asks again.
+        }
+        let wanted = vec![Wanted { slots: slots.ranges(), from: migration.from, to: migration.to }];
+        self.cluster.propose(&Change::Migrate { wanted, now: self.hosted.clock.machine() }).await
+    }
+
     /// Gives a migration up that has got nowhere for long.
     async fn note_failure(&mut self, migration: &Migration, why: &str) {
         let now = Instant::now();
@@ -464,6 +490,12 @@ impl Taker {
         // Unit, length, transfer.
         let (id, step) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
         let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no copy")?;
+        if shard.ownership.standing(id) == TransferState::Unheard {
+            reconcile(&shard, &self.view.load_full().topology).await?;
+            if comes_again(&shard, id, &step) {
+                return Err(FORGOTTEN.into());
+            }
+        }
         if shard.due_shift().is_some() && !matches!(step, TransferStep::Refuse) {
             return Err(format!("the time of {} is about to be put right", shard.id));
         }
@@ -518,33 +550,16 @@ impl Taker {
     }
 }
 
+/// Whether a step begins with a slot that its migration has brought already.
+fn comes_again(taker: &Shard, id: TransferId, step: &TransferStep<'_>) -> bool {
+    let TransferStep::Take { mut pieces, .. } = *step else { return false };
+    let Ok(Piece::Slot(slot, _)) = Piece::read(&mut pieces) else { return false };
+    taker.ownership.went_over(id.migration).is_some_and(|(_, slots)| slots.contains(slot))
+}
+
 /// How much longer so many bytes may take than a few.
 fn time_for(bytes: usize) -> Duration {
     Duration::from_secs((bytes / BYTES_A_SECOND) as u64)
-}
-
-/// Brings a step into the log of a shard that this node leads, and waits until it is applied.
-async fn log(shard: &Shard, id: TransferId, step: &TransferStep<'_>, limit: Duration) -> Result<(), String> {
-    submit(&Workers::default(), shard, units_of(id, step), limit).await
-}
-
-fn units_of(id: TransferId, step: &TransferStep<'_>) -> Vec<u8> {
-    let mut units = Vec::new();
-    put_transfer(id, step, &mut units);
-    units
-}
-
-/// `workers` cut a long step into parts.
-async fn submit(workers: &Workers, shard: &Shard, units: Vec<u8>, limit: Duration) -> Result<(), String> {
-    let proposer = shard.proposer().ok_or("its group is not open")?;
-    let (reply, answer) = ReturnAddress::here();
-    let steps = vec![PieceStep::Logged];
-    workers.start(move || proposer.submit(Piece::of(reply, steps), units));
-    match timeout(limit, answer).await {
-        Ok(Ok(PieceReply::Applied { .. })) => Ok(()),
-        Ok(Ok(_)) => Err(format!("{} has another leader", shard.id)),
-        Ok(Err(_)) | Err(_) => Err(format!("{} does not say whether it has taken it", shard.id)),
-    }
 }
 
 /// How a transfer stands, or why that isn't known, as bytes.
