@@ -39,7 +39,12 @@ fn the_console_has_the_login_of_the_metrics() {
     let mut client = node.connect();
     client.ask("AUTH secret");
     assert_eq!(client.ask("ACL SETUSER app on >pass +get ~*"), "OK");
-    for (path, without_info) in [("/", 401), ("/console/console.js", 403), (STATE, 403)] {
+    for (path, without_info) in [
+        ("/", 401),
+        ("/console/console.js", 403),
+        (STATE, 403),
+        ("/console/chart.svg?width=400&start=0&top=1&line=,", 403),
+    ] {
         let status = |headers: &str| request(port, "GET", path, headers).0;
         let statuses = ["".to_owned(), basic("default:wrong"), basic("app:pass"), basic("default:secret")];
         assert_eq!(statuses.map(|headers| status(&headers)), [401, 401, without_info, 200], "{path}");
@@ -139,5 +144,32 @@ fn the_largest_key_is_found_among_many_and_forgotten_when_it_is_gone() {
     assert!(!client.ask("KEYSTATS LARGE").contains("\"large\""));
     for (line, error) in [("KEYSTATS HOT COUNT 0", "greater than 0"), ("KEYSTATS LARGE 5", "syntax error")] {
         assert!(client.ask(line).contains(error), "{line}");
+    }
+}
+
+#[test]
+fn charts_are_drawn_with_their_gaps_and_nonsense_is_refused() {
+    let (_node, port) = scraped(&[]);
+    let chart = |query: &str| request(port, "GET", &format!("/console/chart.svg?{query}"), "");
+    let (status, svg) = chart("width=400&start=86390&top=50&line=0,1000,,500,,1,2");
+    assert_eq!(
+        (status, svg.matches("<polygon").count(), svg.matches("<circle").count()),
+        (200, 2, 1),
+        "{svg}"
+    );
+    assert!(svg.contains("23:59:50") && svg.contains("00:00:10"), "{svg}");
+    let hour = ["1000"; 721].join(",");
+    assert_eq!(chart(&format!("width=4000&start=86400&top={}&line={hour}&line=,", 1u64 << 50)).0, 200);
+    assert_eq!(chart("width=100&start=0&top=1&line=,").0, 200);
+    for rest in [
+        "top=0&line=1,2",
+        "top=NaN&line=1,2",
+        "top=1",
+        "top=1&line=1",
+        "top=1&line=1,<b>",
+        "top=1&line=,&line=,&line=,",
+        &format!("top=1&line={hour},1"),
+    ] {
+        assert_eq!(chart(&format!("width=400&start=0&{rest}")).0, 400, "{rest}");
     }
 }

@@ -1,8 +1,8 @@
 //! The port of /metrics, /ready, /live and the console: HTTP, one answer a connection, in clear.
 //!
 //! /metrics tells what INFO tells, to those who may use INFO: a scrape says a user and a password (HTTP's Basic), or is the
-//! default user, as a new connection of a client is. The console has the same login. /ready and /live are for load balancers and
-//! probes, which have no password.
+//! default user, as a new connection of a client is. The console has the same login. /ready, /live and /member are for load
+//! balancers and probes, which have no password.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -34,7 +34,7 @@ use crate::server::Server;
 use crate::server::admin::readiness;
 use crate::server::console::history::Span;
 use crate::server::console::viewer::{Viewer, may_send};
-use crate::server::console::{files, state};
+use crate::server::console::{chart, files, state};
 
 /// Connections at once: Prometheus has one a scrape. Further ones wait to be accepted.
 const AT_ONCE: usize = 8;
@@ -47,6 +47,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// What the console's page asks for.
 const STATE: &str = "/console/state.json";
+const CHART: &str = "/console/chart.svg";
+/// Whether the node with the host name in the query belongs to the cluster: asked before its machine is taken away.
+const MEMBER: &str = "/member";
 
 /// Prometheus's text format.
 const FORMAT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
@@ -82,7 +85,7 @@ pub async fn answer(listener: TcpListener, server: Arc<Server>) {
 async fn respond(server: &Server, from: SocketAddr, request: &Request<()>) -> Response<String> {
     let (path, context) = (request.uri().path(), &*server.context);
     let file = files::find(path);
-    if file.is_none() && !["/metrics", "/ready", "/live", STATE].contains(&path) {
+    if file.is_none() && !["/metrics", "/ready", "/live", MEMBER, STATE, CHART].contains(&path) {
         return refusal(StatusCode::NOT_FOUND, "The console is at /, and the figures are at /metrics.\n");
     }
     if request.method() != Method::GET && request.method() != Method::HEAD {
@@ -94,6 +97,7 @@ async fn respond(server: &Server, from: SocketAddr, request: &Request<()>) -> Re
             None => Response::new("ready\n".to_owned()),
         },
         "/live" => Response::new("live\n".to_owned()),
+        MEMBER => membership(context, request.uri().query().unwrap_or_default()),
         _ => match (login(context, from, request).filter(Login::is_authenticated), file) {
             (None, _) => challenge(),
             (Some(login), _) if !may_send(login.user(), &["info"]) => {
@@ -106,6 +110,10 @@ async fn respond(server: &Server, from: SocketAddr, request: &Request<()>) -> Re
             }
             (Some(_), Some((kind, text))) => for_browser(kind, text.to_owned()),
             (Some(login), None) if path == STATE => console_state(server, &login, request).await,
+            (Some(_), None) if path == CHART => match request.uri().query().and_then(chart::svg) {
+                Some(svg) => for_browser("image/svg+xml", svg),
+                None => refusal(StatusCode::BAD_REQUEST, "The query describes no chart.\n"),
+            },
             (Some(_), None) => {
                 let mut response = Response::new(page(context));
                 response.headers_mut().insert(CONTENT_TYPE, FORMAT);
@@ -113,6 +121,19 @@ async fn respond(server: &Server, from: SocketAddr, request: &Request<()>) -> Re
             }
         },
     }
+}
+
+fn membership(context: &Context, query: &str) -> Response<String> {
+    let Some(name) = query.strip_prefix("name=").filter(|name| !name.is_empty()) else {
+        return refusal(StatusCode::BAD_REQUEST, "Ask for /member?name=HOSTNAME.\n");
+    };
+    let Some(view) = context.view().filter(|view| view.topology.nodes.contains_key(&view.me)) else {
+        return refusal(StatusCode::SERVICE_UNAVAILABLE, "This node belongs to no cluster.\n");
+    };
+    let mut names = view.topology.nodes.values().filter_map(|node| node.name());
+    Response::new(
+        if names.any(|known| known.eq_ignore_ascii_case(name)) { "yes\n" } else { "no\n" }.to_owned(),
+    )
 }
 
 async fn console_state(server: &Server, login: &Login, request: &Request<()>) -> Response<String> {

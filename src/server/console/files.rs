@@ -4,7 +4,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-/// The page loads only these files and its state, runs no inline script, and cannot turn a string into markup.
+/// The page loads only these files, its state and its charts, runs no inline script, and cannot turn a string into markup.
 pub const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
@@ -16,12 +16,10 @@ pub fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/console.js" => (SCRIPT, include_str!("page/console.js")),
         "/console/charts.js" => (SCRIPT, include_str!("page/charts.js")),
         "/console/cluster.js" => (SCRIPT, include_str!("page/cluster.js")),
+        "/console/plot.js" => (SCRIPT, include_str!("page/plot.js")),
         "/console/tables.js" => (SCRIPT, include_str!("page/tables.js")),
         "/console/text.js" => (SCRIPT, include_str!("page/text.js")),
         "/console/icon.svg" => ("image/svg+xml", include_str!("page/icon.svg")),
-        "/console/uplot/uPlot.iife.min.js" => (SCRIPT, include_str!("page/uplot/uPlot.iife.min.js")),
-        "/console/uplot/uPlot.min.css" => (STYLE, include_str!("page/uplot/uPlot.min.css")),
-        "/console/uplot/LICENSE" => ("text/plain; charset=utf-8", include_str!("page/uplot/LICENSE")),
         _ => return None,
     })
 }

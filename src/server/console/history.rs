@@ -11,9 +11,9 @@ use slotcast_session::sampling::durations::Durations;
 use tokio::time::{Instant, sleep};
 
 /// Milliseconds between two points. They are taken at multiples of it, so that the page can add up the nodes.
-const INTERVAL: u64 = 5_000;
+pub const INTERVAL: u64 = 5_000;
 /// Points that are kept, the newest: an hour.
-const MAX_POINTS: usize = 720;
+pub const MAX_POINTS: usize = 720;
 /// Points for a page that has the earlier ones.
 const RECENT_POINTS: usize = 4;
 

@@ -4,6 +4,7 @@
 //! ([`Console::look`]), and [`state`] joins them and leaves out what the user may not see. Nodes exchange nothing for the
 //! console while no page is open; each only keeps its own [`history`].
 
+pub mod chart;
 pub mod files;
 mod health;
 pub mod history;

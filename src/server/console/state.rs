@@ -73,6 +73,7 @@ fn nodes(context: &Context, view: Option<&View>, reports: &Reports) -> Vec<Value
             "id": id.to_string(),
             "address": address(context, view, id),
             "region": view.and_then(|view| view.topology.nodes.get(&id)).map_or("", |node| &node.region),
+            "zone": view.and_then(|view| view.topology.nodes.get(&id)).map_or("", |node| &node.zone),
             "serving": id == context.me,
             "up": report.is_some() || view.is_none_or(|view| !view.unreachable.contains(&id)),
             "vitals": report.map(|report| &report.vitals),

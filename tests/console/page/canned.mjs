@@ -1,6 +1,7 @@
-// usage: node canned.mjs [PORT]
+// usage: node canned.mjs [PORT [CONSOLE]]
 // Serves the page's files from the source tree with made-up states, for work on its looks without a build: /good/, /failover/,
-// /moving/ and /single/. It prints their addresses.
+// /moving/ and /single/. It prints their addresses. CONSOLE is the address of a real console without a password, whose node draws the
+// charts; without it they stay empty.
 import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { extname } from "node:path";
@@ -22,7 +23,7 @@ function good() {
   const at = Math.floor(Date.now() / 1000);
   const history = Array.from({ length: 720 }, (_, step) => point(at - (at % 5) - 5 * (719 - step)));
   const vitals = { version: "0.1.0", uptime: 300_000, clients: 42, memory: 6e8, maxmemory: 2 ** 30 };
-  const nodes = [1, 2, 3].map((n) => ({ id: `n${n}`, address: `10.0.0.${n}:6379`, region: "", serving: n === 1, up: true, vitals, history }));
+  const nodes = [1, 2, 3].map((n) => ({ id: `n${n}`, address: `10.0.0.${n}:6379`, region: "", zone: `west-${n}`, serving: n === 1, up: true, vitals, history }));
   const replica = (shard, node) => ({ node: node.id, role: node === nodes[shard] ? "leader" : "follower", lag: node === nodes[shard] ? null : shard, leaving: false });
   const cells = (figure) => Array.from({ length: 1024 }, (_, cell) => figure(noise(cell + 1)));
   const names = ["product:1042", "session:9f2c41d0", "<img src=x onerror=alert(1)>", `feed:${"long:".repeat(40)}`, "\\xff\\x00"];
@@ -58,10 +59,15 @@ const STATES = {
 };
 
 const server = createServer(async (request, response) => {
-  const [, name, file] = new URL(request.url, "http://localhost").pathname.match(/^\/(\w+)\/(?:console\/([\w./]+))?$/) ?? [];
+  const { pathname, search } = new URL(request.url, "http://localhost");
+  const [, name, file] = pathname.match(/^\/(\w+)\/(?:console\/([\w./]+))?$/) ?? [];
   try {
     const state = STATES[name]();
-    const body = file === "state.json" ? JSON.stringify(state) : await readFile(new URL(`./${file ?? "index.html"}`, PAGE));
+    const made = {
+      "state.json": () => JSON.stringify(state),
+      "chart.svg": async () => (await fetch(new URL(`console/chart.svg${search}`, process.argv[3]))).text(),
+    };
+    const body = await (made[file]?.() ?? readFile(new URL(`./${file ?? "index.html"}`, PAGE)));
     response.writeHead(200, { "content-type": `${TYPES[extname(file ?? "index.html")] ?? "application/json"}; charset=utf-8` }).end(body);
   } catch {
     response.writeHead(404).end();

@@ -43,6 +43,7 @@ function start(node) {
   const flags = {
     port: first + node, "metrics-port": first + 3 + node, dir: join(folder, String(node)), requirepass: PASSWORD,
     "cluster-enabled": "yes", "cluster-seeds": [0, 1, 2].map(address), "cluster-replace-after": 3600, loglevel: "warning",
+    "availability-zone": `west-${node}`,
   };
   const words = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, ...[value].flat().map(String)]);
   const child = spawn(process.env.SLOTCAST_BINARY ?? "slotcast", words, { stdio: ["ignore", "ignore", "inherit"] });
@@ -99,7 +100,9 @@ async function showsTraffic(page) {
   const slot = await ask(0, "CLUSTER", "KEYSLOT", MARKUP);
   await page.locator("#keys .note b", { hasText: slot }).waitFor();
   await until("the slot is busy", async () => (await ask(0, "GET", MARKUP)) && page.locator("#load .note b", { hasText: slot }).count());
-  ok("the maps name its slot");
+  assert.match(await page.locator("#load .note").textContent(), /100 %/);
+  assert.doesNotMatch(await page.locator("#load").textContent(), /\/s/);
+  ok("the maps name its slot, and show no second rate of requests");
 }
 
 async function followsCluster(page) {
@@ -130,15 +133,28 @@ async function followsCluster(page) {
 
 async function looksRight(page) {
   await until("a chart has figures", async () => (await ask(0, "GET", MARKUP)) && /[1-9]/.test(await page.locator("#memory .figures").textContent()));
-  assert.equal(await page.locator("#charts canvas").count(), 6);
+  await until("all are drawn", async () => (await page.locator("#charts svg").count()) === 6);
+  await page.locator("#memory svg text", { hasText: /B$/ }).first().waitFor();
+  const colour = (selector, property) => page.locator(selector).first().evaluate((found, name) => getComputedStyle(found)[name], property);
+  const lineMatchesFigure = async () => (await colour("#memory polyline", "stroke")) === (await colour("#memory .figures b", "color"));
+  await until("the line has its colour", lineMatchesFigure);
   ok("the charts have the nodes' history");
+
+  await page.locator("#requests .field").hover();
+  await page.locator("#memory small", { hasText: /^\d\d:\d\d:\d\d$/ }).waitFor();
+  assert.equal(await page.locator(".cursor").count(), 6);
+  await page.locator("h1").hover();
+  await until("the cursor is gone", async () => (await page.locator(".cursor").count()) === 0);
+  ok("all charts show the moment under the pointer");
 
   const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
   const light = await background();
   await page.emulateMedia({ colorScheme: "dark" });
   await until("it is dark", async () => (await background()) !== light);
+  await until("the line is dark too", lineMatchesFigure);
   await page.setViewportSize({ width: 360, height: 740 });
   await until("it fits", () => page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+  await until("the charts are drawn for it", () => page.locator("#memory svg").evaluate((svg) => svg.viewBox.baseVal.width === 4 * svg.clientWidth));
   ok("it follows the dark theme, and fits a phone");
 
   await kill(0);
@@ -158,13 +174,14 @@ try {
   // The port closes a connection whose request is half a second late, which a starved browser's may be.
   await until("the page has loaded", async () => {
     await page.goto(origin);
-    await page.locator("#charts canvas").first().waitFor({ timeout: PATIENCE_MS / 4 });
-    return page.evaluate(() => [...document.styleSheets].filter((sheet) => sheet.cssRules.length > 0).length === 2);
+    await page.locator("#charts svg").first().waitFor({ timeout: PATIENCE_MS / 4 });
+    return page.evaluate(() => [...document.styleSheets].filter((sheet) => sheet.cssRules.length > 0).length === 1);
   });
   page.on("pageerror", (error) => faults.push(error.message));
   await page.locator("#health.good", { hasText: "3 of 3 nodes up" }).waitFor();
   await until("each shard has a leader", async () => (await page.locator(".node .leader").count()) === 3);
-  ok("it shows a good cluster of three nodes");
+  for (const node of [0, 1, 2]) await page.locator(".node", { hasText: address(node) }).getByText(`zone west-${node}`).waitFor();
+  ok("it shows a good cluster of three nodes, with their zones");
   await showsTraffic(page);
   await followsCluster(page);
   await looksRight(page);

@@ -1,15 +1,12 @@
 // The charts of the last hour. The page keeps each node's points, so those of a node that goes down stay in the sums.
 
 import { byAddress } from "./cluster.js";
+import { Plot } from "./plot.js";
 import { bytes, clock, count, element, fill, find, micros, percent } from "./text.js";
 
 /** @import { Point, State } from "./state.js" */
-/** @import Plot from "./uplot/uPlot.js" */
 /** @typedef {{ label: string, of: (points: Point[]) => number | null }} Line One moment's figure, of the nodes' points. */
 /** @typedef {{ id: string, title: string, format: (figure: number) => string, lines: Line[], most?: number }} Chart */
-
-/** @type {typeof Plot} */
-const uPlot = Reflect.get(globalThis, "uPlot");
 
 /** Seconds between two points. */
 const STEP = 5;
@@ -18,7 +15,8 @@ const HOUR = 3600;
 const SHORTEST = 60;
 /** After so long without a node's report, its recent points would leave a gap. */
 const GAP_MS = 10_000;
-const HEIGHT = 104;
+/** An axis ends so far above its greatest figure. */
+const HEADROOM = 1.15;
 
 /** @type {(field: keyof Point) => (points: Point[]) => number} */
 const total = (field) => (points) => points.reduce((sum, point) => sum + (point[field] ?? 0), 0);
@@ -42,8 +40,10 @@ const CHARTS = [
 
 /** @type {Map<string, { points: Map<number, Point>, heard: number }>} By node. */
 const histories = new Map();
-/** @type {Map<string, Plot>} */
+/** @type {Map<Chart, Plot>} */
 const plots = new Map();
+/** @type {number | null} Where the pointer is in a chart, from 0 to 1. All charts show that moment. */
+let pointed = null;
 let [hasGaps, heard] = [true, 0];
 
 /** Whether the next question should be for the whole hour. */
@@ -65,67 +65,36 @@ export function remember(state, isWhole) {
   }
 }
 
-/** @type {(name: string) => string} */
-const styled = (name) => getComputedStyle(document.documentElement).getPropertyValue(name);
-
-/**
- * The figures under the cursor, or the newest.
- * @type {(chart: Chart, plot: Plot) => void}
- */
-function showFigures({ id, lines, format }, plot) {
-  const pointed = plot.cursor.idx ?? null;
-  const at = pointed ?? plot.data[0].length - 1;
-  const figures = lines.map(({ label }, line) => {
-    const figure = plot.data[line + 1][at] ?? null;
-    return element("span", `line-${line}`, element("b", "", figure === null ? "–" : format(figure)), ` ${label}`);
-  });
-  fill(`#${id} .figures`, ...figures);
-  fill(`#${id} small`, pointed !== null && clock(plot.data[0][at]));
+/** The figures under the cursor, or the newest. */
+function showFigures() {
+  for (const [{ id, lines, format }, plot] of plots) {
+    const { figures } = plot;
+    if (!figures) continue;
+    const at = Math.round((pointed ?? 1) * (figures.times.length - 1));
+    const shown = lines.map(({ label }, line) => {
+      const figure = figures.lines[line][at];
+      return element("span", `line-${line}`, element("b", "", figure === null ? "–" : format(figure)), ` ${label}`);
+    });
+    fill(`#${id} .figures`, ...shown);
+    fill(`#${id} small`, pointed !== null && clock(figures.times[at]));
+    plot.mark(pointed === null ? null : at);
+  }
 }
 
 /** @type {(chart: Chart) => Plot} */
 function makePlot(chart) {
-  const area = element("div", "plot");
-  const card = element("article", "card", element("div", "head", element("h3", "", chart.title, element("small", "")), element("p", "figures")), area);
+  const plot = new Plot(chart.format);
+  const card = element("article", "card", element("div", "head", element("h3", "", chart.title, element("small", "")), element("p", "figures")), plot.area);
   card.id = chart.id;
   find("#charts").append(card);
-  const axis = { stroke: () => styled("--muted"), font: "11px system-ui, sans-serif", ticks: { show: false }, gap: 4 };
-  const binary = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512].flatMap((step) => [0, 1, 2, 3, 4].map((power) => step * 1024 ** power));
-  /** @type {Plot.Options} */
-  const options = {
-    width: area.clientWidth,
-    height: HEIGHT,
-    padding: [8, 8, 0, 0],
-    legend: { show: false },
-    cursor: { y: false, drag: { x: false, y: false }, sync: { key: "all" } },
-    scales: { y: { range: (_plot, _least, most) => [0, chart.most ?? (most > 0 ? most * 1.15 : 1)] } },
-    axes: [
-      { ...axis, size: 20, space: 80, grid: { show: false }, values: (_plot, times, _axis, _space, step) => times.map((at) => clock(at).slice(0, step < 60 ? 8 : 5)) },
-      {
-        ...axis,
-        size: 54,
-        space: 24,
-        grid: { stroke: () => styled("--line"), width: 1 },
-        values: (_plot, figures) => figures.map((figure) => (figure === 0 ? "0" : chart.format(figure))),
-        ...(chart.format === bytes && { incrs: binary.sort((a, b) => a - b) }),
-      },
-    ],
-    series: [{}, ...chart.lines.map((_, line) => ({ width: 1.5, stroke: () => styled(`--line-${line}`), fill: () => `${styled(`--line-${line}`)}1f`, points: { show: false, filter: lonePoints } }))],
-    hooks: { setCursor: [(plot) => showFigures(chart, plot)] },
-  };
-  const plot = new uPlot(options, [[], ...chart.lines.map(() => [])], area);
-  new ResizeObserver(() => plot.setSize({ width: area.clientWidth, height: HEIGHT })).observe(area);
-  plots.set(chart.id, plot);
+  for (const kind of /** @type {const} */ (["pointerdown", "pointermove", "pointerleave"])) {
+    plot.field.addEventListener(kind, ({ offsetX }) => {
+      pointed = kind === "pointerleave" ? null : Math.max(0, Math.min(1, offsetX / plot.field.clientWidth));
+      showFigures();
+    });
+  }
+  plots.set(chart, plot);
   return plot;
-}
-
-/**
- * The figures between two gaps, which no line would show.
- * @type {(plot: Plot, line: number) => number[]}
- */
-function lonePoints(plot, line) {
-  const has = (/** @type {number} */ at) => typeof plot.data[line][at] === "number";
-  return [...plot.data[0].keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1));
 }
 
 /**
@@ -155,8 +124,11 @@ export function drawCharts(state) {
   const moments = times.map((at) => nodes.flatMap((points) => points.get(at) ?? []));
   find("#charts").classList.toggle("single", !state.clustered);
   for (const chart of CHARTS.filter(({ id }) => state.clustered || id !== "replicated")) {
-    const plot = plots.get(chart.id) ?? makePlot(chart);
-    plot.setData([times, ...chart.lines.map(({ of }) => moments.map((points) => (points.length > 0 ? of(points) : null)))]);
-    showFigures(chart, plot);
+    const plot = plots.get(chart) ?? makePlot(chart);
+    const lines = chart.lines.map(({ of }) => moments.map((points) => (points.length > 0 ? of(points) : null)));
+    const top = chart.most ?? (HEADROOM * Math.max(...lines.flat().map(Number)) || 1);
+    plot.figures = { times, lines, top, unit: chart.format === bytes ? 1024 ** Math.floor(Math.log2(top) / 10) : 1 };
+    plot.draw();
   }
+  showFigures();
 }

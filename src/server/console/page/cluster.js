@@ -1,6 +1,6 @@
 // The health, the nodes with their replicas, and the maps of the slots.
 
-import { bar, bytes, count, counted, duration, element, fill, find } from "./text.js";
+import { bar, bytes, count, counted, duration, element, fill, find, percent } from "./text.js";
 
 /** @import { Heat, Node, Range, Replica, Shard, State } from "./state.js" */
 
@@ -76,7 +76,7 @@ function nodeCard(node, { shards }) {
   const card = element(
     "article",
     node.up ? "card node" : "card node lost",
-    element("h3", "", element("span", "address", node.address), element("small", "", [node.region, vitals && `v${vitals.version}`].filter(Boolean).join(" · "))),
+    element("h3", "", element("span", "address", node.address), element("small", "", [node.region, node.zone && `zone ${node.zone}`, vitals && `v${vitals.version}`].filter(Boolean).join(" · "))),
     element("p", "note", facts),
     vitals !== null && vitals.maxmemory > 0 && bar(vitals.memory / vitals.maxmemory),
     element("ul", "", ...rows),
@@ -126,7 +126,7 @@ function cellClasses({ shards, moves, keys }) {
  * @param {string} card
  * @param {Heat} heat
  * @param {string[]} classes
- * @param {{ unit: string, top: string, none: string }} words
+ * @param {{ format: (figure: number) => string, unit: string, about: string, top: string, none: string }} words
  */
 function drawMap(card, { cells, top }, classes, words) {
   const map = find(`${card} .map`);
@@ -137,10 +137,10 @@ function drawMap(card, { cells, top }, classes, words) {
     cell.className = classes[at];
     // The root keeps the others visible beside one hot cell.
     cell.style.setProperty("--heat", `${Math.round(figure > 0 ? 16 + 84 * (figure / most) ** 0.75 : 7)}%`);
-    cell.title = `Slots ${at * width}–${(at + 1) * width - 1}: ${count(figure)} ${words.unit}`;
+    cell.title = `Slots ${at * width}–${(at + 1) * width - 1}: ${words.format(figure)} ${words.unit}`;
   });
-  fill(`${card} small`, `${count(sum(cells))} ${words.unit} · ${width} slots a cell`);
-  const named = top.slice(0, 4).map(([slot, figure]) => element("span", "", element("b", "", String(slot)), ` ${count(figure)}`));
+  fill(`${card} small`, `${words.about} · ${width} slots a cell`);
+  const named = top.slice(0, 4).map(([slot, figure]) => element("span", "", element("b", "", String(slot)), ` ${words.format(figure)}`));
   fill(`${card} .note`, element("span", "", named.length > 0 ? words.top : words.none), ...named);
 }
 
@@ -149,8 +149,11 @@ export function drawCluster(state) {
   drawHealth(state);
   drawNodes(state);
   const classes = cellClasses(state);
-  drawMap("#keys", state.keys, classes, { unit: "keys", top: "Fullest slots", none: "There are no keys." });
-  drawMap("#load", state.load, classes, { unit: "requests/s", top: "Busiest slots", none: "No requests for keys in the last seconds." });
+  drawMap("#keys", state.keys, classes, { format: count, unit: "keys", about: `${count(sum(state.keys.cells))} keys`, top: "Fullest slots", none: "There are no keys." });
+  // Shares, not rates: the samples cover other requests and another time than the chart of requests, and would contradict it.
+  const all = sum(state.load.cells) || 1;
+  const share = (/** @type {number} */ figure) => percent((100 * figure) / all);
+  drawMap("#load", state.load, classes, { format: share, unit: "of the requests", about: "share of the requests for keys", top: "Busiest slots", none: "No requests for keys in the last seconds." });
   const shards = state.clustered ? state.shards : [];
   fill("#legend", ...shards.map((shard) => element("li", colour(shard.id), `shard ${shard.id}`)));
 }

@@ -68,7 +68,6 @@ function followTheme() {
   /** @param {string | null} [picked] */
   const apply = (picked) => {
     root.dataset.theme = picked ?? (system.matches ? "dark" : "light");
-    if (last) drawCharts(last);
   };
   system.addEventListener("change", () => apply());
   find("#theme").addEventListener("click", () => {

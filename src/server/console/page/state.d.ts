@@ -25,6 +25,8 @@ export interface Node {
   id: string;
   address: string;
   region: string;
+  /** Empty: it has no `availability-zone`. */
+  zone: string;
   /** It serves this page. */
   serving: boolean;
   up: boolean;
