@@ -239,6 +239,7 @@ fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
         shards: Layout::of(setup.seed).shards(),
         copies: NODES,
         timing: Timing { election_min, election_max: election_min * 2, ..usual },
+        auto_recovery: None,
         replace_after: Duration::from_secs(15),
         log_bytes: log_bytes(setup.seed, setup.machines.durability),
         transport: setup.network.host(address(setup.node)),

@@ -53,11 +53,16 @@ pub async fn take_leave(groups: &Groups, identity: &NodeIdentity) {
 /// Hands each leadership of this node to a voter that has the whole log; at most `limit` in all.
 pub async fn hand_over(groups: &[Group], identity: &NodeIdentity, limit: Duration) {
     let hand_over = async |group: &Group| {
-        loop {
-            let heirs =
+        let topology = identity.topology().borrow().clone();
+        let has_fresh_name = |(_, node): &(MemberId, NodeId)| !topology.has_stale_name(*node);
+        for attempt in 0u32.. {
+            let mut heirs =
                 heirs(&group.state().borrow(), group.member(), |node| identity.bus.is_reachable(node));
             if heirs.is_empty() {
                 return;
+            }
+            if attempt == 0 && heirs.iter().any(has_fresh_name) {
+                heirs.retain(has_fresh_name);
             }
             let ids: Vec<MemberId> = heirs.iter().map(|(id, _)| *id).collect();
             match group.transfer_to_first_of(&ids).await {

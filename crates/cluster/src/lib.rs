@@ -139,6 +139,9 @@ impl Cluster {
         tasks.spawn(groups.clone().keep_witnesses());
         tasks.spawn(summoning::summon(identity.clone()));
         tasks.spawn(live(identity.clone(), founding, shards));
+        if let Some(clock) = options.auto_recovery {
+            tasks.spawn(meta::auto_recovery::watch(identity.clone(), clock));
+        }
         tasks.spawn(announcing::follow(identity.clone(), options.announced));
         Ok(Cluster { identity, groups, view_publisher, opened, tasks: Mutex::new(tasks) })
     }

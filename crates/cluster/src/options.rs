@@ -55,6 +55,8 @@ pub struct ClusterOptions {
     pub timing: Timing,
     /// How long a node must have been silent before an empty one at another address gets its place.
     pub replace_after: Duration,
+    /// With `cluster-auto-recover`: the clock that dates a recovery.
+    pub auto_recovery: Option<Clock>,
     /// See [`GroupOptions::log_bytes`](slotcast_raft::state::GroupOptions::log_bytes).
     pub log_bytes: usize,
     /// The network.
@@ -156,6 +158,7 @@ fn announced(startup: &Startup, announce: &Announce) -> Announced {
     Announced {
         host: announce.host().map(str::to_owned),
         hostname: announce.hostname.clone(),
+        dns_ttl: startup.cluster_dns_ttl,
         zone: announce.zone(),
         ports: ports(startup.port, startup.tls_port),
         replica_ports: ports(startup.replica_port, startup.tls_replica_port),
@@ -205,6 +208,7 @@ impl ClusterOptions {
             copies: startup.cluster_copies,
             timing,
             replace_after: startup.cluster_replace_after,
+            auto_recovery: startup.cluster_auto_recover.then_some(Clock::System),
             log_bytes: LOG_BYTES,
             transport,
             secret,

@@ -37,7 +37,11 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
     loop {
         let leads = state.borrow_and_update().am_leader;
         let now = topology.borrow_and_update().clone();
-        let silent = if group.id() == GroupId::META { identity.silent(&now) } else { BTreeSet::new() };
+        let silent = if group.id() == GroupId::META {
+            identity.silent(&now)
+        } else {
+            now.nodes.keys().copied().filter(|id| !identity.bus.is_reachable(*id)).collect()
+        };
         let wanted = wanted(&now, group.id(), &silent);
         draining.note(&now, group.id());
         let mut step = next(&group, &mut home, &wanted, &identity);
@@ -85,7 +89,7 @@ fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIde
     home.next(&Situation { me, state: &state, wanted, unreachable: &unreachable, now })
 }
 
-/// Whom a topology wants in a group, while these nodes have been silent for long.
+/// Whom a topology wants in a group, while these nodes are silent: for long, if it is the metadata group.
 pub fn wanted(topology: &Topology, group: GroupId, silent: &BTreeSet<NodeId>) -> Wanted {
     let member = |(id, member): (&NodeId, &MemberId)| {
         topology.nodes.get(id).map(|node| (*member, Member { node: *id, addr: node.bus }))
@@ -103,7 +107,7 @@ pub fn wanted(topology: &Topology, group: GroupId, silent: &BTreeSet<NodeId>) ->
             Wanted {
                 voters: voting.into_iter().filter_map(member).collect(),
                 learners: following.into_iter().filter_map(member).collect(),
-                home: shard.copies.get(&shard.home).copied(),
+                home: shard.copies.get(&topology.wanted_leader(shard, silent)).copied(),
                 next_member,
             }
         }
@@ -246,6 +250,7 @@ mod tests {
             host: "h".into(),
             hostname: String::new(),
             zone: String::new(),
+            name_is_stale: false,
             port,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -93,6 +93,8 @@ pub struct Startup {
     /// Least silence of a leader before an election; each node draws between this and twice this.
     pub cluster_election_timeout: Duration,
     pub cluster_replace_after: Duration,
+    pub cluster_dns_ttl: Duration,
+    pub cluster_auto_recover: bool,
     pub cluster_wait_for_copies: Duration,
 }
 

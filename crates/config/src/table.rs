@@ -323,6 +323,11 @@ pub static DIRECTIVES: &[Directive] = &[
         "Seconds that a node must have been silent before an empty one that joins from another address gets its place and \
          its copies. One that comes from the address of the silent node gets them at once. After the same time others take over \
          what it has, if there are more nodes than copies."),
+    startup("cluster-dns-ttl", "0", Field::Seconds(|s| &mut s.cluster_dns_ttl, 0, INT_MAX),
+        "Seconds after its start in which this node's name may still lead to a former address. So long clients are not sent to that name."),
+    startup("cluster-auto-recover", "no", Field::YesNo(|s| &mut s.cluster_auto_recover),
+        "Does CLUSTER RECOVER FORCE when a majority is lost and empty nodes have the host names of all that are missing. It can lose \
+         acknowledged writes: only for nodes whose dir ends with their machine."),
     startup("cluster-wait-for-copies", "60", Field::Seconds(|s| &mut s.cluster_wait_for_copies, 0, INT_MAX),
         "Seconds that a shard without a leader waits, after machines have lost power, for copies that are missing: writes \
          of the last second may be on no other disk. Then most copies are enough."),

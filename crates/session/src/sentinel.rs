@@ -279,7 +279,7 @@ impl<'a> Sentinel<'a> {
             (b"sentinels", 3) => {
                 reply.array(others(&view, self.tls).count());
                 for (id, node) in others(&view, self.tls) {
-                    let flags = if view.unreachable.contains(id) {
+                    let flags = if view.unreachable.contains(id) || !node.is_addressable() {
                         "s_down,sentinel,disconnected"
                     } else {
                         "sentinel"
@@ -326,7 +326,8 @@ impl<'a> Sentinel<'a> {
     fn describe_replicas(&self, view: &View, master: &Master, reply: &mut Reply<'_>) {
         reply.array(replicas(view, master, self.tls).count());
         for (id, node, port) in replicas(view, master, self.tls) {
-            let (host, is_down) = (self.naming().host(node), view.unreachable.contains(&id));
+            let (host, is_down) =
+                (self.naming().host(node), view.unreachable.contains(&id) || !node.is_addressable());
             let described = [
                 ("name", &*format!("{host}:{port}")),
                 ("ip", &host),

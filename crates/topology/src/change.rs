@@ -368,6 +368,7 @@ mod tests {
             host: "127.0.0.1".into(),
             hostname: String::new(),
             zone: String::new(),
+            name_is_stale: false,
             port,
             tls_port: 0,
             replica_ports: Default::default(),

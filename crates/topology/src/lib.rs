@@ -22,6 +22,7 @@ pub mod revival;
 pub mod route;
 pub mod skips;
 pub mod slot_map;
+pub mod stale_names;
 pub mod standalone;
 pub mod view;
 
@@ -95,6 +96,9 @@ pub struct Node {
     /// A further name for clients (`cluster-announce-hostname`); empty: none. Named only since [`Node::HOSTNAME_SINCE`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hostname: String,
+    /// DNS caches may still have another address for its name (see [`stale_names`]).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub name_is_stale: bool,
     /// Port that clients reach it at; 0: only by the next one.
     pub port: u16,
     /// Port that clients with TLS reach it at; 0: none.
@@ -199,7 +203,7 @@ impl Node {
     /// As a topology of this version records it. A node names its zone before it knows its cluster's version.
     pub fn recorded_in(&self, version: u16) -> Node {
         let zone = if version >= Self::ZONE_SINCE { self.zone.clone() } else { String::new() };
-        Node { zone, ..self.clone() }
+        Node { zone, name_is_stale: self.name_is_stale && version >= stale_names::SINCE, ..self.clone() }
     }
 
     /// Its host name, if it has one.

@@ -425,6 +425,7 @@ mod tests {
             host: "h".into(),
             hostname: String::new(),
             zone: String::new(),
+            name_is_stale: false,
             port,
             tls_port: 0,
             replica_ports: Default::default(),

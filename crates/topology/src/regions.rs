@@ -141,6 +141,7 @@ mod tests {
             host: "h".into(),
             hostname: String::new(),
             zone: String::new(),
+            name_is_stale: false,
             port: u16::from(n),
             tls_port: 0,
             replica_ports: Default::default(),

@@ -24,7 +24,7 @@ use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::health::{Difference, Position};
-use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions};
+use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions, stale_names};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -218,7 +218,9 @@ impl NodeIdentity {
         // Without a topology nothing is known: whoever lets it in has to hear it, and sees to it that all understand
         // (`bootstrap`).
         let is_told = known == 0 || known >= regions::SINCE;
+        let is_new = self.bus.begun().elapsed() < announced.dns_ttl;
         Node {
+            name_is_stale: is_new && (known == 0 || known >= stale_names::SINCE),
             host: announced.host.unwrap_or_else(|| bus.ip().to_string()),
             hostname: if known >= Node::HOSTNAME_SINCE { announced.hostname } else { String::new() },
             port: announced.ports.plain,

@@ -2,6 +2,7 @@
 //! when it finds out at which of its machine's addresses other nodes meet it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use slotcast_net::bus::contact::Contact;
@@ -17,6 +18,8 @@ pub struct Announced {
     pub host: Option<String>,
     /// A name for clients only; empty: none.
     pub hostname: String,
+    /// For so long after the start, its name may lead clients to a former address.
+    pub dns_ttl: Duration,
     /// Its `availability-zone`; empty: none.
     pub zone: String,
     /// Where it serves what it leads.

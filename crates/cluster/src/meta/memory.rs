@@ -75,6 +75,7 @@ mod tests {
             host: "h".into(),
             hostname: String::new(),
             zone: String::new(),
+            name_is_stale: false,
             port: 7001,
             tls_port: 0,
             replica_ports: Default::default(),

@@ -161,6 +161,8 @@ pub enum Request {
     Beckon(ClusterId, SocketAddr),
     /// Which of your copies have no leader? Answered by [`Answer::Copies`].
     Copies,
+    /// If you are empty, what is your host name? Answered by [`Answer::EmptyName`].
+    EmptyName,
 }
 
 /// A node's answer.
@@ -187,6 +189,8 @@ pub enum Answer {
     Yields(BTreeMap<GroupId, Survivor>),
     /// These.
     Copies(Copies),
+    /// This; none: I have no host name, or am not empty.
+    EmptyName(Option<String>),
     /// Ask the leader: this one, as far as I know.
     NotLeader(Option<Member>),
     /// Not now.

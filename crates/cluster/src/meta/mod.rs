@@ -9,6 +9,7 @@
 //! Deliberately unknown here: shards' groups, keys, clients.
 
 pub(crate) mod alone;
+pub(crate) mod auto_recovery;
 pub mod bootstrap;
 pub(crate) mod gathering;
 pub(crate) mod identity;

@@ -67,6 +67,11 @@ impl Desk {
         };
         match request {
             Request::Hello => Answer::Hello(self.identity.hello()),
+            Request::EmptyName => {
+                let (is_empty, name) =
+                    (self.identity.hello().phase == Phase::Empty, self.identity.location.now().0.hostname);
+                Answer::EmptyName((is_empty && !name.is_empty()).then_some(name))
+            }
             Request::Meet(theirs) => {
                 // A member is found by all that ask it; whom it is told to meet it asks itself.
                 if self.identity.hello().phase == Phase::Empty {

@@ -57,7 +57,8 @@ impl<'v> Endpoint<'v> {
     pub fn replica(view: &'v View, id: NodeId) -> Option<Self> {
         let master = Self::master(view, id)?;
         let ports = master.node.replica_ports;
-        (!ports.are_none()).then(|| Self { id: id.as_replica(), ports, ..master })
+        let answers = master.answers && master.node.is_addressable();
+        (!ports.are_none()).then(|| Self { id: id.as_replica(), ports, answers, ..master })
     }
 }
 
@@ -178,6 +179,7 @@ mod tests {
                 host: "h".into(),
                 hostname: String::new(),
                 zone: String::new(),
+                name_is_stale: false,
                 port: u16::from(n),
                 tls_port: 0,
                 replica_ports: Ports { plain: 100 + u16::from(n), tls: 0 },

@@ -54,6 +54,7 @@ impl Naming {
     /// For replies that cannot leave the host out. A node without a host name is named by its address, where Redis says `?`.
     pub fn host(self, node: &Node) -> String {
         match self.preferred {
+            _ if node.goes_by_address() => self.ip(node),
             EndpointType::Hostname if !node.hostname.is_empty() => node.hostname.clone(),
             _ => self.reachable(&node.host),
         }

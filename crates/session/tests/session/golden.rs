@@ -69,6 +69,7 @@ fn cluster(name: Option<&str>) -> View {
         host: host(port),
         hostname: String::new(),
         zone: String::new(),
+        name_is_stale: false,
         port,
         tls_port: 0,
         replica_ports: Default::default(),

@@ -1,0 +1,46 @@
+//! Keeps clients away from a node whose name may still lead to its former address (`cluster-dns-ttl`).
+//!
+//! Such a node replicates and votes as any other, but leads only if no better one can.
+
+use std::collections::BTreeSet;
+
+use slotcast_base::id::NodeId;
+
+use crate::{Node, Shard, Topology};
+
+/// Nodes announce [`Node::name_is_stale`] since this [version](slotcast_base::version).
+pub const SINCE: u16 = 6;
+
+impl Node {
+    /// Whether clients are told its address in place of its name. Not with TLS: a certificate is for the name.
+    pub fn goes_by_address(&self) -> bool {
+        let tls =
+            [self.tls_port, self.replica_ports.tls, self.standalone.data.tls, self.standalone.sentinel.tls];
+        self.name_is_stale && tls == [0; 4]
+    }
+
+    /// Whether what clients are told of it is sure to lead to it.
+    pub fn is_addressable(&self) -> bool {
+        !self.name_is_stale || self.goes_by_address()
+    }
+}
+
+impl Topology {
+    /// See [`Node::name_is_stale`].
+    pub fn has_stale_name(&self, id: NodeId) -> bool {
+        self.nodes.get(&id).is_some_and(|node| node.name_is_stale)
+    }
+
+    /// Who should lead a shard now: its preferred leader; but while a voter's name is stale, one that answers and has a fresh name.
+    pub fn wanted_leader(&self, shard: &Shard, silent: &BTreeSet<NodeId>) -> NodeId {
+        if !shard.voting().any(|id| self.has_stale_name(id)) {
+            return shard.home;
+        }
+        let present = shard
+            .leadership
+            .map(|leadership| leadership.node)
+            .filter(|id| shard.voting().any(|voter| voter == *id));
+        let mut candidates = [shard.home].into_iter().chain(present).chain(shard.voting());
+        candidates.find(|id| !self.has_stale_name(*id) && !silent.contains(id)).unwrap_or(shard.home)
+    }
+}
