@@ -28,7 +28,7 @@ services:
     command: >-
       --cluster-announce-ip node1 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
       --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
-      --maxmemory ${SLOTCAST_MAXMEMORY:-40%} --maxmemory-policy allkeys-adaptive
+      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy allkeys-adaptive
     ports: ["127.0.0.1:7101:6379", "127.0.0.1:9121:9121"]
     volumes: ["node1:/data"]
 
@@ -37,7 +37,7 @@ services:
     command: >-
       --cluster-announce-ip node2 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
       --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
-      --maxmemory ${SLOTCAST_MAXMEMORY:-40%} --maxmemory-policy allkeys-adaptive
+      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy allkeys-adaptive
     ports: ["127.0.0.1:7102:6379", "127.0.0.1:9122:9121"]
     volumes: ["node2:/data"]
 
@@ -46,7 +46,7 @@ services:
     command: >-
       --cluster-announce-ip node3 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
       --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
-      --maxmemory ${SLOTCAST_MAXMEMORY:-40%} --maxmemory-policy allkeys-adaptive
+      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy allkeys-adaptive
     ports: ["127.0.0.1:7103:6379", "127.0.0.1:9123:9121"]
     volumes: ["node3:/data"]
 

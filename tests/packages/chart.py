@@ -14,17 +14,20 @@ from workload import Client
 
 CHART = ROOT / "deploy/helm/slotcast"
 KUBERNETES_VERSIONS = ("1.25", "1.37")
+ZONE = "topology.kubernetes.io/zone"
 UNITS = {"Mi": 1 << 20, "Gi": 1 << 30}
 # Between them, these take every branch of the templates.
 VARIANTS = (
     "nodes=5,copies=5,antiAffinity.mode=preferred,persistence.storageClass=fast,auth.password=secret,image.tag=other",
     "nodes=1,copies=1,persistence.enabled=false,disruptionBudget.enabled=false,auth.existingSecret=mine,image.pullSecrets={pull}",
+    "zones.enabled=true,zones.spread=preferred,staleNameSeconds=0",
     "nodeSelector.disk=ssd,tolerations[0].key=cache,priorityClassName=high,podAnnotations.team=web,service.annotations.team=web",
     "extraVolumes[0].name=tls,extraVolumes[0].secret.secretName=tls,extraVolumeMounts[0].name=tls,extraVolumeMounts[0].mountPath=/tls",
 )
 REFUSED = {
     "nodes=2": "need as many nodes",
     "resources.limits.memory=null": "memory",
+    "resources.limits.memory=1GB": "a size such as",
     "maxmemoryPercent=100": "maxmemoryPercent",
     "replicas=5": "replicas",
     "auth.password=a,auth.existingSecret=b": "not both",
@@ -58,9 +61,17 @@ def rendering(folder: Path) -> None:
     for values, reason in REFUSED.items():
         expect_refusal(attempt(*template("--set", values)), reason)
     three, four = (objects("--set", f"nodes={nodes}")["StatefulSet", "cache-slotcast"]["spec"]["template"] for nodes in (3, 4))
-    for values, percent in {"shards=1": 40, "copies=2": 40, "shards=3,nodes=6": 40, "shards=12": 60, "shards=1,maxmemoryPercent=50": 50}.items():
+    limits = {"1Gi": 70, "1.5G": 70, "64Gi": 70, "512Mi": 64, "0.5Gi": 64, "268435456": 52, "128e6": 26, "64Mi": 10}
+    percents = {f"resources.limits.memory={limit}": percent for limit, percent in limits.items()}
+    for values, percent in (percents | {"shards=1": 70, "shards=1,maxmemoryPercent=50": 50}).items():
         text = objects("--set", values)["ConfigMap", "cache-slotcast"]["data"]["slotcast.conf"]
         expect(f"\nmaxmemory {percent}%\n" in text, f"{values} gives maxmemory {percent}%")
+    reused = objects("--set", "zones=null,staleNameSeconds=null,persistence.autoRecover=null")["StatefulSet", "cache-slotcast"]
+    expect(reused["spec"]["template"] == three, "the values of an earlier release get the new defaults")
+    own = "topologySpreadConstraints[0].maxSkew=2,topologySpreadConstraints[0].topologyKey"
+    for key, skews in {"rack": [2, 1], ZONE: [2]}.items():
+        pod = objects("--set", f"zones.enabled=true,{own}={key}")["StatefulSet", "cache-slotcast"]["spec"]["template"]["spec"]
+        expect([each["maxSkew"] for each in pod["topologySpreadConstraints"]] == skews, f"beside {key}, one constraint is for zones")
     expect(three == four, "a further pod restarts no other")
     expect(three["spec"]["containers"][0]["image"] == f"slotcast:{version()}", "the chart has the server's version")
     expect(all(len(name) <= 63 for _, name in objects(release="x" * 53)), "the longest release gives valid names")
@@ -69,8 +80,8 @@ def rendering(folder: Path) -> None:
 class StatefulSet:
     """Does for the rendered objects what Kubernetes would."""
 
-    def __init__(self, network: Network) -> None:
-        self.network, self.objects = network, objects()
+    def __init__(self, network: Network, *flags: str) -> None:
+        self.network, self.objects = network, objects(*flags)
         self.name = "cache-slotcast"
         self.spec = self.objects["StatefulSet", self.name]["spec"]
         self.pod = self.spec["template"]["spec"]
@@ -101,6 +112,10 @@ class StatefulSet:
             os.chown(self.claim(number), 0, group)
             self.claim(number).chmod(0o2775)
             pod.bind(self.claim(number), path)
+        elif "emptyDir" in volume:
+            (pod.folder / "empty").mkdir()
+            (pod.folder / "empty").chmod(0o777)
+            pod.bind(pod.folder / "empty", path)
         elif "configMap" in volume:
             for name, text in self.objects["ConfigMap", volume["configMap"]["name"]]["data"].items():
                 pod.write(f"{path}/{name}", text)
@@ -114,9 +129,15 @@ class StatefulSet:
         """A new pod, at a new address. DNS does not know of it yet."""
         pod = Container(self.network, self.memory)
         pod.settings["USER"] = "{runAsUser}:{runAsGroup}".format(**self.pod["securityContext"])
-        fields = {"status.podIP": pod.address, "metadata.name": f"{self.name}-{number}"}
+        fields = {"status.podIP": pod.address, "metadata.name": f"{self.name}-{number}", f"metadata.labels['{ZONE}']": f"zone-{number % 3}"}
         for variable in self.container["env"]:
-            pod.environment[variable["name"]] = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            match variable.get("valueFrom"):
+                case None:
+                    pod.environment[variable["name"]] = variable["value"]
+                case {"fieldRef": {"fieldPath": path}}:
+                    pod.environment[variable["name"]] = fields[path]
+                case {"secretKeyRef": {"key": key}} if key in self.secrets:
+                    pod.environment[variable["name"]] = self.secrets[key]
         for mount in self.container["volumeMounts"]:
             self.mount(pod, number, mount)
         pod.make_read_only()
@@ -157,8 +178,8 @@ def pods(network: Network) -> None:
     settle()
     expect(paste_on("on() {").startswith("OK\nworld\n"), "the page's write is read")
     limit = client.ask(nodes[0], client.cluster_port, "config get maxmemory")
-    expect(limit[1:] == [str(stateful.memory // 100 * 60)], f"maxmemory follows the pod's limit: {limit}")
-    expect(stateful.host(1) in client.ask(nodes[0], client.cluster_port, "cluster slots"), "clients are told the pods' names")
+    expect(limit[1:] == [str(stateful.memory // 100 * 70)], f"maxmemory follows the pod's limit: {limit}")
+    wait_until("clients are told the pods' names", lambda: stateful.host(1) in client.ask(nodes[0], client.cluster_port, "cluster slots"))
 
     for pod in nodes:
         pod.kill()

@@ -90,6 +90,8 @@ def image(network: Network) -> None:
     defaults = container.environment
     for reason, environment in {
         "requirepass": {},
+        "SLOTCAST_ZONE is empty": {"SLOTCAST_ZONE": ""},
+        "needs SLOTCAST_PASSWORD": {"SLOTCAST_SECOND_PASSWORD": "other"},
         "cannot read": {"SLOTCAST_PASSWORD_FILE": "/run/missing"},
         "is empty": {"SLOTCAST_PASSWORD_FILE": "/run/empty"},
         "choose one": {"SLOTCAST_PASSWORD_FILE": "/run/password", "SLOTCAST_PASSWORD": "other"},

@@ -8,7 +8,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Pods. Before you lower it, have the last pods leave the cluster (CLUSTER FORGET).
+# Pods. A lower number is refused until the last pods have left the cluster (CLUSTER FORGET).
 nodes: 3
 # These two count only when the cluster forms; CLUSTER ARRANGE changes them later.
 # 0: one shard per node. For cluster clients, and for caches that use one key at a time or outgrow one pod.
@@ -19,7 +19,8 @@ shards: 0
 copies: 3
 
 auth:
-  # A Secret of yours with the keys `password` and `cluster-secret`. Empty: the chart makes one.
+  # A Secret of yours with the keys `password` and `cluster-secret`, and `second-password` while the password changes.
+  # Empty: the chart makes one.
   existingSecret: ""
   # Empty: random at the first install, and kept from then on.
   password: ""
@@ -31,8 +32,8 @@ resources:
   limits:
     memory: 1Gi
 
-# The part of resources.limits.memory that keys and values may take. A pod that was away holds a shard twice while it catches up.
-# 0: what leaves room for that, which is 60, or 40 if a pod holds replicas of fewer than three shards.
+# The part of resources.limits.memory that keys and values may take.
+# 0: 70, or less in a pod below 1Gi, where the memory that every node needs weighs more.
 maxmemoryPercent: 0
 maxmemoryPolicy: allkeys-adaptive
 
@@ -40,8 +41,10 @@ maxmemoryPolicy: allkeys-adaptive
 config: ""
 
 persistence:
-  # false: a pod that is deleted comes back empty and is filled by the others. If most pods go at once, the keys are lost.
+  # false: a pod that is deleted comes back empty and is filled by the others.
   enabled: true
+  # Only without volumes: if most pods go at once, the cluster continues with what the others have. The last writes may be lost.
+  autoRecover: true
   # At least 4 times maxmemory, and 1 GB more.
   size: 5Gi
   # Empty: the default class.
@@ -52,6 +55,14 @@ antiAffinity:
   mode: required
   topologyKey: kubernetes.io/hostname
 
+zones:
+  # Spreads the pods over zones and tells each node its own, so that the replicas of a shard are in different zones.
+  enabled: false
+  # required: a pod waits for a machine in a zone with the fewest pods. preferred: it goes elsewhere if there is none.
+  spread: required
+  # Where a pod finds its zone. Kubernetes 1.35 and later copy this label from its machine.
+  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+
 disruptionBudget:
   enabled: true
 
@@ -60,6 +71,8 @@ service:
   annotations: {}
 
 clusterDomain: cluster.local
+# How long a new pod's name may lead to its former address: 30 s in the cache of CoreDNS, and a few until that learns of the pod.
+staleNameSeconds: 35
 # Seconds that a pod may take to load its data.
 startupSeconds: 900
 terminationGracePeriodSeconds: 60

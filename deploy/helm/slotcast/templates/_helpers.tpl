@@ -25,12 +25,64 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ .Values.auth.existingSecret | default (include "slotcast.name" .) }}
 {{- end }}
 
+{{/* What all pods of the chart have in common. */}}
+{{- define "slotcast.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range $field := list "priorityClassName" "nodeSelector" "tolerations" }}
+{{- with get $.Values $field }}
+{{ $field }}:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "slotcast.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/* The user's constraints, and one for zones unless that is among them. */}}
+{{- define "slotcast.spread" -}}
+{{- $constraints := .Values.topologySpreadConstraints | default list }}
+{{- $key := "topology.kubernetes.io/zone" }}
+{{- $isWanted := (.Values.zones).enabled }}
+{{- range $constraints }}{{ if eq .topologyKey $key }}{{ $isWanted = false }}{{ end }}{{ end }}
+{{- if $isWanted }}
+{{- $otherwise := ternary "ScheduleAnyway" "DoNotSchedule" (eq (.Values.zones.spread | default "required") "preferred") }}
+{{- $selector := dict "matchLabels" (include "slotcast.selector" . | fromYaml) }}
+{{- $constraints = append $constraints (dict "topologyKey" $key "maxSkew" 1 "whenUnsatisfiable" $otherwise "labelSelector" $selector) }}
+{{- end }}
+{{- with $constraints }}{{ toYaml . }}{{ end }}
+{{- end }}
+
+{{/* A node takes up to 1.3 times maxmemory, and in a small pod its fixed 80 MiB count too. */}}
+{{- define "slotcast.maxmemoryPercent" -}}
+{{- $limit := toString .Values.resources.limits.memory }}
+{{- $unit := regexFind "[A-Za-z]*$" $limit }}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $mebibytes := div (mulf (trimSuffix $unit $limit) (get $units $unit) | int64) 1048576 }}
+{{- if lt $mebibytes 1 }}{{ fail (printf "resources.limits.memory is %s, and should be a size such as 512Mi or 2Gi" $limit) }}{{ end }}
+{{- div (mul (sub $mebibytes 80) 1000) (mul $mebibytes 13) | min 70 | max 10 }}
+{{- end }}
+
 {{/* Only the first pods are seeds, so that more pods leave the file as it is and restart nobody. */}}
 {{- define "slotcast.configuration" -}}
 {{- if lt (int .Values.nodes) (int .Values.copies) -}}
 {{- fail (printf "%d copies of each shard need as many nodes, and nodes is %d" (int .Values.copies) (int .Values.nodes)) -}}
 {{- end -}}
-{{- $replicas := div (mul (int .Values.shards | default (int .Values.nodes)) (int .Values.copies)) (int .Values.nodes) -}}
 port 7000
 standalone-port 6379
 cluster-enabled yes
@@ -39,7 +91,7 @@ cluster-seeds
 cluster-shards {{ int .Values.shards }}
 cluster-copies {{ int .Values.copies }}
 cluster-preferred-endpoint-type hostname
-maxmemory {{ int .Values.maxmemoryPercent | default (ternary 40 60 (lt (int $replicas) 3)) }}%
+maxmemory {{ int .Values.maxmemoryPercent | default (include "slotcast.maxmemoryPercent" .) }}%
 maxmemory-policy {{ .Values.maxmemoryPolicy }}
 {{ .Values.config }}
 {{- end }}

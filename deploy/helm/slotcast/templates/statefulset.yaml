@@ -1,3 +1,5 @@
+{{- /* An upgrade with --reuse-values lacks the defaults of values that its release did not know. */}}
+{{- $staleSeconds := int (dig "staleNameSeconds" 35 .Values.AsMap) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,6 +11,8 @@ spec:
   replicas: {{ int .Values.nodes }}
   # No node becomes ready alone. Updates still go one pod at a time, but Kubernetes may not look at the pods that are yet to come.
   podManagementPolicy: Parallel
+  # A pod takes leaderships over only once its name leads to it.
+  minReadySeconds: {{ $staleSeconds }}
   updateStrategy:
     type: RollingUpdate
   selector:
@@ -25,11 +29,8 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "slotcast.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity.mode "required" }}
@@ -47,22 +48,13 @@ spec:
                   matchLabels:
                     {{- include "slotcast.selector" . | nindent 20 }}
           {{- end }}
-      {{- range $field := list "priorityClassName" "nodeSelector" "tolerations" "topologySpreadConstraints" }}
-      {{- with get $.Values $field }}
-      {{ $field }}:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . | quote }}
-        {{- end }}
+      {{- with include "slotcast.spread" . }}
+      topologySpreadConstraints:
+        {{- . | nindent 8 }}
       {{- end }}
       containers:
         - name: slotcast
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "slotcast.container" . | nindent 10 }}
           # Nodes are told the pod's address, because DNS may still have its former one. Clients are told its name, which lasts.
           args:
             - --bind
@@ -70,6 +62,15 @@ spec:
             - 127.0.0.1
             - --cluster-announce-hostname
             - $(POD_NAME).{{ include "slotcast.domain" . }}
+            {{- if $staleSeconds }}
+            - --cluster-dns-ttl
+            - {{ $staleSeconds | quote }}
+            {{- end }}
+            {{- if and (not .Values.persistence.enabled) (dig "autoRecover" true .Values.persistence) }}
+            # A pod's files end with it, so an empty node under its name proves that it will not return.
+            - --cluster-auto-recover
+            - "yes"
+            {{- end }}
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
@@ -79,6 +80,12 @@ spec:
               value: /run/secrets/slotcast/password
             - name: SLOTCAST_CLUSTER_SECRET_FILE
               value: /run/secrets/slotcast/cluster-secret
+            - name: SLOTCAST_SECOND_PASSWORD
+              valueFrom: { secretKeyRef: { name: {{ include "slotcast.secret" . | quote }}, key: second-password, optional: true } }
+            {{- if (.Values.zones).enabled }}
+            - name: SLOTCAST_ZONE
+              valueFrom: { fieldRef: { fieldPath: {{ .Values.zones.fieldPath | default "metadata.labels['topology.kubernetes.io/zone']" | quote }} } }
+            {{- end }}
           ports:
             - { name: standalone, containerPort: 6379 }
             - { name: cluster, containerPort: 7000 }
@@ -108,10 +115,6 @@ spec:
               exec: { command: [sleep, "5"] }
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: configuration, mountPath: /etc/slotcast, readOnly: true }
