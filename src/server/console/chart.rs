@@ -24,7 +24,7 @@ const LABEL_SPACING: i64 = 70;
 const LABEL_INTERVALS: [i64; 9] = [5, 10, 15, 30, 60, 120, 300, 600, 900];
 const LONGEST_LABEL_INTERVAL: i64 = 1800;
 /// Labels of the other axis.
-const MAX_LEVELS: usize = 4;
+const MAX_LEVELS: usize = 5;
 /// Seconds between two points.
 const STEP: i64 = INTERVAL as i64 / 1000;
 const DAY: i64 = 86_400;
