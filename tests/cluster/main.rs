@@ -24,6 +24,7 @@ mod operator_cases;
 mod operators;
 mod pipeline_cases;
 mod pipelines;
+mod placement;
 mod ports;
 mod pubsub;
 mod reads;

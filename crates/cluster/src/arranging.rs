@@ -1,5 +1,5 @@
 //! Brings the topology to what is wanted of it: the metadata group's leader proposes what
-//! [`planning::next`] says, one change after the other. The next leader needs nothing of it to go on.
+//! [`planning::next_within`] says, one change after the other. The next leader needs nothing of it to go on.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,9 @@ use std::time::Duration;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Clock;
 use slotcast_topology::arrangement::{SINCE, Wish};
+use slotcast_topology::capacity::Sizes;
 use slotcast_topology::change::Change;
+use slotcast_topology::health::placement::sizes;
 use slotcast_topology::{Node, Shape, StandalonePorts, Topology, planning};
 use tokio::time::{Instant, sleep};
 
@@ -56,9 +58,17 @@ impl Cluster {
     pub async fn arrange(&self, clock: Clock, shape: Shape) {
         let (mut topology, mut ending) = (self.identity.topology(), Ending::default());
         loop {
-            let now = topology.borrow_and_update().clone();
+            let mut now = topology.borrow_and_update().clone();
             let group = self.identity.leading_group();
-            let change = group.as_ref().and_then(|_| next(&self.identity, &now, clock, shape));
+            let mut change =
+                group.as_ref().and_then(|_| next(&self.identity, &now, &Sizes::default(), clock, shape));
+            // The nodes are asked how full they are only while replicas or slots should move.
+            if matches!(change, Some(Change::Arrange(_))) {
+                let nodes = self.identity.sizes.ask(now).await;
+                now = topology.borrow_and_update().clone();
+                change =
+                    nodes.and_then(|nodes| next(&self.identity, &now, &sizes(&now, &nodes), clock, shape));
+            }
             let delay = ending.delay(change.as_ref(), &now, Instant::now());
             if let Some((group, change)) = group.zip(change).filter(|_| delay.is_zero()) {
                 let failed = propose_here(&self.identity, &group, &change).await.err();
@@ -80,7 +90,13 @@ impl Cluster {
     }
 }
 
-fn next(identity: &NodeIdentity, topology: &Topology, clock: Clock, shape: Shape) -> Option<Change> {
+fn next(
+    identity: &NodeIdentity,
+    topology: &Topology,
+    sizes: &Sizes,
+    clock: Clock,
+    shape: Shape,
+) -> Option<Change> {
     if topology.shape.is_none() && topology.version >= SINCE && !topology.shards.is_empty() {
         let Shape { shards, copies } = shape;
         return Some(Change::Reshape(Wish { shards: Some(shards), copies: Some(copies), ..Wish::default() }));
@@ -93,7 +109,7 @@ fn next(identity: &NodeIdentity, topology: &Topology, clock: Clock, shape: Shape
     {
         return None;
     }
-    let change = planning::next(topology, &identity.silent(topology), clock.machine())?;
+    let change = planning::next_within(topology, &identity.silent(topology), sizes, clock.machine())?;
     // Before it is gone for good the metadata group must not count on it any more.
     let is_counted_on = |id: NodeId| {
         let Some(group) = identity.leading_group() else { return true };

@@ -11,6 +11,7 @@ use slotcast_topology::health::{Difference, Position, Standing};
 use tokio::time::Instant;
 
 use crate::meta::identity::NodeIdentity;
+use crate::meta::sizes::AskNodes;
 
 /// A member that has heard no leader for so long is not waiting for an ordinary election.
 const UNLED: Duration = Duration::from_secs(2);
@@ -56,6 +57,11 @@ impl Inspector {
         let groups = topology.shards.keys().filter_map(|id| identity.member_of(*id)).chain(identity.group());
         let voters = groups.filter_map(|group| Some((group.id(), settled_voters(&group)?))).collect();
         Standing { is_governed, troubles, remarks, positions: positions.collect(), voters }
+    }
+
+    /// Lets the planner ask for the nodes' reports. Until then it moves nothing.
+    pub fn offer_reports(&self, ask: AskNodes) {
+        self.0.sizes.0.get_or_init(|| ask);
     }
 
     /// The shards whose replicas here have differed from others.

@@ -3,6 +3,7 @@
 use slotcast_topology::change::Change;
 use slotcast_wire::args::OwnedArgs;
 
+use crate::state::dry_run::DryRun;
 use crate::state::migration::Migration;
 use crate::state::reading::Reading;
 use crate::state::transaction::Queued;
@@ -55,6 +56,8 @@ pub enum Verdict {
     ChangeTopology(Box<Change>),
     /// The same for a change that merges all shards, if the nodes have room for that.
     Merge(Box<Change>),
+    /// Ask the nodes how full they are, then reply the steps that fit.
+    Plan(Box<DryRun>),
     /// Have this region go on without the others, then reply what may be missing.
     TakeOver(String),
     /// The reply is written; show the connection all requests from now on.

@@ -157,19 +157,24 @@ impl Topology {
 
     /// Those of the metadata group's members that vote: few, an odd number, and all at home. Who is to leave doesn't, nor who has been
     /// `silent` for long, if there is another; of the others the oldest do, so that one that had to begin anew gives its vote to one
-    /// that has everything.
+    /// that has everything. They spread over the zones, and are three if only so they survive the loss of any zone.
     pub fn meta_voters(&self, silent: &BTreeSet<NodeId>) -> BTreeSet<MemberId> {
         if self.version < SINCE {
             return self.meta.values().copied().collect();
         }
         let staying = self.meta.iter().filter(|(id, _)| !self.removed.contains(id) && self.is_at_home(**id));
-        let mut members: Vec<(bool, MemberId)> =
-            staying.map(|(id, member)| (silent.contains(id), *member)).collect();
-        members.sort_unstable();
+        let mut members: Vec<NodeId> = staying.map(|(id, _)| *id).collect();
+        members.sort_by_key(|id| self.meta[id]);
         let voters = match members.len() {
             few @ ..=2 => few,
             many => (many.min(MAX_META_VOTERS) - 1) | 1,
         };
-        members.into_iter().take(voters).map(|(_, member)| member).collect()
+        let answering: Vec<NodeId> = members.iter().copied().filter(|id| !silent.contains(id)).collect();
+        let mut chosen = Vec::new();
+        self.choose_across_zones(&mut chosen, &answering, voters);
+        self.choose_across_zones(&mut chosen, &members, voters);
+        let survive = |count| self.critical_zones(chosen.iter().copied().take(count)).is_empty();
+        let voters = if !survive(voters) && survive(3) { 3 } else { voters };
+        chosen.iter().take(voters).map(|id| self.meta[id]).collect()
     }
 }

@@ -245,9 +245,10 @@ impl Topology {
         let mut order: Vec<(&Node, NodeId)> = nodes.iter().map(|(id, node)| (node, *id)).collect();
         order.sort_by_key(|(node, _)| (node.bus, node.port));
         let groups: Vec<GroupId> = (1..=shards as u32).map(GroupId).collect();
-        for (at, group) in groups.iter().enumerate() {
+        let ring: Vec<NodeId> = order.iter().map(|(_, id)| *id).collect();
+        for (group, place) in groups.iter().zip(self.first_places(&ring, shards, copies)) {
             let mut shard = Shard {
-                home: order[at % order.len()].1,
+                home: place[0],
                 copies: BTreeMap::new(),
                 following: BTreeSet::new(),
                 leaving: BTreeMap::new(),
@@ -255,11 +256,10 @@ impl Topology {
                 founders: BTreeMap::new(),
                 leadership: None,
             };
-            for step in 0..copies.min(order.len()) {
-                let (node, id) = order[(at + step) % order.len()];
+            for id in place {
                 let member = self.fresh_member();
                 shard.copies.insert(id, member);
-                shard.founders.insert(member, Founder { node: id, bus: node.bus, heir_of: None });
+                shard.founders.insert(member, Founder { node: id, bus: nodes[&id].bus, heir_of: None });
             }
             self.shards.insert(*group, shard);
         }

@@ -10,12 +10,14 @@
 pub mod accounts;
 pub mod alone;
 pub mod arrangement;
+pub mod capacity;
 pub mod change;
 pub mod copies;
 pub mod gathering;
 pub mod health;
 pub mod migrations;
 pub mod origin;
+mod placement;
 pub mod planning;
 pub mod regions;
 pub mod revival;
@@ -25,6 +27,7 @@ pub mod slot_map;
 pub mod stale_names;
 pub mod standalone;
 pub mod view;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 

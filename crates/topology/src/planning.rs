@@ -4,12 +4,12 @@
 //! leader asks it whenever something has changed, and proposes what it says; a plan that is only shown ([`plan`]) is the same
 //! function, asked about a topology in memory. It wants this, in this order:
 //!
-//! 1. Each shard has as many copies as [`Shape`] says, on nodes that stay and answer. One that has been silent for long keeps
-//!    its copies if there is no other.
-//! 2. No node has two copies more than another. What moves brings the leadership of some shards along.
-//! 3. There are as many shards as wanted. A new one takes slots from those that have most; one too many gives all it has.
+//! 1. Each shard has as many copies as [`Shape`] says, spread over zones and nodes (`placement`).
+//! 2. There are as many shards as wanted. A new one takes slots from those that have most; one too many gives all it has.
 //!    "One per node" does not divide a cluster that plain clients use as [one Redis](Topology::is_one_redis).
-//! 4. A node that is to leave is forgotten when it has nothing any more.
+//! 3. A node that is to leave is forgotten when it has nothing any more.
+//!
+//! A step for which the nodes lack the [capacity](crate::capacity) waits, and holds up no other.
 //!
 //! All of this is about the nodes at home, where there are [regions]: one that is elsewhere is to be
 //! without votes like one that is to leave, and has copies that follow instead.
@@ -24,21 +24,44 @@ use slotcast_base::time::Millis;
 use slotcast_wire::slot::SLOTS;
 
 use crate::arrangement::{Arrangement, MAX_SHARDS, Placement, SINCE};
+use crate::capacity::{Capacity, Need, Sizes, Wait, Waits};
 use crate::change::Change;
 use crate::migrations::{Ranges, State, Wanted, each};
+use crate::placement::{self, Load};
 use crate::{Shape, Topology, regions};
 
 /// Steps of a plan that is shown; a longer one is cut there.
 const MAX_STEPS: usize = 2 * MAX_SHARDS;
 
-/// The next change towards what is wanted. `silent`: nodes that have not answered for so long that others are to take over.
+/// The next change towards what is wanted, if everything fitted. While there is none, nobody needs to ask for sizes.
 pub fn next(topology: &Topology, silent: &BTreeSet<NodeId>, now: Millis) -> Option<Change> {
+    next_within(topology, silent, &Sizes::default(), now)
+}
+
+/// The next change that fits. `silent`: nodes that have not answered for so long that others are to take over.
+pub fn next_within(
+    topology: &Topology,
+    silent: &BTreeSet<NodeId>,
+    sizes: &Sizes,
+    now: Millis,
+) -> Option<Change> {
+    decide(topology, silent, sizes, &mut Capacity::new(topology, sizes), now)
+}
+
+fn decide(
+    topology: &Topology,
+    silent: &BTreeSet<NodeId>,
+    sizes: &Sizes,
+    capacity: &mut Capacity,
+    now: Millis,
+) -> Option<Change> {
     let shape = topology.shape.filter(|_| topology.version >= SINCE && !topology.shards.is_empty())?;
-    let case = Case { topology, silent, shape, staying: topology.at_home().count() };
+    let mut case = Case { topology, silent, sizes, capacity, shape, staying: topology.at_home().count() };
     if case.staying == 0 {
         return None; // All have another region now: somebody has to promote one.
     }
-    let (since, shards) = (topology.epoch, case.places());
+    let since = topology.epoch;
+    let shards = placement::changes(topology, silent, shape.copies.min(case.staying), case.capacity);
     if !shards.is_empty() {
         return Some(Change::Arrange(Arrangement { since, shards, now, ..Arrangement::default() }));
     }
@@ -56,147 +79,16 @@ pub fn next(topology: &Topology, silent: &BTreeSet<NodeId>, now: Millis) -> Opti
 struct Case<'a> {
     topology: &'a Topology,
     silent: &'a BTreeSet<NodeId>,
+    sizes: &'a Sizes,
+    capacity: &'a mut Capacity,
     shape: Shape,
     /// Nodes at home that nobody wants to leave.
     staying: usize,
 }
 
-/// How much each node has.
-#[derive(Default)]
-struct Load {
-    copies: BTreeMap<NodeId, usize>,
-    homes: BTreeMap<NodeId, usize>,
-}
-
-impl Load {
-    fn of(topology: &Topology) -> Load {
-        let mut load = Load::default();
-        for shard in topology.shards.values() {
-            shard.voting().for_each(|id| *load.copies.entry(id).or_default() += 1);
-            *load.homes.entry(shard.home).or_default() += 1;
-        }
-        load
-    }
-
-    fn copies(&self, id: NodeId) -> usize {
-        self.copies.get(&id).copied().unwrap_or(0)
-    }
-
-    fn homes(&self, id: NodeId) -> usize {
-        self.homes.get(&id).copied().unwrap_or(0)
-    }
-
-    /// A shard goes from one place to another.
-    fn change(&mut self, from: &Placement, to: &Placement) {
-        from.copies.iter().for_each(|id| *self.copies.entry(*id).or_default() -= 1);
-        *self.homes.entry(from.home).or_default() -= 1;
-        to.copies.iter().for_each(|id| *self.copies.entry(*id).or_default() += 1);
-        *self.homes.entry(to.home).or_default() += 1;
-    }
-}
-
 impl Case<'_> {
-    fn is_able(&self, id: NodeId) -> bool {
-        !self.silent.contains(&id) && !self.is_to_go(id)
-    }
-
-    /// Whether a node is to have no votes.
-    fn is_to_go(&self, id: NodeId) -> bool {
-        self.topology.removed.contains(&id) || !self.topology.is_at_home(id)
-    }
-
-    /// Nodes that may get something.
-    fn able(&self) -> impl Iterator<Item = NodeId> {
-        self.topology.at_home().filter(|id| !self.silent.contains(id))
-    }
-
-    /// Shards that are to be elsewhere.
-    fn places(&self) -> BTreeMap<GroupId, Placement> {
-        let now: BTreeMap<GroupId, Placement> = self
-            .topology
-            .shards
-            .iter()
-            .map(|(id, shard)| {
-                let (copies, following) = (shard.voting().collect(), shard.following.clone());
-                (*id, Placement { home: shard.home, copies, following })
-            })
-            .collect();
-        let (mut places, mut load) = (now.clone(), Load::of(self.topology));
-        for (group, place) in &mut places {
-            self.replace(*group, place, &mut load);
-        }
-        while self.even_out(&mut places, &mut load) {}
-        regions::follow(self.topology, self.silent, &mut places);
-        places.retain(|group, place| now.get(group) != Some(place));
-        places
-    }
-
-    /// Has a shard's copies where they can be, as many as are wanted.
-    fn replace(&self, group: GroupId, place: &mut Placement, load: &mut Load) {
-        let wanted = self.shape.copies.min(self.staying);
-        // Of a thousand shards nearly all are as they should be, and this is asked after each change.
-        if place.copies.len() == wanted && place.copies.iter().all(|id| self.is_able(*id)) {
-            return;
-        }
-        let mut copies: Vec<NodeId> = place.copies.iter().copied().filter(|id| self.is_able(*id)).collect();
-        // One too many goes from where most are, but never from home.
-        copies.sort_by_key(|id| (*id != place.home, load.copies(*id), *id));
-        copies.truncate(wanted);
-        let has_it =
-            |id: NodeId| self.topology.shards.get(&group).is_some_and(|shard| shard.member_on(id).is_some());
-        let mut others: Vec<NodeId> = self.able().filter(|id| !copies.contains(id)).collect();
-        // One that was to go, or only followed, has all of it already.
-        others.sort_by_key(|id| (!has_it(*id), load.copies(*id), load.homes(*id), *id));
-        copies.extend(others.into_iter().take(wanted - copies.len()));
-        // Where there are too few others, those stay that were to go; who neither stays nor answers is of no use.
-        let has_left = |id: &NodeId| self.is_to_go(*id);
-        let (silent, answering): (Vec<NodeId>, Vec<NodeId>) = place
-            .copies
-            .iter()
-            .copied()
-            .filter(|id| !copies.contains(id))
-            .partition(|id| self.silent.contains(id));
-        let silent = silent.into_iter().filter(|id| !has_left(id));
-        let lacking = wanted - copies.len();
-        copies.extend(answering.into_iter().chain(silent).take(lacking));
-        let key = |id: &NodeId| {
-            (self.silent.contains(id), has_left(id), !place.copies.contains(id), load.homes(*id), *id)
-        };
-        let Some(heir) = copies.iter().copied().min_by_key(key) else { return };
-        // If it is to leave, and there is a better one.
-        let stays = copies.contains(&place.home) && (!has_left(&place.home) || has_left(&heir));
-        let home = if stays { place.home } else { heir };
-        let changed = Placement { home, copies: copies.into_iter().collect(), ..place.clone() };
-        load.change(place, &changed);
-        *place = changed;
-    }
-
-    /// Moves one copy from a node that has most to one that has fewest, if that makes them more alike.
-    fn even_out(&self, places: &mut BTreeMap<GroupId, Placement>, load: &mut Load) -> bool {
-        let mut able: Vec<NodeId> = self.able().collect();
-        able.sort_by_key(|id| (load.copies(*id), *id));
-        for to in &able {
-            for from in able.iter().rev().filter(|from| load.copies(**from) >= load.copies(*to) + 2) {
-                let moves =
-                    |place: &&mut Placement| place.copies.contains(from) && !place.copies.contains(to);
-                let movable = places.values_mut().filter(moves);
-                let Some(place) = movable.min_by_key(|place| place.home == *from) else { continue };
-                let mut changed = place.clone();
-                changed.copies.remove(from);
-                changed.copies.insert(*to);
-                if place.home == *from || load.homes(place.home) >= load.homes(*to) + 2 {
-                    changed.home = *to;
-                }
-                load.change(place, &changed);
-                *place = changed;
-                return true;
-            }
-        }
-        false
-    }
-
     /// One shard more, or one less, if another number is wanted; if not, what has failed of that is tried again.
-    fn divided(&self) -> Option<Arrangement> {
+    fn divided(&mut self) -> Option<Arrangement> {
         if let Some(emptied) = self.emptied() {
             return Some(Arrangement { ended: BTreeSet::from([emptied]), ..Arrangement::default() });
         }
@@ -207,11 +99,31 @@ impl Case<'_> {
             shards => shards,
         };
         let wanted = wanted.clamp(1, MAX_SHARDS);
-        match shards.len() {
-            now if now < wanted => self.one_more(wanted),
-            now if now > wanted => self.one_less(wanted),
-            _ => self.failed().map(|again| Arrangement { slots: vec![again], ..Arrangement::default() }),
+        let arrangement = match shards.len() {
+            now if now < wanted => return self.one_more(wanted),
+            now if now > wanted => self.one_less(wanted)?,
+            _ => Arrangement { slots: vec![self.failed()?], ..Arrangement::default() },
+        };
+        let need = if wanted == 1 { Need::Merge } else { Need::Requested };
+        let fits = self.topology.nodes.keys().all(|id| {
+            let arrives = |slots: &&Wanted| self.capacity.holds(*id, slots.to);
+            // A node that is away, and may never return, does not hold up the others.
+            self.silent.contains(id) || self.takes(*id, arrangement.slots.iter().filter(arrives), need)
+        });
+        if !fits {
+            arrangement.slots.iter().for_each(|slots| self.capacity.wait(Wait::Slots, slots.from));
         }
+        fits.then_some(arrangement)
+    }
+
+    /// Whether a node has room for these slots. Those of a shard that it holds already cost it nothing.
+    fn takes<'m>(&self, id: NodeId, moves: impl IntoIterator<Item = &'m Wanted>, need: Need) -> bool {
+        let new = moves
+            .into_iter()
+            .filter(|slots| !self.capacity.holds(id, slots.from) && self.sizes.of(slots.from) > 0);
+        let bytes =
+            new.map(|slots| self.sizes.of_slots(self.topology, slots.from, each(&slots.slots).count()));
+        self.capacity.may_grow(id, bytes.fold(0, u64::saturating_add), need)
     }
 
     /// A shard that was one too many and has given all its slots away. If it is none too many by now a new one takes its place:
@@ -249,14 +161,8 @@ impl Case<'_> {
         slots
     }
 
-    /// A shard with an equal part of the slots, at home where fewest are.
-    fn one_more(&self, wanted: usize) -> Option<Arrangement> {
-        let load = Load::of(self.topology);
-        let mut able: Vec<NodeId> = self.able().collect();
-        able.sort_by_key(|id| (load.homes(*id), load.copies(*id), *id));
-        let home = *able.first()?;
-        able.sort_by_key(|id| (*id != home, load.copies(*id), *id));
-        let copies = able.into_iter().take(self.shape.copies).collect();
+    /// A shard with an equal part of the slots.
+    fn one_more(&mut self, wanted: usize) -> Option<Arrangement> {
         let group = self.topology.free_group();
         let (part, mut slots, mut moves) = (SLOTS / wanted, self.slots(), Vec::new());
         let mut lacks = part;
@@ -268,9 +174,42 @@ impl Case<'_> {
             lacks -= given.len();
             moves.push(Wanted { slots: ranges(&given), from: *from, to: group });
         }
-        let mut shards = BTreeMap::from([(group, Placement { home, copies, following: BTreeSet::new() })]);
-        regions::follow(self.topology, self.silent, &mut shards);
+        let best = self.new_place(|_| true)?;
+        let zones = |place: &Placement| self.topology.by_zone(place.copies.iter().copied()).len();
+        let within = |need| {
+            self.new_place(|id| self.takes(id, &moves, need))
+                .filter(|place| place.copies.len() == best.copies.len())
+        };
+        let roomy = within(Need::Automatic).filter(|place| zones(place) == zones(&best));
+        // The best nodes may have room in a moment.
+        let is_settled = self.sizes.unknown_nodes.is_subset(self.silent)
+            && self.topology.shards.values().all(|shard| shard.leaving.is_empty());
+        let place = match is_settled {
+            true => roomy.or_else(|| within(Need::Requested)),
+            false => roomy.filter(|place| *place == best),
+        };
+        let Some(place) = place else {
+            moves.iter().for_each(|slots| self.capacity.wait(Wait::Slots, slots.from));
+            return None;
+        };
+        let mut shards = BTreeMap::from([(group, place)]);
+        regions::follow(self.topology, self.silent, &mut shards, self.capacity);
+        for place in shards.values_mut() {
+            place.following.retain(|id| self.takes(*id, &moves, Need::Automatic));
+        }
         Some(Arrangement { shards, slots: moves, ..Arrangement::default() })
+    }
+
+    /// For a new shard: at home where fewest are.
+    fn new_place(&self, has_room: impl Fn(NodeId) -> bool) -> Option<Placement> {
+        let load = Load::of(self.topology);
+        let able = self.topology.at_home().filter(|id| !self.silent.contains(id) && has_room(*id));
+        let mut able: Vec<NodeId> = able.collect();
+        able.sort_by_key(|id| (load.copies(*id), *id));
+        let home = able.iter().copied().min_by_key(|id| load.homes(*id))?;
+        let mut copies = vec![home];
+        self.topology.choose_across_zones(&mut copies, &able, self.shape.copies);
+        Some(Placement { home, copies: copies.into_iter().collect(), following: BTreeSet::new() })
     }
 
     /// A shard that has no slots ends; if all have some, one gives its away.
@@ -317,20 +256,60 @@ fn ranges(slots: &[u16]) -> Ranges {
     ranges
 }
 
-/// What is still to be done, in sentences, if nothing else happens meanwhile.
-pub fn plan(topology: &Topology, silent: &BTreeSet<NodeId>) -> Vec<String> {
-    let (mut topology, mut steps) = (topology.clone(), Vec::new());
-    for shard in topology.shards.keys().copied().collect::<Vec<_>>() {
-        steps.extend(under_way(&topology, shard));
+/// A cluster's future, if nothing else happens meanwhile.
+pub(crate) struct Forecast {
+    /// As of the last step, with nothing under way.
+    pub topology: Topology,
+    pub sizes: Sizes,
+    /// What is left undone. Empty until there is no further step.
+    pub waits: Waits,
+}
+
+impl Forecast {
+    pub fn new(topology: &Topology, sizes: &Sizes) -> Forecast {
+        // What is unknown now will not stay so.
+        let sizes = Sizes { shards: sizes.shards.clone(), limits: sizes.limits.clone(), ..Sizes::default() };
+        let mut forecast = Forecast { topology: topology.clone(), sizes, waits: Waits::new() };
+        forecast.settle();
+        forecast
     }
-    topology.settle();
-    while steps.len() < MAX_STEPS
-        && let Some(change) = next(&topology, silent, 0)
-    {
-        let before = topology.clone();
-        topology.apply(before.epoch + 1, &change);
-        steps.extend(described(&before, &topology, &change));
-        topology.settle();
+
+    /// Makes the next change, and all that follows from it.
+    pub fn step(&mut self, silent: &BTreeSet<NodeId>) -> Option<Change> {
+        let mut capacity = Capacity::new(&self.topology, &self.sizes);
+        let Some(change) = decide(&self.topology, silent, &self.sizes, &mut capacity, 0) else {
+            self.waits = capacity.waits;
+            return None;
+        };
+        self.topology.apply(self.topology.epoch + 1, &change);
+        self.settle();
+        Some(change)
+    }
+
+    fn settle(&mut self) {
+        self.sizes = self.sizes.migrated(&self.topology);
+        self.topology.settle();
+        self.sizes.evict(&self.topology);
+    }
+}
+
+/// What is still to be done, in sentences, if nothing else happens meanwhile.
+pub fn plan(topology: &Topology, silent: &BTreeSet<NodeId>, sizes: &Sizes) -> Vec<String> {
+    let mut steps: Vec<String> =
+        topology.shards.keys().flat_map(|shard| under_way(topology, *shard)).collect();
+    let mut forecast = Forecast::new(topology, sizes);
+    while steps.len() < MAX_STEPS {
+        let before = forecast.topology.clone();
+        let Some(change) = forecast.step(silent) else { break };
+        steps.extend(described(&before, &forecast.topology, &change));
+    }
+    for (wait, shards) in forecast.waits {
+        let what = match wait {
+            Wait::Takeover | Wait::Replica => "a new copy waits for room",
+            Wait::Zone => "a copy waits for room in another zone",
+            Wait::Slots => "slots wait for room in other shards",
+        };
+        steps.extend(shards.iter().map(|shard| format!("shard {}: {what} (maxmemory)", shard.0)));
     }
     steps
 }
@@ -506,7 +485,7 @@ mod tests {
         let replaced = topology.meta_voters(&BTreeSet::from([id(2)]));
         assert!(replaced.len() == 3 && !replaced.contains(&2));
         happens(&mut topology, &Change::Reshape(Wish { without: vec![id(4)], ..Wish::default() }));
-        assert!(!plan(&topology, &nobody).is_empty());
+        assert!(!plan(&topology, &nobody, &Sizes::default()).is_empty());
         arranged(&mut topology, &nobody);
         assert_eq!((copies(&topology), topology.nodes.len()), (vec![3; 3], 3));
         let homes: BTreeSet<NodeId> = topology.shards.values().map(|shard| shard.home).collect();

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use slotcast_base::id::{GroupId, NodeId};
 
 use crate::arrangement::Placement;
+use crate::capacity::{Capacity, Need, Wait};
 use crate::{Node, Topology};
 
 /// Nodes know regions since this [version](slotcast_base::version).
@@ -57,10 +58,15 @@ impl Topology {
 }
 
 /// Where the shards are to be followed, given where they are to vote: in each region but home by one node, evenly. A copy
-/// that is there stays, unless its node has been `silent` for long and another answers.
-pub fn follow(topology: &Topology, silent: &BTreeSet<NodeId>, places: &mut BTreeMap<GroupId, Placement>) {
+/// that is there stays, unless its node has been `silent` for long and another answers and has room.
+pub(crate) fn follow(
+    topology: &Topology,
+    silent: &BTreeSet<NodeId>,
+    places: &mut BTreeMap<GroupId, Placement>,
+    capacity: &mut Capacity,
+) {
     let mut following: BTreeMap<GroupId, BTreeSet<NodeId>> = BTreeMap::new();
-    for nodes in topology.away().values() {
+    for (region, nodes) in &topology.away() {
         let answering: BTreeSet<NodeId> = nodes.difference(silent).copied().collect();
         // One that votes there for now, since too few can at home, is near enough.
         let is_voted_on = |place: &Placement| place.copies.iter().any(|id| nodes.contains(id));
@@ -75,8 +81,18 @@ pub fn follow(topology: &Topology, silent: &BTreeSet<NodeId>, places: &mut BTree
             }
             continue;
         }
-        for (group, node) in spread(topology, &answering, held) {
-            following.entry(group).or_default().insert(node);
+        let placed = spread(&answering, &held, capacity);
+        for group in held.into_keys() {
+            let node = placed.get(&group).copied().or_else(|| {
+                capacity.wait(Wait::Replica, group);
+                // The region's silent or leaving node keeps its replica, unless it is both.
+                let may_keep = |id: &NodeId| {
+                    topology.nodes.get(id).is_some_and(|node| node.region == *region)
+                        && (nodes.contains(id) || !silent.contains(id))
+                };
+                places.get(&group)?.following.iter().copied().find(may_keep)
+            });
+            following.entry(group).or_default().extend(node);
         }
     }
     for (group, place) in places {
@@ -84,31 +100,36 @@ pub fn follow(topology: &Topology, silent: &BTreeSet<NodeId>, places: &mut BTree
     }
 }
 
-/// Gives each shard that has none yet one of `nodes`, and moves some until all nodes have as many.
+/// Gives each shard that has none yet one of `nodes`, and moves some until all nodes have as many. No key is evicted for a replica
+/// that does not vote.
 fn spread(
-    topology: &Topology,
     nodes: &BTreeSet<NodeId>,
-    held: BTreeMap<GroupId, Option<NodeId>>,
+    held: &BTreeMap<GroupId, Option<NodeId>>,
+    capacity: &mut Capacity,
 ) -> BTreeMap<GroupId, NodeId> {
     let mut by_node: BTreeMap<NodeId, BTreeSet<GroupId>> =
         nodes.iter().map(|id| (*id, BTreeSet::new())).collect();
-    for (group, node) in &held {
+    for (group, node) in held {
         if let Some(groups) = node.and_then(|node| by_node.get_mut(&node)) {
             groups.insert(*group);
         }
     }
     for group in held.iter().filter(|(_, node)| node.is_none()).map(|(group, _)| *group) {
-        let has_it =
-            |id: NodeId| topology.shards.get(&group).is_some_and(|shard| shard.member_on(id).is_some());
+        let roomy = by_node.iter_mut().filter(|(id, _)| capacity.fits(**id, group, Need::Automatic));
         // Who has it already, as all have where home was until now, need not be brought up.
-        let fit = by_node.iter_mut().min_by_key(|(id, groups)| (!has_it(**id), groups.len(), **id));
-        if let Some((_, groups)) = fit {
+        let fit = roomy.min_by_key(|(id, groups)| (!capacity.holds(**id, group), groups.len(), **id));
+        if let Some((id, groups)) = fit {
+            capacity.assign(*id, group);
             groups.insert(group);
         }
     }
     while let Some((most, fewest)) = uneven(&by_node)
-        && let Some(group) = by_node.get_mut(&most).and_then(BTreeSet::pop_last)
+        && let Some(groups) = by_node.get_mut(&most)
+        && let Some(group) =
+            groups.iter().copied().rfind(|group| capacity.fits(fewest, *group, Need::Automatic))
     {
+        groups.remove(&group);
+        capacity.assign(fewest, group);
         by_node.entry(fewest).or_default().insert(group);
     }
     by_node

@@ -26,6 +26,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::server::admin::refusals::{Refusals, evicts_nothing};
 
+use crate::server::memory::room::policy;
+
 /// The bus's service number.
 const HEALTH_SERVICE: u8 = 4;
 /// For an answer. The bus knows within half a second that a node is silent.
@@ -80,6 +82,15 @@ impl Examiner {
             Box::pin(answered) as futures::future::BoxFuture<'static, Bytes>
         };
         examiner.bus.serve(HEALTH_SERVICE, Arc::new(answer));
+        let asking = Arc::downgrade(&examiner);
+        examiner.inspector.offer_reports(Box::new(move |topology| {
+            let examiner = asking.upgrade();
+            Box::pin(async move {
+                let examiner = examiner?;
+                let view = View { topology, ..View::clone(&*examiner.context.view()?) };
+                Some(examiner.ask_all(&view).await)
+            })
+        }));
         examiner
     }
 
@@ -123,6 +134,7 @@ impl Examiner {
             standing,
             durability: context.config.matching(&["durability"]).pop().map(|(_, setting)| setting),
             maxmemory: limit,
+            evicts: evicts(context),
             replica_bytes,
         }
     }
@@ -189,6 +201,14 @@ impl Examiner {
             (Err(_), Err(silent)) => Known::Silent(silent),
         }
     }
+}
+
+/// See [`Report::evicts`].
+fn evicts(context: &Context) -> bool {
+    let Some(policy) = policy(context.config.live().maxmemory_policy) else { return false };
+    let keyspaces = context.keyspaces.load();
+    let usages = keyspaces.values().flat_map(|first| first.databases()).map(|keyspace| keyspace.usage());
+    usages.map(|usage| 2 * policy.allows(usage) as i64 - usage.keys).sum::<i64>() >= 0
 }
 
 /// By how much a clock is certainly ahead (or, negative, behind) that was read at some moment between two of this one.

@@ -10,10 +10,12 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_session::shared::proposed::{Proposed, Takeover};
+use slotcast_session::state::dry_run::DryRun;
 use slotcast_shard::Shard;
 use slotcast_topology::Topology;
 use slotcast_topology::arrangement::Wish;
 use slotcast_topology::change::Change;
+use slotcast_topology::health::placement::sizes;
 use slotcast_topology::migrations::{State, Wanted, each};
 use slotcast_topology::view::View;
 use slotcast_wire::reply::Reply;
@@ -77,6 +79,15 @@ impl Connection {
             return Reply::new(&mut self.output, self.session.proto).error(&error.0);
         }
         self.change_topology(change).await;
+    }
+
+    /// Lists what the planner would do, with the nodes as full as they are.
+    pub(crate) async fn tell_plan(&mut self, run: &DryRun) {
+        let nodes = match (&self.server.examiner, self.server.context.view()) {
+            (Some(examiner), Some(view)) => examiner.ask_all(&view).await,
+            _ => BTreeMap::new(),
+        };
+        run.answer(&sizes(&run.topology, &nodes), &mut Reply::new(&mut self.output, self.session.proto));
     }
 
     /// Has a region go on without the others, and tells what may be missing.

@@ -301,6 +301,7 @@ impl<'a> Dispatch<'a> {
                     match run(self.session, &self.server.context, args.as_args(), &mut reply) {
                         Ok(Verdict::Publish { sharded }) => self.publish(sharded, args.as_args()),
                         Ok(Verdict::Replied | Verdict::Tracking | Verdict::Close) => {}
+                        Ok(Verdict::Plan(run)) => run.answer(&Default::default(), &mut reply),
                         // WAITAOF. As in Redis it does not wait, and says that the disk lacks the last write.
                         Ok(Verdict::Wait(_)) if self.view.is_none() => {
                             reply.array(2);

@@ -127,6 +127,10 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         let answered =
             run(&mut session, &self.server.borrow().context, args, reply).and_then(|verdict| match verdict {
                 Verdict::Replied => Ok(()),
+                Verdict::Plan(run) => {
+                    run.answer(&Default::default(), reply);
+                    Ok(())
+                }
                 Verdict::Publish { sharded } => {
                     self.receivers(sharded, args.at(1)).map(|count| reply.integer(count as i64))
                 }

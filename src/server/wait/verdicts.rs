@@ -32,6 +32,7 @@ impl Connection {
             Verdict::ListCaches => self.list_caches().await,
             Verdict::ChangeTopology(change) => self.change_topology(change).await,
             Verdict::Merge(change) => self.merge_shards(change).await,
+            Verdict::Plan(run) => self.tell_plan(run).await,
             Verdict::TakeOver(region) => self.take_over(region).await,
             Verdict::Migrate(migration) => self.migrate(migration).await,
             Verdict::Saved => self.tell_saved().await,

@@ -32,6 +32,7 @@ use crate::meta::location::Location;
 use crate::meta::machine::{MetaMachine, Publisher};
 use crate::meta::memory::{Memory, Note};
 use crate::meta::message::{ClusterId, Hello, Phase, Plan, hello};
+use crate::meta::sizes::SizeSource;
 
 /// Bytes of log that the metadata group keeps for members that lag, at most; a topology of many nodes is some kilobytes.
 pub const LOG_BYTES: usize = 4 << 20;
@@ -97,6 +98,8 @@ pub struct NodeIdentity {
     pub(crate) panics: Mutex<BTreeMap<GroupId, Position>>,
     /// Replicas here that have differed from others.
     pub(crate) differences: Mutex<BTreeMap<GroupId, Difference>>,
+    /// Tells how full the nodes are.
+    pub(crate) sizes: SizeSource,
 }
 
 /// See the module.
@@ -160,6 +163,7 @@ impl NodeIdentity {
             stopped,
             panics,
             differences: Mutex::default(),
+            sizes: SizeSource::default(),
         }
     }
 

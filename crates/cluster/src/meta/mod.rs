@@ -21,3 +21,4 @@ pub mod message;
 pub(crate) mod proposer;
 pub(crate) mod revival;
 pub(crate) mod service;
+pub mod sizes;

@@ -172,6 +172,9 @@ impl Desk {
             Ok(change) => change,
             Err(why) => return Answer::Refused(why),
         };
+        if let Some(why) = identity.sizes.objection(&topology, &change).await {
+            return Answer::Refused(why);
+        }
         if let Err(why) = propose_here(&self.identity, &group, &change).await {
             return Answer::Unavailable(why);
         }

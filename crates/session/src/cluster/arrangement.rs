@@ -9,7 +9,7 @@ use slotcast_command::error::CommandError;
 use slotcast_topology::Topology;
 use slotcast_topology::arrangement::{MAX_COPIES, MAX_SHARDS, SINCE, Wish};
 use slotcast_topology::change::Change;
-use slotcast_topology::planning::plan;
+use slotcast_topology::planning::next;
 use slotcast_topology::view::View;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
@@ -18,6 +18,7 @@ use slotcast_wire::reply::Reply;
 use crate::Session;
 use crate::cluster::lookup::{known_node, view};
 use crate::context::Context;
+use crate::state::dry_run::DryRun;
 use crate::verdict::Verdict;
 
 /// ARRANGE [SHARDS count] [COPIES count] [WITHOUT id ...] [WITH id ...] \[FORCE\] \[DRYRUN\]
@@ -60,9 +61,12 @@ pub fn arrange(
         check(&view, &wish, "cluster|arrange")?;
         topology.apply(topology.epoch + 1, &Change::Reshape(wish));
     }
-    let steps = plan(&topology, &view.unreachable);
-    reply.array(steps.len());
-    steps.iter().for_each(|step| reply.bulk(step.as_bytes()));
+    let is_at_rest = topology.migrations.open.is_empty() && next(&topology, &view.unreachable, 0).is_none();
+    let run = DryRun { topology, silent: view.unreachable.clone() };
+    if !is_at_rest {
+        return Ok(Verdict::Plan(Box::new(run)));
+    }
+    run.answer(&Default::default(), reply);
     Ok(Verdict::Replied)
 }
 

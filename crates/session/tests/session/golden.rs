@@ -228,6 +228,9 @@ impl golden::Runner for Runner {
             self.context.metrics.note_error(&error.0);
             Verdict::Replied
         });
+        if let Verdict::Plan(run) = &verdict {
+            run.answer(&Default::default(), &mut Reply::new(&mut bytes, session.proto));
+        }
         session.show();
         let mut text = String::new();
         let mut decoder = FrameDecoder::default();
@@ -257,7 +260,7 @@ fn look_from(view: &mut View, me: NodeId) {
 
 fn verdict_text(verdict: Verdict) -> String {
     match verdict {
-        Verdict::Replied => String::new(),
+        Verdict::Replied | Verdict::Plan(_) => String::new(),
         Verdict::Close => "~ close\n".into(),
         Verdict::Tracking => "~ follow the tracking mode\n".into(),
         Verdict::Publish { sharded } => format!("~ publish{}\n", if sharded { " to the shard" } else { "" }),

@@ -1,6 +1,8 @@
 //! What is wrong with a cluster, in sentences that say what to do. Pure: what one node sees and what all nodes say of
 //! themselves in, sentences out.
 
+pub mod placement;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -47,6 +49,8 @@ pub struct Report {
     pub durability: Option<String>,
     /// Since version 6: its `maxmemory`; 0: it has none.
     pub maxmemory: u64,
+    /// Since version 6: whether its policy lets it evict at least half of its keys.
+    pub evicts: bool,
     /// Since version 6: what the keys of each of its replicas take.
     pub replica_bytes: BTreeMap<GroupId, u64>,
     /// Since version 6: how many of their slots the shards that it leads refuse.
@@ -143,6 +147,7 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     let case = Case { view, nodes };
     found.extend(case.shards());
     found.extend(case.regions());
+    found.extend(case.placement());
     found.extend(case.cut_off());
     found.extend(case.reports().flat_map(|(id, report)| case.gaps(id, report)));
     found.extend(case.fragile());

@@ -1,0 +1,202 @@
+//! Whether a replica, or some slots, fit into a node's `maxmemory`.
+//!
+//! [`Sizes`] is what the nodes report; it is not replicated. [`Capacity`] is the planner's account of it during one decision. A replica
+//! counts in full from the moment that it is assigned until its node has been told to drop it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use slotcast_base::id::{GroupId, NodeId};
+
+use crate::Topology;
+
+/// A full cache hovers around its limit, and may be this many percent of it.
+const FULL_PERCENT: u64 = 105;
+
+/// How large the shards are, and how much the nodes take. By default everything fits.
+#[derive(Clone, Debug, Default)]
+pub struct Sizes {
+    /// The bytes of each shard, with all its databases.
+    pub shards: BTreeMap<GroupId, u64>,
+    /// The nodes that have a `maxmemory`.
+    pub limits: BTreeMap<NodeId, Limit>,
+    /// Nodes that have not told theirs. They get no more keys.
+    pub unknown_nodes: BTreeSet<NodeId>,
+    /// Shards that no leader has reported. Their replicas may still be loading, so they go to no node with a limit.
+    pub unknown_shards: BTreeSet<GroupId>,
+}
+
+/// A node's `maxmemory`.
+#[derive(Clone, Copy, Debug)]
+pub struct Limit {
+    /// Never 0.
+    pub bytes: u64,
+    /// Whether the node makes room by evicting keys, rather than refusing writes.
+    pub evicts: bool,
+}
+
+/// Why a node is to grow, which decides how far it may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// The cluster's own idea. It must cost no key, and leave room for writes.
+    Automatic,
+    /// An operator has asked for it. A cache evicts keys for it; other nodes stay below what health calls nearly full.
+    Requested,
+    /// The merge into one shard, whose size was checked when it was asked for.
+    Merge,
+}
+
+impl Limit {
+    fn percent(self, percent: u64) -> u64 {
+        part(self.bytes, percent, 100)
+    }
+}
+
+fn part(bytes: u64, numerator: u64, denominator: u64) -> u64 {
+    let part = u128::from(bytes) * u128::from(numerator) / u128::from(denominator.max(1));
+    u64::try_from(part).unwrap_or(u64::MAX)
+}
+
+impl Sizes {
+    /// What a node's replicas take, if they exceed its limit. A node that is as large as another one passes all the same: a cluster
+    /// that is over its limits must still be able to replace its nodes.
+    pub fn too_much_for(&self, topology: &Topology, id: NodeId) -> Option<u64> {
+        let (limit, used) =
+            (self.limits.get(&id)?.percent(FULL_PERCENT), self.sum(holdings(topology).get(&id)?));
+        let is_smallest = self.limits.iter().all(|(other, theirs)| *other == id || theirs.bytes > limit);
+        (is_smallest && used > limit).then_some(used)
+    }
+
+    pub(crate) fn of(&self, shard: GroupId) -> u64 {
+        self.shards.get(&shard).copied().unwrap_or(0)
+    }
+
+    /// An estimate for so many of a shard's slots: all are taken to be of one size.
+    pub(crate) fn of_slots(&self, topology: &Topology, shard: GroupId, slots: usize) -> u64 {
+        let owned = topology.slots.ranges().into_iter().filter(|range| range.shard == shard);
+        part(self.of(shard), slots as u64, owned.map(|range| u64::from(range.last - range.first) + 1).sum())
+    }
+
+    /// The sizes once the open migrations are done.
+    pub(crate) fn migrated(&self, topology: &Topology) -> Sizes {
+        let mut after = self.clone();
+        for open in topology.migrations.open.iter().filter(|_| !self.limits.is_empty()) {
+            let bytes = self.of_slots(topology, open.from, open.left(&topology.slots));
+            after.shards.insert(open.from, after.of(open.from).saturating_sub(bytes));
+            after.shards.insert(open.to, after.of(open.to).saturating_add(bytes));
+        }
+        after
+    }
+
+    /// Shrinks the shards as the caches will that are over their limits.
+    pub(crate) fn evict(&mut self, topology: &Topology) {
+        for (id, held) in holdings(topology) {
+            let used = self.sum(&held);
+            let Some(limit) = self.limits.get(&id).filter(|limit| limit.evicts && used > limit.bytes) else {
+                continue;
+            };
+            for shard in held {
+                self.shards.entry(shard).and_modify(|bytes| *bytes = part(*bytes, limit.bytes, used));
+            }
+        }
+    }
+
+    fn sum(&self, shards: &BTreeSet<GroupId>) -> u64 {
+        shards.iter().map(|shard| self.of(*shard)).fold(0, u64::saturating_add)
+    }
+}
+
+fn holdings(topology: &Topology) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
+    let mut held: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
+    for (group, shard) in &topology.shards {
+        for id in shard.copies.keys().chain(shard.leaving.keys()) {
+            held.entry(*id).or_default().insert(*group);
+        }
+    }
+    held
+}
+
+/// Something that the cluster should do, and for which no node has room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Wait {
+    /// Replacing a silent node's replica.
+    Takeover,
+    /// A further replica, or one in place of a leaving node's.
+    Replica,
+    /// Moving a replica to another zone.
+    Zone,
+    /// Moving slots to other shards.
+    Slots,
+}
+
+/// The shards that wait for room.
+pub(crate) type Waits = BTreeMap<Wait, BTreeSet<GroupId>>;
+
+/// What each node holds or is about to, and what has found no room.
+pub(crate) struct Capacity {
+    sizes: Sizes,
+    held: BTreeMap<NodeId, BTreeSet<GroupId>>,
+    pub waits: Waits,
+}
+
+impl Capacity {
+    pub fn new(topology: &Topology, now: &Sizes) -> Capacity {
+        // Moving slots count in both shards: nobody knows when they will go.
+        let mut sizes = now.migrated(topology);
+        sizes.shards.iter_mut().for_each(|(shard, bytes)| *bytes = now.of(*shard).max(*bytes));
+        Capacity { sizes, held: holdings(topology), waits: Waits::new() }
+    }
+
+    pub fn holds(&self, id: NodeId, shard: GroupId) -> bool {
+        self.held.get(&id).is_some_and(|held| held.contains(&shard))
+    }
+
+    fn used(&self, id: NodeId) -> u64 {
+        self.held.get(&id).map_or(0, |held| self.sizes.sum(held))
+    }
+
+    /// Whether a node may get a replica of a shard.
+    pub fn fits(&self, id: NodeId, shard: GroupId, need: Need) -> bool {
+        let is_known = !self.sizes.unknown_shards.contains(&shard) || !self.sizes.limits.contains_key(&id);
+        self.holds(id, shard)
+            || is_known && (self.may_grow(id, self.sizes.of(shard), need) || self.has_fuller_twin(id, shard))
+    }
+
+    /// Whether a node may get so many bytes more.
+    pub fn may_grow(&self, id: NodeId, bytes: u64, need: Need) -> bool {
+        if bytes == 0 || self.sizes.unknown_nodes.contains(&id) {
+            return bytes == 0;
+        }
+        let Some(limit) = self.sizes.limits.get(&id) else { return true };
+        let used = self.used(id);
+        let percent = match (need, limit.evicts) {
+            (Need::Automatic, false) => 90,
+            (Need::Requested, false) => 95,
+            (Need::Automatic, true) | (Need::Merge, false) => 100,
+            // One excess at a time: the next waits until keys have been evicted for this one.
+            (Need::Requested, true) => return used.max(bytes) <= limit.percent(FULL_PERCENT),
+            (Need::Merge, true) => return true,
+        };
+        used.saturating_add(bytes) <= limit.percent(percent)
+    }
+
+    /// Whether another node holds all that this one would, within no higher a limit. The shards keep to that limit already, so no
+    /// margin is needed, and the nodes of a full cluster can be exchanged.
+    fn has_fuller_twin(&self, id: NodeId, shard: GroupId) -> bool {
+        let Some(limit) = self.sizes.limits.get(&id) else { return false };
+        let is_twin = |(other, theirs): (&NodeId, &BTreeSet<GroupId>)| {
+            theirs.contains(&shard)
+                && self.held.get(&id).is_none_or(|held| held.is_subset(theirs))
+                && self.sizes.limits.get(other).is_some_and(|other| other.bytes <= limit.bytes)
+        };
+        self.used(id).saturating_add(self.sizes.of(shard)) <= limit.percent(FULL_PERCENT)
+            && self.held.iter().any(is_twin)
+    }
+
+    pub fn assign(&mut self, id: NodeId, shard: GroupId) {
+        self.held.entry(id).or_default().insert(shard);
+    }
+
+    pub fn wait(&mut self, what: Wait, shard: GroupId) {
+        self.waits.entry(what).or_default().insert(shard);
+    }
+}

@@ -1,0 +1,240 @@
+//! Which nodes hold the replicas of the existing shards. The goals, in this order:
+//!
+//! 1. No node gets a replica for which it lacks the [capacity](crate::capacity).
+//! 2. Each shard has the wanted number of voters, on nodes that stay and answer. A silent or leaving node keeps its replica while no
+//!    other can take it.
+//! 3. No [zone](crate::zones) has more of a shard's voters than its quota.
+//! 4. No node has two replicas more than another. A replica that moves may bring the leadership along.
+//!
+//! No move for one goal harms an earlier one, so the moves come to an end, however the sizes change meanwhile.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use slotcast_base::id::{GroupId, NodeId};
+
+use crate::arrangement::Placement;
+use crate::capacity::{Capacity, Need, Wait};
+use crate::{Topology, regions};
+
+/// The shards that are to be elsewhere, if each is to have `wanted` voters.
+pub(crate) fn changes(
+    topology: &Topology,
+    silent: &BTreeSet<NodeId>,
+    wanted: usize,
+    capacity: &mut Capacity,
+) -> BTreeMap<GroupId, Placement> {
+    let now = BTreeMap::from_iter(topology.shards.iter().map(|(id, shard)| {
+        let (copies, following) = (shard.voting().collect(), shard.following.clone());
+        (*id, Placement { home: shard.home, copies, following })
+    }));
+    let able: BTreeSet<NodeId> = topology.at_home().filter(|id| !silent.contains(id)).collect();
+    let (quota, load, mut places) = (topology.zone_quota(wanted), Load::of(topology), now.clone());
+    let mut placer = Placer { topology, silent, able: &able, wanted, quota, load, capacity };
+    places.iter_mut().for_each(|(group, place)| placer.replace(*group, place));
+    let share = placer.even_share();
+    for (group, place) in &mut places {
+        while placer.spread(*group, place, share) {}
+    }
+    let mut takers = able.clone();
+    while let Some(to) = takers.iter().copied().min_by_key(|id| placer.load.copies(*id)) {
+        if !placer.even_out(&mut places, to) {
+            takers.remove(&to);
+        }
+    }
+    regions::follow(topology, silent, &mut places, capacity);
+    places.retain(|group, place| now.get(group) != Some(place));
+    places
+}
+
+/// How much each node has.
+#[derive(Default)]
+pub(crate) struct Load {
+    copies: BTreeMap<NodeId, usize>,
+    homes: BTreeMap<NodeId, usize>,
+}
+
+impl Load {
+    pub fn of(topology: &Topology) -> Load {
+        let mut load = Load::default();
+        for shard in topology.shards.values() {
+            shard.voting().for_each(|id| *load.copies.entry(id).or_default() += 1);
+            *load.homes.entry(shard.home).or_default() += 1;
+        }
+        load
+    }
+
+    pub fn copies(&self, id: NodeId) -> usize {
+        self.copies.get(&id).copied().unwrap_or(0)
+    }
+
+    pub fn homes(&self, id: NodeId) -> usize {
+        self.homes.get(&id).copied().unwrap_or(0)
+    }
+
+    /// A shard goes from one place to another.
+    fn change(&mut self, from: &Placement, to: &Placement) {
+        from.copies.iter().for_each(|id| *self.copies.entry(*id).or_default() -= 1);
+        *self.homes.entry(from.home).or_default() -= 1;
+        to.copies.iter().for_each(|id| *self.copies.entry(*id).or_default() += 1);
+        *self.homes.entry(to.home).or_default() += 1;
+    }
+}
+
+struct Placer<'a> {
+    topology: &'a Topology,
+    silent: &'a BTreeSet<NodeId>,
+    /// Nodes that may get a voter.
+    able: &'a BTreeSet<NodeId>,
+    /// Voters of a shard.
+    wanted: usize,
+    /// The most of them that a zone should have.
+    quota: usize,
+    load: Load,
+    capacity: &'a mut Capacity,
+}
+
+impl Placer<'_> {
+    /// Whether a node is to have no votes.
+    fn is_to_go(&self, id: NodeId) -> bool {
+        self.topology.removed.contains(&id) || !self.topology.is_at_home(id)
+    }
+
+    /// Gives a shard as many voters as are wanted, on nodes that may have them.
+    fn replace(&mut self, group: GroupId, place: &mut Placement) {
+        let Placer { topology, wanted, .. } = *self;
+        // Of a thousand shards nearly all are as they should be, and this is asked after each change.
+        if place.copies.len() == wanted && place.copies.is_subset(self.able) {
+            return;
+        }
+        let (mut copies, mut kept) = (Vec::new(), Vec::from_iter(&place.copies & self.able));
+        // One too many goes from where most are, but never from home.
+        kept.sort_by_key(|id| (*id != place.home, self.load.copies(*id), *id));
+        topology.choose_across_zones(&mut copies, &kept, wanted);
+        let staying = place.copies.iter().filter(|id| !self.is_to_go(**id)).count();
+        let mut others = Vec::from_iter(self.able - &place.copies);
+        // One that was to go, or only followed, has all of it already.
+        others.sort_by_cached_key(|id| {
+            let is_tight = !self.capacity.fits(*id, group, Need::Automatic);
+            (!self.capacity.holds(*id, group), is_tight, self.load.copies(*id), self.load.homes(*id), *id)
+        });
+        // A silent node may be back in a moment, so less is spent on replacing it.
+        let requested = copies.len() + wanted.saturating_sub(staying);
+        for (count, need, wait) in
+            [(requested, Need::Requested, Wait::Replica), (wanted, Need::Automatic, Wait::Takeover)]
+        {
+            others.retain(|id| self.capacity.fits(*id, group, need));
+            topology.choose_across_zones(&mut copies, &others, count);
+            if copies.len() < count.min(self.able.len()) {
+                self.capacity.wait(wait, group);
+                break;
+            }
+        }
+        // Where there are too few others, those stay that were to go; who neither stays nor answers is of no use.
+        let has_left = |id: &NodeId| self.is_to_go(*id);
+        let (silent, answering): (Vec<NodeId>, Vec<NodeId>) = place
+            .copies
+            .iter()
+            .copied()
+            .filter(|id| !copies.contains(id))
+            .partition(|id| self.silent.contains(id));
+        let silent = silent.into_iter().filter(|id| !has_left(id));
+        let lacking = wanted - copies.len();
+        copies.extend(answering.into_iter().chain(silent).take(lacking));
+        let key = |id: &NodeId| {
+            (self.silent.contains(id), has_left(id), !place.copies.contains(id), self.load.homes(*id), *id)
+        };
+        let Some(heir) = copies.iter().copied().min_by_key(key) else { return };
+        // If it is to leave, and there is a better one.
+        let stays = copies.contains(&place.home) && (!has_left(&place.home) || has_left(&heir));
+        let home = if stays { place.home } else { heir };
+        let changed = Placement { home, copies: copies.into_iter().collect(), ..place.clone() };
+        self.change(group, place, changed);
+    }
+
+    /// How many replicas each node has in the end, if all nodes answer and the zones let them have equally many.
+    fn even_share(&self) -> Option<usize> {
+        let shards = self.topology.shards.len();
+        let share = (shards * self.wanted).div_ceil(self.able.len().max(1));
+        let zones = self.topology.by_zone(self.able.iter().copied());
+        let places: usize = zones.values().map(|nodes| (nodes * share).min(shards * self.quota)).sum();
+        (places >= shards * self.wanted && self.able.len() == self.topology.at_home().count())
+            .then_some(share)
+    }
+
+    /// Moves one voter out of a zone that exceeds the quota.
+    ///
+    /// Full caches can only swap replicas, and one of them has to evict keys for the first half of a swap. But none does so beyond its
+    /// `share`: the first node of a new zone would shrink the whole cache to its own size.
+    fn spread(&mut self, group: GroupId, place: &mut Placement, share: Option<usize>) -> bool {
+        let voters = |id: NodeId| self.topology.in_zone_of(id, &place.copies);
+        let crowded = place.copies.intersection(self.able).copied().filter(|id| voters(*id) > self.quota);
+        let Some(from) = crowded.max_by_key(|id| (voters(*id), *id != place.home, self.load.copies(*id)))
+        else {
+            return false;
+        };
+        let others = self.able.difference(&place.copies).copied();
+        let others: Vec<NodeId> = others.filter(|id| voters(*id) + 2 <= voters(from)).collect();
+        let fits = |id: &NodeId| {
+            let is_swap = share.is_some_and(|share| self.load.copies(*id) <= share);
+            self.capacity.fits(*id, group, if is_swap { Need::Requested } else { Need::Automatic })
+        };
+        let key = |id: &NodeId| {
+            let is_new = !self.capacity.holds(*id, group);
+            (voters(*id), is_new, !self.should_lead(place, *id), self.load.copies(*id))
+        };
+        let to = others.iter().copied().filter(fits).min_by_key(key);
+        match to {
+            Some(to) => self.shift(group, place, from, to),
+            None if others.is_empty() => {}
+            None => self.capacity.wait(Wait::Zone, group),
+        }
+        to.is_some()
+    }
+
+    /// Moves one voter to a node from another that has at least two more, if there is any that may move.
+    fn even_out(&mut self, places: &mut BTreeMap<GroupId, Placement>, to: NodeId) -> bool {
+        let has_more = |id: &NodeId| self.load.copies(*id) >= self.load.copies(to) + 2;
+        let givers: BTreeSet<NodeId> = self.able.iter().copied().filter(has_more).collect();
+        if givers.is_empty() {
+            return false;
+        }
+        let mut moves = Vec::new();
+        for (group, place) in places.iter().filter(|(_, place)| !place.copies.contains(&to)) {
+            let voters = |id: NodeId| self.topology.in_zone_of(id, &place.copies);
+            for from in place.copies.intersection(&givers).copied() {
+                let is_within_zone = self.topology.zone(from) == self.topology.zone(to);
+                if is_within_zone || voters(to) < self.quota.max(voters(from)) {
+                    let leadership = (!self.should_lead(place, to), place.home == from);
+                    moves.push((Reverse((self.load.copies(from), from)), leadership, *group));
+                }
+            }
+        }
+        moves.sort_unstable();
+        let best = moves.into_iter().find(|(.., group)| self.capacity.fits(to, *group, Need::Automatic));
+        let Some((Reverse((_, from)), _, group)) = best else { return false };
+        places.entry(group).and_modify(|place| self.shift(group, place, from, to));
+        true
+    }
+
+    /// Whether leaderships would be more even if this node had the shard's.
+    fn should_lead(&self, place: &Placement, id: NodeId) -> bool {
+        self.load.homes(place.home) >= self.load.homes(id) + 2
+    }
+
+    fn shift(&mut self, group: GroupId, place: &mut Placement, from: NodeId, to: NodeId) {
+        let mut changed = place.clone();
+        changed.copies.remove(&from);
+        changed.copies.insert(to);
+        if place.home == from || self.should_lead(place, to) {
+            changed.home = to;
+        }
+        self.change(group, place, changed);
+    }
+
+    fn change(&mut self, group: GroupId, place: &mut Placement, changed: Placement) {
+        changed.copies.iter().for_each(|id| self.capacity.assign(*id, group));
+        self.load.change(place, &changed);
+        *place = changed;
+    }
+}

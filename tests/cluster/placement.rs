@@ -1,0 +1,181 @@
+//! Where replicas go: over the zones, and only where they fit.
+
+use crate::full_cache_client::{Cache, MB, at_last, named};
+use crate::migrations::id;
+use crate::nodes::{Cluster, Connection, ask, is_arranged};
+use crate::standalone::OFFSET;
+use crate::writer::Writer;
+
+/// Neighbours share a zone, so a placement by address would give it a majority.
+const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
+const QUICK_TAKEOVER: [&str; 2] = ["--cluster-replace-after", "1"];
+
+/// The reply's strings and numbers, with spaces between them.
+fn said(port: u16, request: &str) -> String {
+    let mut client = Connection::open(port);
+    client.send(&format!("{request}\r\nPING\r\n"));
+    let lines = std::iter::from_fn(|| Some(client.line()).filter(|line| line != "+PONG" && !line.is_empty()));
+    lines.filter(|line| !line.starts_with(['*', '$'])).collect::<Vec<_>>().join(" ")
+}
+
+#[track_caller]
+fn until(port: u16, request: &str, holds: impl Fn(&str) -> bool) {
+    at_last(|| {
+        let reply = said(port, request);
+        if holds(&reply) { Ok(()) } else { Err(reply) }
+    });
+}
+
+#[track_caller]
+fn is_good(port: u16) {
+    until(port, "CLUSTER HEALTH", |health| health == "good");
+}
+
+fn configure(ports: &[u16], settings: &str) {
+    ports.iter().for_each(|port| assert_eq!(said(*port, &format!("CONFIG SET {settings}")), "+OK"));
+}
+
+fn nodes_in(zone: &str) -> impl Iterator<Item = usize> {
+    (0..ZONES.len()).filter(move |n| ZONES[*n] == zone)
+}
+
+/// Kills a zone under writes. All shards and the metadata group go on, and nothing is missing.
+fn survives(cluster: &mut Cluster, zone: &str) {
+    cluster.write(0..40);
+    let writer = Writer::start(cluster);
+    nodes_in(zone).for_each(|n| cluster.kill(n));
+    cluster.has(0..40);
+    assert_eq!(cluster.ask(&["ACL", "SETUSER", &format!("without-{zone}")]), "+OK");
+    cluster.write(40..80);
+    writer.stop(cluster);
+}
+
+fn restart(cluster: &mut Cluster, zone: &str) {
+    nodes_in(zone).for_each(|n| cluster.run_with(n, &["--availability-zone", zone]));
+    cluster.serves();
+    is_good(cluster.ports[0]);
+}
+
+#[test]
+fn six_nodes_in_three_zones_survive_the_loss_of_each() {
+    let flags = ZONES.map(|zone| vec!["--availability-zone".to_owned(), zone.to_owned()]);
+    let mut cluster = Cluster::start_differing("zones", &[], &flags);
+    is_good(cluster.ports[0]);
+    for zone in ["a", "b"] {
+        survives(&mut cluster, zone);
+        restart(&mut cluster, zone);
+    }
+    survives(&mut cluster, "c");
+}
+
+#[test]
+fn replicas_spread_when_zones_are_set_later_and_when_a_zone_returns() {
+    let mut cluster = Cluster::of(6, "zones-later", &QUICK_TAKEOVER);
+    let first = cluster.ports[0];
+    assert!(!said(first, "HELLO").contains("zone") && !said(first, "CLUSTER SHARDS").contains("zone"));
+    configure(&cluster.ports, "availability-zone a");
+    let remark = "good The loss of zone a would stop the metadata group and shards 1, 2, 3, 4, 5, 6.";
+    until(first, "CLUSTER HEALTH", |health| health.starts_with(remark));
+    assert!(said(first, "HELLO").ends_with("availability_zone a"));
+    assert!(ask(first, &["INFO", "server"]).unwrap().contains("availability_zone:a\r\n"));
+    configure(&cluster.ports[2..4], "availability-zone b");
+    configure(&cluster.ports[4..], "availability-zone c");
+    until(first, "CLUSTER SHARDS", |shards| shards.matches("availability-zone a").count() == 2);
+    until(first, "CLUSTER SLOTS", |slots| slots.contains("availability-zone c"));
+    is_good(first);
+    survives(&mut cluster, "c");
+    until(first, "CLUSTER ARRANGE", str::is_empty);
+    until(first, "CLUSTER HEALTH", |health| health.contains("would stop") && !health.contains("copies live"));
+    restart(&mut cluster, "c");
+    survives(&mut cluster, "a");
+}
+
+#[test]
+fn zones_count_once_all_nodes_are_upgraded() {
+    let mut cluster = Cluster::planned(2, "zones-upgrade", &["--availability-zone", "a"]);
+    cluster.version = Some(5);
+    cluster.run(1);
+    cluster.version = None;
+    cluster.run(0);
+    cluster.serves();
+    cluster.add();
+    cluster.serves();
+    assert!(!said(cluster.ports[0], "CLUSTER SHARDS").contains("zone"));
+    cluster.kill(1);
+    cluster.run(1);
+    until(cluster.ports[0], "CLUSTER SHARDS", |shards| shards.matches("availability-zone a").count() == 3);
+}
+
+/// Four nodes that are 80% full, of which the last has died and is not taken over; its id, and the keys.
+fn without_room(name: &str, policy: &str) -> (Cluster, String, Vec<String>) {
+    let flags = [&QUICK_TAKEOVER[..], &["--maxmemory", "5mb", "--maxmemory-policy", policy]].concat();
+    let mut cluster = Cluster::of(4, name, &flags);
+    is_good(cluster.ports[0]);
+    let (keys, dead) = (named("key", 0..1350), id(cluster.ports[3]));
+    Cache::at(&cluster.ports).write(&keys, 4000, &[]);
+    cluster.kill(3);
+    let is_overdue =
+        |health: &str| (3..60).any(|time| health.contains(&format!("has not answered for {time} s")));
+    until(cluster.ports[0], "CLUSTER HEALTH", is_overdue);
+    let mut cache = Cache::at(&cluster.ports[..3]);
+    assert!(cache.used() < 9 * MB / 2 && !cache.has_evicted(), "a node holds {} bytes", cache.used());
+    cache.write(&named("new", 0..100), 1, &[]);
+    until(cluster.ports[0], "CLUSTER HEALTH", |health| {
+        health.contains("waits for room. Start or replace that node")
+    });
+    until(cluster.ports[0], "CLUSTER ARRANGE", |steps| steps.matches("waits for room").count() == 3);
+    (cluster, dead, keys)
+}
+
+#[test]
+fn a_takeover_waits_until_there_is_room() {
+    let (cluster, _, keys) = without_room("no-room", "noeviction");
+    let steps = said(cluster.ports[0], "MULTI\r\nCLUSTER ARRANGE\r\nEXEC");
+    assert!(steps.contains("with copies on"), "a transaction cannot wait for sizes: {steps}");
+    configure(&cluster.ports[..3], "maxmemory 8mb");
+    let mut cache = Cache::at(&cluster.ports[..3]);
+    at_last(|| match cache.figures("used_memory") {
+        used if used.iter().all(|used| *used > 5 * MB) => Ok(()),
+        used => Err(format!("not every node has every shard: {used:?}")),
+    });
+    assert_eq!(cache.count(&keys), keys.len());
+}
+
+#[test]
+fn a_cache_evicts_for_a_dead_node_only_when_that_is_removed() {
+    let (cluster, dead, keys) = without_room("no-room-cache", "allkeys-lru");
+    assert_eq!(cluster.ask(&["CLUSTER", "FORGET", &dead]), "+OK");
+    cluster.eventually("three nodes hold all", || is_arranged(cluster.ports[0]));
+    let left = Cache::at(&cluster.ports[..3]).count(&keys);
+    assert!((keys.len() / 2..keys.len()).contains(&left), "{left} keys are left");
+}
+
+#[test]
+fn a_new_node_that_is_too_small_for_all_databases_gets_no_replica() {
+    let mut cluster = Cluster::planned(1, "small-node", &[]);
+    let first = cluster.ports[0];
+    cluster.run_with(0, &["--cluster-shards", "1", "--standalone-port", &(first + OFFSET).to_string()]);
+    cluster.serves();
+    assert_eq!(said(first + OFFSET, "SELECT 1\r\nSETRANGE large 3000000 x"), "+OK :3000001");
+    let small = cluster.add_with(&["--maxmemory", "2mb"]);
+    let remark = format!("No shard fits into 127.0.0.1:{}", cluster.ports[small]);
+    until(first, "CLUSTER HEALTH", |health| health.contains(&remark) && health.contains("waits for room"));
+    cluster.write(0..10);
+    configure(&cluster.ports[small..], "maxmemory 0");
+    cluster.has_equal_copies();
+}
+
+#[test]
+fn a_node_that_is_too_small_does_not_replace_a_lost_one() {
+    let mut cluster = Cluster::start("small-replacement", &[]);
+    is_good(cluster.ports[0]);
+    cluster.ask(&["SETRANGE", "large", "3000000", "x"]);
+    cluster.kill(2);
+    std::fs::remove_dir_all(cluster.dir.join("2")).unwrap();
+    cluster.run_with(2, &["--maxmemory", "2mb"]);
+    cluster.says(2, "raise its maxmemory");
+    cluster.write(0..10);
+    configure(&cluster.ports[2..], "maxmemory 0");
+    is_good(cluster.ports[0]);
+    cluster.has_equal_copies();
+}
