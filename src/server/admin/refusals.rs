@@ -36,6 +36,10 @@ impl Refusals {
                 "sends its clients away, because it reaches no leader. Look at its network.",
             ),
             (context.users.table().is_behind, "has yet to learn the cluster's users. Wait for it."),
+            (
+                context.view().is_some_and(|view| self.lacks_slots(&view)),
+                "leads a shard that has missed a slot migration, so followers cannot read it. That is mended once all nodes are upgraded.",
+            ),
             (context.is_paused(), "holds requests back for a CLIENT PAUSE. CLIENT UNPAUSE ends that."),
             (
                 self.scripts.busy(overdue_since, |_| true).is_some(),
@@ -47,6 +51,12 @@ impl Refusals {
             ),
         ];
         found.into_iter().filter(|(holds, _)| *holds).map(|(_, sentence)| sentence.to_owned())
+    }
+
+    fn lacks_slots(&self, view: &View) -> bool {
+        let has_all =
+            |shard: &Shard| shard.ownership.has_come_to(view.topology.migrations.taken_by(shard.id));
+        self.shards.load().values().any(|shard| view.serves(shard.id) && !has_all(shard))
     }
 
     /// For the shards that are led here: how many of their slots they refuse, although no migration is at them.

@@ -144,6 +144,9 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
         let why = view.waits.as_deref().unwrap_or("it has just been started");
         found.push((State::Down, format!("This node belongs to no cluster yet: {why}.")));
     }
+    // The view may have come to know a node after the others were asked.
+    let unasked = view.topology.nodes.keys().map(|id| (*id, Known::Reticent));
+    let nodes = &unasked.chain(nodes.clone()).collect();
     let case = Case { view, nodes };
     found.extend(case.shards());
     found.extend(case.regions());
@@ -186,7 +189,8 @@ impl Case<'_> {
     fn leader(&self, shard: GroupId) -> Option<NodeId> {
         let says_so = |node: &NodeId| match self.nodes.get(node) {
             Some(Known::Says(report, _)) => Some(report.led.contains_key(&shard)),
-            _ => None,
+            Some(_) => None,
+            None => Some(false),
         };
         let named = self.view.leader(shard)?;
         match says_so(&named) {
@@ -354,7 +358,15 @@ impl Case<'_> {
         let lacking = known.filter(|(group, voters)| {
             !voters.is_superset(&wanted(**group)) || voters.iter().any(|member| is_replaced(group, member))
         });
-        let groups: BTreeSet<GroupId> = lacking.map(|(group, _)| *group).collect();
+        let mut groups: BTreeSet<GroupId> = lacking.map(|(group, _)| *group).collect();
+        // Between two leaders nobody speaks for a group. A shard's lack of a leader has its own sentence.
+        let standings = Vec::from_iter(self.reports().flat_map(|(_, report)| &report.standing));
+        if standings.len() == self.nodes.len() && standings.iter().all(|standing| standing.is_governed) {
+            let served = topology.shards.keys().copied().filter(|id| self.leader(*id).is_some());
+            let is_unheard =
+                |group: &GroupId| !standings.iter().any(|standing| standing.voters.contains_key(group));
+            groups.extend(served.chain([GroupId::META]).filter(is_unheard));
+        }
         let groups: Vec<String> = groups.iter().map(GroupId::to_string).collect();
         (!groups.is_empty()).then(|| {
             format!(
@@ -709,6 +721,14 @@ mod tests {
         let refusing = Report { refused_slots: [(GroupId(2), 500)].into(), ..leading(&[2]) };
         assert_says(&with(Known::Says(refusing, 0)), State::Down, &["Shard 2 refuses 500 of its slots"]);
         assert_says(&with(Known::Reticent), State::Degraded, &["h:7002 does not say how it is"]);
+    }
+
+    #[test]
+    fn a_node_that_was_not_asked_is_not_taken_to_be_well() {
+        let (mut view, mut nodes) = (view(&[], 3), well());
+        std::sync::Arc::make_mut(&mut view.topology).nodes.values_mut().for_each(|node| node.version = 6);
+        nodes.remove(&id(3));
+        assert_says(&examine(&view, &nodes), State::Degraded, &["h:7003 does not say how it is"]);
     }
 
     #[test]

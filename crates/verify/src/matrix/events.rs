@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::connection::ask;
 use crate::disk::fail_syncs;
 use crate::matrix::fleet::{Fleet, NODES_PER_ZONE};
+use crate::matrix::health;
 use crate::matrix::link::{Link, words};
 use crate::matrix::scene::{Case, HANG, Harm, LANE_SLOTS, progress};
 use crate::matrix::setup::{Event, Way, word};
@@ -112,6 +113,7 @@ impl Director<'_> {
         if !self.fleet.scene.setup.way.is_single() {
             self.fleet.scene.set_harm(Harm::Done);
             progress(self.cases).await;
+            health::write_behind_its_back(self.fleet).await;
             self.fleet.scene.set_harm(Harm::Changing);
         }
     }

@@ -29,7 +29,7 @@ const SETTLING: Duration = Duration::from_secs(90);
 /// Between two looks at the nodes.
 const POLL: Duration = Duration::from_millis(50);
 /// Replicas of a shard.
-const REPLICAS: usize = 3;
+pub const REPLICAS: usize = 3;
 
 /// Where nodes run.
 pub struct Site<'a> {

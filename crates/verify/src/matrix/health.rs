@@ -3,17 +3,23 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use slotcast_wire::frame::Frame;
+use slotcast_wire::slot::slot_of;
 use tokio::time::sleep;
 
 use crate::connection::ask;
-use crate::matrix::fleet::Fleet;
+use crate::matrix::fleet::{Fleet, REPLICAS};
 use crate::matrix::link::{Link, words};
-use crate::matrix::scene::{Case, HANG, Harm, LANES};
+use crate::matrix::scene::{Case, HANG, Harm, PREFIX};
+use crate::matrix::setup::Event;
+use crate::slots;
 
 /// Between two questions to one node.
 const PAUSE: Duration = Duration::from_millis(150);
 /// A cluster that was `good` serves again so soon after the death of a node. That is before it could have replaced the node.
 const FAILOVER: Duration = Duration::from_secs(8);
+/// A replica that has kept running may be so far behind while health is `good`.
+const LAG: Duration = Duration::from_secs(1);
 
 /// Asks every node until the workloads end. While its `good` stands, [`Link`]s allow no error.
 pub async fn watch(case: Case) {
@@ -28,21 +34,54 @@ async fn watch_node(case: &Case, node: usize) {
         let is_good = health.is_some_and(|health| words(&health).first().is_some_and(|word| word == "good"));
         match scene.harm_since(asked).filter(|_| is_good) {
             Some(Harm::Done) => case.fail(format!("node {} says good while a node is out", node + 1)),
-            Some(Harm::Undone) => scene.set_harm(Harm::Denied),
+            Some(Harm::Undone) => {
+                scene.set_harm(Harm::Denied);
+                let Some((key, _)) = scene.missed.take().filter(|(_, due)| *due <= asked) else { continue };
+                let began = Instant::now();
+                let count = holders(case, &key).await.len();
+                if count < REPLICAS && scene.harm_since(began).is_some() {
+                    case.fail(format!("node {} says good while {count} replicas have caught up", node + 1));
+                }
+            }
             _ => {}
         }
         sleep(PAUSE).await;
     }
 }
 
-/// Kills a node as soon as health is good; every shard must take writes without it. If possible that is a node which the event has
+/// Writes a key while a node is out. At the first `good` all replicas must have it.
+pub async fn write_behind_its_back(fleet: &Fleet) {
+    let scene = &fleet.scene;
+    let key = format!("{}:{}", witness(fleet), scene.victims.borrow().len());
+    Link::operator(&fleet.case).insist(&key, &["SET", &key, "1"]).await;
+    let lag = if scene.setup.event == Event::Cutoff { LAG } else { Duration::ZERO };
+    scene.missed.replace(Some((key, Instant::now() + lag)));
+}
+
+/// A key of the first lane's shard, outside the workloads' prefix.
+fn witness(fleet: &Fleet) -> String {
+    format!("health:{}", fleet.scene.tagged(0, ""))
+}
+
+/// The nodes whose own replicas have a key, however stale they are.
+async fn holders(case: &Case, key: &str) -> Vec<usize> {
+    let question = ["DEBUG", "OBJECT", key];
+    let replies = join_all(case.scene.nodes.iter().map(|node| ask(*node, &question, HANG))).await;
+    (0..replies.len()).filter(|node| matches!(replies[*node], Some(Frame::Simple(_)))).collect()
+}
+
+/// Kills a node with a replica while health is good; every shard must take writes without it. If possible that is a node which the event has
 /// spared, so that the replicas which it has hit are needed.
 pub async fn lose_a_node(fleet: &Fleet) -> Result<(), String> {
     let scene = &fleet.scene;
     fleet.settled().await?;
-    let members = fleet.members();
-    let spared = members.iter().find(|node| !scene.victims.borrow().contains(node));
-    let victim = *spared.unwrap_or(&members[0]);
+    let key = witness(fleet);
+    Link::operator(&fleet.case).insist(&key, &["SET", &key, "1"]).await;
+    let all = async || Some(holders(&fleet.case, &key).await).filter(|holders| holders.len() >= REPLICAS);
+    let holders = fleet.until("a write does not reach all replicas", all).await?;
+    let leads = slots::leads(scene.nodes[holders[0]]).await.ok_or("CLUSTER SLOTS is not answered")?;
+    let spared = holders.iter().find(|node| !scene.victims.borrow().contains(node));
+    let victim = *spared.unwrap_or(&holders[0]);
     *scene.phase.borrow_mut() = format!("at the last kill, of node {}", victim + 1);
     fleet.weigh(victim);
     fleet.members.borrow_mut().retain(|member| *member != victim);
@@ -53,7 +92,9 @@ pub async fn lose_a_node(fleet: &Fleet) -> Result<(), String> {
     scene.set_harm(Harm::Done);
     fleet.nodes[victim].kill().await;
     let (killed, mut link) = (Instant::now(), Link::new(&fleet.case));
-    for key in (0..LANES).map(|lane| scene.tagged(lane, "last")) {
+    for (slots, _) in leads {
+        let mut keys = (0..u32::MAX).map(|number| format!("{PREFIX}last:{number}"));
+        let key = keys.find(|key| slots.contains(&slot_of(key.as_bytes()))).unwrap_or_default();
         link.insist(&key, &["SET", &key, "1"]).await;
     }
     match killed.elapsed() {

@@ -47,6 +47,8 @@ pub struct Link {
     leads: Vec<Lead>,
     /// Connections that it has opened.
     opened: u64,
+    /// When it began to open the last one to each node.
+    opened_at: Vec<Instant>,
     /// Requests that each new connection begins with.
     greeting: Vec<Vec<String>>,
     /// Whether it blocks, subscribes or tracks: any event may close such a connection, to make it follow its keys.
@@ -71,6 +73,7 @@ impl Link {
             is_routed: setup.way == Way::Cluster,
             leads: Vec::new(),
             opened: 0,
+            opened_at: vec![Instant::now(); case.scene.nodes.len()],
             greeting,
             is_standing: false,
             expected: &[],
@@ -178,6 +181,7 @@ impl Link {
         if self.case.scene.setup.way != Way::Cluster {
             address = standalone_address(address);
         }
+        self.opened_at[node] = Instant::now();
         let Ok(connection) = Connection::open(address).await else { return false };
         if !self.is_routed {
             self.connections[self.node] = None;
@@ -237,6 +241,9 @@ impl Link {
     fn closed(&mut self, was_starting: bool) -> Outcome {
         self.leads.clear();
         let scene = &self.case.scene;
+        if !self.is_standing && scene.harm_since(self.opened_at[self.node]) == Some(Harm::Denied) {
+            self.case.fail(format!("node {} closes a connection while health is good", self.node + 1));
+        }
         if scene.has_failure() {
             return Outcome::Unknown;
         }

@@ -76,6 +76,8 @@ pub struct Scene {
     pub is_over: Cell<bool>,
     /// Bytes that each node may hold on top of its bound, because a client has made it buffer them.
     pub buffered: RefCell<Vec<usize>>,
+    /// A key that was written while a node was out, and from when on health cannot be `good` without it.
+    pub missed: RefCell<Option<(String, Instant)>>,
     /// And since when.
     harm: Cell<(Harm, Instant)>,
     tags: [String; LANES],
@@ -97,6 +99,7 @@ impl Scene {
             victims: RefCell::default(),
             starting: RefCell::default(),
             is_put_to_the_test: Cell::new(false),
+            missed: RefCell::default(),
             harm: Cell::new((Harm::Undone, Instant::now())),
             has_recovered: Cell::new(false),
             calm_since: Cell::new(Some(Instant::now())),
