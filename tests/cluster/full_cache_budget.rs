@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::full_cache::{ONE_SHARD, leader, tag_led_by};
 use crate::full_cache_cases::limit;
 use crate::full_cache_client::{Cache, MB, VALUE, at_last, named};
-use crate::nodes::{Cluster, NODES, ask};
+use crate::nodes::{Cluster, Connection, NODES, ask};
+use crate::standalone::OFFSET;
 
 /// The length of values where many bytes are wanted.
 const LARGE: usize = 16_000;
@@ -119,6 +120,26 @@ fn nodes_with_different_limits_each_stay_within_their_own() {
 #[test]
 fn nodes_without_a_limit_evict_for_one_that_has_one() {
     evicts_for_the_smallest("full-one-limit", [0, 12, 0]);
+}
+
+#[test]
+fn a_leader_evicts_for_its_followers_from_every_database() {
+    let flags = [ONE_SHARD, ["--maxmemory", "8mb"], ["--maxmemory-policy", "allkeys-lru"]];
+    let standalone = |port: u16| vec!["--standalone-port".into(), (port + OFFSET).to_string()];
+    let cluster = Cluster::start_each("full-databases", flags.as_flattened(), standalone);
+    let mut cache = Cache::at(&cluster.ports);
+    let leader = cluster.ports[leader(&mut cache)];
+    assert_eq!(ask(leader, &["CONFIG", "SET", "maxmemory", "64mb"]).unwrap(), "+OK");
+    let mut client = Connection::open(leader + OFFSET);
+    for database in [1, 2] {
+        assert_eq!(client.ask(&format!("SELECT {database}")), "+OK");
+        for key in 0..100 {
+            assert_eq!(client.ask(&format!("SETRANGE key:{key} 59999 x")), ":60000");
+        }
+    }
+    cluster.has_equal_copies();
+    assert_within(&mut cache, [8; NODES]);
+    assert!(cache.used() > 7 * MB, "only {} bytes are left", cache.used());
 }
 
 #[test]

@@ -3,7 +3,9 @@
 //! Each leader samples how cold its keys are, and says so in its reports. From that every node divides its evictions among its
 //! replicas ([`shares`]), and says that in its reports too: a leader makes, for each node that is full, its shards' share.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,8 @@ const SELDOM: Duration = Duration::from_millis(500);
 const STEADY_PART: u64 = 16;
 /// A silent node is taken to have been at most so full.
 const SILENT_FILL: f64 = 0.98;
+/// Groups in the coldness that is reported of a shard. With more, neighbours are merged.
+const MAX_GROUPS: usize = 64;
 
 /// A shard, and which of its databases.
 pub type Database = (GroupId, u32);
@@ -45,14 +49,16 @@ pub struct Survey {
     coldness: BTreeMap<Database, Coldness>,
     /// Of this node's evictions.
     shares: BTreeMap<Database, f64>,
+    /// Of the evictions that another node asks of a shard.
+    within_shards: BTreeMap<Database, f64>,
 }
 
 impl Survey {
     /// None was made yet.
     pub fn new(bus: Option<Bus>, budget: &Budget) -> Self {
         let reports = bus.map(|bus| Reports::begin(bus, budget.changed.clone()));
-        let (made, limit, changed, used, coldness, shares) = Default::default();
-        Self { reports, made, limit, changed, used, coldness, shares }
+        let (made, limit, changed, used, coldness, shares, within_shards) = Default::default();
+        Self { reports, made, limit, changed, used, coldness, shares, within_shards }
     }
 
     /// Takes in what other nodes have said.
@@ -97,7 +103,7 @@ impl Survey {
         self.conclude(replicas, now);
         let Some((reports, view)) = self.reports.as_ref().zip(replicas.view) else { return };
         let shards = replicas.shards.iter().map(|(id, shard)| {
-            let (share, coldness) = (self.own_share((*id, 0)), self.coldness.get(&(*id, 0)).cloned());
+            let (share, coldness) = (share_of(&self.shares, *id), self.coldness_of(*id));
             (*id, Replica { bytes: replicas.counted(shard, None), share, coldness })
         });
         let obeys = !replicas.budget.peers.load().is_empty();
@@ -108,8 +114,22 @@ impl Survey {
     pub fn share(&self, fill: Fill<'_>, database: Database) -> f64 {
         match fill.peer {
             None => self.own_share(database),
-            Some(peer) => peer.shards.get(&database.0).map_or(0.0, |replica| replica.share),
+            Some(peer) => {
+                let within = self.within_shards.get(&database).copied().unwrap_or(0.0);
+                peer.shards.get(&database.0).map_or(0.0, |replica| replica.share * within)
+            }
         }
+    }
+
+    /// Of all databases of a shard that this node leads: reports know only shards.
+    fn coldness_of(&self, shard: GroupId) -> Option<Coldness> {
+        let databases = self.coldness.range(databases_of(shard)).map(|(_, coldness)| coldness);
+        let first = databases.clone().next()?.first;
+        let mut groups = Vec::from_iter(databases.flat_map(|coldness| coldness.groups.iter().copied()));
+        groups.sort_by_key(|(score, _)| Reverse(*score));
+        let merged = groups.chunks(groups.len().div_ceil(MAX_GROUPS).max(1));
+        let merged = merged.map(|groups| (groups[0].0, groups.iter().map(|(_, bytes)| bytes).sum()));
+        Some(Coldness { first, groups: merged.collect() })
     }
 
     fn own_share(&self, database: Database) -> f64 {
@@ -124,6 +144,8 @@ impl Survey {
             self.shares = shares(&known);
             return;
         };
+        self.within_shards =
+            known.chunk_by(|((one, _), _), ((other, _), _)| one == other).flat_map(shares).collect();
         for Heard { node, report, .. } in reports.heard().filter(|heard| !heard.is_silent(now)) {
             // A shard without a leader evicts nothing, so the others have to.
             let is_led = |id: &GroupId| replicas.shards.contains_key(id) && view.leader(*id) == Some(*node);
@@ -139,6 +161,14 @@ impl Survey {
         let peers = limited.map(|heard| peer(heard, view, &known, now)).filter(|peer| !is_implied(peer));
         replicas.budget.peers.store(Arc::new(peers.collect()));
     }
+}
+
+fn databases_of(shard: GroupId) -> RangeInclusive<Database> {
+    (shard, 0)..=(shard, u32::MAX)
+}
+
+fn share_of(shares: &BTreeMap<Database, f64>, shard: GroupId) -> f64 {
+    shares.range(databases_of(shard)).fold(0.0, |sum, (_, share)| sum + share)
 }
 
 fn used(replicas: Replicas<'_>) -> u64 {
@@ -159,7 +189,7 @@ fn peer(heard: &Heard, view: &View, known: &[(Database, &Coldness)], now: Instan
         let bytes: f64 = shards.values().map(|replica| replica.bytes as f64).sum();
         let scale = (SILENT_FILL * heard.report.limit as f64 / bytes).min(1.0);
         for (id, replica) in &mut shards {
-            replica.share = shares.get(&(*id, 0)).copied().unwrap_or(0.0);
+            replica.share = share_of(&shares, *id);
             replica.bytes = (replica.bytes as f64 * scale) as u64;
         }
     }

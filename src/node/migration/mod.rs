@@ -510,8 +510,8 @@ impl Taker {
     /// Whether this node may grow by so many bytes. Where keys may go when memory is short, they do.
     fn has_room(&self, bytes: usize) -> bool {
         let (live, shards) = (self.config.live(), self.hosted.shards.load());
-        let held: i64 = shards.values().map(|shard| shard.keyspace.usage().bytes).sum();
-        let used = held.max(0) as u64 + bytes as u64;
+        let held: u64 = shards.values().map(|shard| shard.keyspace.total_bytes()).sum();
+        let used = held + bytes as u64;
         bytes < STEP_BYTES / 2
             || live.maxmemory == 0
             || live.maxmemory_policy != EvictionPolicy::NoEviction
