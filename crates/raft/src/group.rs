@@ -90,6 +90,11 @@ impl Group {
         self.0.propose(proposal, term, done);
     }
 
+    /// Nothing should be proposed before this, or a follower that is sent a snapshot would never catch up.
+    pub fn throttled_until(&self) -> Option<Instant> {
+        self.0.throttle.until()
+    }
+
     /// The group as this member sees it, now and after each change (progress figures may lag by a heartbeat, on a follower to
     /// which nothing comes by half a second).
     pub fn state(&self) -> watch::Receiver<GroupState> {

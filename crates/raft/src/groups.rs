@@ -185,6 +185,7 @@ impl Groups {
             log,
             log_limit: AtomicUsize::new(usize::MAX),
             backlog_limit: AtomicUsize::new(0),
+            throttle: Default::default(),
             lease: outside.lease.clone(),
             outside,
             state: watch::Sender::new(GroupState::default()),

@@ -24,7 +24,7 @@ use crate::rpc::quorum::Quorum;
 use crate::runtime::draw;
 use crate::runtime::types::TypeConfig;
 use crate::state::{Follower, GroupState};
-use crate::storage::retention::{AWAY, Lacking, MAX_UNSENT, PROMPT, Trim, UNSURE, findable};
+use crate::storage::retention::{AWAY, CATCH_UP, Lacking, MAX_UNSENT, PROMPT, Trim, UNSURE, findable};
 use crate::storage::saving::Saving;
 
 /// While entries come their progress is published this often, or as often as heartbeats are sent; who leads and who belongs,
@@ -337,6 +337,9 @@ impl Driver {
             0 => options.log_bytes.saturating_mul(SENDING_FACTOR),
             limit => limit,
         };
+        let holds_back = |index: &u64| *index >= extent.in_memory && extent.excess >= Some(*index);
+        let is_held_back = !has_files && lacking.prompt_cuts.iter().any(holds_back);
+        self.inside.throttle.set_room(backlog_limit.checked_sub(bytes).filter(|_| is_held_back));
         let behind_cuts = lacking.cuts.iter().filter(|_| !has_files && bytes <= backlog_limit);
         if let Some(stays) = unsent.chain(behind_cuts).filter(|index| **index >= extent.in_memory).min() {
             extent.excess =
@@ -354,6 +357,8 @@ impl Driver {
     /// What the others lack, if this member leads.
     fn lacking(&self, metrics: &Metrics, now: Instant) -> Lacking {
         let (mut lacking, (began, applied)) = (Lacking::default(), self.term_began);
+        let mut cuts = self.inside.outside.cuts.lock();
+        cuts.retain(|_, cut| cut.until.is_none_or(|until| now < until));
         for (id, matched) in metrics.replication.iter().flatten() {
             let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(id).copied().flatten());
             let silence = heard.map_or(now - began, |heard| heard.elapsed());
@@ -361,9 +366,16 @@ impl Driver {
             let next = matched.map_or_else(assumed, |id| id.index + 1);
             lacking.followers.extend((silence < AWAY).then_some(next));
             lacking.prompt.extend((silence < PROMPT && matched.is_some()).then_some(next));
+            for cut in cuts.values_mut().filter(|cut| cut.target == *id) {
+                if let Some(got) = matched.filter(|got| cut.until.is_some() && got.index > cut.index) {
+                    cut.index = got.index;
+                    if self.inside.log.is_backlog_over(got.index, MAX_UNSENT) {
+                        cut.until = Some(now + CATCH_UP);
+                    }
+                }
+                lacking.prompt_cuts.extend((silence < PROMPT).then_some(cut.index + 1));
+            }
         }
-        let mut cuts = self.inside.outside.cuts.lock();
-        cuts.retain(|_, cut| cut.until.is_none_or(|until| now < until));
         lacking.cuts.extend(cuts.values().map(|cut| cut.index + 1));
         lacking
     }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::format::wire::{self, Answer, Message};
 use crate::member::queue::Queue;
+use crate::member::throttle::Throttle;
 use crate::reads::lease::{Backing, Lease};
 use crate::recovery::doubt::asks_for_end;
 use crate::recovery::era::Descent;
@@ -51,6 +52,7 @@ pub struct Inside {
     pub log_limit: AtomicUsize,
     /// See [`Group::limit_snapshot_backlog`](crate::group::Group::limit_snapshot_backlog); 0: the default.
     pub backlog_limit: AtomicUsize,
+    pub throttle: Throttle,
     pub outside: Arc<Outside>,
     pub state: watch::Sender<GroupState>,
     pub lease: Lease,

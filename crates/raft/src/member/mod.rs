@@ -10,3 +10,4 @@ mod propose;
 pub(crate) mod queue;
 mod stall;
 mod succession;
+pub(crate) mod throttle;

@@ -38,6 +38,7 @@ impl Inside {
             return attempt.promise.keep(Outcome::NotLeader { leader: None });
         }
         self.stir();
+        self.throttle.spend(attempt.proposal.bytes.len(), Instant::now);
         let behind_others = {
             let queue = self.queue.lock();
             queue.held || !queue.waiting.is_empty()

@@ -105,7 +105,9 @@ impl Outside {
 /// A snapshot sent to a member that will go on with the log after it.
 #[derive(Clone, Copy, Debug)]
 pub struct KeptFrom {
-    /// The last index in it.
+    /// That member.
+    pub target: MemberId,
+    /// The last index in it, or the last that the member has got since.
     pub index: u64,
     /// Until when that log is kept; `None`: it is still being sent.
     pub until: Option<Instant>,

@@ -30,6 +30,7 @@ use crate::runtime::allow;
 use crate::runtime::types::{LogId, TypeConfig, Vote};
 use crate::state::Member;
 use crate::storage::pulling::Pulling;
+use crate::storage::retention::CATCH_UP;
 use crate::storage::state_machine::{RaftSnapshot, SnapshotBody};
 
 /// For a vote, which the voter writes to its disk before it answers. Disks that others write to much may take seconds.
@@ -49,8 +50,6 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// And for each of its chunks: the follower may have to read them all back from its disk.
 const INSTALL_PER_CHUNK: Duration = Duration::from_millis(20);
-/// Time a follower has to get the log after its snapshot before that may be purged.
-const CATCH_UP: Duration = Duration::from_secs(10);
 /// Snapshots one node sends at a time, over all its groups; further ones are cut later.
 pub const SNAPSHOTS_AT_ONCE: usize = 2;
 /// Between attempts to reach an unreachable member, in milliseconds; then the last one again and again.
@@ -213,7 +212,7 @@ impl Client {
             ));
         };
         let count = self.outside.transfers.fetch_add(1, Ordering::Relaxed);
-        let mut kept = KeptLog::after(&self.outside, count, snapshot.meta.last_log_id);
+        let mut kept = KeptLog::after(&self.outside, self.target, count, snapshot.meta.last_log_id);
         let transfer = (self.outside.member, count);
         let chunks = self.send_chunks(transfer, cut).await?;
         let end = Message::SnapshotEnd { transfer, chunks, vote, meta: snapshot.meta };
@@ -268,8 +267,8 @@ struct KeptLog<'a> {
 }
 
 impl<'a> KeptLog<'a> {
-    fn after(outside: &'a Outside, count: u64, cut: Option<LogId>) -> KeptLog<'a> {
-        let cut = KeptFrom { index: cut.map_or(0, |id| id.index), until: None };
+    fn after(outside: &'a Outside, target: MemberId, count: u64, cut: Option<LogId>) -> KeptLog<'a> {
+        let cut = KeptFrom { target, index: cut.map_or(0, |id| id.index), until: None };
         outside.cuts.lock().insert(count, cut);
         KeptLog { outside, count, is_installed: false }
     }

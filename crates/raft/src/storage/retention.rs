@@ -17,6 +17,8 @@ const FINDABLE: u64 = 1 << 20;
 const BYTES_PER_FINDABLE: u64 = 256;
 /// A follower is prompt if it has answered within this time.
 pub const PROMPT: Duration = Duration::from_secs(1);
+/// The log after a follower's snapshot stays until it has caught up, or has got none of it for so long.
+pub const CATCH_UP: Duration = Duration::from_secs(10);
 /// Bytes beyond its limit that a log keeps in memory for prompt followers: they are a few entries behind at any time.
 pub const MAX_UNSENT: usize = 4 << 20;
 /// Files that could go may stay while they take at most so many times `GroupOptions::log_bytes` ...
@@ -51,6 +53,8 @@ pub struct Lacking {
     pub prompt: Vec<u64>,
     /// Behind each snapshot that is being sent, or was just now.
     pub cuts: Vec<u64>,
+    /// Those of them whose followers are prompt.
+    pub prompt_cuts: Vec<u64>,
 }
 
 impl Lacking {

@@ -160,6 +160,28 @@ fn the_old_state_and_the_new_one_are_never_held_together() {
 }
 
 #[test]
+fn proposals_are_slowed_while_the_log_is_kept_for_a_follower_that_answers() {
+    for answers in [true, false] {
+        in_virtual_time(async {
+            let three = Three::in_a_transfer(1, false, 64 << 10).await;
+            let leader = &three.members[0].0;
+            three.network.set_distance(host(1), host(3), 50);
+            if !answers {
+                three.network.isolate(host(3));
+            }
+            three.write(0, ALL..ALL + 100).await;
+            sleep(Duration::from_millis(1500)).await;
+            three.write(0, ALL + 100..ALL + 101).await;
+            assert_eq!(leader.throttled_until().is_some(), answers);
+            three.network.mend_all();
+            three.third_comes_to(ALL + 101).await;
+            sleep(Duration::from_secs(1)).await;
+            assert_eq!(leader.throttled_until(), None);
+        });
+    }
+}
+
+#[test]
 fn the_group_goes_on_when_the_sender_dies_however_much_log_the_next_leader_has() {
     // Too little for the third member, enough for it, and all from the first entry on.
     for (seed, second_log) in (1..).zip([64 << 10, 800 << 10, 64 << 20]) {

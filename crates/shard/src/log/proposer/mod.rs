@@ -320,7 +320,7 @@ impl Proposer {
     /// Proposes the next entry if it is due; when to look again, unless there is news.
     fn propose_next(self: &Arc<Self>, now: Instant) -> Option<Instant> {
         let mut queue = self.behind_fences(self.queue.lock(), now)?;
-        let due = queue.due(now)?;
+        let due = queue.due(now)?.max(self.group().throttled_until().unwrap_or(now));
         if due > now {
             return Some(due);
         }
