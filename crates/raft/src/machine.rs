@@ -97,7 +97,8 @@ pub trait Staged: Send {
     /// Takes the next chunk in, while entries are applied.
     fn take(&mut self, chunk: &Bytes) -> Result<(), InstallError>;
 
-    /// Once it is too large to grow on beside the machine's state: the index of an entry that it covers, as late a one as it knows.
+    /// Once it is too large to grow on beside the machine's state: the index of an entry that it covers.
+    /// A member without files gives its state up only if its log lacks that entry.
     fn needs_room(&self) -> Option<u64> {
         None
     }

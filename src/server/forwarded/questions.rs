@@ -51,6 +51,7 @@ pub async fn answer(
     if let Some(batch) = shard.fills.unsettled().filter(|_| !matches!(errands, [Errand::Queue(_)])) {
         timeout(patience(0), shard.settle_fills(batch)).await.ok()?;
     }
+    let begun = server.context.clock.now();
     let is_confirmed = !shard.is_leased(Instant::now()) && group.read_barrier().await.ok().map(|()| true)?;
     if let [Errand::Queue(update)] = errands {
         // Whose turn it is needs no lease: the request then goes through the log, or is read under one.
@@ -78,7 +79,8 @@ pub async fn answer(
             sleep(LOOK).await;
         },
     };
-    (is_confirmed || shard.is_leased(Instant::now())).then_some(outcomes)
+    let is_current = is_confirmed || shard.is_leased(Instant::now());
+    (is_current && !shard.history.was_vacant_since(begun)).then_some(outcomes)
 }
 
 /// The entry that is being applied counts: a read here may have seen a part of it.

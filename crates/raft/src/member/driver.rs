@@ -399,7 +399,8 @@ impl Driver {
     /// Why openraft's core or the machine has stopped.
     fn stopped(&self, metrics: &Metrics) -> Option<String> {
         let halted = self.inside.outside.progress.halted().map(ToString::to_string);
-        let machine = halted.or_else(|| self.inside.condemned.get().cloned());
+        let machine =
+            halted.or_else(|| self.inside.condemned.get().or(self.inside.outside.progress.failed()).cloned());
         machine.or_else(|| metrics.running_state.as_ref().err().map(ToString::to_string))
     }
 

@@ -39,6 +39,12 @@ const STALE: Duration = Duration::from_secs(30);
 /// After the disk could not take a snapshot others are refused for so long, before a byte of them is taken.
 const DISK_PAUSE: Duration = Duration::from_secs(5);
 
+/// Between two looks whether a snapshot's file is loaded.
+const LOAD_LOOK: Duration = Duration::from_millis(20);
+
+/// Why neither entries nor chunks are taken meanwhile.
+const LOADING: &str = "a snapshot is being loaded";
+
 /// A member's inbox.
 pub struct Inbox {
     /// A snapshot on its way in: one at a time, a new one replaces it.
@@ -119,11 +125,7 @@ impl Inbox {
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(error) => Err(error.to_string()),
             },
-            Message::SnapshotChunk { .. }
-                if self.kept.has_files() && receiver.outside.progress.is_vacant() =>
-            {
-                Err("an earlier snapshot is being loaded".into())
-            }
+            Message::SnapshotChunk { .. } if self.is_loading(receiver.outside) => Err(LOADING.into()),
             Message::SnapshotChunk { transfer, number, chunk } => {
                 self.take_chunk(transfer, number, chunk).await.map(|covered| {
                     covered.into_iter().for_each(|covered| receiver.make_room(transfer.0, covered));
@@ -131,7 +133,7 @@ impl Inbox {
                 })
             }
             Message::SnapshotEnd { transfer, chunks, vote, meta } => match self.complete(transfer, chunks) {
-                Ok(complete) => self.install(raft, vote, meta, complete).await,
+                Ok(complete) => self.install(receiver, vote, meta, complete).await,
                 Err(error) => Err(error),
             },
         };
@@ -149,11 +151,15 @@ impl Inbox {
         if !request.entries.is_empty() && log.is_backlog_over(outside.progress.applied(), MAX_UNAPPLIED) {
             return Err("its machine is far behind the log".into());
         }
+        if !request.entries.is_empty() && self.is_loading(outside) {
+            return Err(LOADING.into());
+        }
         // A member that has dropped its state can use no entries, and says that they conflict until it gets a snapshot. But only a
         // snapshot that is beyond its own commit can be installed, so it helps a leader to get that far.
         let needs_snapshot =
             outside.progress.is_vacant() && !self.kept.has_files() && request.leader_commit > log.committed();
-        let conflicts = needs_snapshot && !request.entries.is_empty();
+        let seems_caught_up = request.prev_log_id >= request.leader_commit;
+        let conflicts = needs_snapshot && (seems_caught_up || !request.entries.is_empty());
         if needs_snapshot {
             (request.entries, request.leader_commit) = (Vec::new(), None);
         }
@@ -261,7 +267,7 @@ impl Inbox {
 
     async fn install(
         &self,
-        raft: &Raft<TypeConfig, Adapter>,
+        Receiver { raft, outside, .. }: Receiver<'_>,
         vote: Vote,
         meta: SnapshotMeta,
         complete: Incoming,
@@ -275,7 +281,18 @@ impl Inbox {
         tracing::info!(bytes, upto = ?meta.last_log_id.map(|id| id.index), "installing a snapshot");
         let snapshot = RaftSnapshot { meta, snapshot: staged.finish(file)? };
         let installed: Result<_, Fatal<TypeConfig>> = raft.install_full_snapshot(vote, snapshot).await;
+        // A leader takes the answer to mean that this member could serve.
+        while self.is_loading(outside) {
+            if let Some(why) = outside.progress.failed() {
+                return Err(why.clone());
+            }
+            tokio::time::sleep(LOAD_LOOK).await;
+        }
         installed.map(|response| Answer::Installed(response.vote)).map_err(|error| error.to_string())
+    }
+
+    fn is_loading(&self, outside: &Outside) -> bool {
+        outside.progress.is_vacant() && self.kept.has_files()
     }
 
     /// The file with its end, synced.

@@ -38,6 +38,7 @@ pub struct Progress {
     last: Mutex<(Option<LogId>, Vec<Waker>)>,
     halted: OnceLock<Halt>,
     vacant: AtomicBool,
+    failed: OnceLock<String>,
     /// Wakes the driver when the machine has stopped.
     pub stops: Notify,
     /// The member's, which ends for good when the machine panics.
@@ -88,6 +89,17 @@ impl Progress {
     /// It is about to. False: that was known.
     pub fn note_vacant(&self) -> bool {
         !self.vacant.swap(true, Ordering::AcqRel)
+    }
+
+    /// The snapshot cannot be loaded: the member stops.
+    pub fn fail(&self, why: &str) {
+        let _ = self.failed.set(why.to_owned());
+        self.stops.notify_one();
+    }
+
+    /// Why it cannot.
+    pub fn failed(&self) -> Option<&String> {
+        self.failed.get()
     }
 
     /// Why the machine applies nothing more.
@@ -202,7 +214,7 @@ impl Applier {
 
     /// The state as it is now. `None` while an earlier cut is being pulled, or if the machine is vacant or has stopped.
     pub fn cut(&mut self) -> Option<Pulling> {
-        if self.is_vacant || self.progress.halted().is_some() {
+        if self.progress.is_vacant() || self.progress.halted().is_some() {
             return None;
         }
         Some(Pulling::new(self.machine.snapshot()?, self.machine.workers()))

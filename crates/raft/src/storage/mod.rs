@@ -2,6 +2,7 @@
 
 pub(crate) mod applier;
 pub(crate) mod kept;
+mod loading;
 pub(crate) mod log_store;
 pub(crate) mod pulling;
 mod records;

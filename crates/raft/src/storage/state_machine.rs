@@ -11,13 +11,17 @@ use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
 use slotcast_base::id::MemberId;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn_joined;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
 
 use crate::machine::Staged;
 use crate::runtime::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::state::Member;
 use crate::storage::applier::{Applier, Progress};
 use crate::storage::kept::Kept;
+use crate::storage::loading::load;
 use crate::storage::log_store::entry_bytes;
 use crate::storage::pulling::Pulling;
 use crate::storage::snapshot_file::Finished;
@@ -54,6 +58,7 @@ pub struct Adapter {
     /// What is left of [`MAX_BACKLOG`].
     room: Arc<Semaphore>,
     kept: Arc<Kept>,
+    loading: Option<JoinHandle<Result<(), String>>>,
 }
 
 impl Adapter {
@@ -62,7 +67,7 @@ impl Adapter {
         let (progress, handed, workers) =
             (applier.progress(), applier.meta(), applier.workers().for_entries());
         let room = Arc::new(Semaphore::new(MAX_BACKLOG));
-        Adapter { applier: Strand::new(applier, workers), progress, handed, room, kept }
+        Adapter { applier: Strand::new(applier, workers), progress, handed, room, kept, loading: None }
     }
 
     /// The state behind all that was handed over, and what it covers; `None` while an earlier cut is being pulled.
@@ -71,15 +76,24 @@ impl Adapter {
         Some((self.handed.clone(), cut))
     }
 
-    /// Frees the machine's state, and then reads the next one from a file. The file counts first, so a crash loses nothing.
-    async fn load(&mut self, file: Finished) -> Result<Box<dyn Staged>, io::Error> {
-        let (dir, index) = (file.dir(), file.index());
+    /// Publishes a snapshot's file, and has it loaded in the background.
+    async fn begin_to_load(&mut self, meta: &SnapshotMeta, file: Finished) -> Result<(), io::Error> {
+        let loaded = load(self.applier.clone(), self.kept.clone(), file.dir(), meta.clone());
         self.kept.publish(file).await.map_err(io::Error::other)?;
-        let vacated = self.applier.call(|applier| (applier.vacate(), applier.workers(), applier.stager()));
-        let (free, workers, stager) = vacated.await.ok_or_else(ended)?;
-        workers.call(free).await.ok_or_else(ended)?;
-        let staged = dir.stage(index, &stager).await;
-        staged.inspect_err(|error| self.kept.note_failure(error)).map_err(io::Error::other)
+        self.handed = meta.clone();
+        self.progress.note_vacant();
+        let progress = self.progress.clone();
+        let task = async move { loaded.await.inspect_err(|why| progress.fail(why)) };
+        self.loading = Some(spawn_joined(Class::Control, task));
+        Ok(())
+    }
+
+    /// Nothing is handed to the applier before that has ended.
+    async fn until_loaded(&mut self) -> Result<(), io::Error> {
+        match self.loading.take() {
+            Some(loading) => loading.await?.map_err(io::Error::other),
+            None => Ok(()),
+        }
     }
 
     /// An error ends openraft's core.
@@ -100,6 +114,7 @@ impl RaftStateMachine<TypeConfig> for Adapter {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        self.until_loaded().await?;
         let batch: Vec<_> = entries.try_collect().await?;
         let bytes = batch.iter().map(|(entry, _)| entry_bytes(entry)).sum::<usize>().min(MAX_BACKLOG);
         let room = self.room.clone().acquire_many_owned(bytes as u32).await.map_err(io::Error::other)?;
@@ -128,13 +143,14 @@ impl RaftStateMachine<TypeConfig> for Adapter {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, body: SnapshotBody) -> Result<(), io::Error> {
+        self.until_loaded().await?;
         let staged = match body {
             SnapshotBody::Received(staged, None) => staged,
             SnapshotBody::Received(staged, Some(file)) => {
                 self.kept.publish(file).await.map_err(io::Error::other)?;
                 staged
             }
-            SnapshotBody::Spooled(file) => self.load(file).await?,
+            SnapshotBody::Spooled(file) => return self.begin_to_load(meta, file).await,
             _ => return Err(io::Error::other("only a received snapshot can be installed")),
         };
         self.handed = meta.clone();

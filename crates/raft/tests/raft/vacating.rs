@@ -15,7 +15,7 @@ use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_raft::workers::Work;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{GROUP, Node, eventually, host, in_virtual_time, network, numbered, write_all};
+use crate::cluster::{GROUP, Node, becomes, eventually, host, in_virtual_time, network, numbered, write_all};
 
 /// Payloads that may be staged beside a state.
 const BESIDE: usize = 10;
@@ -31,6 +31,8 @@ struct State {
     /// The most payloads that it has held, with those that were staged.
     peak: usize,
     disk: Option<Arc<dyn Disk>>,
+    /// The snapshot's file is gone when it is to be read.
+    loses_file: bool,
 }
 
 #[derive(Clone)]
@@ -61,6 +63,9 @@ impl Machine for Tight {
         let mut state = self.0.lock();
         if let Some(disk) = &state.disk {
             assert!(disk.list().unwrap().iter().any(|name| name.ends_with(".snap")), "the file counts first");
+            if state.loses_file {
+                disk.list().unwrap().iter().for_each(|name| disk.remove(name).unwrap());
+            }
         }
         state.payloads.clear();
         Box::new(|| {})
@@ -157,6 +162,19 @@ fn the_old_state_and_the_new_one_are_never_held_together() {
             three.write(2, ALL..ALL + 1).await;
         });
     }
+}
+
+#[test]
+fn a_member_that_cannot_read_its_snapshot_back_stops_and_never_counts_as_caught_up() {
+    in_virtual_time(async {
+        let three = Three::in_a_transfer(1, true, 64 << 10).await;
+        three.third().loses_file = true;
+        becomes(&three.members[2].0, "the member to stop", |state| state.failed.is_some()).await;
+        three.write(0, ALL..ALL + 1).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(three.members[0].0.holders(ALL as u64), 1);
+        assert!(three.third().payloads.is_empty());
+    });
 }
 
 #[test]

@@ -134,6 +134,8 @@ impl Keys {
 
 /// A snapshot is put together beside the replica's keys while one of the two has at most so many bytes.
 const MAX_BESIDE: u64 = 4 << 20;
+/// Since this [version](slotcast_base::version) any leader sends a snapshot to a member that has dropped its keys.
+const VACANT_SINCE: u16 = 6;
 
 /// A snapshot of the shard on its way in.
 struct StagedShard {
@@ -197,7 +199,9 @@ impl Staged for StagedShard {
 
     fn needs_room(&self) -> Option<u64> {
         let are_large = self.bytes > MAX_BESIDE && self.shard.keyspace.total_bytes() > MAX_BESIDE;
-        self.head.filter(|_| are_large).map(|head| head.index)
+        // Entry 0 proves no lag, so a member without files then keeps its keys.
+        let is_understood = self.shard.proposer().is_some_and(|proposer| proposer.version() >= VACANT_SINCE);
+        self.head.filter(|_| are_large).map(|head| if is_understood { head.index } else { 0 })
     }
 
     fn install(mut self: Box<Self>) -> Result<(), InstallError> {
