@@ -117,11 +117,11 @@ class Client:
 
     def __init__(self, binary: str, port: int, value: int) -> None:
         self.port, self.value, self.keys = port, value, 0
-        self.command = [str(binary), "--server", f"127.0.0.1:{port + STANDALONE_OFFSET}", "--value", str(value), "--connections", "8"]
+        self.command = [str(binary), "--server", f"127.0.0.1:{port + STANDALONE_OFFSET}", "--value", str(value), "--connections", "32"]
 
     def write(self, keys: int) -> None:
         """Each of the first keys once."""
-        words = [*self.command, "--op", "fill", "--pipeline", "32", "--keys", str(max(keys, 1))]
+        words = [*self.command, "--op", "fill", "--pipeline", "8", "--keys", str(max(keys, 1))]
         report = json.loads(subprocess.run(words, stdout=subprocess.PIPE, check=True, timeout=LONGEST_S).stdout)
         if report["errors"]:
             raise RuntimeError(f"{report['errors']} error replies while filling, first: {report['first_error']}")
@@ -189,7 +189,8 @@ def measured(setup: Setup, mib: int, shards: int, value: int) -> Iterator[Row]:
             peaks = [peak_rss(trio.processes[node].pid) / MIB for node in NODES]
             figures.update(seconds=seconds, seconds_per_gb=seconds * 1024 / mib, third_node_mib=peaks[REPAIRED],
                            other_nodes_mib=max(peaks[:REPAIRED]))
-            row = Row(f"{event}, {mib} MB, {shards} shard{'s' * (shards > 1)}", {"slotcast": figures}, {PEAK: Spread.of([max(peaks) / mib])})
+            case = f"{event}, {mib} MB, {shards} shard{'s' * (shards > 1)}"
+            row = Row(case, {"slotcast": figures}, {PEAK: Spread.of([max(peaks) / mib])})
             if mib >= GOAL_FROM_MIB:
                 row.goal = (PEAK, "<=", PEAK_GOAL)
             snapshots = trio.log(REPAIRED).count("installing a snapshot")
