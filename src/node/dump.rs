@@ -15,13 +15,12 @@ use parking_lot::Mutex;
 use slotcast_base::time::{Clock, Millis};
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
-use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::journal::queue::Stage;
-use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::rdb::checksum::Sum;
 use slotcast_keyspace::rdb::file::{LAST, RECORDS, put_database, put_head, put_record};
 use slotcast_keyspace::rdb::payload::put_library;
-use slotcast_keyspace::snapshot::cut::cut_as;
+use slotcast_keyspace::snapshot::cut::Cut;
+use slotcast_keyspace::snapshot::hold::{SCRIPT_PATIENCE, hold_between_scripts};
 use slotcast_wire::slot::SLOTS;
 use tracing::info;
 
@@ -32,7 +31,7 @@ use crate::node::journal::folder::Folder;
 /// Between two lines of the log about a file that is being read.
 const PROGRESS: Duration = Duration::from_secs(2);
 
-/// Held by a save and by a rewrite of the journal: a keyspace has one cut at a time.
+/// Held by a save and by a rewrite of the journal, which would compete for the disk.
 pub static CUTTING: Mutex<()> = Mutex::new(());
 
 /// Where a single node keeps it.
@@ -40,30 +39,19 @@ pub fn path(config: &Config) -> PathBuf {
     Path::new(&config.startup.dir).join(&config.startup.dbfilename)
 }
 
-/// All slots of all databases, so that nothing changes. In the order of the databases, as whoever locks several does.
-pub fn hold(databases: &[Arc<Keyspace>], now: Millis) -> Result<Vec<Locked<'_>>, String> {
-    let held =
-        databases.iter().map(|keyspace| Locked::new(keyspace, &Needs::Everything, now, 0, &Nobody)).collect();
-    match databases.iter().any(|keyspace| keyspace.reserved.is_any()) {
-        true => Err("a script is half done: wait for it, or use SCRIPT KILL or SHUTDOWN NOSAVE".into()),
-        false => Ok(held),
-    }
-}
-
 /// Writes what all databases hold at this moment, while they go on changing.
 pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
     let _turn = CUTTING.lock();
-    let databases: Vec<_> = first.databases().cloned().collect();
-    let held = hold(&databases, now)?;
-    let cuts: Option<Vec<_>> = databases.iter().map(|keyspace| cut_as(keyspace, RECORDS)).collect();
+    let held = hold_between_scripts(first, now, SCRIPT_PATIENCE)?;
+    let mut cut = Cut::of_held(first, &held, RECORDS).with_scripts(first);
     drop(held);
-    let cuts = cuts.ok_or("another save is under way")?;
     write(path, now, |file| {
-        for (keyspace, cut) in databases.iter().zip(cuts) {
-            file.begin_database(keyspace)?;
-            for chunk in cut {
-                file.put(&chunk.map_err(|lost| lost.to_string())?)?;
+        let mut database = None;
+        while let Some(chunk) = cut.next() {
+            if database.replace(cut.database()) != database {
+                file.begin_database(first.database(cut.database()))?;
             }
+            file.put(&chunk.map_err(|lost| lost.to_string())?)?;
         }
         // After a crash the journal counts instead of this file, so it must not have less.
         first.journal.block_until(Stage::Synced, false);
@@ -74,8 +62,7 @@ pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), Strin
 /// Writes what all databases hold, and nothing changes any more until the process ends: whoever is answered
 /// afterwards would be told of something that the file doesn't have.
 pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
-    let databases: Vec<_> = first.databases().cloned().collect();
-    let held = hold(&databases, now)?;
+    let held = hold_between_scripts(first, now, Duration::ZERO)?;
     write(path, now, |file| {
         let mut libraries = Vec::new();
         first.libraries.all().iter().for_each(|library| put_library(&library.text, &mut libraries));
@@ -92,7 +79,7 @@ pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<
         Ok(())
     })?;
     std::mem::forget(held);
-    std::mem::forget(databases);
+    std::mem::forget(first.clone());
     Ok(())
 }
 

@@ -57,6 +57,7 @@ use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::signals::Signals;
 use crate::node::supervision::{PidFile, tell_ready, tell_stopping};
 use crate::server::admin::all_nodes::AllNodes;
+use crate::server::admin::backup::relay::BackupRelay;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::admin::refusals::Refusals;
@@ -374,6 +375,7 @@ impl Rooms {
             handshakes: None,
             examiner: None,
             all_nodes: None,
+            backups: None,
             redirects: None,
             is_stopping: Default::default(),
             has_filled: Default::default(),
@@ -429,6 +431,7 @@ fn server(
             refusals,
         )),
         all_nodes: Some(AllNodes::begin(context.clone(), bus.clone())),
+        backups: Some(BackupRelay::begin(context.clone(), hosted.shards.clone(), bus.clone())),
         redirects: Some(Redirects::begin(
             context.clone(),
             (rooms.publisher.clone(), rooms.invalidation.clone()),

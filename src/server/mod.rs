@@ -39,6 +39,7 @@ use tokio::sync::{Notify, watch};
 use tracing::info;
 
 use crate::server::admin::all_nodes::AllNodes;
+use crate::server::admin::backup::relay::BackupRelay;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
 use crate::server::connection::handshakes::Handshakes;
@@ -82,6 +83,8 @@ pub struct Server {
     pub console: Console,
     /// Takes requests of the standalone port to the other nodes; `None` in single-node mode.
     pub all_nodes: Option<AllNodes>,
+    /// Fetches other nodes' shards for a backup; `None` in single-node mode.
+    pub backups: Option<Arc<BackupRelay>>,
     /// Takes invalidations to connections of other nodes; `None` in single-node mode.
     pub redirects: Option<Arc<Redirects>>,
     /// The node is shutting down: load balancers are to send it no more clients.

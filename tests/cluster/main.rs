@@ -16,6 +16,7 @@ mod invalidations;
 mod large;
 mod luck;
 mod migrations;
+mod moment_cases;
 mod near_cache;
 mod networks;
 mod nodes;

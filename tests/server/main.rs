@@ -18,6 +18,9 @@ mod input;
 mod limits;
 mod metrics;
 mod migrating;
+#[path = "../cluster/moment_cases.rs"]
+mod moment_cases;
+mod moments;
 mod node;
 mod notifications;
 #[path = "../cluster/operator_cases.rs"]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::effect::{Change, Effect};
 use crate::locked::{Held, Locked};
+use crate::memory::totals::Usage;
 use crate::{Keyspace, first_version};
 
 impl Keyspace {
@@ -26,6 +27,18 @@ impl Keyspace {
     /// This one, the first, and all others that were used.
     pub fn databases(self: &Arc<Self>) -> impl Iterator<Item = &Arc<Keyspace>> {
         std::iter::once(self).chain(self.databases.opened())
+    }
+
+    /// What each database holds, by its number. The numbers of keys are of one moment. It waits for no slot.
+    pub fn usage_of_each(self: &Arc<Self>) -> Vec<(u32, Usage)> {
+        let _counting = self.counting.lock();
+        self.databases().map(|keyspace| (keyspace.number, keyspace.totals.steady_sum())).collect()
+    }
+
+    /// Shows at once how a write has changed the numbers of keys in several databases, of which this is the first.
+    pub fn count_together<'a, 'k: 'a>(&self, held: impl Iterator<Item = &'a mut Locked<'k>>) {
+        let _counting = self.counting.lock();
+        held.for_each(|locked| locked.tally.publish());
     }
 }
 
@@ -59,12 +72,16 @@ impl Locked<'_> {
     /// Exchanges all keys with another database. All slots of both have to be held.
     pub fn swap(&mut self, other: &mut Locked<'_>) {
         let (here, there) = (self.keyspace(), other.keyspace());
+        let (before, after) = (self.tally.usage(), other.tally.usage());
         let (Held::Many(ours), Held::Many(theirs)) = (&mut self.held, &mut other.held) else { return };
-        here.exchange(there, |exchange| {
+        here.swap_cuts(there);
+        here.swap_tables(there, |exchange| {
             ours.iter_mut()
                 .zip(theirs)
                 .for_each(|((number, one), (_, another))| exchange(*number, one, another));
         });
+        self.tally.add(after - before);
+        other.tally.add(before - after);
         self.effects.push(Effect::Flushed);
         other.effects.push(Effect::Flushed);
     }

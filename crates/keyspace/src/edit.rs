@@ -16,6 +16,7 @@ use crate::memory::slot::Slot;
 use crate::memory::totals::Usage;
 use crate::reclaim::expiry::ELEMENTS_AT_ONCE;
 use crate::reclaim::uses::{Counting, Past};
+use crate::snapshot::ahead::Touch;
 use crate::types::value::{Typed, Value, ValueRef};
 
 /// Keys that a flush frees itself, in about a millisecond.
@@ -31,7 +32,7 @@ impl Locked<'_> {
             return;
         }
         let (hash, now, used) = (self.keyspace().hash(key), self.now(), self.now_used());
-        let Some((slot_number, slot)) = self.slot_mut(key) else { return };
+        let Some((slot_number, slot)) = self.slot_mut(key, Touch::Replace) else { return };
         let version = slot.next_version();
         let mut kept = None;
         if let Some(record) = slot.find_mut(hash, key) {
@@ -64,7 +65,7 @@ impl Locked<'_> {
 
     fn put_value(&mut self, key: &[u8], value: Value, deadline: Deadline) {
         let current = self.peek(key).and_then(Record::expires_at);
-        let Some((_, slot)) = self.slot_mut(key) else { return };
+        let Some((_, slot)) = self.slot_mut(key, Touch::Replace) else { return };
         let version = slot.next_version();
         let over = self.insert(Record::of(key, value, wanted(deadline, current)), version);
         self.events.value_put(key, over, matches!(deadline, Deadline::At(_)));
@@ -144,7 +145,7 @@ impl Locked<'_> {
     pub(super) fn take_out(&mut self, key: &[u8], change: Change) -> Option<(Record, Change)> {
         let hash = self.keyspace().hash(key);
         let (keyspace, now, by_wish) = (self.keyspace(), self.now(), self.rules > FIRST);
-        let (slot_number, slot) = self.slot_mut(key)?;
+        let (slot_number, slot) = self.slot_mut(key, Touch::Replace)?;
         let before = slot.table_memory();
         let record = slot.remove(hash, key, |key| keyspace.hash(key));
         match &record {
@@ -170,7 +171,7 @@ impl Locked<'_> {
         }
         let table = slot.table_memory() as i64 - before as i64;
         keyspace.follow(slot_number, slot, table);
-        keyspace.totals.add(Usage::of_bytes(table) - record.usage());
+        self.tally.add(Usage::of_bytes(table) - record.usage());
         let change = if record.is_lapsed(now) { Change::Expired } else { change };
         self.note(slot_number, key, change);
         Some((record, change))
@@ -227,15 +228,16 @@ impl Locked<'_> {
             return self.remove(key);
         }
         let (keyspace, hash, now) = (self.keyspace(), self.keyspace().hash(key), self.now());
-        let Some((slot_number, slot)) = self.slot_mut(key) else { return false };
+        let Some((slot_number, slot)) = self.slot_mut(key, Touch::Edit) else { return false };
         let version = slot.next_version();
         let Some(record) = slot.find_mut(hash, key) else { return false };
         let (before, lasted) = (record.usage(), record.lasts_until());
         let old = std::mem::replace(record, Record::inline(b"", b"", None));
         *record = old.with_deadline(deadline);
         record.set_version(version);
-        keyspace.totals.add(record.usage() - before);
         keyspace.deadlines.note((slot_number, hash), lasted, record.lasts_until(), now);
+        let after = record.usage();
+        self.tally.add(after - before);
         self.note(slot_number, key, Change::Set);
         self.events.dated(key, deadline.is_some());
         true
@@ -281,7 +283,7 @@ impl Locked<'_> {
     /// Puts a record under its own key.
     pub(super) fn put_record(&mut self, record: Record) {
         let key: SmallVec<[u8; 64]> = record.key().into();
-        let Some((_, slot)) = self.slot_mut(&key) else { return };
+        let Some((_, slot)) = self.slot_mut(&key, Touch::Replace) else { return };
         let version = slot.next_version();
         self.insert(record, version);
     }
@@ -291,7 +293,8 @@ impl Locked<'_> {
         let (keyspace, counts_all) = (self.keyspace(), self.rules > FIRST);
         // Nobody else changes the totals of a single node's database while all its slots are held.
         let is_all = self.execution == Execution::Alone && self.holds_everything();
-        let (mut gone, mut rubbish) = (if is_all { keyspace.usage() } else { Usage::default() }, Vec::new());
+        let (mut gone, mut rubbish) =
+            (if is_all { self.tally.usage() } else { Usage::default() }, Vec::new());
         let mut clear = |number: u16, slot: &mut Slot| {
             if !is_all {
                 let table = Usage::of_bytes(slot.table_memory() as i64);
@@ -302,17 +305,15 @@ impl Locked<'_> {
             if counts_all || !table.is_empty() {
                 slot.count_removal();
             }
-            match keyspace.is_uncut(number) {
-                true => keyspace.let_go(number, versions, table),
-                false => rubbish.extend(Some(table).filter(|table| !table.is_empty())),
-            }
+            rubbish.extend(keyspace.let_go(number, versions, table));
         };
         match &mut self.held {
             Held::Nothing => {}
             Held::One(number, slot) => clear(*number, slot),
             Held::Many(slots) => slots.iter_mut().for_each(|(number, slot)| clear(*number, slot)),
         }
-        keyspace.totals.add(Usage::default() - gone);
+        keyspace.spoil_listings();
+        self.tally.add(Usage::default() - gone);
         if gone.keys > FLUSHED_IN_PLACE {
             discard(rubbish);
         }
@@ -322,7 +323,7 @@ impl Locked<'_> {
     /// Runs `f` on a live, boxed value; if it says so, stamps, accounts and notes the change.
     fn edit_if<R>(&mut self, key: &[u8], f: impl FnOnce(&mut Value) -> (bool, R)) -> Option<R> {
         let (keyspace, hash, used) = (self.keyspace(), self.keyspace().hash(key), self.now_used());
-        let (slot_number, slot) = self.slot_mut(key)?;
+        let (slot_number, slot) = self.slot_mut(key, Touch::Edit)?;
         let version = slot.next_version();
         let record = slot.find_mut(hash, key)?;
         let (before, lasted) = (record.usage(), record.lasts_until());
@@ -343,7 +344,7 @@ impl Locked<'_> {
                 self.note(slot_number, key, Change::Set);
             }
         } else if keyspace.is_uncut(slot_number) {
-            keyspace.not_changed(key);
+            keyspace.not_changed(slot_number, key);
         }
         Some(result)
     }
@@ -364,7 +365,7 @@ impl Locked<'_> {
         keyspace.follow(at, slot, table);
         keyspace.absences.note_write(at, hash);
         let old = replaced.as_ref().map_or(Usage::default(), Record::usage);
-        keyspace.totals.add(added - old + Usage::of_bytes(table));
+        self.tally.add(added - old + Usage::of_bytes(table));
         keyspace.deadlines.note((at, hash), replaced.as_ref().and_then(Record::lasts_until), lasts, now);
         if let Some(key) = noted {
             self.effects.push(Effect::Key { slot: at, key, change: Change::Set });

@@ -61,7 +61,7 @@ use crate::memory::totals::{Totals, Usage};
 use crate::reclaim::deadlines::Deadlines;
 use crate::reclaim::uses::Uses;
 use crate::reserved::Reserved;
-use crate::snapshot::ahead::Ahead;
+use crate::snapshot::watchers::Watchers;
 use crate::version_alias::Aliases;
 
 /// Keys whose memory is fetched together: enough to keep it busy, few enough to keep their requests in the cache.
@@ -91,9 +91,11 @@ pub struct Keyspace {
     pub aliases: Aliases,
     /// By how many runs the tables have grown and shrunk so far; see `sample`.
     resized: AtomicU64,
-    /// How many cuts were made; see `cut`.
+    /// How many cuts and listings were begun; see `snapshot::watch`.
     cuts: AtomicU32,
-    cut: Mutex<Option<Box<Ahead>>>,
+    watchers: Mutex<Watchers>,
+    /// Of the first database: held while the numbers of keys of several are changed or read together.
+    counting: Mutex<()>,
     pub(crate) totals: Totals,
     /// Held by whoever locks several slots: together with others, or alone if it locks them one after the other (scripts).
     gate: RwLock<()>,
@@ -171,7 +173,8 @@ impl Keyspace {
             aliases: Aliases::default(),
             resized: AtomicU64::new(0),
             cuts: AtomicU32::new(0),
-            cut: Mutex::default(),
+            watchers: Mutex::default(),
+            counting: Mutex::default(),
             totals: Totals::default(),
             gate: RwLock::default(),
             reserved: Reserved::default(),
@@ -225,9 +228,18 @@ impl Keyspace {
 
     /// Exchanges what two keyspaces of one hash seed hold: `each` hands over all their slots, by number.
     fn exchange(&self, other: &Keyspace, each: impl FnOnce(&dyn Fn(u16, &mut Slot, &mut Slot))) {
+        // No listing begins half way.
+        let _gate = self.gate.write();
         self.lose_cut();
         other.lose_cut();
         let (before, after) = (self.usage(), other.usage());
+        self.swap_tables(other, each);
+        self.totals.add(after - before);
+        other.totals.add(before - after);
+    }
+
+    /// The same, but for the totals and the cuts.
+    fn swap_tables(&self, other: &Keyspace, each: impl FnOnce(&dyn Fn(u16, &mut Slot, &mut Slot))) {
         each(&|number: u16, here: &mut Slot, there: &mut Slot| {
             std::mem::swap(here, there);
             self.occupancy.set(number, !here.is_empty());
@@ -237,8 +249,6 @@ impl Keyspace {
             let number = number as usize % SLOTS;
             self.slots[number].hint.swap(&other.slots[number].hint);
         });
-        self.totals.add(after - before);
-        other.totals.add(before - after);
         for keyspace in [self, other] {
             keyspace.deadlines.outdate();
             keyspace.resized.fetch_add(u32::MAX.into(), Relaxed);

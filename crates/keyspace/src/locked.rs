@@ -23,7 +23,9 @@ use crate::effect::{Audience, Effect, Effects};
 use crate::event::Events;
 use crate::memory::record::{Record, prefetch_record_at};
 use crate::memory::slot::{KeyVersion, Slot};
+use crate::memory::totals::Tally;
 use crate::reclaim::uses::Use;
+use crate::snapshot::ahead::Touch;
 use crate::territory::Territory;
 use crate::types::value::{Shelf, Typed, Value, ValueRef};
 use crate::version_alias::Alias;
@@ -114,7 +116,11 @@ enum Gate<'k> {
 /// The locked slots.
 pub struct Locked<'k> {
     keyspace: &'k Keyspace,
+    /// Dropped before the locks.
+    pub(super) tally: Tally<'k>,
     pub(super) held: Held<'k>,
+    /// The keyspace's count of cuts when they were taken.
+    locked_at: u32,
     gate: Gate<'k>,
     now: Millis,
     seed: Cell<u64>,
@@ -182,7 +188,9 @@ impl<'k> Locked<'k> {
         };
         Self {
             keyspace,
+            tally: Tally::new(&keyspace.totals),
             held,
+            locked_at: keyspace.cuts.load(Ordering::Relaxed),
             gate,
             now,
             seed: Cell::new(seed),
@@ -416,22 +424,22 @@ impl<'k> Locked<'k> {
     }
 
     /// The slot of a key that is about to change: the one way there. A cut that still needs the key as it is gets it.
-    pub(super) fn slot_mut(&mut self, key: &[u8]) -> Option<(u16, &mut Slot)> {
-        let (keyspace, number) = (self.keyspace, self.number(key));
+    pub(super) fn slot_mut(&mut self, key: &[u8], touch: Touch) -> Option<(u16, &mut Slot)> {
+        let (keyspace, number, locked_at) = (self.keyspace, self.number(key), self.locked_at);
         self.is_touched = true;
         let slot = self.held_slot_mut(number)?;
         if keyspace.is_uncut(number) {
-            keyspace.before_change(number, slot, Some(key));
+            keyspace.before_change((number, slot), Some(key), touch, locked_at);
         }
         Some((number, slot))
     }
 
     /// Gives all absent keys of a held slot another version, also for those who watch them.
     pub fn renew_absence(&mut self, number: u16) {
-        let keyspace = self.keyspace;
+        let (keyspace, locked_at) = (self.keyspace, self.locked_at);
         let Some(slot) = self.held_slot_mut(number) else { return };
         if keyspace.is_uncut(number) {
-            keyspace.before_change(number, slot, None);
+            keyspace.before_change((number, slot), None, Touch::Edit, locked_at);
         }
         slot.count_removal();
         keyspace.absences.lose_track(number);

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use slotcast_wire::slot::SLOTS;
 
 use crate::Keyspace;
 use crate::reserved::{WORDS, place};
+
+/// Milliseconds that a script's end waits, at most, for a snapshot to begin. The next script would otherwise always come first.
+const YIELD_MILLIS: usize = 50;
 
 /// One script's slots in one keyspace, until it is dropped.
 pub struct Reservation {
@@ -73,6 +77,9 @@ impl Drop for Reservation {
         // The index has given those keys out, and would not name them again.
         if reserved.has_spared.swap(false, SeqCst) {
             deadlines.outdate();
+        }
+        for _ in (0..YIELD_MILLIS).take_while(|_| reserved.waiting_cuts.load(SeqCst) > 0) {
+            std::thread::sleep(Duration::from_millis(1));
         }
     }
 }

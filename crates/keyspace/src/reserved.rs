@@ -18,12 +18,20 @@ pub struct Reserved {
     pub(crate) slots: Box<[AtomicU64; WORDS]>,
     /// Whether a key that is due was left where it is.
     pub(crate) has_spared: AtomicBool,
+    /// A single node's snapshots that wait for the script's end.
+    pub(crate) waiting_cuts: AtomicU64,
 }
 
 impl Default for Reserved {
     fn default() -> Self {
-        let (begun, ended, has_spared) = Default::default();
-        Self { begun, ended, slots: Box::new(std::array::from_fn(|_| AtomicU64::new(0))), has_spared }
+        let (begun, ended, has_spared, waiting_cuts) = Default::default();
+        Self {
+            begun,
+            ended,
+            slots: Box::new(std::array::from_fn(|_| AtomicU64::new(0))),
+            has_spared,
+            waiting_cuts,
+        }
     }
 }
 

@@ -8,6 +8,12 @@ pub trait Territory {
     /// The keyspace that holds a slot; `None` if the slot belongs to others.
     fn keyspace_of(&self, slot: u16) -> Option<&Keyspace>;
 
+    /// All that [`Territory::keyspace_of`] gives, so that each can be read as of one moment. `None`: the walk need not care, as a
+    /// script has its own way to that.
+    fn keyspaces(&self) -> Option<Vec<&Keyspace>> {
+        None
+    }
+
     /// Which of the 64 slots from `word * 64` on may hold keys, as in [`Keyspace::occupied`]. A walk asks for no other slot.
     fn occupied(&self, _word: usize) -> u64 {
         u64::MAX

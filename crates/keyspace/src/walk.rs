@@ -1,19 +1,25 @@
 //! Walking over slots: what SCAN, KEYS, DBSIZE and RANDOMKEY see.
 //!
-//! A walk holds one slot's lock at a time, so that it never stops writers for long. It sees the whole locked keyspace,
+//! A walk holds one slot's lock at a time, so that it never stops writers for long. All but SCAN still see one moment of
+//! each keyspace. A walk sees the whole locked keyspace,
 //! unless the caller names a
 //! [`Territory`](crate::territory::Territory): a node of a cluster shows the slots it leads, which lie in several
 //! keyspaces (one a shard), and not those it only follows.
 
 use std::ops::Range;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
+use slotcast_event_loop::wait_for_lock;
 use slotcast_wire::slot::SLOTS;
 
 use crate::Keyspace;
-use crate::locked::Locked;
+use crate::effect::Nobody;
+use crate::locked::{Held, Locked, Needs};
 use crate::memory::occupancy::{WORD, WORDS};
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
+use crate::snapshot::listing::Listing;
 use crate::territory::Cover;
 
 /// Buckets that are drawn before a slot is searched for a live key. At least every tenth bucket holds a key.
@@ -28,7 +34,80 @@ fn ones(mut word: u64) -> impl Iterator<Item = usize> {
     })
 }
 
+/// The slots of a keyspace that may hold keys.
+fn occupied_in(keyspace: &Keyspace) -> impl Iterator<Item = u16> {
+    (0..WORDS).flat_map(|word| ones(keyspace.occupied(word)).map(move |bit| (word * WORD + bit) as u16))
+}
+
 impl Locked<'_> {
+    /// The keyspaces that it sees, if others may write to them during a walk.
+    fn changing(&self) -> Option<Vec<&Keyspace>> {
+        match self.territory() {
+            Some(territory) => territory.keyspaces(),
+            None => matches!(self.held, Held::Nothing).then(|| vec![self.keyspace()]),
+        }
+    }
+
+    fn shows(&self, keyspace: &Keyspace, slot: u16) -> bool {
+        let is_it = |shown: &Keyspace| std::ptr::eq(shown, keyspace);
+        self.territory().is_none_or(|territory| territory.keyspace_of(slot).is_some_and(is_it))
+    }
+
+    /// Shows the names of all live keys, as of one moment of each keyspace. `None` takes back all that were shown so far.
+    pub fn list(&self, mut show: impl FnMut(Option<&[u8]>)) {
+        let Some(keyspaces) = self.changing() else { return self.list_in_turn(|_| true, &mut show) };
+        if keyspaces.iter().all(|keyspace| self.list_beside_writers(keyspace, &mut show).is_some()) {
+            return;
+        }
+        show(None);
+        for keyspace in keyspaces {
+            let all = Locked::new(keyspace, &Needs::Everything, self.now(), 0, &Nobody);
+            all.list_in_turn(|slot| self.shows(keyspace, slot), &mut show);
+        }
+    }
+
+    fn list_in_turn(&self, is_shown: impl Fn(u16) -> bool, show: &mut impl FnMut(Option<&[u8]>)) {
+        for slot in self.occupied_slots(0..SLOTS).filter(|slot| is_shown(*slot)) {
+            self.walk(slot, |records| records.for_each(|record| show(Some(record.key()))));
+        }
+    }
+
+    /// `None`: the listing was spoiled.
+    fn list_beside_writers(&self, keyspace: &Keyspace, show: &mut impl FnMut(Option<&[u8]>)) -> Option<()> {
+        let listing = Arc::new(Mutex::new(Listing::new(self.now())));
+        // No write to several slots is half done now. One to a single slot ends before the walk gets there.
+        let gate = keyspace.gate.try_write().unwrap_or_else(|| wait_for_lock(|| keyspace.gate.write()));
+        let before: [u64; WORDS] = std::array::from_fn(|word| keyspace.occupied(word));
+        keyspace.watch_for_listing(&listing);
+        let words: [u64; WORDS] = std::array::from_fn(|word| before[word] | keyspace.occupied(word));
+        drop(gate);
+        let slots = (0..WORDS).flat_map(|word| ones(words[word]).map(move |bit| (word * WORD + bit) as u16));
+        for number in slots.filter(|slot| self.shows(keyspace, *slot)) {
+            let slot = keyspace.lock(number);
+            keyspace.occupancy.set(number, !slot.is_empty());
+            let notes = listing.lock().visit(number)?;
+            let live = slot.iter().filter(|record| !record.is_lapsed(self.now())).map(Record::key);
+            let noted = notes.iter().filter(|(_, was_there)| **was_there).map(|(key, _)| &**key);
+            live.filter(|key| !notes.contains_key(*key)).chain(noted).for_each(|key| show(Some(key)));
+        }
+        Some(())
+    }
+
+    /// The keys that it shows of a keyspace.
+    fn count_in(&self, keyspace: &Keyspace) -> usize {
+        let hides_keys =
+            || occupied_in(keyspace).any(|slot| !self.shows(keyspace, slot) && keyspace.slot_len(slot) > 0);
+        let total = (!hides_keys()).then(|| keyspace.totals.steady_sum().keys.max(0) as usize);
+        total.filter(|_| !hides_keys()).unwrap_or_else(|| {
+            // Slots are coming or going.
+            let _all = Locked::new(keyspace, &Needs::Everything, self.now(), 0, &Nobody);
+            occupied_in(keyspace)
+                .filter(|slot| self.shows(keyspace, *slot))
+                .map(|slot| keyspace.slot_len(slot))
+                .sum()
+        })
+    }
+
     /// Walks one slot's live records; locks it for that time unless it is held. A slot outside the territory is empty.
     pub fn walk<R>(&self, slot: u16, f: impl FnOnce(&mut dyn Iterator<Item = &Record>) -> R) -> R {
         let is_live = |record: &&Record| !record.is_lapsed(self.now());
@@ -58,20 +137,33 @@ impl Locked<'_> {
                 beneath.len().saturating_sub(cover.covered(slot)) + cover.keyspace().lock(slot).len()
             }
         };
-        match self.territory() {
-            None => self.keyspace().usage().keys.max(0) as usize,
-            Some(_) => self
+        match self.territory().map(|territory| territory.keyspaces()) {
+            None => self.tally.usage().keys.max(0) as usize,
+            Some(Some(keyspaces)) => keyspaces.iter().map(|keyspace| self.count_in(keyspace)).sum(),
+            Some(None) => self
                 .occupied_slots(0..SLOTS)
                 .filter_map(|slot| self.with_slot(slot, |_, records| count(slot, records)))
                 .sum(),
         }
     }
 
-    /// A live key drawn at random: first a slot, then one of its keys.
+    /// A live key drawn at random.
+    pub fn random_key(&self) -> Option<Box<[u8]>> {
+        self.draw_key().or_else(|| {
+            // The only keys may have moved to slots that were tried already.
+            let mut last = None;
+            if self.changing().is_some() && self.count() > 0 {
+                self.list(|key| last = key.map(Box::from));
+            }
+            last
+        })
+    }
+
+    /// First a slot, then one of its keys.
     ///
     /// If the slot has none, the others are tried in steps of a random odd width, which meet each slot once, as their number is a
     /// power of two. Steps of one would mostly end at the first key behind the slots that other nodes lead.
-    pub fn random_key(&self) -> Option<Box<[u8]>> {
+    fn draw_key(&self) -> Option<Box<[u8]>> {
         let (first, width, draw) = (self.random() as usize, self.random() as usize | 1, self.random());
         let words: [u64; WORDS] = std::array::from_fn(|word| self.occupied(word));
         let mut nth = first.checked_rem(words.iter().map(|word| word.count_ones() as usize).sum())?;

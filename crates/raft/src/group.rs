@@ -211,11 +211,6 @@ impl Group {
         matches!(answer, Ok(Answer::Accepted))
     }
 
-    /// Whether a snapshot waits for the one cut: a follower's, or one for the disk, behind which those of other groups wait.
-    pub fn is_cut_wanted(&self) -> bool {
-        self.0.kept.is_follower_waiting() || self.0.kept.is_saving()
-    }
-
     /// Whether the end of its log may be missing, so that it does not stand for election yet.
     pub fn is_doubted(&self) -> bool {
         self.0.outside.eligibility.doubt.lock().is_some()

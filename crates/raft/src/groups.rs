@@ -161,7 +161,7 @@ impl Groups {
         let _starting = self.durable.as_ref().map(|durable| durable.starting.try_read());
         let progress = Arc::<Progress>::default();
         let kept = Arc::new(Kept::new(SnapshotDir::of(&options), self.wal(), self.sending.clone()));
-        let outside = Arc::new(self.outside(&options, &*machine, kept.clone(), progress.clone()));
+        let outside = Arc::new(self.outside(&options, &*machine, progress.clone()));
         let (network, inbox) =
             (Factory(outside.clone()), Inbox::new(machine.stager(), machine.workers(), kept.clone()));
         if let Some(later) = self.later_member(&options) {
@@ -214,13 +214,7 @@ impl Groups {
         Ok(Group(inside))
     }
 
-    fn outside(
-        &self,
-        options: &GroupOptions,
-        machine: &dyn Machine,
-        kept: Arc<Kept>,
-        progress: Arc<Progress>,
-    ) -> Outside {
+    fn outside(&self, options: &GroupOptions, machine: &dyn Machine, progress: Arc<Progress>) -> Outside {
         Outside {
             bus: self.bus.clone(),
             group: options.group,
@@ -228,7 +222,6 @@ impl Groups {
             floor: AtomicU64::new(0),
             must_purge: AtomicBool::new(false),
             cuts: Mutex::default(),
-            kept,
             transfers: AtomicU64::new(0),
             lease: progress.lease.clone(),
             promises: options.timing.election_max,

@@ -18,7 +18,7 @@ pub type Local = Arc<dyn Any + Send + Sync>;
 
 /// A machine's state at one moment, as chunks of at most [`MAX_SNAPSHOT_CHUNK`] bytes; after an error nothing more
 /// comes. Dropping it before its end costs nothing.
-/// Its `size_hint` counts the chunks that are made already and wait in memory.
+/// Its `size_hint` tells how many chunks' worth of memory it holds. Applying may wait until that is pulled.
 pub type Cut = Box<dyn Iterator<Item = Result<Bytes, CutLost>> + Send>;
 
 /// Makes empty states to stage snapshots in.
@@ -66,7 +66,7 @@ pub trait Machine: Send + 'static {
     }
 
     /// The state as it is now; it must return at once. Later applies, which may run beside the cut's `next`, must not show in it.
-    /// `None`: an earlier cut is still being pulled, ask again later.
+    /// Earlier cuts may still be running. `None`: there is none now, ask again later.
     fn snapshot(&mut self) -> Option<Cut>;
 
     /// What makes the states in which snapshots from elsewhere are put together. It outlives the borrow: chunks come

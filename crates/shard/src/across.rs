@@ -24,7 +24,7 @@ use crate::asker::{Held, Occasion};
 use crate::blocking::waiters::Waiters;
 use crate::migration::ownership::Ownership;
 use crate::stopwatch::Stopwatch;
-use crate::unit::{Resolved, begin_lookups, is_affordable, seed_of};
+use crate::unit::{Resolved, begin_lookups, is_affordable, seed_of, walks};
 
 /// A request and the databases that it is about, the selected one first.
 pub struct Placed<'a> {
@@ -218,6 +218,7 @@ impl Shard {
             held.extend(databases.iter().copied().zip(about));
             if is_answered { ends.push(reply.mark() - start) } else { reply.truncate(mark) }
         }
+        self.keyspace.count_together(held.values_mut());
         held.iter_mut().for_each(|(number, locked)| _ = self.database(*number).conclude(locked, occasion));
         ends
     }
@@ -230,6 +231,7 @@ fn needed(watched: &[(u32, &[u8], KeyVersion)], requests: &[Placed<'_>]) -> BTre
         let needs = match needs(command, *args) {
             // With slots of several databases held, a script must not lock further ones as it goes.
             Ok(Needs::AtLeast(_)) => Needs::Everything,
+            Ok(Needs::Nothing) if walks((command, *args)) => Needs::Everything,
             needs => needs.unwrap_or(Needs::Nothing),
         };
         databases.iter().map(move |number| (*number, needs.clone()))

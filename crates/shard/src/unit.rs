@@ -3,6 +3,7 @@
 
 use slotcast_base::version::understood;
 use slotcast_command::execute::{execute, note_misses};
+use slotcast_command::keys::scan::walked;
 use slotcast_command::needs::{needs, union_of};
 use slotcast_command::reply_limit::share_limit;
 use slotcast_command::spec::Command;
@@ -301,12 +302,21 @@ fn remaining(locked: &Locked<'_>, (command, args): Resolved<'_>) -> i64 {
     }
 }
 
+/// Whether a request is about all keys of its database.
+pub(crate) fn walks((command, args): Resolved<'_>) -> bool {
+    walked(command, args, understood()).is_some()
+}
+
 /// The slots of all keys of a transaction; everything if a request of it walks the keyspace.
 pub(crate) fn needs_of_all(
     watched: &[(&[u8], KeyVersion)],
     requests: &[Resolved<'_>],
     execution: Execution,
 ) -> Needs {
+    // Each would see a moment of its own.
+    if requests.iter().filter(|request| request.0.keys.is_empty() && walks(**request)).count() > 1 {
+        return Needs::Everything;
+    }
     let watched = watched.iter().map(|(key, _)| Needs::Slot(slotcast_wire::slot::slot_of(key)));
     let requests = requests.iter().filter_map(|(command, args)| {
         let needs = needs(command, *args).ok()?;

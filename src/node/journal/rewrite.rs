@@ -10,9 +10,10 @@ use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::journal::entry::Entry;
 use slotcast_keyspace::journal::queue::Base;
-use slotcast_keyspace::snapshot::cut::{WITHOUT_SCRIPTS, cut_as};
+use slotcast_keyspace::snapshot::cut::{Cut, WITHOUT_SCRIPTS};
+use slotcast_keyspace::snapshot::hold::{SCRIPT_PATIENCE, hold_between_scripts};
 
-use crate::node::dump::{self, CUTTING, hold};
+use crate::node::dump::{self, CUTTING};
 use crate::node::journal::folder::Folder;
 use crate::node::journal::frame::seal;
 use crate::node::journal::writer;
@@ -54,13 +55,12 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
     let mut file = File::create(folder.unfinished(generation))?;
     File::create(folder.log(generation))?;
     folder.sync()?;
-    let databases: Vec<_> = first.databases().cloned().collect();
-    let held = hold(&databases, Clock::System.machine()).map_err(io::Error::other)?;
-    let cuts: Option<Vec<_>> = databases.iter().map(|keyspace| cut_as(keyspace, WITHOUT_SCRIPTS)).collect();
-    let cuts = cuts.ok_or_else(|| io::Error::other("a save is under way"))?;
+    let held =
+        hold_between_scripts(first, Clock::System.machine(), SCRIPT_PATIENCE).map_err(io::Error::other)?;
+    let mut cut = Cut::of_held(first, &held, WITHOUT_SCRIPTS).with_scripts(first);
     let position = first.journal.begin(generation, first.lineage.load(Ordering::Acquire));
     // That one is not held, so it may have writes that are neither in the base nor in the new log.
-    if first.databases().count() > databases.len() {
+    if first.databases().count() > held.len() {
         return Err(io::Error::other("a further database has come into use just now"));
     }
     drop(held);
@@ -69,11 +69,9 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
         entry.put(&mut entries);
         file.write_all(&seal(entries))
     };
-    for (keyspace, cut) in databases.iter().zip(cuts) {
-        for chunk in cut {
-            let bytes = &chunk.map_err(|lost| io::Error::other(lost.to_string()))?;
-            put(Entry::Snapshot { database: keyspace.number, bytes })?;
-        }
+    while let Some(chunk) = cut.next() {
+        let bytes = &chunk.map_err(|lost| io::Error::other(lost.to_string()))?;
+        put(Entry::Snapshot { database: cut.database(), bytes })?;
     }
     put(Entry::End)?;
     file.sync_all()?;

@@ -172,9 +172,7 @@ impl Giver<'_> {
         match self.bring(&giver, migration, slots.clone()).await {
             Err(why) if why == FORGOTTEN => self.start_over(&giver, migration, &slots).await?,
             Err(why) => return Err(why),
-            Ok(true) => (self.since, self.at_once) = (None, (self.at_once * 2).min(AT_ONCE)),
-            // No failure, however long the snapshot takes.
-            Ok(false) => sleep(PAUSE).await,
+            Ok(()) => (self.since, self.at_once) = (None, (self.at_once * 2).min(AT_ONCE)),
         }
         Ok(())
     }
@@ -199,13 +197,8 @@ impl Giver<'_> {
         known.map_err(|_| "the topology has not changed here".to_owned()).map(drop)
     }
 
-    /// Brings some slots over, as many as go at once. False: the first is large, and waits for a snapshot to end.
-    async fn bring(
-        &mut self,
-        giver: &Arc<Shard>,
-        migration: &Migration,
-        slots: Slots,
-    ) -> Result<bool, String> {
+    /// Brings some slots over, as many as go at once.
+    async fn bring(&mut self, giver: &Arc<Shard>, migration: &Migration, slots: Slots) -> Result<(), String> {
         self.turn += 1;
         let proposer = giver.proposer().ok_or("its group is not open")?;
         let state = proposer.group().state().borrow().clone();
@@ -226,10 +219,7 @@ impl Giver<'_> {
         let first = slots.iter().next().ok_or("there are none")?;
         let begun = match noted(workers, giver, move |_, giver| Ok(is_large(giver, first))).await? {
             false => (0, slots.iter().collect()),
-            true => match self.copy_large(giver, migration, id, first).await? {
-                Some(steps) => (steps, VecDeque::new()),
-                None => return Ok(false),
-            },
+            true => (self.copy_large(giver, migration, id, first).await?, VecDeque::new()),
         };
         let (number, mut rest) = self.copy(giver, (migration, id), begun, is_large).await?;
         let frozen = noted(workers, giver, |departure, _| Ok(departure.slots().clone())).await?;
@@ -266,37 +256,34 @@ impl Giver<'_> {
             migration.to,
             begun.elapsed()
         );
-        Ok(true)
+        Ok(())
     }
 
-    /// Copies a large slot to the taker as it is now; how many steps that took. `None`: not while a snapshot is being written.
+    /// Copies a large slot to the taker as it is now; how many steps that took.
     async fn copy_large(
         &self,
         giver: &Arc<Shard>,
         migration: &Migration,
         id: TransferId,
         slot: u16,
-    ) -> Result<Option<u32>, String> {
-        // There is one cut at a time, and large slots may follow each other for long.
-        if giver.proposer().is_some_and(|proposer| proposer.group().is_cut_wanted()) {
-            return Ok(None);
-        }
+    ) -> Result<u32, String> {
         let (workers, theirs) = (&self.hosted.workers, self.hosted.workers.clone());
         let begun = noted(workers, giver, move |departure, giver| {
-            let copy = departure.copy_large(&giver.keyspace, slot).map(|copy| Strand::new(copy, theirs));
+            let copy = Strand::new(departure.copy_large(&giver.keyspace, slot), theirs);
             Ok((copy, departure.pull()?))
         });
-        let (Some(copy), mut pieces) = begun.await? else { return Ok(None) };
+        let (copy, mut pieces) = begun.await?;
         let mut number = 0;
         while !pieces.is_empty() {
             // Written while the last ones are on their way.
             let next = copy.call(|copy| copy.pull(LARGE_STEP_BYTES));
             number = self.hand((migration.to, id), number, pieces).await?;
             pieces = next.await.ok_or(STOPPING)??;
-            noted(workers, giver, |departure, _| departure.check()).await?;
+            // The entry that has this lock may be waiting for the copy to go on.
+            giver.departure.try_lock().and_then(|it| it.as_ref().map(Departure::check)).transpose()?;
             self.check_wanted(migration)?;
         }
-        Ok(Some(number))
+        Ok(number)
     }
 
     /// Asked between steps that may go on for long.

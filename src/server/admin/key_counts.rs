@@ -21,7 +21,7 @@ pub fn has_section(reply: &[u8]) -> bool {
 pub fn own(context: &Context) -> KeyCounts {
     let mut counts = KeyCounts::new();
     for (shard, first) in context.keyspaces.load().iter() {
-        let usages = first.databases().map(|keyspace| (keyspace.number, keyspace.usage()));
+        let usages = first.usage_of_each().into_iter();
         let used = usages.filter(|(_, usage)| usage.keys > 0);
         counts.insert(
             *shard,

@@ -69,11 +69,6 @@ use crate::server::{SINGLE, Server, asker};
 /// What a replica answers to a write without keys (FLUSHALL), for which it could not name one master. Redis's words.
 const READ_ONLY: CommandError = CommandError::text("READONLY You can't write against a read only replica.");
 
-/// Its client would take what one node leads for all there is.
-const NO_BACKUP: CommandError = CommandError::text(
-    "ERR A cluster's backup is fetched from its nodes' own ports: use redis-cli --cluster backup",
-);
-
 type Shards = BTreeMap<GroupId, Arc<Shard>>;
 
 /// A lease that a turn has relied on.
@@ -318,8 +313,7 @@ impl<'a> Dispatch<'a> {
                 self.server.monitors.add(self.outbox);
                 Step::Done
             }
-            Verdict::Backup if self.is_standalone() => self.error(&NO_BACKUP),
-            Verdict::Backup => match Backup::begin(self.server, self.out) {
+            Verdict::Backup => match Backup::plan(self.server, self.is_standalone()) {
                 Ok(backup) => Step::Wait(Task::Backup(Box::new(backup))),
                 Err(error) => self.error(&error),
             },

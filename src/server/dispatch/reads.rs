@@ -117,6 +117,10 @@ impl Territory for Shown<'_> {
         self.shards.get(&owner).map(|shard| &*shard.keyspace)
     }
 
+    fn keyspaces(&self) -> Option<Vec<&Keyspace>> {
+        Some(self.shards.values().map(|shard| &*shard.keyspace).collect())
+    }
+
     fn occupied(&self, word: usize) -> u64 {
         self.shards.values().fold(0, |slots, shard| slots | shard.keyspace.occupied(word))
     }

@@ -152,6 +152,10 @@ impl Territory for Ranges<'_> {
         range.is_some_and(|(first, _)| *first <= slot).then_some(self.0)
     }
 
+    fn keyspaces(&self) -> Option<Vec<&Keyspace>> {
+        Some(vec![self.0])
+    }
+
     fn occupied(&self, word: usize) -> u64 {
         self.0.occupied(word)
     }

@@ -285,7 +285,14 @@ impl Connection {
     /// SYNC.
     async fn send_backup(&mut self, backup: &mut Backup) -> Deferred {
         self.session.client.last_active.store(self.server.context.clock.now(), Relaxed);
-        if backup.go_on(&self.server, &mut self.output).await { Deferred::Later } else { Deferred::Close }
+        match Box::pin(backup.go_on(&self.server, &mut self.output)).await {
+            Ok(true) => Deferred::Later,
+            Ok(false) => Deferred::Close,
+            Err(error) => {
+                Reply::new(&mut self.output, self.session.proto).error(&error.0);
+                Deferred::Answered
+            }
+        }
     }
 
     /// Runs a job to its end; its replies. `None`: nothing was done, and it has to be routed again.

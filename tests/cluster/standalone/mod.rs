@@ -3,6 +3,7 @@
 mod failovers;
 mod fills;
 mod merging;
+mod moments;
 mod one_shard;
 mod outages;
 mod relaying;

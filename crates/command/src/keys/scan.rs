@@ -4,7 +4,6 @@ use slotcast_base::glob::matches;
 use slotcast_keyspace::locked::Locked;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
-use slotcast_wire::slot::SLOTS;
 
 use crate::argument::is_word;
 use crate::error::{CommandError, Outcome};
@@ -93,14 +92,20 @@ fn keys(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let pattern = args.at(1);
     let mark = reply.mark();
     let mut found = 0;
-    let slots = slot_of_pattern(pattern).map(usize::from).map_or(0..SLOTS, |slot| slot..slot + 1);
-    for slot in keys.occupied_slots(slots) {
-        keys.walk(slot, |records| {
-            for record in records.filter(|record| pattern == b"*" || matches(pattern, record.key())) {
-                reply.bulk(record.key());
-                found += 1;
-            }
-        });
+    let mut show = |key: Option<&[u8]>| match key {
+        Some(key) if pattern == b"*" || matches(pattern, key) => {
+            reply.bulk(key);
+            found += 1;
+        }
+        Some(_) => {}
+        None => {
+            reply.truncate(mark);
+            found = 0;
+        }
+    };
+    match slot_of_pattern(pattern) {
+        Some(slot) => keys.walk(slot, |records| records.for_each(|record| show(Some(record.key())))),
+        None => keys.list(show),
     }
     reply.array_at(mark, found);
     Ok(())

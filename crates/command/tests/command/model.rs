@@ -279,7 +279,7 @@ impl Server {
 
     fn snapshot(&self) -> Self {
         let mut reader = Reader::new(Keyspace::new());
-        for chunk in cut(&self.keyspace).expect("the only cut") {
+        for chunk in cut(&self.keyspace) {
             reader.take(&chunk.expect("nobody gives it up")).expect("a snapshot");
         }
         Server { keyspace: Arc::new(reader.finish().expect("all of it")), now: self.now }

@@ -7,8 +7,8 @@
 //! so they follow hashbrown's layout (control byte `i` at `control + i`, bucket `i` ending at
 //! `control - i * size`) without depending on it. Sampling reads the number of buckets too.
 //!
-//! Beside them stand the number of the slot's keys, for statistics that must not wait for a write, and the last cut the slot was
-//! written for (see `keyspace::snapshot::cut`). Both change under the lock only, and have room here in a line that is being
+//! Beside them stand the number of the slot's keys, for statistics that must not wait for a write, and the count of cuts at which
+//! nobody watched the slot (see `keyspace::snapshot::watch`). Both change under the lock only, and have room here in a line that is being
 //! looked at anyway.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};

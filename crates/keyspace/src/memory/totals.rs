@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
 /// Stripes; threads beyond that share.
 pub(crate) const STRIPES: usize = 8;
 
+/// Times that a sum is taken again because it has changed; then the last one counts.
+const REREADS: usize = 8;
+
 #[derive(Default)]
 #[repr(align(128))]
 struct Stripe {
@@ -99,6 +102,63 @@ impl Totals {
             dated: stripe.dated.load(Relaxed),
         };
         self.0.iter().map(usage).fold(Usage::default(), Usage::add)
+    }
+
+    /// The same, taken until it has the same number of keys twice: stripes that are read one by one may be of different moments.
+    pub fn steady_sum(&self) -> Usage {
+        let mut sum = self.sum();
+        for _ in 0..REREADS {
+            if std::mem::replace(&mut sum, self.sum()).keys == sum.keys {
+                break;
+            }
+        }
+        sum
+    }
+}
+
+/// What one write adds to the totals. Bytes count at once. Numbers of keys count when it is dropped, so that nobody sees half of a
+/// RENAME or of a transaction.
+pub(crate) struct Tally<'t> {
+    totals: &'t Totals,
+    keys: i64,
+    volatile: i64,
+}
+
+impl<'t> Tally<'t> {
+    #[inline]
+    pub fn new(totals: &'t Totals) -> Self {
+        Self { totals, keys: 0, volatile: 0 }
+    }
+
+    #[inline]
+    pub fn add(&mut self, by: Usage) {
+        self.keys += by.keys;
+        self.volatile += by.volatile;
+        self.totals.add(Usage { keys: 0, volatile: 0, ..by });
+    }
+
+    /// The totals as this write sees them.
+    pub fn usage(&self) -> Usage {
+        self.totals.steady_sum() + self.unpublished()
+    }
+
+    fn unpublished(&self) -> Usage {
+        Usage { keys: self.keys, volatile: self.volatile, ..Usage::default() }
+    }
+
+    #[inline]
+    pub fn publish(&mut self) {
+        if self.keys != 0 || self.volatile != 0 {
+            self.totals.add(self.unpublished());
+            (self.keys, self.volatile) = (0, 0);
+        }
+    }
+}
+
+impl Drop for Tally<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.publish();
     }
 }
 

@@ -1,18 +1,28 @@
-//! What a running cut writes ahead of its walk, and what it must know to write each record once.
+//! What a running cut writes ahead of its walk in one database, and what it must know to write each record once.
 //!
-//! It doesn't know which slots are still to be written, nor who pulls: `cut` does.
+//! It doesn't know who pulls, nor who waits: `cut` and `backlog` do.
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 use hashbrown::HashTable;
-use hashbrown::hash_table::IntoIter;
+use slotcast_wire::slot::SLOTS;
 
 use crate::memory::discard::discard;
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
 use crate::snapshot::item::Form;
+
+/// A slot of more than so many slices is not written at once.
+const LARGE_SLOT: usize = 4;
+/// Nor is it worth asking of a slot with more keys.
+const MANY_KEYS: usize = 4096;
+/// What an edit of a large collection copies of the blocks that it shares with a clone, about.
+const EDIT_BYTES: usize = 4 << 10;
+/// Keys that are remembered as unchanged. Beyond it whole slots are written ahead, which need no such note.
+const MAX_UNCHANGED: usize = 1 << 16;
 
 /// The versions of a slot, as [`Slot::versions`] gives them.
 type Versions = (u32, u32);
@@ -27,22 +37,25 @@ impl fmt::Display for Lost {
     }
 }
 
-/// How much at a time, and how much at all.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Limits {
-    /// Bytes written in one slice, about; a few slots, or one string, may be longer.
-    pub slice: usize,
-    /// Bytes held back; more end the cut.
-    pub held: usize,
+/// What a change does to the value that a key holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Touch {
+    /// Most of it stays.
+    Edit,
+    /// It goes.
+    Replace,
 }
 
 /// See the module's documentation.
 #[derive(Default)]
-pub struct Ahead {
-    limits: Limits,
+pub(crate) struct Ahead {
+    /// Bytes written in one slice, about; a few slots, or one string, may be longer.
+    slice: usize,
     form: Form,
-    /// The one slot that is cut; none: all are.
-    only: Option<u16>,
+    /// The database that has its tables now: another one after SWAPDB.
+    pub lies_in: u32,
+    /// For each slot, whether it is still to be written.
+    pending: Box<[bool]>,
     /// The versions with which a reader's slots of this database begin; SWAPDB may have brought another's.
     untouched: Versions,
     /// The large slot that is being walked, and the version up to which its records are written.
@@ -52,26 +65,53 @@ pub struct Ahead {
     /// Records written ahead, in blocks of about a slice.
     blocks: VecDeque<Vec<u8>>,
     /// Their bytes.
-    held: usize,
-    /// Flushed tables: no more memory than they took before, so nothing limits them.
+    in_blocks: usize,
+    /// Flushed tables. They take no more memory than before, until new keys come.
     flushed: Vec<Flushed>,
+    refill: Refill,
     /// Large collections as they were at the cut. They take memory only for blocks that have changed since.
     large: Vec<Large>,
+    /// Of each that is not written to its end: the bytes that its key has let go of, by estimate, and all its bytes.
+    clones: HashMap<Box<[u8]>, (usize, usize)>,
+    /// The sum of the former.
+    in_clones: usize,
     /// Keys written ahead of a change that gave them no newer version: it did not come, or they were staged.
     unchanged: HashSet<Box<[u8]>>,
-    lost: Option<Lost>,
 }
 
-/// A table taken out of its slot.
+/// A table taken out of its slot. Other cuts may share it.
 struct Flushed {
     number: u16,
     versions: Versions,
     passed: Option<u32>,
-    records: IntoIter<Record>,
+    table: Arc<HashTable<Record>>,
+    /// The first bucket that is not written.
+    bucket: usize,
+}
+
+/// How far a database has filled again while its flushed tables wait.
+#[derive(Clone, Copy, Default)]
+struct Refill {
+    /// The least that it has taken since the flush.
+    floor: Option<usize>,
+    grown: usize,
+    /// Bytes of flushed records that are written.
+    freed: usize,
+}
+
+impl Refill {
+    fn at(self, used: usize) -> Self {
+        let floor = self.floor.map_or(used, |floor| floor.min(used));
+        Self { floor: Some(floor), grown: used - floor, ..self }
+    }
+
+    fn held(self) -> usize {
+        self.grown.saturating_sub(self.freed)
+    }
 }
 
 /// The clone of a collection that is longer than a slice. It is written without a lock, and nothing else between its slices.
-pub struct Large {
+pub(crate) struct Large {
     number: u16,
     versions: Versions,
     record: Record,
@@ -81,70 +121,90 @@ pub struct Large {
 }
 
 impl Large {
-    /// Appends about so many bytes; what is left.
-    pub fn write(self, bytes: usize, out: &mut Vec<u8>) -> Option<Large> {
+    /// Appends about so many bytes; whether that was all.
+    pub fn write(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         if self.next == 0 {
             (self.form.slot)(self.number, self.versions, out);
         }
-        let next = (self.form.slice)(&self.record, self.next, bytes, out)?;
-        Some(Large { next, ..self })
+        (self.form.slice)(&self.record, self.next, bytes, out).inspect(|next| self.next = *next).is_none()
     }
 }
 
 impl Ahead {
-    /// Nothing yet.
-    pub fn new(limits: Limits, form: Form, only: Option<u16>, untouched: Versions) -> Self {
-        Self { limits, form, only, untouched, ..Self::default() }
+    /// For the slots of a database that are `wanted`; `first`: the version with which they begin.
+    pub fn new(
+        slice: usize,
+        form: Form,
+        (database, first): (u32, u32),
+        wanted: impl Fn(u16) -> bool,
+    ) -> Self {
+        let pending = (0..SLOTS as u16).map(wanted).collect();
+        Self { slice, form, lies_in: database, pending, untouched: (first, first), ..Self::default() }
+    }
+
+    /// Whether a slot is still to be written.
+    pub fn is_pending(&self, number: u16) -> bool {
+        self.pending[usize::from(number) % SLOTS]
     }
 
     /// Whether it still has to hear of a slot's changes.
     pub fn watches(&self, number: u16) -> bool {
-        self.lost.is_none() && self.only.is_none_or(|only| only == number)
+        self.is_pending(number) || !self.flushed.is_empty()
+    }
+
+    /// A slot needs no more watching. Its versions at the cut, if it has changed since.
+    fn finish(&mut self, number: u16) -> Option<Versions> {
+        self.pending[usize::from(number) % SLOTS] = false;
+        self.changed.remove(&number)
     }
 
     fn passed(&self, number: u16) -> Option<u32> {
         self.passed.filter(|(walked, _)| *walked == number).map(|(_, version)| version)
     }
 
-    /// Bytes written ahead that wait to be pulled.
+    /// Bytes that the node would not take without this cut.
     pub fn held(&self) -> usize {
-        self.held
+        self.in_blocks + self.in_clones + self.refill.held()
     }
 
-    /// Blocks of them that are full.
-    pub fn full_blocks(&self) -> usize {
-        self.blocks.len().saturating_sub(1)
+    /// Whether anything waits to be pulled.
+    pub fn has_any(&self) -> bool {
+        !self.blocks.is_empty() || !self.flushed.is_empty() || self.has_large()
     }
 
-    /// Why the cut cannot be finished.
-    pub fn lost(&self) -> Option<Lost> {
-        self.lost
-    }
-
-    /// Ends the cut and frees what was held for it.
-    pub fn lose(&mut self, lost: Lost) {
-        let lost = Some(self.lost.unwrap_or(lost));
-        discard(std::mem::replace(self, Self { lost, ..Self::default() }));
+    /// Whether that is worth a slice of its own.
+    pub fn has_much(&self) -> bool {
+        self.in_blocks >= self.slice || !self.flushed.is_empty() || self.has_large()
     }
 
     /// Moves what was written ahead to `out`, which is empty; about a slice of it.
     pub fn drain(&mut self, out: &mut Vec<u8>) {
         if let Some(block) = self.blocks.pop_front() {
-            self.held -= block.len();
+            self.in_blocks -= block.len();
             *out = block;
         }
-        while out.len() < self.limits.slice
+        while out.len() < self.slice
+            && !self.has_large()
             && let Some(mut flushed) = self.flushed.pop()
         {
             (self.form.slot)(flushed.number, flushed.versions, out);
-            while let Some(record) = flushed.records.next() {
-                if is_due(&mut self.unchanged, (flushed.passed, flushed.versions), &record) {
-                    self.put((flushed.number, flushed.versions), &record, out);
+            while flushed.bucket < flushed.table.num_buckets() {
+                flushed.bucket += 1;
+                let Some(record) = flushed.table.get_bucket(flushed.bucket - 1) else { continue };
+                self.refill.freed += record.memory();
+                if is_due(&mut self.unchanged, (flushed.passed, flushed.versions), record) {
+                    self.put((flushed.number, flushed.versions), record, out);
                 }
-                if out.len() >= self.limits.slice {
+                if out.len() >= self.slice {
                     return self.flushed.push(flushed);
                 }
             }
+            if flushed.table.len() > MANY_KEYS {
+                discard(flushed);
+            }
+        }
+        if self.flushed.is_empty() {
+            self.refill = Refill::default();
         }
     }
 
@@ -158,19 +218,29 @@ impl Ahead {
         self.large.pop()
     }
 
+    /// It is written to its end.
+    pub fn release(&mut self, large: &Large) {
+        self.in_clones -= self.clones.remove(large.record.key()).map_or(0, |(unshared, _)| unshared);
+    }
+
+    fn is_cloned(&self, record: &Record) -> bool {
+        record.string().is_none() && record.memory() > self.slice
+    }
+
     /// Writes a record of a slot, or keeps its clone if it is a large collection.
     fn put(&mut self, (number, versions): (u16, Versions), record: &Record, out: &mut Vec<u8>) {
-        if record.string().is_some() || record.memory() <= self.limits.slice {
+        if !self.is_cloned(record) {
             return (self.form.record)(record, out);
         }
         let mut clone = record.copy_under(record.key());
         clone.set_version(record.version());
+        self.clones.insert(record.key().into(), (0, record.memory()));
         self.large.push(Large { number, versions, record: clone, form: self.form, next: 0 });
     }
 
     /// Writes a slot as it was at the cut, without what has been written ahead.
     pub fn write_slot(&mut self, number: u16, slot: &Slot, out: &mut Vec<u8>) {
-        let versions = self.changed.remove(&number).unwrap_or(slot.versions());
+        let versions = self.finish(number).unwrap_or(slot.versions());
         if versions == self.untouched {
             return; // Nothing had ever happened to it.
         }
@@ -203,50 +273,87 @@ impl Ahead {
                 self.put((number, versions), record, out);
             }
             looked_at += 1;
-            let is_enough = out.len().max(looked_at) >= self.limits.slice || self.has_large();
+            let is_enough = out.len().max(looked_at) >= self.slice || self.has_large();
             if is_enough && unwritten.last().is_some_and(|(next, _)| *next != version) {
                 self.passed = Some((number, version));
                 return;
             }
         }
-        self.changed.remove(&number);
+        self.finish(number);
     }
 
-    /// Writes a whole slot ahead.
-    pub fn write_slot_ahead(&mut self, number: u16, slot: &Slot) {
-        self.write(|this, out| this.write_slot(number, slot, out));
+    /// Whether a record belongs to the cut, and is not written yet.
+    fn lacks(&self, (number, slot): (u16, &Slot), record: &Record) -> bool {
+        let versions = || self.changed.get(&number).copied().unwrap_or(slot.versions());
+        self.is_pending(number)
+            && is_unwritten((self.passed(number), versions()), record)
+            && !self.unchanged.contains(record.key())
+    }
+
+    /// About how many bytes [`Ahead::before_change`] would add to those that are held.
+    pub fn cost(&self, place: (u16, &Slot), record: Option<&Record>, touch: Touch) -> usize {
+        let Some(record) = record else { return 0 };
+        match self.lacks(place, record) {
+            true if self.is_cloned(record) => unshared_by(touch, (0, record.memory())),
+            true => record.memory(),
+            false => self.clones.get(record.key()).map_or(0, |clone| unshared_by(touch, *clone)),
+        }
     }
 
     /// Notes that a slot is about to change, and writes a record of it ahead, unless that has been done or it is newer
     /// than the cut.
-    pub fn write_record_ahead(&mut self, number: u16, slot: &Slot, record: Option<&Record>) {
-        let versions = *self.changed.entry(number).or_insert(slot.versions());
-        if let Some(record) = record
-            && is_unwritten((self.passed(number), versions), record)
-            && !self.unchanged.contains(record.key())
-        {
-            self.write(|this, out| {
-                (this.form.slot)(number, versions, out);
-                this.put((number, versions), record, out);
-            });
+    pub fn before_change(&mut self, (number, slot): (u16, &Slot), record: Option<&Record>, touch: Touch) {
+        if self.is_pending(number) {
+            let versions = *self.changed.entry(number).or_insert(slot.versions());
+            let lacking = record.filter(|record| self.lacks((number, slot), record));
+            let is_crowded = lacking.is_some() && self.unchanged.len() >= MAX_UNCHANGED;
+            if slot.renumbers_soon() || is_crowded && slot.len() <= MANY_KEYS && !is_large(slot, self.slice) {
+                self.write(|this, out| this.write_slot(number, slot, out));
+            } else if let Some(record) = lacking {
+                self.write(|this, out| {
+                    (this.form.slot)(number, versions, out);
+                    this.put((number, versions), record, out);
+                });
+            }
+        }
+        if let Some(clone) = record.and_then(|record| self.clones.get_mut(record.key())) {
+            let bytes = unshared_by(touch, *clone);
+            clone.0 += bytes;
+            self.in_clones += bytes;
+        }
+    }
+
+    /// What [`Ahead::note_refill`] would add to the bytes that are held.
+    pub fn refill_cost(&self, used: impl Fn() -> usize) -> usize {
+        if self.flushed.is_empty() {
+            0
+        } else {
+            self.refill.at(used()).held().saturating_sub(self.refill.held())
+        }
+    }
+
+    /// Counts what has come in the place of flushed keys; `used` tells the database's bytes.
+    pub fn note_refill(&mut self, used: impl Fn() -> usize) {
+        if !self.flushed.is_empty() {
+            self.refill = self.refill.at(used());
         }
     }
 
     /// The change that a record was written ahead of has given it no newer version.
-    pub fn not_changed(&mut self, key: &[u8]) {
-        self.unchanged.insert(key.into());
+    pub fn not_changed(&mut self, number: u16, key: &[u8]) {
+        if self.is_pending(number) {
+            self.unchanged.insert(key.into());
+        }
     }
 
     /// Keeps a table taken out of its slot, until it is written; `versions`: the slot's before.
-    pub fn keep(&mut self, number: u16, versions: Versions, table: HashTable<Record>) {
-        let versions = self.changed.remove(&number).unwrap_or(versions);
+    pub fn keep(&mut self, number: u16, versions: Versions, table: &Arc<HashTable<Record>>) {
+        if !self.is_pending(number) {
+            return;
+        }
+        let (versions, passed) = (self.finish(number).unwrap_or(versions), self.passed(number));
         if versions != self.untouched {
-            self.flushed.push(Flushed {
-                number,
-                versions,
-                passed: self.passed(number),
-                records: table.into_iter(),
-            });
+            self.flushed.push(Flushed { number, versions, passed, table: table.clone(), bucket: 0 });
         }
     }
 
@@ -254,20 +361,33 @@ impl Ahead {
     fn write(&mut self, f: impl FnOnce(&mut Self, &mut Vec<u8>)) {
         // A block ends a little short of a slice: the next record fits without moving it, and the block into one chunk.
         let mut block = match self.blocks.pop_back() {
-            Some(block) if block.len() < self.limits.slice / 8 * 7 => block,
+            Some(block) if block.len() < self.slice / 8 * 7 => block,
             full => {
                 self.blocks.extend(full);
-                Vec::with_capacity(self.limits.slice)
+                Vec::with_capacity(self.slice)
             }
         };
         let before = block.len();
         f(self, &mut block);
-        self.held += block.len() - before;
+        self.in_blocks += block.len() - before;
+        // One that has grown may have twice the room that it needs, and is full.
+        block.shrink_to(self.slice);
         self.blocks.push_back(block);
-        if self.held > self.limits.held {
-            self.lose(Lost("too much changed before it was taken"));
-        }
     }
+}
+
+/// Whether a slot is written in slices. A single collection has slices of its own.
+pub(super) fn is_large(slot: &Slot, slice: usize) -> bool {
+    let mut bytes = 0;
+    slot.iter_fetching().any(|record| {
+        bytes += if record.string().is_some() { record.memory() } else { record.memory().min(slice) };
+        bytes > LARGE_SLOT * slice
+    })
+}
+
+/// Bytes that a change of its key leaves to a clone alone, which has so many of all its bytes to itself already.
+fn unshared_by(touch: Touch, (unshared, all): (usize, usize)) -> usize {
+    (all - unshared).min(if touch == Touch::Edit { EDIT_BYTES } else { all })
 }
 
 /// Whether a record belongs to a cut at these versions, and a walk that has passed some version has not come to it.

@@ -1,106 +1,71 @@
-//! The state of a keyspace at one moment, written while it changes.
+//! The state of a shard's databases at one moment, written while they change.
 //!
 //! A cut is a walk over the slots that writes what each held at the cut, a slice at a time, and a watch on what changes
-//! ahead of the walk. Beginning one costs nothing: it counts up the keyspace's number of cuts, and each slot remembers
-//! the last cut it was written for, so that a change knows with one comparison whether its slot is still to be written.
-//! The first change of such a slot notes the slot's versions; every record that has a newer one was changed since the
-//! cut. So a change writes the *record* it is about to change first, unless that has been done, and the walk leaves out
+//! ahead of the walk (`watch`). Beginning one looks at no key, and any number may run at once.
+//! The first change of a slot that is still to be written notes the slot's versions; every record that has a newer one was changed
+//! since the cut. So a change writes the *record* it is about to change first, unless that has been done, and the walk leaves out
 //! what is newer than the cut: each record of the cut is written once, and a change costs one record, not one slot.
 //!
-//! What is written ahead is held until it is pulled, which it is before the walk goes on. It is never more than the
-//! keyspace held; beyond a quarter of that (the puller is slower than the writers) the cut is given up, and another can
-//! be made. A flush hands its tables over as they are, and they are written and freed in slices too. Dropping a cut ends
-//! it; what slots remember of it is overtaken by their next change.
+//! What is written ahead, in whichever database, is pulled before the walk goes on. If it grows too much, writers wait (`backlog`).
+//! A flush hands its tables over as they are, and they are written and freed in slices too. Dropping a cut ends it.
 //!
 //! A large collection is only cloned under the lock, which shares its blocks (`collection`), and is written in slices afterwards.
-//! Like flushed tables, clones do not count towards the quarter, or a keyspace of a few busy queues could never be saved. At worst
-//! they hold what the keyspace held at the cut, as a fork would.
 //!
 //! A large slot (one hash tag) is written in slices too. The walk lists its records, 16 bytes each, and goes through them by version.
 
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
-use hashbrown::HashTable;
 use slotcast_wire::slot::SLOTS;
 
-use crate::memory::discard::discard;
+use crate::locked::Locked;
 use crate::memory::record::Record;
-use crate::memory::slot::Slot;
-use crate::snapshot::ahead::{Ahead, Large, Limits, Lost};
+use crate::snapshot::ahead::{Ahead, Large, Lost, is_large};
+use crate::snapshot::backlog::Backlog;
 use crate::snapshot::item::{Form, ITEMS, RESUMABLE};
 use crate::{Keyspace, first_version};
-
-/// Bytes held back for a slow puller, at least; if a quarter of the keyspace is more, that.
-const MIN_HELD: usize = 64 << 20;
 
 /// Bytes in a chunk, at most. It is written in about a third of a millisecond.
 pub const MAX_CHUNK: usize = 128 << 10;
 
-/// A slot of more than so many slices is not written at once.
-const LARGE_SLOT: usize = 4;
+/// The walk waits so long for a slot, then looks at the backlog again: the slot's writer may be waiting for room there.
+const LOCK_PATIENCE: Duration = Duration::from_millis(2);
+
+const ENDED: Lost = Lost("it has ended");
 
 /// As a snapshot's items, but for the scripts that EVALSHA knows: a single node forgets them when it stops, as Redis does.
 pub const WITHOUT_SCRIPTS: Form = Form { script: |_, _| {}, ..ITEMS };
 
-/// Cuts a keyspace. To be called between two changes, by the thread that makes them; `None` while an earlier cut is
-/// running.
-pub fn cut(keyspace: &Arc<Keyspace>) -> Option<Cut> {
-    cut_as(keyspace, ITEMS)
+/// Cuts all databases of a shard. To be called between two changes, by the thread that makes them.
+pub fn cut(first: &Arc<Keyspace>) -> Cut {
+    let mut cut = Cut::new(ITEMS).with_scripts(first);
+    cut.add(first, |_| true);
+    cut
 }
 
-/// The same, written in another form.
-pub fn cut_as(keyspace: &Arc<Keyspace>, form: Form) -> Option<Cut> {
-    cut_within(keyspace, usual_limits(keyspace), form)
+/// The same for one slot of the first database, without scripts. Each [slice](Cut::slice) can be [staged](Keyspace::stage_more) by
+/// itself.
+pub fn cut_slot(first: &Arc<Keyspace>, number: u16) -> Cut {
+    let mut cut = Cut::new(RESUMABLE);
+    cut.add_database(first, 0, |slot| slot == number);
+    cut
 }
 
-/// The same for one slot, without scripts. Each [slice](Cut::slice) can be [staged](Keyspace::stage_more) by itself.
-pub fn cut_slot(keyspace: &Arc<Keyspace>, number: u16) -> Option<Cut> {
-    begin(keyspace, usual_limits(keyspace), RESUMABLE, Some(number))
-}
-
-fn usual_limits(keyspace: &Keyspace) -> Limits {
-    Limits { slice: MAX_CHUNK, held: (keyspace.usage().bytes.max(0) as usize / 4).max(MIN_HELD) }
-}
-
-fn cut_within(keyspace: &Arc<Keyspace>, limits: Limits, form: Form) -> Option<Cut> {
-    begin(keyspace, limits, form, None)
-}
-
-fn begin(keyspace: &Arc<Keyspace>, limits: Limits, form: Form, only: Option<u16>) -> Option<Cut> {
-    let mut running = keyspace.cut.lock();
-    if running.is_some() {
-        return None;
-    }
-    let first = first_version(keyspace.number);
-    *running = Some(Box::new(Ahead::new(limits, form, only, (first, first))));
-    keyspace.cuts.fetch_add(1, Relaxed);
-    let mut scripts = Vec::new();
-    // All databases of a single node know the same.
-    if keyspace.number == 0 && only.is_none() {
-        keyspace.libraries.all().iter().for_each(|library| (form.functions)(&library.text, &mut scripts));
-        keyspace.scripts.all().iter().for_each(|text| (form.script)(text, &mut scripts));
-    }
-    Some(Cut {
-        keyspace: keyspace.clone(),
-        slice: limits.slice,
-        slots: only.map_or(0..SLOTS as u16, |only| only..only + 1),
-        unwritten: Vec::new(),
-        large: None,
-        rest: scripts.into(),
-        ended: false,
-    })
-}
-
-/// See the module's documentation. An iterator over the snapshot's bytes, in chunks of at most [`MAX_CHUNK`].
+/// See the module's documentation. An iterator over the snapshot's bytes, in chunks of at most [`MAX_CHUNK`]. Each chunk is of one
+/// [database](Cut::database), which changes only between two records.
 pub struct Cut {
-    keyspace: Arc<Keyspace>,
+    backlog: Arc<Backlog>,
+    form: Form,
     slice: usize,
-    /// What is left of the walk.
-    slots: Range<u16>,
-    /// If the first of them is large: versions and hashes of its records that are left, the oldest last.
+    /// For each of the backlog's parts: its shard's first database, and its own number at the cut.
+    parts: Vec<(Arc<Keyspace>, u32)>,
+    /// The part that the last slice was of.
+    last: usize,
+    /// The part and the slot that the walk has come to.
+    walked: usize,
+    slot: u16,
+    /// If that slot is large: versions and hashes of its records that are left, the oldest last.
     unwritten: Vec<(u32, u64)>,
     /// The collection that is being written.
     large: Option<Large>,
@@ -113,182 +78,176 @@ impl Iterator for Cut {
     type Item = Result<Bytes, Lost>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.ended {
-            return None;
-        }
         if self.rest.is_empty() {
-            match self.slice() {
+            match self.next_slice() {
                 Ok(slice) => self.rest = slice.into(),
-                Err(lost) => {
-                    self.end();
-                    return Some(Err(lost));
-                }
+                Err(lost) => return Some(Err(lost)),
             }
         }
-        if self.rest.is_empty() {
-            self.end();
-            return None;
-        }
-        Some(Ok(self.rest.split_to(self.rest.len().min(MAX_CHUNK))))
-    }
-
-    /// At least the chunks that were written ahead. They take memory until they are pulled.
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        let running = self.keyspace.cut.lock();
-        (
-            running
-                .as_ref()
-                .filter(|_| !self.ended && self.large.is_none())
-                .map_or(0, |ahead| ahead.full_blocks()),
-            None,
-        )
+        let chunk = self.rest.split_to(self.rest.len().min(MAX_CHUNK));
+        self.note_taken(chunk.len());
+        (!chunk.is_empty()).then_some(Ok(chunk))
     }
 }
 
 impl Cut {
+    /// Of no keys yet. They are added before anything is pulled.
+    pub fn new(form: Form) -> Cut {
+        Cut::within(form, MAX_CHUNK, None)
+    }
+
+    pub(super) fn within(form: Form, slice: usize, limit: Option<usize>) -> Cut {
+        let backlog = Arc::new(Backlog::new(limit));
+        let (parts, last, walked, slot, unwritten, large, rest, ended) = Default::default();
+        Cut { backlog, form, slice, parts, last, walked, slot, unwritten, large, rest, ended }
+    }
+
+    /// Of the databases that are [held](crate::snapshot::hold).
+    pub fn of_held(first: &Arc<Keyspace>, held: &[Locked<'_>], form: Form) -> Cut {
+        let mut cut = Cut::new(form);
+        held.iter().for_each(|locked| cut.add_database(first, locked.keyspace().number, |_| true));
+        cut
+    }
+
+    /// Begins with the functions and scripts that a shard has now.
+    pub fn with_scripts(mut self, first: &Keyspace) -> Cut {
+        let mut scripts = Vec::new();
+        first.libraries.all().iter().for_each(|library| (self.form.functions)(&library.text, &mut scripts));
+        first.scripts.all().iter().for_each(|text| (self.form.script)(text, &mut scripts));
+        self.rest = scripts.into();
+        self
+    }
+
+    /// Adds the `wanted` slots of all databases of a shard, as they are now. To be called between two of its changes.
+    pub fn add(&mut self, first: &Arc<Keyspace>, wanted: impl Fn(u16) -> bool) {
+        first.databases().for_each(|keyspace| self.add_database(first, keyspace.number, &wanted));
+    }
+
+    fn add_database(&mut self, first: &Arc<Keyspace>, number: u32, wanted: impl Fn(u16) -> bool) {
+        let mut state = self.backlog.state.lock();
+        if state.lost.is_none() {
+            state.parts.push(Ahead::new(self.slice, self.form, (number, first_version(number)), wanted));
+            drop(state);
+            first.database(number).watch_for_cut(&self.backlog, self.parts.len());
+            self.parts.push((first.clone(), number));
+        }
+    }
+
+    /// The database of the last chunk.
+    pub fn database(&self) -> u32 {
+        self.parts.get(self.last).map_or(0, |(_, number)| *number)
+    }
+
+    /// Bytes that are held because they have not been pulled yet.
+    pub fn held(&self) -> usize {
+        self.backlog.state.lock().held()
+    }
+
+    /// Whether writers will soon wait unless it is pulled.
+    pub fn is_urgent(&self) -> bool {
+        let state = self.backlog.state.lock();
+        state.held() >= state.limit() / 4
+    }
+
     /// The next items, whole ones however long they are; none: that was all.
     pub fn slice(&mut self) -> Result<Vec<u8>, Lost> {
+        self.next_slice().inspect(|slice| self.note_taken(slice.len()))
+    }
+
+    fn note_taken(&self, bytes: usize) {
+        let mut state = self.backlog.state.lock();
+        state.is_pulled = false;
+        state.throttle.note_taken(bytes);
+        self.backlog.room.notify_all();
+    }
+
+    fn next_slice(&mut self) -> Result<Vec<u8>, Lost> {
         let mut out = Vec::with_capacity(self.slice + self.slice / 4);
-        while out.is_empty() {
-            self.take_ahead(&mut out)?;
-            match self.large.take() {
-                Some(large) => self.large = large.write(self.slice, &mut out),
-                // Other threads write ahead until the walk is over: it is all only if nothing is there after that.
-                None if self.slots.is_empty() => break,
-                None if out.len() < self.slice / 8 * 7 => self.walk(&mut out),
-                None => {}
+        while out.is_empty() && !self.ended {
+            self.take_ahead(&mut out).inspect_err(|_| self.end())?;
+            if let Some(mut large) = self.large.take() {
+                if !large.write(self.slice, &mut out) {
+                    self.large = Some(large);
+                } else if let Some(ahead) = self.backlog.state.lock().parts.get_mut(self.last) {
+                    ahead.release(&large);
+                }
+            } else if self.walked == self.parts.len() {
+                self.end();
+            } else if self.last == self.walked && out.len() < self.slice / 8 * 7 {
+                while out.len() < self.slice && self.walk(&mut out).is_some() {}
             }
         }
         Ok(out)
     }
 
-    /// Takes what was written ahead or, if that is little, the next large collection.
+    /// Chooses the part that holds most, or else the one that is walked. Takes what was written ahead there and, if that is little,
+    /// the next large collection.
     fn take_ahead(&mut self, out: &mut Vec<u8>) -> Result<(), Lost> {
-        let mut running = self.keyspace.cut.lock();
-        let Some(ahead) = running.as_mut() else { return Ok(()) };
-        if self.large.is_none() {
+        let mut state = self.backlog.state.lock();
+        state.lost.map_or(Ok(()), Err)?;
+        state.is_pulled = true;
+        if self.large.is_some() {
+            return Ok(());
+        }
+        // Other threads write ahead until the walk is over: it is all only if nothing is there after that.
+        if usize::from(self.slot) == SLOTS && !state.parts[self.walked].has_any() {
+            (self.walked, self.slot) = (self.walked + 1, 0);
+        }
+        let is_full = state.held() >= state.limit();
+        let waiting =
+            (0..).zip(&state.parts).filter(|(_, part)| part.has_much() || is_full && part.has_any());
+        self.last = waiting.max_by_key(|(_, part)| part.held()).map_or(self.walked, |(number, _)| number);
+        if let Some(ahead) = state.parts.get_mut(self.last) {
             ahead.drain(out);
             self.large = if out.len() < self.slice { ahead.take_large() } else { None };
         }
-        ahead.lost().map_or(Ok(()), Err)
+        Ok(())
     }
 
-    /// Writes the next slots, until there is a slice or a large collection.
-    fn walk(&mut self, out: &mut Vec<u8>) {
-        let (keyspace, mut has_large) = (&*self.keyspace, false);
-        while out.len() < self.slice && !self.slots.is_empty() && !has_large {
-            let number = self.slots.start;
-            let slot = keyspace.lock(number);
-            // If not, it was written ahead, or flushed.
-            if keyspace.is_uncut(number) {
-                if self.unwritten.is_empty() && is_large(&slot, self.slice) {
-                    let place = |record: &Record| (record.version(), keyspace.hash(record.key()));
-                    self.unwritten = slot.iter_fetching().map(place).collect();
-                    drop(slot);
-                    self.unwritten.sort_unstable_by(|one, other| other.cmp(one));
-                    continue;
-                }
-                let find = |version, hash| {
-                    slot.find_by(hash, |record| {
-                        record.version() == version && keyspace.hash(record.key()) == hash
-                    })
-                };
-                if let Some(ahead) = keyspace.cut.lock().as_mut() {
-                    match self.unwritten.is_empty() {
-                        true => ahead.write_slot(number, &slot, out),
-                        false => ahead.write_part((number, &slot), &mut self.unwritten, find, out),
-                    }
-                    has_large = ahead.has_large();
-                }
-                if !self.unwritten.is_empty() {
-                    return;
-                }
-                keyspace.mark_cut(number);
-            }
-            (self.slots.start, self.unwritten) = (number + 1, Vec::new());
+    /// Writes the next slot, or some of a large one. `None`: the walk is over, or something else comes first.
+    fn walk(&mut self, out: &mut Vec<u8>) -> Option<()> {
+        let state = self.backlog.state.lock();
+        let ahead = state.parts.get(self.walked).filter(|ahead| !ahead.has_large())?;
+        let (next, lies_in) = ((self.slot..SLOTS as u16).find(|slot| ahead.is_pending(*slot)), ahead.lies_in);
+        drop(state);
+        if next != Some(self.slot) {
+            (self.slot, self.unwritten) = (next.unwrap_or(SLOTS as u16), Vec::new());
         }
+        let (number, keyspace) = (next?, self.parts[self.walked].0.database(lies_in));
+        let slot = keyspace.slots[usize::from(number)].slot.try_lock_for(LOCK_PATIENCE)?;
+        let is_unlisted = self.unwritten.is_empty() && is_large(&slot, self.slice);
+        let mut state = self.backlog.state.lock();
+        // It may have been written ahead, flushed or swapped before the slot was locked.
+        let is_same = |ahead: &&mut Ahead| ahead.lies_in == lies_in && ahead.is_pending(number);
+        let ahead = state.parts.get_mut(self.walked).filter(is_same)?;
+        if is_unlisted {
+            drop(state);
+            let place = |record: &Record| (record.version(), keyspace.hash(record.key()));
+            self.unwritten = slot.iter_fetching().map(place).collect();
+            drop(slot);
+            self.unwritten.sort_unstable_by(|one, other| other.cmp(one));
+            return Some(());
+        }
+        let find = |version, hash| {
+            slot.find_by(hash, |record| record.version() == version && keyspace.hash(record.key()) == hash)
+        };
+        match self.unwritten.is_empty() {
+            true => ahead.write_slot(number, &slot, out),
+            false => ahead.write_part((number, &slot), &mut self.unwritten, find, out),
+        }
+        self.unwritten.is_empty().then_some(())
     }
 
     fn end(&mut self) {
-        if !std::mem::replace(&mut self.ended, true) {
-            discard(self.keyspace.cut.lock().take());
-        }
+        self.ended = true;
+        self.backlog.state.lock().end(ENDED);
+        self.backlog.room.notify_all();
     }
-}
-
-/// Whether a slot is written in slices. A single collection has slices of its own.
-fn is_large(slot: &Slot, slice: usize) -> bool {
-    let mut bytes = 0;
-    slot.iter_fetching().any(|record| {
-        bytes += if record.string().is_some() { record.memory() } else { record.memory().min(slice) };
-        bytes > LARGE_SLOT * slice
-    })
 }
 
 impl Drop for Cut {
     fn drop(&mut self) {
         self.end();
-    }
-}
-
-impl Keyspace {
-    /// Whether a slot is still to be written for the last cut that was made. To be asked with its lock held.
-    #[inline]
-    pub(crate) fn is_uncut(&self, number: u16) -> bool {
-        self.slots[number as usize % SLOTS].hint.cut.load(Relaxed) != self.cuts.load(Relaxed)
-    }
-
-    fn mark_cut(&self, number: u16) {
-        self.slots[number as usize % SLOTS].hint.cut.store(self.cuts.load(Relaxed), Relaxed);
-    }
-
-    /// To be called before a key of an uncut slot changes, or only its counters, with the slot's lock held.
-    #[cold]
-    pub(crate) fn before_change(&self, number: u16, slot: &Slot, key: Option<&[u8]>) {
-        let mut running = self.cut.lock();
-        match running.as_mut().filter(|ahead| ahead.watches(number)) {
-            Some(ahead) if !slot.renumbers_soon() => {
-                return ahead.write_record_ahead(
-                    number,
-                    slot,
-                    key.and_then(|key| slot.find(self.hash(key), key)),
-                );
-            }
-            Some(ahead) => ahead.write_slot_ahead(number, slot),
-            None => {}
-        }
-        self.mark_cut(number);
-    }
-
-    /// To be called if the change that [`Keyspace::before_change`] was told of did not come.
-    #[cold]
-    pub(crate) fn not_changed(&self, key: &[u8]) {
-        if let Some(ahead) = self.cut.lock().as_mut() {
-            ahead.not_changed(key);
-        }
-    }
-
-    /// Frees a table taken out of its slot, or leaves that to the cut that still needs it; `versions`: the slot's before.
-    pub(crate) fn let_go(&self, number: u16, versions: (u32, u32), table: HashTable<Record>) {
-        if !self.is_uncut(number) {
-            return;
-        }
-        self.mark_cut(number);
-        if let Some(ahead) = self.cut.lock().as_mut().filter(|ahead| ahead.watches(number)) {
-            ahead.keep(number, versions, table);
-        }
-    }
-
-    /// Bytes that a running cut has written ahead.
-    pub fn held_for_cut(&self) -> usize {
-        self.cut.lock().as_ref().map_or(0, |ahead| ahead.held())
-    }
-
-    /// Ends a running cut, since the state it was made of is replaced.
-    pub(crate) fn lose_cut(&self) {
-        if let Some(ahead) = self.cut.lock().as_mut() {
-            ahead.lose(Lost("the state was replaced by a newer one"));
-        }
     }
 }
 
@@ -300,7 +259,7 @@ mod tests {
 
     use super::*;
     use crate::effect::Nobody;
-    use crate::locked::{Deadline, Locked, Needs};
+    use crate::locked::{Deadline, Needs};
     use crate::snapshot::{Reader, digest};
     use crate::types::consumer_group::Group;
     use crate::types::hash::Hash;
@@ -310,7 +269,14 @@ mod tests {
     use crate::types::stream::Stream;
 
     /// Slices of so few bytes that a walk takes many.
-    const SMALL: Limits = Limits { slice: 64, held: usize::MAX };
+    const SMALL: usize = 64;
+
+    /// One for which no writer waits.
+    fn cut_within(keyspace: &Arc<Keyspace>, slice: usize) -> Cut {
+        let mut cut = Cut::within(ITEMS, slice, Some(usize::MAX));
+        cut.add(keyspace, |_| true);
+        cut
+    }
 
     #[derive(Clone, Debug)]
     enum Step {
@@ -467,9 +433,12 @@ mod tests {
             let mut bench = Bench::new();
             before.iter().for_each(|step| bench.step(step));
             let expected = bench.state();
-            let mut cut = cut_within(&bench.keyspace, SMALL, ITEMS).unwrap();
-            let mut chunks = Vec::new();
-            for step in &during {
+            let mut cut = cut_within(&bench.keyspace, SMALL);
+            let (mut chunks, mut second) = (Vec::new(), None);
+            for (nth, step) in during.iter().enumerate() {
+                if nth == during.len() / 2 {
+                    second = Some((bench.state(), cut_within(&bench.keyspace, SMALL)));
+                }
                 if let Step::Pull(count) = step {
                     chunks.extend(cut.by_ref().take(*count as usize).map(Result::unwrap));
                 }
@@ -477,23 +446,24 @@ mod tests {
             }
             chunks.extend(cut.map(Result::unwrap));
             prop_assert!(restore(chunks.into_iter()) == expected);
+            prop_assert!(second.is_none_or(|(expected, cut)| restore(cut.map(Result::unwrap)) == expected));
             // Nothing is left of it, and the next cut is as right.
-            prop_assert!(bench.keyspace.cut.lock().is_none());
+            prop_assert_eq!(bench.keyspace.held_for_cut(), 0);
             let expected = bench.state();
-            prop_assert!(restore(cut_within(&bench.keyspace, SMALL, ITEMS).unwrap().map(Result::unwrap)) == expected);
+            prop_assert!(restore(cut_within(&bench.keyspace, SMALL).map(Result::unwrap)) == expected);
         }
 
         #[test]
         fn a_cut_given_up_half_way_leaves_nothing_behind(before in steps(), during in steps(), pulled in 0..9usize) {
             let mut bench = Bench::new();
             before.iter().for_each(|step| bench.step(step));
-            let mut cut = cut_within(&bench.keyspace, SMALL, ITEMS).unwrap();
+            let mut cut = cut_within(&bench.keyspace, SMALL);
             let _ = cut.by_ref().take(pulled).count();
             during.iter().for_each(|step| bench.step_during(step));
             drop(cut);
-            prop_assert!(bench.keyspace.cut.lock().is_none());
+            prop_assert_eq!(bench.keyspace.held_for_cut(), 0);
             let expected = bench.state();
-            let mut cut = cut_within(&bench.keyspace, SMALL, ITEMS).unwrap();
+            let mut cut = cut_within(&bench.keyspace, SMALL);
             let first: Vec<Bytes> = cut.by_ref().take(pulled).map(Result::unwrap).collect();
             during.iter().for_each(|step| bench.step_during(step));
             prop_assert!(restore(first.into_iter().chain(cut.map(Result::unwrap))) == expected);
@@ -530,15 +500,15 @@ mod tests {
     #[test]
     fn large_collections_are_written_in_slices_while_they_change() {
         const MEMBERS: u64 = 10_000;
-        let (bench, limits) = (Bench::new(), Limits { slice: 4000, held: 4000 });
+        let (bench, bytes) = (Bench::new(), 4000);
         (0..MEMBERS).for_each(|n| bench.locked(|locked| change_each_type(locked, n, None)));
         let expected = bench.state();
         let mut chunks = Vec::new();
-        for (n, chunk) in (0..).zip(cut_within(&bench.keyspace, limits, ITEMS).unwrap()) {
-            chunks.push(chunk.expect("no collection is copied ahead of its change"));
+        for (n, chunk) in (0..).zip(cut_within(&bench.keyspace, bytes)) {
+            chunks.push(chunk.unwrap());
             bench.locked(|locked| change_each_type(locked, MEMBERS + n, Some(n * 37 % MEMBERS)));
         }
-        assert!(chunks.iter().all(|chunk| chunk.len() < 2 * limits.slice));
+        assert!(chunks.iter().all(|chunk| chunk.len() < 2 * bytes));
         assert!(restore(chunks.into_iter()) == expected);
         bench.locked(|locked| locked.flush());
         assert_eq!(bench.keyspace.usage().bytes, 0);
@@ -546,19 +516,19 @@ mod tests {
 
     #[test]
     fn a_large_slot_is_written_in_slices_while_it_changes() {
-        let (bench, limits) = (Bench::new(), Limits { slice: 1000, held: usize::MAX });
+        let (bench, bytes) = (Bench::new(), 1000);
         let name = |n: usize| format!("{{0}}{}", n % 2000).into_bytes();
         (0..2000).for_each(|n| bench.put(&name(n), 20));
         let expected = bench.state();
         let mut chunks = Vec::new();
-        for (n, chunk) in cut_within(&bench.keyspace, limits, ITEMS).unwrap().enumerate() {
+        for (n, chunk) in cut_within(&bench.keyspace, bytes).enumerate() {
             chunks.push(chunk.unwrap());
             bench.put(&name(n * 397), 21);
             if n == 50 {
                 bench.locked(|locked| locked.flush());
             }
         }
-        assert!(chunks.len() > 50 && chunks.iter().all(|chunk| chunk.len() < 2 * limits.slice));
+        assert!(chunks.len() > 50 && chunks.iter().all(|chunk| chunk.len() < 2 * bytes));
         let values = chunks.concat().windows(20).filter(|bytes| *bytes == [b'x'; 20]).count();
         assert_eq!(values, 2000, "each record once");
         assert!(restore(chunks.into_iter()) == expected);
@@ -574,20 +544,20 @@ mod tests {
         (0..255).for_each(|n| from.put(&key(n), 50));
         let (expected, mut head) = (from.state().0[0], Vec::new());
         from.keyspace.write_versions(number, &mut head);
-        let limits = Limits { slice: 1000, held: usize::MAX };
-        let mut moving = begin(&from.keyspace, limits, RESUMABLE, Some(number)).unwrap();
+        let bytes = 1000;
+        let mut moving = Cut::within(RESUMABLE, bytes, None);
+        moving.add(&from.keyspace, |slot| slot == number);
         let mut slices = Vec::new();
         while let Some(slice) = Some(moving.slice().unwrap()).filter(|slice| !slice.is_empty()) {
             from.put(&key((slices.len() * 7) as u8), 9);
             slices.push(slice);
         }
-        assert!(slices.len() > 40 && slices.iter().all(|slice| slice.len() < 20 * limits.slice));
+        assert!(slices.len() > 40 && slices.iter().all(|slice| slice.len() < 20 * bytes));
         for cut_at in (0..slices.len()).step_by(7) {
             let to = Bench::new();
             to.keyspace.stage(number, &head).unwrap();
             slices[..cut_at].iter().for_each(|slice| to.keyspace.stage_more(number, slice).unwrap());
-            let (mut running, mut reader) =
-                (cut_within(&to.keyspace, limits, ITEMS).unwrap(), Reader::new(Keyspace::new()));
+            let (mut running, mut reader) = (cut_within(&to.keyspace, bytes), Reader::new(Keyspace::new()));
             for slice in &slices[cut_at..] {
                 to.keyspace.stage_more(number, slice).unwrap();
                 running.next().into_iter().for_each(|chunk| reader.take(&chunk.unwrap()).unwrap());
@@ -602,20 +572,11 @@ mod tests {
     }
 
     #[test]
-    fn there_is_one_cut_at_a_time() {
-        let bench = Bench::new();
-        let first = cut(&bench.keyspace).unwrap();
-        assert!(cut(&bench.keyspace).is_none());
-        drop(first);
-        assert!(cut(&bench.keyspace).is_some());
-    }
-
-    #[test]
     fn a_slot_is_watched_until_it_is_written_and_no_longer() {
         let bench = Bench::new();
         bench.put(&key(1), 10);
         let slot = slot_of(&key(1));
-        let running = cut(&bench.keyspace).unwrap();
+        let running = cut(&bench.keyspace);
         assert!(bench.keyspace.is_uncut(slot));
         drop(running);
         bench.put(&key(1), 10);
@@ -628,7 +589,7 @@ mod tests {
         (0..9).for_each(|n| bench.put(&key(n), 10));
         bench.step(&Step::Count);
         let expected = bench.state();
-        let running = cut(&bench.keyspace).unwrap();
+        let running = cut(&bench.keyspace);
         (0..30).for_each(|_| bench.put(&key(0), 20));
         assert!(bench.keyspace.lock(slot_of(&key(0))).versions().0 < 100, "it has begun anew");
         assert!(restore(running.map(Result::unwrap)) == expected);
@@ -640,7 +601,7 @@ mod tests {
         (0..3).for_each(|_| bench.put(&key(0), 10));
         bench.keyspace.lock(slot_of(&key(0))).set_versions((u32::MAX, 0));
         let expected = bench.state();
-        let running = cut(&bench.keyspace).unwrap();
+        let running = cut(&bench.keyspace);
         bench.locked(|locked| locked.flush());
         assert!(restore(running.map(Result::unwrap)) == expected);
     }
@@ -650,9 +611,9 @@ mod tests {
         let mut bench = Bench::new();
         bench.step(&Step::HashSet(0, 1));
         let expected = bench.state();
-        let length = || cut(&bench.keyspace).unwrap().map(|chunk| chunk.unwrap().len()).sum::<usize>();
+        let length = || cut(&bench.keyspace).map(|chunk| chunk.unwrap().len()).sum::<usize>();
         let quiet = length();
-        let running = cut(&bench.keyspace).unwrap();
+        let running = cut(&bench.keyspace);
         for _ in 0..100 {
             bench.locked(|locked| _ = locked.edit(&key(0), |_: &mut Hash| (false, ())));
         }
@@ -662,23 +623,10 @@ mod tests {
     }
 
     #[test]
-    fn who_pulls_too_slowly_loses_the_cut_and_its_memory_and_can_have_another() {
-        let bench = Bench::new();
-        (0..100).for_each(|n| bench.put(&key(n), 100));
-        let mut slow = cut_within(&bench.keyspace, Limits { slice: 1000, held: 5000 }, ITEMS).unwrap();
-        assert!(slow.next().unwrap().is_ok());
-        (0..100).for_each(|n| bench.put(&key(n), 100));
-        assert!(slow.next().unwrap().is_err());
-        assert!(slow.next().is_none());
-        let expected = bench.state();
-        assert!(restore(cut(&bench.keyspace).unwrap().map(Result::unwrap)) == expected);
-    }
-
-    #[test]
     fn a_keyspace_that_is_succeeded_loses_its_cut_and_takes_over_all_of_the_other() {
         let bench = Bench::new();
         bench.put(&key(1), 10);
-        let mut running = cut(&bench.keyspace).unwrap();
+        let mut running = cut(&bench.keyspace);
         let successor = bench.keyspace.successor();
         Locked::new(&successor, &Needs::Everything, 1, 0, &Nobody).put_bytes(&key(2), b"v", Deadline::At(9));
         let (expected, usage) = (state(&successor), successor.usage());

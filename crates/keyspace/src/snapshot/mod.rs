@@ -8,10 +8,16 @@
 //! How pieces travel is the raft room's concern.
 
 pub mod ahead;
+mod backlog;
 pub mod cut;
+pub mod hold;
 pub(crate) mod item;
+pub(crate) mod listing;
 pub mod sample;
+mod throttle;
 mod transfer;
+mod watch;
+pub(crate) mod watchers;
 
 use std::borrow::Borrow;
 use std::hash::{BuildHasher, Hasher};
@@ -22,7 +28,7 @@ use slotcast_wire::slot::SLOTS;
 use crate::Keyspace;
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
-use crate::snapshot::item::{Item, put_record};
+use crate::snapshot::item::{Form, Item, put_record};
 use crate::types::value::Value;
 
 /// Puts a keyspace together from a snapshot's bytes; or slots of one, from theirs.
@@ -128,16 +134,39 @@ impl<K: Borrow<Keyspace>> Reader<K> {
 /// the records' hashes, so that the tables' order doesn't matter. Unseeded: equal across nodes.
 pub fn digest(keyspace: &Keyspace, number: u16) -> u64 {
     let slot: &Slot = &keyspace.lock(number);
-    let state = foldhash::fast::FixedState::with_seed(0x51_07_ca_57);
     let mut bytes = Vec::new();
-    slot.iter().fold(0, |sum: u64, record| {
-        bytes.clear();
-        put_record(record, &mut bytes);
-        let mut hasher = state.build_hasher();
-        hasher.write(&bytes);
-        sum.wrapping_add(hasher.finish())
-    })
+    slot.iter().fold(0, |sum: u64, record| sum.wrapping_add(hash_of(record, &mut bytes)))
 }
+
+/// Leaves `scratch` as it was.
+fn hash_of(record: &Record, scratch: &mut Vec<u8>) -> u64 {
+    let (mut hasher, start) =
+        (foldhash::fast::FixedState::with_seed(0x51_07_ca_57).build_hasher(), scratch.len());
+    put_record(record, scratch);
+    hasher.write(&scratch[start..]);
+    scratch.truncate(start);
+    hasher.finish()
+}
+
+/// Each record as the eight bytes, little-endian, that it adds to a [`digest`].
+pub const HASHES: Form = Form {
+    slot: |_, _, _| {},
+    record: put_hash,
+    slice: |record, _, _, out| {
+        put_hash(record, out);
+        None
+    },
+    functions: |_, _| {},
+    script: |_, _| {},
+};
+
+fn put_hash(record: &Record, out: &mut Vec<u8>) {
+    let hash = hash_of(record, out);
+    out.extend_from_slice(&hash.to_le_bytes());
+}
+
+#[cfg(test)]
+mod under_load;
 
 #[cfg(test)]
 mod tests {
@@ -152,7 +181,7 @@ mod tests {
     use crate::types::hash::Hash;
 
     fn dump(keyspace: &Arc<Keyspace>) -> Vec<u8> {
-        cut(keyspace).unwrap().flat_map(|chunk| chunk.unwrap()).collect()
+        cut(keyspace).flat_map(|chunk| chunk.unwrap()).collect()
     }
 
     /// Reads bytes in pieces of `length`.

@@ -134,7 +134,7 @@ mod tests {
     fn a_snapshot_has_the_same_samples_and_some_show_one_element_that_differs() {
         let (keyspace, other) = (filled(3000, b"one"), filled(3000, b"two"));
         let mut reader = Reader::new(Keyspace::new());
-        cut(&keyspace).unwrap().for_each(|chunk| reader.take(&chunk.unwrap()).unwrap());
+        cut(&keyspace).for_each(|chunk| reader.take(&chunk.unwrap()).unwrap());
         let restored = reader.finish().unwrap();
         let samples = |keyspace: &Keyspace| (0..64).map(|n| sample(keyspace, n).unwrap()).collect::<Vec<_>>();
         assert_eq!(samples(&keyspace), samples(&restored));

@@ -3,6 +3,8 @@
 //! Nobody is told of keys that come or go like this, and no command does it: they have not changed, only their place. The
 //! versions that WATCH compares come with them. A cut that is running sees a slot as it was before.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use slotcast_base::codec::Malformed;
 
 use crate::Keyspace;
@@ -10,6 +12,7 @@ use crate::memory::discard::discard;
 use crate::memory::record::Record;
 use crate::memory::totals::Usage;
 use crate::snapshot::Reader;
+use crate::snapshot::ahead::Touch;
 use crate::snapshot::item::{put_record, put_slot};
 
 impl Keyspace {
@@ -38,21 +41,17 @@ impl Keyspace {
 
     /// Removes all keys of some slots; they are freed elsewhere.
     pub fn vacate(&self, slots: impl Iterator<Item = u16>) {
-        let (mut gone, mut rubbish) = (Usage::default(), Vec::new());
+        let mut rubbish = Vec::new();
         for number in slots {
             let mut slot = self.lock(number);
             self.absences.lose_track(number);
-            gone = gone - Usage::of_bytes(slot.table_memory() as i64);
-            gone = slot.iter_fetching().fold(gone, |gone, record| gone - record.usage());
+            let table = Usage::of_bytes(-(slot.table_memory() as i64));
+            self.totals.add(slot.iter_fetching().fold(table, |gone, record| gone - record.usage()));
             let (versions, table) = (slot.versions(), slot.clear());
             self.follow(number, &slot, table.allocation_size() as i64);
-            match self.is_uncut(number) {
-                true => self.let_go(number, versions, table),
-                false => rubbish.push(table),
-            }
+            rubbish.extend(self.let_go(number, versions, table));
         }
-        self.totals.add(gone);
-        if rubbish.iter().any(|table| !table.is_empty()) {
+        if !rubbish.is_empty() {
             discard(rubbish);
         }
     }
@@ -78,8 +77,8 @@ impl Keyspace {
         let mut slot = self.lock(number);
         if self.is_uncut(number) {
             // It comes with the version that it had elsewhere, which a running cut would take for one of its own time.
-            self.before_change(number, &slot, Some(key));
-            self.not_changed(key);
+            self.before_change((number, &slot), Some(key), Touch::Edit, self.cuts.load(Relaxed));
+            self.not_changed(number, key);
         }
         let before = slot.table_memory() as i64;
         let record = slot.remove(self.hash(key), key, |key| self.hash(key))?;
@@ -120,7 +119,7 @@ mod tests {
     fn a_slot_comes_with_keys_and_versions_while_a_cut_shows_what_was_there() {
         let (from, to, slot) = (filled(b"new"), filled(b"old"), slot_of(b"a"));
         let (before, keys) = (digest(&to, slot), to.usage().keys);
-        let running = cut(&to).unwrap();
+        let running = cut(&to);
         let mut items = Vec::new();
         from.write_slot(slot, &mut items);
         to.stage(slot, &items).unwrap();

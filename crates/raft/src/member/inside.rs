@@ -31,8 +31,7 @@ use crate::state::{GroupError, GroupOptions, GroupState};
 use crate::storage::applier::Applier;
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
-use crate::storage::pulling::{GAVE_WAY, Pulling};
-use crate::storage::snapshot_file::SnapshotError;
+use crate::storage::pulling::Pulling;
 use crate::storage::state_machine::Adapter;
 use crate::workers::Strand;
 
@@ -176,44 +175,26 @@ impl Inside {
         self.raft.metrics().borrow_watched().state == ServerState::Leader
     }
 
-    /// Writes a cut of the machine, made as soon as it can be had, to disk; the last index in it. Begins again if a
-    /// follower needs one meanwhile: there is one cut at a time. But only once, since a follower that cannot take a snapshot asks
-    /// again and again, and the log's files stay until this one is written.
+    /// Writes a cut of the machine, made as soon as it can be had, to disk; the last index in it.
     pub async fn save_snapshot(&self) -> Result<u64, GroupError> {
         let Some((dir, _turn)) = self.kept.turn_to_save().await else {
             return Err(GroupError::Refused("this node keeps nothing on disk".into()));
         };
-        let mut gives_way = true;
-        loop {
-            let (meta, mut cut) = self.cut().await?;
-            if gives_way {
-                let kept = self.kept.clone();
-                cut.gives_way = Some(Box::new(move || kept.is_follower_waiting()));
-            }
-            match dir.save(&meta, cut).await {
-                Ok(()) => {
-                    let index = meta.last_log_id.map_or(0, |id| id.index);
-                    self.kept.note(index);
-                    return Ok(index);
-                }
-                Err(SnapshotError::Lost(GAVE_WAY)) => gives_way = false,
-                Err(error) => return Err(GroupError::Unavailable(error.to_string())),
-            }
-        }
+        let (meta, cut) = self.cut().await?;
+        dir.save(&meta, cut).await.map_err(|error| GroupError::Unavailable(error.to_string()))?;
+        let index = meta.last_log_id.map_or(0, |id| id.index);
+        self.kept.note(index);
+        Ok(index)
     }
 
     /// A cut for a file, as soon as it can be had.
     pub async fn cut(&self) -> Result<(SnapshotMeta, Pulling), GroupError> {
         loop {
-            if !self.kept.is_follower_waiting() {
-                let cut =
-                    self.call(|raft| async move {
-                        raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await
-                    })
-                    .await;
-                if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
-                    return Ok(cut);
-                }
+            let cut = self
+                .call(|raft| async move { raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await })
+                .await;
+            if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
+                return Ok(cut);
             }
             tokio::time::sleep(ANOTHER_CUT).await;
         }

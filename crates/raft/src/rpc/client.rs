@@ -25,7 +25,6 @@ use crate::recovery::witness::Eligibility;
 use crate::rpc::quorum::Quorum;
 use crate::runtime::types::{LogId, TypeConfig};
 use crate::storage::applier::Progress;
-use crate::storage::kept::Kept;
 
 /// What openraft wants to hear from a call.
 pub type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
@@ -70,8 +69,6 @@ pub struct Outside {
     pub must_purge: AtomicBool,
     /// Snapshots being sent or just sent, by number: the log after them must stay.
     pub cuts: Mutex<BTreeMap<u64, KeptFrom>>,
-    /// Is told when a follower waits for a cut.
-    pub kept: Arc<Kept>,
     /// Numbers the snapshots sent.
     pub transfers: AtomicU64,
 }

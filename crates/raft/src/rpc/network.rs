@@ -202,13 +202,13 @@ impl Client {
         vote: Vote,
         snapshot: RaftSnapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, AnyError> {
-        // One that is away is tried several times a second. If files gave way to it, none would ever be finished.
-        if self.peer.node.is_some_and(|node| self.outside.bus.is_reachable(node)) {
-            self.outside.kept.note_follower(!matches!(snapshot.snapshot, SnapshotBody::Busy));
+        // A frozen one would take no chunk, and writes would wait for it at every attempt.
+        if self.peer.node.is_some_and(|node| !self.outside.bus.is_reachable(node)) {
+            return Err(AnyError::error("its node does not answer"));
         }
         let SnapshotBody::Cut(cut, _leave) = snapshot.snapshot else {
             return Err(AnyError::error(
-                "other snapshots are being sent, or this one's machine is being read",
+                "other snapshots are being sent, or this one's machine has none to give",
             ));
         };
         let count = self.outside.transfers.fetch_add(1, Ordering::Relaxed);

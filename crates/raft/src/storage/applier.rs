@@ -212,7 +212,7 @@ impl Applier {
         Ok(())
     }
 
-    /// The state as it is now. `None` while an earlier cut is being pulled, or if the machine is vacant or has stopped.
+    /// The state as it is now. `None` if the machine has none to give, is vacant or has stopped.
     pub fn cut(&mut self) -> Option<Pulling> {
         if self.progress.is_vacant() || self.progress.halted().is_some() {
             return None;

@@ -2,19 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
 use crate::machine::Stager;
 use crate::runtime::types::{Entry, SnapshotMeta};
 use crate::storage::snapshot_file::{Finished, SnapshotDir, SnapshotError, Unfinished};
 use crate::wal::log::Wal;
-
-/// A follower that had to do without a cut is waited for so long; it asks again sooner than that.
-const WAY: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub struct Kept {
@@ -30,8 +25,6 @@ pub struct Kept {
     sending: Arc<Semaphore>,
     /// One file at a time.
     saving: tokio::sync::Mutex<()>,
-    /// When a follower last had to do without a cut, since a file was being written.
-    wanting: Mutex<Option<Instant>>,
     /// Whether openraft runs: what it asks before, it asks about what is on disk.
     running: AtomicBool,
 }
@@ -39,9 +32,9 @@ pub struct Kept {
 impl Kept {
     /// Nothing known of `dir` yet.
     pub fn new(dir: Option<SnapshotDir>, wal: Option<Wal>, sending: Arc<Semaphore>) -> Kept {
-        let (newest, saving, wanting) = (Mutex::default(), tokio::sync::Mutex::default(), Mutex::default());
+        let (newest, saving) = (Mutex::default(), tokio::sync::Mutex::default());
         let (newest_bytes, running) = Default::default();
-        Kept { dir, wal, newest, newest_bytes, sending, saving, wanting, running }
+        Kept { dir, wal, newest, newest_bytes, sending, saving, running }
     }
 
     /// Brings the newest snapshot on disk, if there is one, into the machine; what it covers, and the entries behind it.
@@ -100,21 +93,6 @@ impl Kept {
             return None;
         }
         self.sending.clone().try_acquire_owned().ok()
-    }
-
-    /// Notes whether a follower got the cut it needs. One that lacks entries matters more than a file.
-    pub fn note_follower(&self, got_one: bool) {
-        *self.wanting.lock() = (!got_one).then(Instant::now);
-    }
-
-    /// Whether a follower is waiting for a cut.
-    pub fn is_follower_waiting(&self) -> bool {
-        self.wanting.lock().is_some_and(|since| since.elapsed() < WAY)
-    }
-
-    /// Whether a snapshot is being written, or waits for its cut.
-    pub fn is_saving(&self) -> bool {
-        self.saving.try_lock().is_err()
     }
 
     /// The one place and the turn to write a snapshot there; `None` where nothing is kept.

@@ -10,33 +10,25 @@ use crate::workers::{Strand, Workers};
 /// Chunks that wait in a cut and are taken along with the next.
 const MAX_WAITING: usize = 16;
 
-/// Why a file is begun again.
-pub const GAVE_WAY: CutLost = CutLost("a follower needs one");
-
 /// A cut that Raft's tasks may hold.
 pub struct Pulling {
     cut: Strand<Cut>,
     /// Whether chunks waited in it at the last pull. They take memory, and cost nothing to pull.
     pub has_backlog: bool,
-    /// Tells whether a follower needs a cut; this one ends then.
-    pub gives_way: Option<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
 impl Pulling {
     /// Nothing is pulled yet.
     pub fn new(cut: Cut, workers: Workers) -> Pulling {
-        Pulling { cut: Strand::new(cut, workers), has_backlog: false, gives_way: None }
+        Pulling { cut: Strand::new(cut, workers), has_backlog: false }
     }
 
-    /// After a pause, the next chunk with those that wait behind it: a cut that is pulled more slowly than the state changes holds
-    /// ever more of them. Empty: that was all.
+    /// After a pause, the next chunk with those that wait behind it: a cut that is pulled more slowly than the state changes makes
+    /// the writers wait. Empty: that was all.
     pub async fn pull(&mut self, pause: Duration) -> Result<Vec<Bytes>, CutLost> {
         match pause.is_zero() {
             true => tokio::task::yield_now().await,
             false => tokio::time::sleep(pause).await,
-        }
-        if self.gives_way.as_ref().is_some_and(|is_needed| is_needed()) {
-            return Err(GAVE_WAY);
         }
         let pulled = self.cut.call(|cut| (next_chunks(cut), cut.size_hint().0 > 0)).await;
         let (chunks, has_backlog) = pulled.ok_or(CutLost("the node is stopping"))?;

@@ -38,8 +38,6 @@ pub enum SnapshotBody {
     Received(Box<dyn Staged>, Option<Finished>),
     /// All of one, received into a file only: its state does not fit beside the machine's.
     Spooled(Finished),
-    /// No cut now: the machine has one for a file.
-    Busy,
     /// Only the fact that the log up to here could be had as a snapshot: openraft purges nothing else.
     Possible,
 }
@@ -70,7 +68,7 @@ impl Adapter {
         Adapter { applier: Strand::new(applier, workers), progress, handed, room, kept, loading: None }
     }
 
-    /// The state behind all that was handed over, and what it covers; `None` while an earlier cut is being pulled.
+    /// The state behind all that was handed over, and what it covers; `None` if the machine has none to give.
     pub async fn cut(&mut self) -> Option<(SnapshotMeta, Pulling)> {
         let cut = self.applier.call(Applier::cut).await.flatten()?;
         Some((self.handed.clone(), cut))
@@ -159,8 +157,8 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         installed.ok_or_else(ended)?.map_err(io::Error::other)
     }
 
-    /// A fresh cut, whenever a follower needs one. While none can be had (as many as may be are being sent, or this machine's
-    /// last one is still being pulled) the sender finds nothing to send, and openraft asks again after a while. `None` would be
+    /// A fresh cut, whenever a follower needs one. While none can be had (as many as may be are being sent, or the machine
+    /// has none to give) the sender finds nothing to send, and openraft asks again after a while. `None` would be
     /// the end of this member.
     async fn get_current_snapshot(&mut self) -> Result<Option<RaftSnapshot>, io::Error> {
         if self.handed.last_log_id.is_none() {
@@ -168,7 +166,7 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         }
         let snapshot = match self.kept.leave_to_send() {
             Some(leave) => {
-                self.cut().await.map_or(SnapshotBody::Busy, |(_, cut)| SnapshotBody::Cut(cut, leave))
+                self.cut().await.map_or(SnapshotBody::Possible, |(_, cut)| SnapshotBody::Cut(cut, leave))
             }
             None => SnapshotBody::Possible,
         };

@@ -8,11 +8,13 @@ use slotcast_command::spec::Flags;
 use slotcast_config::setting::DebugAccess;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
-use slotcast_keyspace::snapshot::digest;
+use slotcast_keyspace::snapshot::HASHES;
+use slotcast_keyspace::snapshot::cut::Cut;
+use slotcast_keyspace::snapshot::hold::{SCRIPT_PATIENCE, hold, hold_between_scripts};
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_f64;
 use slotcast_wire::reply::{Proto, Reply};
-use slotcast_wire::slot::{SLOTS, slot_of};
+use slotcast_wire::slot::slot_of;
 
 use crate::Session;
 use crate::context::Context;
@@ -49,7 +51,7 @@ fn debug(
             let seconds = parse_f64(args.at(2)).unwrap_or(0.0);
             return Ok(Verdict::Sleep(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::ZERO)));
         }
-        (b"digest", 2) => reply.simple(&format!("{:040x}", digest_of_all(context))),
+        (b"digest", 2) => reply.simple(&format!("{:040x}", digest_of_all(context)?)),
         (b"object", 3..) => object(session, context, args.at(2), reply)?,
         (b"diverge", 3) => reply.integer(diverge(context, args.at(2)) as i64),
         (b"protocol", 3) => protocol(args.at(2), reply)?,
@@ -64,12 +66,26 @@ fn debug(
 }
 
 /// The same on all nodes that have copies of the same shards and have applied as much; 0 without keys.
-fn digest_of_all(context: &Context) -> u64 {
-    let shards = context.keyspaces.load();
-    let keyspaces = shards.values().flat_map(|first| first.databases());
-    keyspaces
-        .flat_map(|keyspace| (0..SLOTS as u16).map(|slot| digest(keyspace, slot)))
-        .fold(0, u64::wrapping_add)
+fn digest_of_all(context: &Context) -> Result<u64, CommandError> {
+    let (mut sum, failed) = (0u64, |why: &str| CommandError(format!("ERR No digest: {why}").into()));
+    for first in context.keyspaces.load_full().values() {
+        let held = match context.cluster {
+            Some(_) => hold(first, 0),
+            None => hold_between_scripts(first, 0, SCRIPT_PATIENCE).map_err(failed)?,
+        };
+        let cut = Cut::of_held(first, &held, HASHES);
+        drop(held);
+        for chunk in cut {
+            let hashes = chunk.map_err(|lost| failed(lost.0))?;
+            sum = hashes
+                .as_chunks()
+                .0
+                .iter()
+                .map(|hash| u64::from_le_bytes(*hash))
+                .fold(sum, u64::wrapping_add);
+        }
+    }
+    Ok(sum)
 }
 
 /// Removes a key behind the log's back, to test that replicas are compared. From how many keyspaces.

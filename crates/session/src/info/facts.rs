@@ -202,10 +202,9 @@ impl Facts {
         let keyspaces = context.keyspaces.load();
         let shown =
             keyspaces.iter().filter(|(shard, _)| kind.standalone || context.leads(**shard) != kind.replica);
-        for keyspace in shown.flat_map(|(_, keyspace)| keyspace.databases()) {
-            let usage = keyspace.usage();
+        for (database, usage) in shown.flat_map(|(_, keyspace)| keyspace.usage_of_each()) {
             if usage.keys > 0 {
-                let (keys, volatile) = self.keys.entry(keyspace.number).or_default();
+                let (keys, volatile) = self.keys.entry(database).or_default();
                 *keys += usage.keys as u64;
                 *volatile += usage.volatile.max(0) as u64;
             }

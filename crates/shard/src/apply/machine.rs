@@ -560,7 +560,7 @@ mod tests {
         proposal::put_begin_history(0, 77, &mut begin);
         from.apply(5, 1, &begin.into(), None).unwrap();
         let cut = from.snapshot().unwrap();
-        assert!(from.snapshot().is_none(), "one at a time");
+        assert!(from.snapshot().is_some(), "another one does not disturb it");
         apply(&mut from, FAR + 1, &["set", "a", "second"]);
         apply(&mut from, FAR + 1, &["set", "b", "later"]);
         apply(&mut to, 1, &["set", "gone", "x"]);

@@ -16,7 +16,7 @@ use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::memory::discard::discard;
 use slotcast_keyspace::snapshot::Reader;
 use slotcast_keyspace::snapshot::ahead::Lost;
-use slotcast_keyspace::snapshot::cut::{MAX_CHUNK, cut};
+use slotcast_keyspace::snapshot::cut::{self, MAX_CHUNK, cut};
 use slotcast_raft::machine::{Cut, CutLost, InstallError, MAX_SNAPSHOT_CHUNK, Staged, Stager};
 
 use crate::Shard;
@@ -38,21 +38,36 @@ const MARKS: u16 = u16::MAX;
 
 const _: () = assert!(MAX_CHUNK + size_of::<u16>() <= MAX_SNAPSHOT_CHUNK);
 
-/// Begins one; none: another is being written.
+fn labelled(label: u16, chunk: &[u8]) -> Bytes {
+    [&label.to_le_bytes(), chunk].concat().into()
+}
+
+/// The keys of a snapshot on its way out.
+struct Chunks {
+    cut: cut::Cut,
+    is_labelled: bool,
+}
+
+impl Iterator for Chunks {
+    type Item = Result<Bytes, CutLost>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(match self.cut.next()? {
+            Ok(chunk) if self.is_labelled => Ok(labelled(self.cut.database() as u16, &chunk)),
+            chunk => chunk.map_err(|Lost(why)| CutLost(why)),
+        })
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.cut.held() / MAX_CHUNK, None)
+    }
+}
+
+/// Begins one. Any number may run at once, so there always is one.
 pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
-    let cuts = shard.keyspace.databases().map(|keyspace| Some((keyspace.number as u16, cut(keyspace)?)));
-    let (cuts, marks) = (cuts.collect::<Option<Vec<_>>>()?, shard.marks.lock().chunks());
-    let is_labelled = cuts.len() > 1 || !marks.is_empty();
-    let label = move |label: u16, chunk: Bytes| {
-        if is_labelled { [&label.to_le_bytes(), &*chunk].concat().into() } else { chunk }
-    };
-    let marks: Cut = Box::new(marks.into_iter().map(move |chunk| Ok(label(MARKS, chunk.into()))));
-    // Chained, not flattened: whoever pulls asks how much of all has been written ahead.
-    let cut = cuts.into_iter().fold(marks, |before, (number, cut)| {
-        Box::new(before.chain(
-            cut.map(move |chunk| chunk.map(|chunk| label(number, chunk)).map_err(|Lost(why)| CutLost(why))),
-        ))
-    });
+    let (cut, marks) = (cut(&shard.keyspace), shard.marks.lock().chunks());
+    let is_labelled = shard.keyspace.databases().count() > 1 || !marks.is_empty();
+    let cut = marks.into_iter().map(|chunk| Ok(labelled(MARKS, &chunk))).chain(Chunks { cut, is_labelled });
     let Shard { stamp, history, ownership, .. } = shard;
     let format = match (ownership.is_whole(), unfinished.bytes().is_empty()) {
         (true, true) => FORMAT,

@@ -298,10 +298,8 @@ mod tests {
             giver.execute(1, &format!("rpush {{a}}list {n}{value}"));
         }
         let (mut departure, _puller) = Departure::new(ID);
-        let snapshot = giver.machine.snapshot();
-        assert!(departure.copy_large(&giver.shard.keyspace, slot_of(b"a")).is_none(), "one cut at a time");
-        drop(snapshot);
-        let mut large = departure.copy_large(&giver.shard.keyspace, slot_of(b"a")).unwrap();
+        let _beside_a_snapshot = giver.machine.snapshot();
+        let mut large = departure.copy_large(&giver.shard.keyspace, slot_of(b"a"));
         *giver.shard.departure.lock() = Some(departure);
         let (mut number, mut pieces) = (0, giver.pull().unwrap());
         while !pieces.is_empty() {

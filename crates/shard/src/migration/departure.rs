@@ -103,13 +103,13 @@ impl Departure {
     }
 
     /// Begins to copy a slot as it is now. What waits here at this moment goes first, then all of the copy, and only then what is
-    /// noted meanwhile. `None`: a snapshot is being written, and there is one cut at a time.
-    pub fn copy_large(&mut self, keyspace: &Arc<Keyspace>, slot: u16) -> Option<LargeCopy> {
-        let (cut, mut versions) = (cut_slot(keyspace, slot)?, Vec::new());
+    /// noted meanwhile.
+    pub fn copy_large(&mut self, keyspace: &Arc<Keyspace>, slot: u16) -> LargeCopy {
+        let (cut, mut versions) = (cut_slot(keyspace, slot), Vec::new());
         keyspace.write_versions(slot, &mut versions);
         self.max_backlog = MAX_WAITING.max(keyspace.usage().bytes.max(0) as usize / 4);
         self.begin_slot(keyspace, slot, &versions);
-        Some(LargeCopy { slot, cut })
+        LargeCopy { slot, cut }
     }
 
     fn begin_slot(&mut self, keyspace: &Keyspace, slot: u16, items: &[u8]) {

@@ -126,12 +126,13 @@ fn digests(shard: &Shard) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_file_being_written_gives_way_to_a_follower_and_is_written_then() {
+async fn a_file_and_a_follower_get_their_snapshots_beside_another() {
     let scratch = Scratch::new();
     let node = Node::start(1, None).await;
     let (leader, shard) = filled(&node, Some(&scratch.0)).await;
     let other = Node::start(2, None).await;
     let (_follower, copy) = join_with_shard(&other, 12, None).await;
+    let _never_pulled = slotcast_keyspace::snapshot::cut::cut(&shard.keyspace);
     let saving = tokio::spawn({
         let leader = leader.clone();
         async move { leader.save_snapshot().await }
@@ -141,7 +142,6 @@ async fn a_file_being_written_gives_way_to_a_follower_and_is_written_then() {
     leader.add_learner(12, other.as_member()).await.unwrap();
     let (expected, has_it) = (digests(&shard), || copy.keyspace.usage().keys > 0);
     eventually("the copy to be brought up", || has_it().then_some(())).await;
-    assert!(!saving.is_finished(), "the follower comes first");
     assert!(digests(&copy) == expected);
     let saved = saving.await.unwrap().unwrap();
     assert_eq!(leader.saved_snapshot(), Some(saved));
