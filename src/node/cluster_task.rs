@@ -16,7 +16,6 @@ use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_keyspace::memory::record::with_pool_spares;
 use slotcast_net::bus::Bus;
-use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::tls::Tls;
 use slotcast_net::bus::transport::{Tcp, Transport};
 use slotcast_net::tls::certificates::Certificates;
@@ -33,6 +32,7 @@ use tokio::time::Instant;
 use crate::node::comparison::compare;
 use crate::node::hosted::Hosted;
 use crate::node::migration::migrate;
+use crate::node::settings::secret;
 
 /// After handing its leaderships over a stopping node goes on redirecting for so long, so that clients leave it by
 /// MOVED, with an answer to everything they have asked. Shorter than a leadership takes to come home.
@@ -252,7 +252,7 @@ async fn enter(
     let startup = &config.startup;
     let me = node_id(Path::new(&startup.dir), &mut rand::rng())
         .map_err(|error| format!("{}: {error}", startup.dir))?;
-    let secret = Secret::new(&config.cluster_secret());
+    let secret = secret::at_start(config);
     let options = ClusterOptions::read(config, me, transport, secret, rand::random())
         .map_err(|error| format!("cannot use {}: {error}", startup.dir))?;
     let listen = options.listen.first().map_or_else(|| "any address".to_owned(), ToString::to_string);

@@ -19,6 +19,7 @@ mod outage_watch;
 mod relay;
 pub mod salvage;
 mod saving;
+mod settings;
 mod signals;
 mod single;
 pub mod stall_watch;
@@ -256,9 +257,10 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
     Ok(Some(loaded))
 }
 
-/// Ties the server to its cluster: users, forwarded requests and outages.
+/// Ties the server to its cluster: users, settings, forwarded requests and outages.
 fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterTask) {
-    server.context.users.replicate(cluster.changes.clone());
+    server.context.users.replicate(cluster.me, cluster.changes.clone());
+    settings::start(server, &cluster.bus);
     forwarding::serve(server, &cluster.bus);
     tokio::spawn(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));

@@ -37,6 +37,7 @@ mod restart;
 mod safety_nets;
 mod scripts;
 mod scripts_once;
+mod settings;
 mod slot_stats;
 mod slow_write;
 mod standalone;

@@ -359,7 +359,7 @@ impl Connection {
     }
 }
 
-/// Nothing is left to be done, and all copies have the log. Health may remark that there are few of them.
+/// Nothing is left to be done, and all copies have the log. Health may remark that there are few of them, or on settings.
 pub fn is_arranged(port: u16) -> bool {
     let health = || -> std::io::Result<Vec<String>> {
         let mut stream = TcpStream::connect(("127.0.0.1", port))?;
@@ -368,7 +368,11 @@ pub fn is_arranged(port: u16) -> bool {
         BufReader::new(stream).lines().collect()
     };
     let is_content = |line: &String| {
-        line.starts_with(['*', '$', '+']) || line == "good" || line.contains("bear no loss of a node")
+        line.starts_with(['*', '$', '+'])
+            || line == "good"
+            || ["bear no loss of a node", "Nodes differ in", "Settings of"]
+                .iter()
+                .any(|words| line.contains(words))
     };
     ask(port, &["CLUSTER", "ARRANGE"]).is_ok_and(|steps| steps == "*0")
         && health().is_ok_and(|lines| lines.contains(&"good".into()) && lines.iter().all(is_content))

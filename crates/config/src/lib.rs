@@ -18,11 +18,12 @@ pub mod encoding;
 mod field;
 mod file;
 pub mod flags;
-mod machine;
+pub mod machine;
 pub mod network;
 pub mod notify;
 pub mod renames;
 pub mod setting;
+pub mod shared;
 pub mod shutdown;
 mod substitutes;
 pub mod syntax;
@@ -52,7 +53,11 @@ pub struct Config {
     pub remarks: Vec<String>,
     /// A file of keys that a single node begins with (`--load`).
     pub load: Option<PathBuf>,
+    /// The live settings as the file and the flags have them.
+    pub configured: Live,
     live: Arc<ArcSwap<Live>>,
+    /// The directives that CONFIG SET has named.
+    named: Mutex<BTreeSet<&'static str>>,
     /// Called after each CONFIG SET; the lock also keeps two CONFIG SETs apart.
     watchers: Mutex<Vec<Watcher>>,
     /// Asked before a CONFIG SET.
@@ -177,6 +182,8 @@ impl Config {
     fn new(startup: Startup, live: Live) -> Config {
         Config {
             startup,
+            configured: live.clone(),
+            named: Mutex::default(),
             live: Arc::new(ArcSwap::from_pointee(live)),
             remarks: Vec::new(),
             load: None,
@@ -190,8 +197,8 @@ impl Config {
         self.live.load()
     }
 
-    /// What the nodes of the cluster know each other by, in the order of `cluster-secret`: that, or `requirepass` as it
-    /// was at the start, or `masterauth`.
+    /// What the nodes of the cluster know each other by, in the order of `cluster-secret`: that, or `requirepass`,
+    /// or `masterauth`.
     pub fn cluster_secret(&self) -> Vec<String> {
         cluster_secret(&self.startup, &self.live())
     }
@@ -263,12 +270,32 @@ impl Config {
                 guard(&live).map_err(|reason| SetError::Refused((*name).to_owned(), reason))?;
             }
         }
+        self.named.lock().extend(seen);
         if live != *before {
             self.live.store(Arc::new(live));
             let live = self.live.load();
             watchers.iter().for_each(|watcher| watcher(&live));
         }
         Ok(())
+    }
+
+    /// Whether CONFIG SET has named this directive since the start.
+    pub fn was_set(&self, name: &str) -> bool {
+        self.named.lock().contains(name)
+    }
+
+    /// Takes a value from the other nodes, unless CONFIG SET has named the directive here. Whether it is a new one.
+    pub fn adopt(&self, name: &str, value: &str) -> bool {
+        let watchers = self.watchers.lock();
+        let mut live = Live::clone(&self.live());
+        let row = table::find(name).filter(|_| !self.was_set(name));
+        let is_new = row.is_some_and(|row| self.set_one(row, value.as_bytes(), &mut live).is_ok())
+            && live != **self.live();
+        if is_new {
+            self.live.store(Arc::new(live));
+            watchers.iter().for_each(|watcher| watcher(&self.live()));
+        }
+        is_new
     }
 
     /// Whether an immutable directive has this value already: tools send back what CONFIG GET gave them. A secret never has, or

@@ -29,6 +29,16 @@ impl Renames {
         self.names.is_empty()
     }
 
+    /// All of it as text, whatever the order of the lines.
+    pub fn canonical(&self) -> String {
+        let pair = |(name, command): &(String, Option<String>)| {
+            format!("{name} {}", command.as_deref().unwrap_or_default())
+        };
+        let mut pairs = Vec::from_iter(self.names.iter().map(pair));
+        pairs.sort_unstable();
+        pairs.join("\n")
+    }
+
     /// What a name means, in either case; `None`: no line has spoken of it.
     pub fn meaning(&self, name: &[u8]) -> Option<Meaning<'_>> {
         let (_, command) =

@@ -103,7 +103,7 @@ pub static DIRECTIVES: &[Directive] = &[
         "The default user's password, which clients must give with AUTH or HELLO. Empty: none."),
     startup("user", "\"\"", Field::Users(|s| &mut s.users),
         "A user: its name and rules, as ACL SETUSER takes them. May be given once a user. In a cluster it holds until ACL \
-         SETUSER, DELUSER or LOAD says otherwise."),
+         SETUSER or DELUSER says otherwise."),
     startup("aclfile", "\"\"", Field::Text(|s| &mut s.aclfile),
         "A file of users, in place of user lines, for ACL LOAD and ACL SAVE."),
     startup("rename-command", "\"\"", Field::Renames(|s| &mut s.renames),

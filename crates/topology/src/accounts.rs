@@ -3,16 +3,24 @@
 //! What a rule means is known elsewhere; the node that was asked works out a user's new rules and proposes them whole. A
 //! change names the revision it was worked out from, and does nothing if another one came first; then it is worked out
 //! anew. What no change has named is as each node's configuration says.
+//!
+//! A change must outrank files that are older, and yield to files that are edited later. So an account lists the nodes whose
+//! configuration has said the same as it does ([`Account::filed`]). On those the configuration counts again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use slotcast_base::id::NodeId;
 
 /// Users that can be made. ACL SETUSER refuses one more.
 pub const MAX_ACCOUNTS: usize = 10_000;
 /// Bytes of all their names and rules together, likewise: each node holds them in memory, in its snapshots, and sends
 /// them to nodes that join.
 pub const MAX_BYTES: usize = 8 << 20;
+/// Entries of all [`Account::filed`] together. Beyond it no further node confirms its file, and only ACL LOAD applies its edits.
+const MAX_FILED: usize = 100_000;
+/// The version from which changes have a [`Filing`].
+pub const FILED_SINCE: u16 = 6;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,12 +32,40 @@ pub struct Accounts {
 }
 
 /// A user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// The revision that made it; 0: a configuration did. A user that is deleted and made again is another one.
     pub since: u64,
     /// Its rules, each as ACL SETUSER takes it; `None`: there is no such user, though a configuration names it.
     pub rules: Option<Vec<String>>,
+    /// The nodes that take this user from their own configuration, each with the revision at which that agreed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub filed: BTreeMap<NodeId, u64>,
+    /// The rules came from a file, not from ACL SETUSER or DELUSER.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_loaded: bool,
+}
+
+/// Says that the rules of a change are those of a node's configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Filing {
+    /// Whose.
+    pub node: NodeId,
+    /// Why it says so.
+    pub cause: Cause,
+    /// Nodes that have left the cluster, and are listed no longer.
+    pub departed: BTreeSet<NodeId>,
+}
+
+/// Why a node proposes the rules of its configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// ACL LOAD: they hold on all nodes.
+    Load,
+    /// They are the accounts' already.
+    Confirm,
+    /// The files were edited: they hold on the nodes that do not follow their own.
+    Edit,
 }
 
 /// Users made, changed and deleted at once.
@@ -43,6 +79,9 @@ pub struct AccountsChange {
     pub made: BTreeSet<String>,
     /// Names that no change has to speak of any more.
     pub forget: BTreeSet<String>,
+    /// `None`: it is ACL SETUSER or DELUSER, or of a version before [`FILED_SINCE`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filing: Option<Filing>,
 }
 
 /// Why a change does nothing.
@@ -67,6 +106,13 @@ impl AccountsChange {
 }
 
 impl Accounts {
+    /// Whether the last change was certainly an ACL LOAD, which earlier versions did not record. No other change makes two users,
+    /// or names `default` beside another.
+    pub fn were_just_loaded(&self) -> bool {
+        self.revision == 1 && self.users.len() > 1 && self.users.contains_key("default")
+            || self.users.values().filter(|account| account.since == self.revision).count() > 1
+    }
+
     /// Applies a change as a whole, or does nothing.
     pub fn apply(&mut self, change: &AccountsChange) -> Result<(), Refusal> {
         if change.after != self.revision {
@@ -75,12 +121,32 @@ impl Accounts {
         let mut users = self.users.clone();
         users.retain(|name, _| !change.forget.contains(name));
         let revision = self.revision + 1;
+        let cause = change.filing.as_ref().map(|filing| filing.cause);
+        if let Some(filing) = &change.filing {
+            let were_loaded = self.were_just_loaded();
+            for account in users.values_mut() {
+                account.is_loaded |= were_loaded && account.rules.is_some();
+                account.filed.retain(|node, _| !filing.departed.contains(node));
+            }
+        }
         for (name, rules) in &change.set {
-            let since = match change.made.contains(name) {
-                true => revision,
-                false => users.get(name).map_or(0, |known| known.since),
-            };
-            users.insert(name.clone(), Account { since, rules: rules.clone() });
+            let account = users.entry(name.clone()).or_default();
+            account.rules.clone_from(rules);
+            if change.made.contains(name) {
+                account.since = revision;
+            }
+            if matches!(cause, None | Some(Cause::Load)) {
+                account.filed.clear();
+            }
+            if cause != Some(Cause::Confirm) {
+                account.is_loaded = cause.is_some();
+            }
+            account.filed.extend(change.filing.as_ref().map(|filing| (filing.node, revision)));
+        }
+        if cause == Some(Cause::Confirm)
+            && users.values().map(|account| account.filed.len()).sum::<usize>() > MAX_FILED
+        {
+            return Err(Refusal::TooMuch);
         }
         if users.len() > MAX_ACCOUNTS || users.iter().map(bytes).sum::<usize>() > MAX_BYTES {
             return Err(Refusal::TooMuch);

@@ -8,7 +8,7 @@ use slotcast_base::id::{GroupId, MemberId, NodeId, TransferId};
 use slotcast_base::time::Millis;
 use slotcast_base::version::FIRST;
 
-use crate::accounts::AccountsChange;
+use crate::accounts::{AccountsChange, FILED_SINCE};
 use crate::arrangement::{self, Arrangement, Wish};
 use crate::migrations::survey::{self, Holdings};
 use crate::migrations::{self, Ranges, Wanted};
@@ -170,6 +170,7 @@ impl Change {
             | Change::Renew { .. }
             | Change::Home { .. }
             | Change::Lead { .. } => FIRST,
+            Change::Accounts(AccountsChange { filing: Some(_), .. }) => FILED_SINCE,
             Change::Accounts(_) => 2,
             // Only the node that says so is there yet, and regions were known to all who come.
             Change::Inherit(_) => FIRST,

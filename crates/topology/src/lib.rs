@@ -15,6 +15,7 @@ pub mod change;
 pub mod copies;
 pub mod gathering;
 pub mod health;
+pub mod memory_settings;
 pub mod migrations;
 pub mod origin;
 mod placement;

@@ -121,7 +121,8 @@ impl Reclaimer {
         let (budget, live) = (&server.budget, Arc::clone(&server.context.config.live()));
         let (shards, view) = (server.shards.load_full(), server.context.view());
         let replicas = Replicas { shards: &shards, view: view.as_deref(), budget };
-        let policy = policy(live.maxmemory_policy);
+        let is_settled = !budget.is_provisional.load(Relaxed);
+        let policy = policy(live.maxmemory_policy).filter(|_| is_settled);
         self.follow_leadership(replicas, now);
         self.survey.listen(replicas, now);
         let peers = budget.peers.load_full();
@@ -134,7 +135,7 @@ impl Reclaimer {
         }
         let expires = now >= self.rests || !full.is_empty();
         full.retain(|fill| policy.is_some_and(|policy| replicas.can_evict(*fill, policy)));
-        if self.survey.is_due(live.maxmemory, replicas, !full.is_empty(), now) {
+        if is_settled && self.survey.is_due(live.maxmemory, replicas, !full.is_empty(), now) {
             self.make_survey(replicas, &live, now);
         }
 

@@ -25,6 +25,7 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::server::admin::refusals::{Refusals, evicts_nothing};
+use crate::server::admin::settings_report::SettingsReport;
 
 use crate::server::memory::room::policy;
 
@@ -53,6 +54,8 @@ pub struct Examiner {
     disk: Option<watch::Receiver<Condition>>,
     inspector: Inspector,
     refusals: Refusals,
+    /// What this node has found of its settings.
+    pub settings: Arc<SettingsReport>,
     /// Held while a thread looks at the disk.
     look: Arc<Semaphore>,
     /// The last answer, and when its examination began. Held while the next is found out.
@@ -69,7 +72,8 @@ impl Examiner {
         refusals: Refusals,
     ) -> Arc<Self> {
         let (look, last) = (Arc::new(Semaphore::new(1)), Mutex::default());
-        let examiner = Arc::new(Self { context, bus, disk, inspector, refusals, look, last });
+        let examiner =
+            Arc::new(Self { context, bus, disk, inspector, refusals, settings: Arc::default(), look, last });
         let asked = Arc::downgrade(&examiner);
         let answer = move |_: NodeId, _: Bytes| {
             let asked = asked.upgrade();
@@ -136,6 +140,7 @@ impl Examiner {
             maxmemory: limit,
             evicts: evicts(context),
             replica_bytes,
+            settings: Some(self.settings.make(context, &self.bus)),
         }
     }
 

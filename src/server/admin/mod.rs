@@ -10,4 +10,5 @@ mod readiness;
 pub(crate) mod refusals;
 pub(crate) mod scraping;
 pub(crate) mod sentinel;
+pub(crate) mod settings_report;
 pub(crate) mod skipping;

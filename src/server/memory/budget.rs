@@ -65,6 +65,8 @@ pub struct Budget {
     pub peers: ArcSwap<Vec<Peer>>,
     /// When CONFIG SET last changed something here, by the node's clock.
     pub configured: Arc<AtomicU64>,
+    /// The node has just started, and its limit and policy may be outdated: they evict and refuse nothing yet.
+    pub is_provisional: AtomicBool,
     /// The task that evicts needs no wake-up.
     pub is_watched: AtomicBool,
     /// Wakes it.

@@ -122,6 +122,7 @@ impl Dispatch<'_> {
                 _ if fill.peer.is_some() && self.now < budget.configured.load(Relaxed) + REPORTS_FOLLOW => {
                     (fill.limit, Shortage::Passing)
                 }
+                _ if is_full && budget.is_provisional.load(Relaxed) => (fill.limit, Shortage::Passing),
                 _ => (fill.limit, Shortage::Lasting),
             };
             room = room.min(limit.checked_sub(fill.used).ok_or(shortage)?);

@@ -15,6 +15,11 @@ const PAUSE: Duration = Duration::from_secs(10);
 pub struct Complaints(Mutex<[(Option<Instant>, u64); 3]>);
 
 impl Complaints {
+    /// Whether a handshake has lately failed for the secret.
+    pub fn are_of_secret(&self) -> bool {
+        self.0.lock()[0].0.is_some_and(|told| told.elapsed() < 2 * PAUSE)
+    }
+
     /// Whether it is time for a line; how many refusals for the same reason there were since the last one.
     pub fn note(&self, refusal: &Refusal) -> Option<u64> {
         let reason = match refusal {

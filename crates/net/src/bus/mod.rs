@@ -113,6 +113,16 @@ impl Bus {
         self.0.outgoing.credentials.me
     }
 
+    /// What it proves itself with.
+    pub fn secret(&self) -> &Secret {
+        &self.0.outgoing.credentials.secret
+    }
+
+    /// Whether a node that this one has dialled lately had another secret.
+    pub fn has_met_other_secret(&self) -> bool {
+        self.0.outgoing.complaints.are_of_secret()
+    }
+
     /// Where it listens first (the port, if `listen` named port 0).
     pub fn local_addr(&self) -> SocketAddr {
         self.0.local_addr

@@ -1,7 +1,9 @@
 //! What the nodes of a cluster know and nobody else does, as keys to prove it with.
 
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use ring::{hmac, pbkdf2};
 
 /// Bytes of a proof.
@@ -13,18 +15,38 @@ pub const AT_ONCE: usize = 2;
 const ROUNDS: NonZeroU32 = NonZeroU32::new(50_000).expect("not zero");
 const SALT: &[u8] = b"slotcast node bus";
 
-/// The cluster's secret. A cheap handle; printing it tells nothing.
+/// What is derived from one secret. Whoever has it can act as a node.
+pub type Key = [u8; PROOF];
+/// That of no secret.
+pub const OPEN: Key = [0; PROOF];
+
+/// The cluster's secret. A cheap handle that its clones share; printing it tells nothing.
 #[derive(Clone, Debug)]
-pub struct Secret([hmac::Key; AT_ONCE]);
+pub struct Secret(Arc<ArcSwap<[hmac::Key; AT_ONCE]>>);
 
 impl Secret {
     /// From the operator's words: the secret in use, and one that is still accepted. None or an empty one: whoever
     /// reaches the bus is let in.
     pub fn new(words: &[impl AsRef<str>]) -> Secret {
         let word = |at: usize| words.get(at).map_or("", |word| word.as_ref());
-        let current = key(word(0));
-        let former = if words.len() > 1 { key(word(1)) } else { current.clone() };
-        Secret([current, former])
+        let current = derive(word(0));
+        let former = if words.len() > 1 { derive(word(1)) } else { current };
+        Secret::of([current, former])
+    }
+
+    /// From the key in use, and one that is still accepted.
+    pub fn of(keys: [Key; AT_ONCE]) -> Secret {
+        Secret(Arc::new(ArcSwap::from_pointee(keys.map(signing))))
+    }
+
+    /// Changes it for the handshakes to come. Open connections stay.
+    pub fn replace(&self, keys: [Key; AT_ONCE]) {
+        self.0.store(Arc::new(keys.map(signing)));
+    }
+
+    /// For nodes to compare their keys. They tell no more than an overheard handshake does.
+    pub fn fingerprints(&self) -> [u64; AT_ONCE] {
+        self.prove(b"fingerprint").map(|proof| u64::from_be_bytes(std::array::from_fn(|at| proof[at])))
     }
 
     /// No secret.
@@ -34,7 +56,7 @@ impl Secret {
 
     /// Proofs by each secret that `message` comes from somebody who knows it.
     pub fn prove(&self, message: &[u8]) -> [[u8; PROOF]; AT_ONCE] {
-        self.0.each_ref().map(|key| proof(key, message))
+        self.0.load().each_ref().map(|key| proof(key, message))
     }
 
     /// If one of `proofs` holds: the answer to it, a proof of `reply` by the secret that both know.
@@ -45,21 +67,26 @@ impl Secret {
         reply: &[u8],
     ) -> Option<[u8; PROOF]> {
         let holds = |key: &&hmac::Key| proofs.iter().any(|proof| hmac::verify(key, message, proof).is_ok());
-        self.0.iter().find(holds).map(|key| proof(key, reply))
+        self.0.load().iter().find(holds).map(|key| proof(key, reply))
     }
 
     /// Whether this proof of `message` is by one of the secrets.
     pub fn is_proven(&self, message: &[u8], proof: &[u8; PROOF]) -> bool {
-        self.0.iter().any(|key| hmac::verify(key, message, proof).is_ok())
+        self.0.load().iter().any(|key| hmac::verify(key, message, proof).is_ok())
     }
 }
 
-fn key(word: &str) -> hmac::Key {
-    let mut bytes = [0; PROOF];
+/// The key of a secret. Slow on purpose.
+pub fn derive(word: &str) -> Key {
+    let mut bytes = OPEN;
     if !word.is_empty() {
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, SALT, word.as_bytes(), &mut bytes);
     }
-    hmac::Key::new(hmac::HMAC_SHA256, &bytes)
+    bytes
+}
+
+fn signing(key: Key) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, &key)
 }
 
 fn proof(key: &hmac::Key, message: &[u8]) -> [u8; PROOF] {

@@ -4,7 +4,7 @@ use rand::Rng;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_config::setting::PubsubDefault;
-use slotcast_topology::accounts::to_text;
+use slotcast_topology::accounts::{Cause, FILED_SINCE, Filing, to_text};
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
@@ -232,7 +232,9 @@ fn load(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply
             "ERR The file has no user default, which would then need no password (protected-mode)",
         ));
     }
-    fulfil(session, context, Wish::Replace(rules), reply)
+    let view = context.view().filter(|view| view.topology.version >= FILED_SINCE);
+    let filing = view.map(|view| Filing { node: view.me, cause: Cause::Load, departed: Default::default() });
+    fulfil(session, context, Wish::Replace(rules, filing), reply)
 }
 
 fn save(_: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Ran {
@@ -246,6 +248,7 @@ fn save(_: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) 
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
         )
     })?;
+    context.users.note_saved();
     reply.ok();
     Ok(Verdict::Replied)
 }
@@ -257,7 +260,7 @@ fn denies_absent_category(wish: &Wish) -> bool {
     };
     match wish {
         Wish::Set { rules, .. } => rules.iter().any(denies),
-        Wish::Replace(users) => users.values().flatten().any(denies),
+        Wish::Replace(users, _) => users.values().flatten().any(denies),
         Wish::Delete(_) => false,
     }
 }

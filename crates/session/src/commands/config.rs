@@ -75,7 +75,7 @@ pub fn change(context: &Context, args: Args<'_>) -> Result<(), CommandError> {
     let pairs: Vec<(&[u8], &[u8])> =
         (2..args.len()).step_by(2).map(|at| (args.at(at), args.at(at + 1))).collect();
     let names_password = pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"requirepass"));
-    if names_password && context.users.are_replicated() && context.users.is_changed(DEFAULT) {
+    if names_password && context.users.are_replicated() && context.users.is_overridden(DEFAULT) {
         return Err(CommandError::text(
             "ERR CONFIG SET failed (possibly related to argument 'requirepass') - the default user was changed for the whole cluster: use ACL SETUSER default resetpass >PASSWORD",
         ));

@@ -31,7 +31,8 @@ pub fn configured(config: &Config, vocabulary: &Vocabulary) -> Result<Rules, Str
     }
 }
 
-fn named(config: &Config, vocabulary: &Vocabulary) -> Result<Rules, String> {
+/// The same, read anew and without regard to `protected-mode`.
+pub fn named(config: &Config, vocabulary: &Vocabulary) -> Result<Rules, String> {
     let (lines, file) = (&config.startup.users, &config.startup.aclfile);
     if !file.is_empty() {
         if !lines.is_empty() {

@@ -6,7 +6,8 @@
 //! Accounts: what ACL SETUSER has changed since ────┘
 //! ```
 //!
-//! A user is as the configuration says until a change names it. In a cluster the changes live in the metadata group and
+//! A user is as the configuration says until a change names it, and again once the configuration has caught up ([`filing`]).
+//! In a cluster the changes live in the metadata group and
 //! reach every node; on a single node they are in memory, as in Redis. A session holds its user, and looks once a turn
 //! whether the table has changed. This room doesn't know sessions, nor how a change is replicated.
 
@@ -15,6 +16,7 @@ pub mod admission;
 mod commands;
 pub(crate) mod denials;
 pub mod file;
+pub mod filing;
 mod line;
 pub mod login;
 mod rule;
@@ -24,15 +26,16 @@ pub mod user;
 pub(crate) mod vocabulary;
 pub mod wish;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use slotcast_base::id::NodeId;
 use slotcast_config::Config;
-use slotcast_topology::accounts::{Accounts, AccountsChange, Refusal, to_bytes, to_text};
+use slotcast_topology::accounts::{Account, Accounts, AccountsChange, Refusal, to_bytes, to_text};
 use slotcast_topology::change::Change;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -75,6 +78,29 @@ struct Facts {
     accounts: Accounts,
     /// See [`Table::is_behind`].
     is_behind: bool,
+    /// This node, in a cluster.
+    me: Option<NodeId>,
+}
+
+impl Facts {
+    /// The revision since which this node takes a changed user from its configuration again.
+    fn filed(&self, account: &Account) -> Option<u64> {
+        account.filed.get(&self.me?).copied()
+    }
+
+    /// Where `accounts` newly say that this node's file agrees with them, the file has just been read and says so.
+    fn take_filed(&mut self, accounts: &Accounts) {
+        for (name, account) in &accounts.users {
+            if self.filed(account).is_some_and(|revision| revision > self.accounts.revision) {
+                match &account.rules {
+                    Some(rules) => self
+                        .configured
+                        .insert(to_bytes(name), rules.iter().map(|rule| to_bytes(rule)).collect()),
+                    None => self.configured.remove(&to_bytes(name)),
+                };
+            }
+        }
+    }
 }
 
 /// All users at one moment.
@@ -89,6 +115,11 @@ pub struct Table {
 }
 
 impl Table {
+    /// Each user's rules.
+    pub fn rules(&self) -> impl Iterator<Item = (&Vec<u8>, &Vec<Vec<u8>>)> {
+        self.users.iter().map(|(name, known)| (name, &known.rules))
+    }
+
     /// A line a user, as a file has them.
     pub fn lines(&self) -> Vec<Vec<u8>> {
         let line = |(name, known): (&Vec<u8>, &Known)| {
@@ -113,7 +144,8 @@ impl Users {
     pub fn new(config: &Config, vocabulary: &'static Vocabulary, mut configured: Rules) -> Arc<Self> {
         let requirepass = config.live().requirepass.clone();
         configured.entry(DEFAULT.to_vec()).or_insert_with(|| default_rules(&requirepass, vocabulary));
-        let facts = Facts { configured, requirepass, accounts: Accounts::default(), is_behind: false };
+        let facts =
+            Facts { configured, requirepass, accounts: Accounts::default(), is_behind: false, me: None };
         let users = Arc::new(Self {
             vocabulary,
             facts: Mutex::new(facts),
@@ -160,7 +192,8 @@ impl Users {
     }
 
     /// From now on changes go to the metadata group, of which nothing is known yet.
-    pub fn replicate(&self, proposals: mpsc::Sender<Proposed>) {
+    pub fn replicate(&self, me: NodeId, proposals: mpsc::Sender<Proposed>) {
+        self.facts.lock().me = Some(me);
         // It is set once, when the node starts.
         let _ = self.proposals.set(proposals);
         self.adopt(&Accounts::default(), true);
@@ -176,6 +209,34 @@ impl Users {
     /// Whether they do.
     pub fn are_replicated(&self) -> bool {
         self.proposals.get().is_some()
+    }
+
+    /// Changes with each table, and when the file was saved.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.revisions.subscribe()
+    }
+
+    /// ACL SAVE has written the file.
+    pub fn note_saved(&self) {
+        self.revisions.send_modify(|_| ());
+    }
+
+    /// What the configuration said when it last took effect.
+    pub fn configured(&self) -> Rules {
+        self.facts.lock().configured.clone()
+    }
+
+    /// Whether a change outranks what the configuration says of this user.
+    pub fn is_overridden(&self, name: &[u8]) -> bool {
+        let facts = self.facts.lock();
+        facts.accounts.users.get(&to_text(name)).is_some_and(|account| facts.filed(account).is_none())
+    }
+
+    /// The users here, and those that only this node's edited configuration lacks.
+    fn names_in_cluster(&self) -> BTreeSet<Vec<u8>> {
+        let facts = self.facts.lock();
+        let living = facts.accounts.users.iter().filter(|(_, account)| account.rules.is_some());
+        living.map(|(name, _)| to_bytes(name)).chain(self.table().users.keys().cloned()).collect()
     }
 
     /// Whether a change has named this user.
@@ -213,16 +274,23 @@ impl Users {
     fn holds(&self, change: &AccountsChange) -> bool {
         let facts = self.facts.lock();
         let known = &facts.accounts.users;
+        // Equal rules are not enough: nodes may be following their own files instead.
+        let is_applied = |account: &Account| match change.filing {
+            Some(_) => facts.filed(account) > Some(change.after),
+            None => account.filed.values().all(|revision| *revision > change.after),
+        };
         change.forget.iter().all(|name| !known.contains_key(name))
-            && change
-                .set
-                .iter()
-                .all(|(name, rules)| known.get(name).is_some_and(|account| account.rules == *rules))
+            && change.set.iter().all(|(name, rules)| {
+                known.get(name).is_some_and(|account| account.rules == *rules && is_applied(account))
+            })
     }
 
-    /// Whether the configuration names a user, so that deleting it has to be remembered.
+    /// Whether a configuration may name a user, so that deleting it has to be remembered.
     pub fn is_configured(&self, name: &[u8]) -> bool {
-        self.facts.lock().configured.contains_key(name)
+        let facts = self.facts.lock();
+        let is_in_a_file = |account: &Account| account.is_loaded || !account.filed.is_empty();
+        facts.configured.contains_key(name)
+            || facts.accounts.users.get(&to_text(name)).is_some_and(is_in_a_file)
     }
 
     /// `requirepass` has another value: the default user's password is that, whatever it was.
@@ -265,6 +333,10 @@ impl Users {
         let mut facts = self.facts.lock();
         let changed = facts.accounts != *accounts || facts.is_behind != is_behind;
         if changed {
+            // What the log replays was said of the file before this start.
+            if !facts.is_behind {
+                facts.take_filed(accounts);
+            }
             (facts.accounts, facts.is_behind) = (accounts.clone(), is_behind);
             self.publish(&facts);
         }
@@ -285,7 +357,11 @@ impl Users {
             }
         }
         for (name, account) in &facts.accounts.users {
-            if let Some(rules) = &account.rules {
+            if facts.filed(account).is_some() {
+                if let Some(rules) = facts.configured.get(&to_bytes(name)) {
+                    put(to_bytes(name), account.since, rules.clone());
+                }
+            } else if let Some(rules) = &account.rules {
                 put(to_bytes(name), account.since, rules.iter().map(|rule| to_bytes(rule)).collect());
             }
         }

@@ -2,7 +2,7 @@
 //! before it is applied.
 
 use slotcast_command::error::CommandError;
-use slotcast_topology::accounts::{AccountsChange, MAX_ACCOUNTS, MAX_BYTES, to_text};
+use slotcast_topology::accounts::{AccountsChange, Filing, MAX_ACCOUNTS, MAX_BYTES, to_text};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -26,7 +26,7 @@ pub enum Wish {
     /// ACL DELUSER.
     Delete(Vec<Vec<u8>>),
     /// ACL LOAD: these and no others.
-    Replace(Rules),
+    Replace(Rules, Option<Filing>),
 }
 
 impl Wish {
@@ -67,16 +67,19 @@ impl Wish {
                 put(&mut change, name, &rules);
             }
             Self::Delete(names) => {
-                let known = names.iter().filter(|name| table.users.contains_key(*name));
+                let all = users.names_in_cluster();
+                let known = names.iter().filter(|name| all.contains(*name));
                 known.for_each(|name| delete(&mut change, users, name));
             }
-            Self::Replace(rules) => {
-                let gone = table.users.keys().filter(|name| !rules.contains_key(*name));
+            Self::Replace(rules, filing) => {
+                change.filing.clone_from(filing);
+                let all = users.names_in_cluster();
+                let gone = all.iter().filter(|name| !rules.contains_key(*name));
                 gone.for_each(|name| match &name[..] {
                     DEFAULT => put(&mut change, name, &users.plain_default()),
                     _ => delete(&mut change, users, name),
                 });
-                let made = rules.keys().filter(|name| !table.users.contains_key(*name));
+                let made = rules.keys().filter(|name| !all.contains(*name));
                 change.made = made.map(|name| to_text(name)).collect();
                 rules.iter().for_each(|(name, rules)| put(&mut change, name, rules));
             }
@@ -95,7 +98,7 @@ impl Wish {
     /// Answers that it is fulfilled.
     pub fn confirm(&self, change: &AccountsChange, reply: &mut Reply<'_>) {
         match self {
-            Self::Set { .. } | Self::Replace(_) => reply.ok(),
+            Self::Set { .. } | Self::Replace(..) => reply.ok(),
             Self::Delete(_) => reply.integer((change.set.len() + change.forget.len()) as i64),
         }
     }

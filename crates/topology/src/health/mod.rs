@@ -2,6 +2,7 @@
 //! themselves in, sentences out.
 
 pub mod placement;
+pub mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -45,6 +46,8 @@ pub struct Report {
     pub led: BTreeMap<GroupId, Led>,
     /// Since version 5: what only it knows of its part in the cluster.
     pub standing: Option<Standing>,
+    /// Since version 6: what it runs with.
+    pub settings: Option<settings::Settings>,
     /// Its `durability`.
     pub durability: Option<String>,
     /// Since version 6: its `maxmemory`; 0: it has none.
@@ -155,10 +158,12 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     found.extend(case.reports().flat_map(|(id, report)| case.gaps(id, report)));
     found.extend(case.fragile());
     found.extend(nodes.iter().flat_map(|(id, known)| case.node(*id, known)));
-    let weaknesses = [case.ungoverned(), case.unsettled(), case.durabilities()];
+    let weaknesses = [case.ungoverned(), case.unsettled()];
     found.extend(weaknesses.into_iter().flatten().map(|sentence| (State::Degraded, sentence)));
     let moves = case.leaving().into_iter().chain(case.migrating()).chain(case.versions());
     let moves = moves.chain(case.remarks());
+    let reported = case.reports().filter_map(|(id, report)| Some((case.name(id), report.settings.as_ref()?)));
+    let moves = moves.chain(case.durabilities()).chain(settings::drift(&Vec::from_iter(reported)));
     found.extend(moves.map(|sentence| (State::Good, sentence)));
     found.sort_by_key(|(state, _)| std::cmp::Reverse(*state));
     let state = found.first().map(|(state, _)| *state).unwrap_or_default();

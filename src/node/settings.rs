@@ -1,0 +1,29 @@
+//! The tasks that reconcile a node's configuration with its cluster.
+
+mod memory;
+mod peers;
+pub mod secret;
+mod users;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use slotcast_net::bus::Bus;
+
+use crate::node::settings::peers::Peers;
+use crate::server::Server;
+
+/// Starts them, before the node has clients or evicts.
+pub fn start(server: &Arc<Server>, bus: &Bus) {
+    let (Some(examiner), context) = (&server.examiner, &server.context) else { return };
+    let peers = Peers::begin(context.clone(), bus.clone(), examiner.settings.clone());
+    server.budget.is_provisional.store(true, Relaxed);
+    tokio::spawn(memory::reconcile(server.clone(), peers.clone()));
+    tokio::spawn(users::reconcile(context.clone(), peers.clone()));
+    tokio::spawn(secret::follow(
+        context.clone(),
+        peers,
+        bus.secret().clone(),
+        secret::password(&context.config),
+    ));
+}
