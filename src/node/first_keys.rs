@@ -34,7 +34,9 @@ pub struct Loaded {
 pub fn load(config: &Config, first: &Arc<Keyspace>, had_journal: bool) -> Result<Loaded, String> {
     let kept = dump::path(config);
     let has_dump = kept.try_exists().map_err(|error| format!("{}: {error}", kept.display()))?;
-    if !has_dump && let Some(wanted) = &config.load {
+    if (!has_dump || is_passed_over(config, &kept))
+        && let Some(wanted) = &config.load
+    {
         let source = Source::at(wanted)?;
         dump::load(config, first, &source, false)?;
         return Ok(Loaded { saved: 0, named: vec![wanted.clone(), source.path] });
@@ -65,13 +67,17 @@ pub fn load(config: &Config, first: &Arc<Keyspace>, had_journal: bool) -> Result
     }
 }
 
+fn is_passed_over(config: &Config, dump: &Path) -> bool {
+    export::keeps_nothing(&config.live()) && export::is_outdated(dump)
+}
+
 /// Fills them from `dump.rdb`, if there is one that counts.
 pub fn load_dump(config: &Config, first: &Arc<Keyspace>) -> Result<Loaded, String> {
     let kept = dump::path(config);
     if !kept.try_exists().map_err(|error| format!("{}: {error}", kept.display()))? {
         return Ok(Loaded::default());
     }
-    if export::keeps_nothing(&config.live()) && export::is_outdated(&kept) {
+    if is_passed_over(config, &kept) {
         warn!(
             "{} is not loaded: it was written for an append-only log that is off now, and keys have changed since. To get \
              the keys of that time back: {}",

@@ -109,14 +109,17 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<Loaded, String
     let (name, file) = (folder.path().display(), dump.display());
     let failed = |error| format!("{name}: {error}");
     match (folder.chain().map_err(failed)?, folder.standing(&dump).map_err(failed)?) {
-        (Some(_), _) if folder.was_abandoned() && export::keeps_nothing(&config.live()) => {
+        (Some(_), _) if folder.is_outdated() && export::keeps_nothing(&config.live()) => {
             warn!(
                 "{name} is not loaded: it ends where appendonly was turned off. The next save removes it; to load it, \
                  start with appendonly yes"
             );
             folder.abandon();
             export::outdate(&dump);
-            first_keys::load_dump(config, first)
+            match config.load {
+                Some(_) => first_keys::load(config, first, true),
+                None => first_keys::load_dump(config, first),
+            }
         }
         (Some(_), Standing::Diverged) => Err(format!(
             "{file} was replaced, but {name} has writes that were never saved to it. Each may hold what the other \
@@ -132,7 +135,8 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<Loaded, String
                 first.journal.recovered(base, log);
                 first.journal.begin(*chain.end(), first.lineage.load(Ordering::Acquire));
             } else {
-                is_saved = retire(config, first, &folder)?;
+                // Where no save will come, only changes from here on matter: they outdate the journal.
+                is_saved = retire(config, first, &folder)? || config.live().save.is_empty();
             }
             let saved = if is_saved { first.changes() } else { 0 };
             Ok(Loaded { saved, named: Vec::new() })
@@ -166,6 +170,12 @@ fn retire(config: &Config, first: &Arc<Keyspace>, folder: &Folder) -> Result<boo
     folder.remove().map_err(|error| format!("{name}: {error}"))?;
     info!("appendonly is no: {} has all writes of {name}, which is removed", dump.display());
     Ok(true)
+}
+
+/// Keys have changed that no file has.
+fn outdate_files(config: &Config) {
+    export::outdate(&path(config));
+    Folder::of(&config.startup.dir).outdate();
 }
 
 /// Saves once, as SAVE and BGSAVE ask for it.
@@ -202,7 +212,7 @@ pub async fn save_when_due(server: Arc<Server>) {
         if let Ok(changes) = changes(&context.keyspaces).await {
             context.saves.look(changes);
             if context.saves.status().changes() > 0 {
-                export::outdate(&path(&context.config));
+                outdate_files(&context.config);
             }
         }
         let (live, now) = (context.config.live(), context.clock.now());
@@ -249,7 +259,7 @@ pub async fn end(server: &Server) -> Result<(), String> {
     }
     let changes = || first(&context.keyspaces).ok()?.changes_within(LOOK);
     if !is_saved && changes() != Some(context.saves.status().saved) {
-        export::outdate(&path(&context.config));
+        outdate_files(&context.config);
     }
     // Without yielding: this thread's other tasks would wait for the slots, which stay locked.
     journal.block_until(Stage::Synced, false);

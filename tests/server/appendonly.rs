@@ -361,6 +361,11 @@ fn turning_it_off_on_a_full_disk_lets_writes_in_at_once() {
 fn a_node_starts_without_it_on_a_full_disk() {
     let dir = folder("aof-full-start");
     write(&mut start(&dir, &[]).connect(), &[&set_large("a"), &set_large("b")]);
-    assert_eq!(with_small_disk(&dir, &[]).connect().ask("DEL a"), "(integer) 1");
+    stop(with_small_disk(&dir, &[]));
+    let node = with_small_disk(&dir, &[]);
+    assert_eq!(node.connect().ask("DBSIZE"), "(integer) 2");
+    write(&mut node.connect(), &["CONFIG SET appendonly yes"]);
+    until_info(&node, "aof_last_bgrewrite_status:err");
+    drop(node);
     assert_eq!(start(&dir, &[]).connect().ask("EXISTS b"), "(integer) 1");
 }

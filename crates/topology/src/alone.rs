@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::time::Millis;
 
-use crate::migrations::survey::{self, Survey};
+use crate::migrations::survey;
 use crate::{Founder, Shard, Topology};
 
 /// More ids than a cluster ever hands out.
@@ -114,8 +114,10 @@ impl Topology {
         origin.clusters.insert(parting.from);
         origin.since = parting.now.max(self.epoch + 1);
         alone.migrations.begin_anew(self.shards.keys().copied(), origin.since);
-        alone.migrations.survey =
-            alone.nodes.values().all(|node| node.version >= survey::SINCE).then(Survey::new);
+        if alone.nodes.values().all(|node| node.version >= survey::SINCE) {
+            let silent = alone.shards.iter().filter(|(_, shard)| !survivors.contains_key(&shard.home));
+            alone.migrations.begin_survey(silent.map(|(group, _)| *group), &self.slots);
+        }
         let left = self.nodes.iter().filter(|(id, _)| !alone.nodes.contains_key(id));
         origin.left.extend(left.map(|(id, node)| (*id, node.bus)));
         alone.origin = Some(origin);

@@ -118,7 +118,13 @@ impl Folder {
     /// This process goes on without it. It stays until the next save, as the only file with its writes.
     pub fn abandon(&self) {
         IS_ABANDONED.store(true, Ordering::Release);
-        let _ = File::create(self.0.join(ABANDONED)); // without it the next start replays the journal
+    }
+
+    /// Records, if it is abandoned, that keys have changed since.
+    pub fn outdate(&self) {
+        if self.is_abandoned() && !self.is_outdated() {
+            let _ = File::create(self.0.join(ABANDONED)); // without it the next start replays the journal
+        }
     }
 
     /// Whether this process has abandoned it.
@@ -126,8 +132,8 @@ impl Folder {
         IS_ABANDONED.load(Ordering::Acquire)
     }
 
-    /// Whether any process has.
-    pub fn was_abandoned(&self) -> bool {
+    /// Whether some process has abandoned it, and changed keys.
+    pub fn is_outdated(&self) -> bool {
         self.0.join(ABANDONED).exists()
     }
 

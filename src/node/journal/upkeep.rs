@@ -75,8 +75,12 @@ fn has_grown(Sizes { base, log, .. }: Sizes, live: &Live) -> bool {
 async fn rewrite_now(server: &Server) -> Result<(), String> {
     let (config, first) = (server.context.config.clone(), first(&server.context.keyspaces)?);
     own_directory(&config).map_err(|error| error.to_string())?;
-    apart(move || Folder::of(&config.startup.dir).remove_abandoned().and_then(|()| rewrite(&config, &first)))
-        .await??;
+    if Folder::of(&config.startup.dir).is_abandoned() {
+        save(server)
+            .await
+            .map_err(|why| format!("the last log makes way only when the keys are saved: {why}"))?;
+    }
+    apart(move || rewrite(&config, &first)).await??;
     info!("the append-only log is rewritten");
     Ok(())
 }
@@ -86,7 +90,9 @@ fn stop_if_failing(server: &Server, live: &Live) -> bool {
     let stops = !live.appendonly && server.journal.failure().is_some();
     if stops {
         server.journal.turn_off();
-        Folder::of(&server.context.config.startup.dir).abandon();
+        let folder = Folder::of(&server.context.config.startup.dir);
+        folder.abandon();
+        folder.outdate();
     }
     stops
 }

@@ -23,8 +23,23 @@ use crate::forwarding::errand::{put_version, read_version};
 use crate::log::compared::ComparedKeys;
 use crate::migration::ownership::Ownership;
 
+/// A version that is lower by more is no sign of a lost entry: SWAPDB has brought it, or its slot counts from the beginning again.
+const MAX_LAG: u32 = 1 << 12;
+
+/// Whether a replica's version is behind one that its leader had earlier. No entry in between can have caused that.
+fn lags(own: KeyVersion, leaders: KeyVersion) -> bool {
+    use KeyVersion::{Absent, Present};
+    match (own, leaders) {
+        // A shift of the log's time may have put off the key's expiry.
+        (Present(_), Absent(_)) => false,
+        (Present(own) | Absent(own), Present(leaders) | Absent(leaders)) => {
+            (1..=MAX_LAG).contains(&leaders.saturating_sub(own))
+        }
+    }
+}
+
 impl Shard {
-    /// On a leader: the preamble of an entry with this time. The versions count only if no other entry is under way.
+    /// On a leader: the preamble of an entry with this time.
     pub(crate) fn write_preamble(&self, has_ownership: bool, keys: &ComparedKeys, time: LogTime) -> Vec<u8> {
         // Before all else: another leader's entry may be applied meanwhile.
         let unseen = self.history.applied() + 1;
@@ -58,14 +73,20 @@ impl Shard {
             self.catch_up(index, &Ownership::read(&mut ownership)?);
         }
         let (unseen, lineage) = (u64::from_le_bytes(take(&mut body)?), u64::from_le_bytes(take(&mut body)?));
-        while !body.is_empty() && self.history.applied() < unseen {
+        let (follows, is_same_history) = (self.history.applied() < unseen, lineage == self.history.lineage());
+        while !body.is_empty() {
             let (database, leaders, key) =
                 (read_u32(&mut body)?, read_version(&mut body)?, read_bytes(&mut body)?);
             if database as usize >= MAX_DATABASES {
                 return Err(Malformed);
             }
             let own = self.version_of(database, key, now);
-            if own != leaders || lineage != self.history.lineage() {
+            let differs = match follows {
+                true => own != leaders || !is_same_history,
+                // Entries that were under way may have changed the key.
+                false => is_same_history && lags(own, leaders) && self.ownership.serves(slot_of(key)),
+            };
+            if differs {
                 self.keyspace.database(database).aliases.insert(key, Alias { own, leaders, lineage });
                 aliased.databases.insert(database);
             }
@@ -87,5 +108,128 @@ pub(crate) struct Aliased<'a> {
 impl Drop for Aliased<'_> {
     fn drop(&mut self) {
         self.databases.iter().for_each(|number| self.shard.keyspace.database(*number).aliases.clear());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use slotcast_base::id::{GroupId, TransferId};
+    use slotcast_base::time::Clock;
+    use slotcast_base::version::NEWEST;
+    use slotcast_raft::machine::Machine;
+    use slotcast_tracking::slots::Slots;
+    use slotcast_wire::args::OwnedArgs;
+
+    use super::*;
+    use crate::apply::machine::ShardMachine;
+    use crate::log::proposal::{begin, put_request, put_transfer, with_preamble};
+    use crate::migration::transfer::{Piece, TransferStep};
+
+    /// A replica and its log.
+    struct Log(ShardMachine, Vec<Vec<u8>>);
+
+    impl Log {
+        fn new() -> Log {
+            let shard = Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1);
+            Log(ShardMachine::new(Arc::new(shard)), Vec::new())
+        }
+
+        /// Forms entries, all under way at once, and applies them.
+        fn commit(&mut self, entries: &[Vec<u8>]) {
+            let form = |units: &Vec<u8>| {
+                let mut entry = Vec::new();
+                begin(NEWEST, LogTime(1), 1, &mut entry);
+                entry.extend(units);
+                with_preamble(
+                    &entry,
+                    &self.0.shard.write_preamble(true, &ComparedKeys::of(units), LogTime(1)),
+                )
+            };
+            for entry in Vec::from_iter(entries.iter().map(form)) {
+                self.1.push(entry.clone());
+                self.0.apply(self.1.len() as u64, 1, &entry.into(), None).unwrap();
+            }
+        }
+
+        fn without(&self, lost: u64) -> Log {
+            let mut other = Log::new();
+            for (index, entry) in (1..).zip(&self.1).filter(|(index, _)| *index != lost) {
+                other.0.replay(index, 1, &[entry]).unwrap();
+            }
+            other
+        }
+
+        fn value(&self) -> String {
+            let locked = self.0.shard.lock(&Needs::Slot(slot_of(b"a")), 1);
+            String::from_utf8_lossy(locked.string(b"a").unwrap().unwrap_or_default()).into_owned()
+        }
+
+        fn set_if_unchanged(&self, value: &str) -> Vec<u8> {
+            let version = self.0.shard.lock(&Needs::Slot(slot_of(b"a")), 1).version(b"a");
+            request(&format!("set a {value} ifversion {version}"))
+        }
+    }
+
+    fn request(line: &str) -> Vec<u8> {
+        let mut units = Vec::new();
+        put_request(OwnedArgs::from_iter(line.split(' ')).encoded(), &mut units);
+        units
+    }
+
+    fn step(turn: u64, step: TransferStep<'_>) -> Vec<u8> {
+        let mut units = Vec::new();
+        put_transfer(TransferId { migration: 1, term: 1, turn }, &step, &mut units);
+        units
+    }
+
+    #[test]
+    fn versions_compare_behind_a_lost_entry_while_others_are_under_way() {
+        let mut log = Log::new();
+        log.commit(&[request("set a lost")]);
+        for value in ["1", "2", "3"] {
+            log.commit(&[request("incr {a}other"), log.set_if_unchanged(value)]);
+            assert_eq!([log.value(), log.without(1).value()], [value; 2]);
+        }
+    }
+
+    #[test]
+    fn a_write_that_was_under_way_fails_the_comparison() {
+        for before in ["set a 1", "del a"] {
+            for overtaking in ["set a 2", "del a", "flushall", "append a 2"] {
+                let mut log = Log::new();
+                log.commit(&[request(before)]);
+                log.commit(&[request(overtaking), log.set_if_unchanged("late")]);
+                assert_ne!(log.value(), "late", "{before}, {overtaking}");
+            }
+        }
+    }
+
+    #[test]
+    fn writes_count_as_on_the_leader_whichever_step_of_a_transfer_is_lost() {
+        let (mut log, slots, mut pieces) = (Log::new(), Slots::from_iter([slot_of(b"a")]), Vec::new());
+        let mut items = Vec::new();
+        log.0.shard.keyspace.write_slot(slot_of(b"a"), &mut items);
+        Piece::Slot(slot_of(b"a"), &items).put(&mut pieces);
+        for (step, expected) in [
+            (step(1, TransferStep::Freeze(slots.clone())), ""),
+            (step(1, TransferStep::Thaw), "1"),
+            (step(2, TransferStep::Freeze(slots.clone())), "1"),
+            (step(2, TransferStep::Release), ""),
+            (step(3, TransferStep::Reconcile(slots)), "1"),
+            (step(4, TransferStep::Reconcile(Slots::default())), ""),
+            (step(5, TransferStep::Take { number: 0, pieces: &pieces }), ""),
+            (step(5, TransferStep::Adopt { number: 1, clock: 1, pieces: &[] }), "1"),
+            // From an outdated topology.
+            (step(4, TransferStep::Reconcile(Slots::default())), "2"),
+        ] {
+            log.commit(&[step]);
+            log.commit(&[request("incr a")]);
+            assert_eq!(log.value(), expected);
+            for lost in (1..log.1.len() as u64).step_by(2) {
+                assert_eq!(log.without(lost).value(), expected, "without entry {lost} of {}", log.1.len());
+            }
+        }
     }
 }

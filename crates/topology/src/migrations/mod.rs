@@ -22,6 +22,9 @@ const MAX_OPEN: usize = 256;
 /// Those that are over and still shown; the oldest go.
 const SHOWN: usize = 64;
 
+/// A shard that takes no part in a survey is taken to know so many migrations more than the topology, at most.
+const MAX_MISSED: u64 = 1 << 16;
+
 /// Slots as ranges: first and last, both included.
 pub type Ranges = Vec<(u16, u16)>;
 
@@ -139,6 +142,28 @@ impl Migrations {
             None => TransferId::end_of(self.last),
         };
         (self.last > 0 && self.survey.is_none()).then_some(settled)
+    }
+
+    /// Begins a [`survey`] that does not wait for `silent` shards, which may never return. They are taken to have frozen or staged the
+    /// slots that are on their way.
+    pub fn begin_survey(&mut self, silent: impl Iterator<Item = GroupId>, owned: &SlotMap) {
+        let presumed = |shard: GroupId| {
+            let mut moving = SlotMap::default();
+            if let Some(open) = self.open.iter().find(|open| open.from == shard || open.to == shard) {
+                let left = each(&open.slots).filter(|slot| owned.owner(*slot) == Some(open.from));
+                left.for_each(|slot| moving.assign(slot, shard));
+            }
+            let stray: Ranges = moving.ranges().iter().map(|range| (range.first, range.last)).collect();
+            (
+                shard,
+                Holdings {
+                    newest: TransferId::end_of(self.last + MAX_MISSED),
+                    refused: stray.clone(),
+                    stray,
+                },
+            )
+        };
+        self.survey = Some(silent.map(presumed).collect());
     }
 
     /// Takes a shard's report, and ends the [`survey`] when all `shards` have made theirs.
@@ -331,6 +356,17 @@ mod tests {
         let failed = failed.map(str::to_owned);
         topology.apply(index, &Change::Migrated { transfer, slots, now: 6, failed });
         topology.epoch == index
+    }
+
+    #[test]
+    fn a_silent_shard_holds_no_survey_up_and_gets_the_slots_that_were_released_to_it() {
+        let mut topology = topology();
+        assert!(migrate(&mut topology, 1, vec![wanted(0, 9, 1, 2)]));
+        topology.migrations.begin_survey(SHARDS[1..].iter().copied(), &topology.slots);
+        let holdings = Holdings { refused: vec![(0, 4)], ..Holdings::default() };
+        topology.apply(2, &Change::Surveyed { shard: SHARDS[0], holdings });
+        assert_eq!([4, 5].map(|slot| topology.slots.owner(slot).unwrap()), [SHARDS[1], SHARDS[0]]);
+        assert!(topology.migrations.is_at_work(&topology.migrations.open[0]));
     }
 
     #[test]

@@ -113,9 +113,8 @@ impl Proposer {
         let steps = vec![PieceStep::Fills(batch.as_ref().map_or(0, |batch| batch.count))];
         let mut pieces = vec![Piece::of(ReturnAddress::here().0, steps)];
         pieces.extend(append(&mut queue.waiting, fitting, &mut bytes));
-        let may_compare = queue.take_comparisons();
         drop(queue);
-        let bytes = self.with_preamble(bytes, may_compare, time);
+        let bytes = self.with_preamble(bytes, time);
         self.propose_with((batch, None), (pieces, bytes), time, for_part);
     }
 }

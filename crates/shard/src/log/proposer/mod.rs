@@ -7,8 +7,7 @@
 //! waits for all of it.
 //!
 //! Scripts run when their entry is formed, on the state that it will find. So no entry may be under way then: while scripts wait,
-//! entries go one at a time. The same holds when the [`Condition`] of a script that has run aside is checked, and when the
-//! versions of [compared keys](ComparedKeys) are read for a preamble.
+//! entries go one at a time. The same holds when the [`Condition`] of a script that has run aside is checked.
 //!
 //! Every connection has at most one piece under way, so what waits here is bounded by the connections' query
 //! buffers.
@@ -112,8 +111,6 @@ struct Queue {
     waiting: Waiting,
     /// Whether any of them has a script.
     has_scripts: bool,
-    /// Whether any of them may compare versions.
-    has_comparisons: bool,
     /// The progress of transfers at the last entry, and how many entries are still to repeat the ownership.
     restated: (Progress, u8),
     pace: Pace,
@@ -146,18 +143,8 @@ impl Queue {
 
     /// Whether the next entry may depend on the keys, so that none may be under way.
     fn needs_idle(&self) -> bool {
-        let is_to_be_checked = |long: &Long| {
-            long.parts.len() == 1 && (long.piece.condition().is_some() || !long.compared.is_empty())
-        };
-        self.has_scripts || self.has_comparisons || self.long.front().is_some_and(is_to_be_checked)
-    }
-
-    /// To be called when pieces have been taken; whether they may compare versions.
-    fn take_comparisons(&mut self) -> bool {
-        let had_any = self.has_comparisons;
-        self.has_comparisons =
-            had_any && self.waiting.iter().any(|(_, units)| !ComparedKeys::of(units).is_empty());
-        had_any
+        let is_to_be_checked = |long: &Long| long.parts.len() == 1 && long.piece.condition().is_some();
+        self.has_scripts || self.long.front().is_some_and(is_to_be_checked)
     }
 
     fn may_send_part(&self) -> bool {
@@ -187,7 +174,6 @@ impl Proposer {
         let queue = Mutex::new(Queue {
             waiting: VecDeque::new(),
             has_scripts: false,
-            has_comparisons: false,
             restated: Default::default(),
             pace: Pace::new(Instant::now()),
             fence: Fence::default(),
@@ -247,9 +233,7 @@ impl Proposer {
         match self.is_long(&units) && !has_scripts {
             true => self.queue_long(piece, units),
             false => {
-                let compares = !self.compared(&units).is_empty();
                 let mut queue = self.queue.lock();
-                queue.has_comparisons |= compares;
                 queue.has_scripts |= has_scripts || piece.condition().is_some();
                 queue.waiting.push_back((piece, units));
             }
@@ -299,7 +283,7 @@ impl Proposer {
             return refuse([piece]);
         }
         let parts = parts::cut(self.version(), &units);
-        let compared = self.compared(&units);
+        let compared = ComparedKeys::of(&units);
         drop(units);
         self.queue.lock().long.push_back(Long { piece, parts, compared });
     }
@@ -355,9 +339,8 @@ impl Proposer {
             }
             None => {
                 let (pieces, bytes) = self.gather(&mut queue.waiting, least, time);
-                let may_compare = queue.take_comparisons();
                 drop(queue);
-                self.propose(pieces, self.with_preamble(bytes, may_compare, time), time, part_fits);
+                self.propose(pieces, self.with_preamble(bytes, time), time, part_fits);
             }
         }
         self.queue.lock().due(now)
@@ -402,17 +385,7 @@ impl Proposer {
         self.propose(Vec::from_iter(ended.map(|long| long.piece)), part, time, true);
     }
 
-    /// The keys that a preamble is to name for these units.
-    fn compared(&self, units: &[u8]) -> ComparedKeys {
-        let keys = ComparedKeys::of(units);
-        if keys.is_empty() || self.version() >= proposal::PREAMBLE_SINCE {
-            keys
-        } else {
-            ComparedKeys::default()
-        }
-    }
-
-    /// That of the next entry, if it needs one.
+    /// The preamble of the next entry, if it needs one.
     fn preamble(&self, keys: &ComparedKeys, time: LogTime) -> Option<Vec<u8>> {
         let shard = self.shard().filter(|_| self.version() >= proposal::PREAMBLE_SINCE)?;
         let (progress, mut queue) = (shard.progress(), self.queue.lock());
@@ -422,9 +395,8 @@ impl Proposer {
         (left > 0 || !keys.is_empty()).then(|| shard.preamble(left > 0, keys, time))
     }
 
-    fn with_preamble(&self, entry: Vec<u8>, may_compare: bool, time: LogTime) -> Vec<u8> {
-        let units = if may_compare { &entry[proposal::header_len()..] } else { &[] };
-        match self.preamble(&self.compared(units), time) {
+    fn with_preamble(&self, entry: Vec<u8>, time: LogTime) -> Vec<u8> {
+        match self.preamble(&ComparedKeys::of(&entry[proposal::header_len()..]), time) {
             Some(preamble) => proposal::with_preamble(&entry, &preamble),
             None => entry,
         }
@@ -454,12 +426,9 @@ impl Proposer {
         let mut queue = self.queue.lock();
         pieces.into_iter().rev().for_each(|piece| queue.waiting.push_front(piece));
         queue.has_scripts = queue.waiting.iter().any(|(piece, _)| piece.is_scripted());
-        queue.take_comparisons();
         drop(queue);
         match entry {
-            Some((pieces, bytes)) => {
-                self.propose(pieces, self.with_preamble(bytes, true, time), time, for_part)
-            }
+            Some((pieces, bytes)) => self.propose(pieces, self.with_preamble(bytes, time), time, for_part),
             None => self.note_return(time, taken, for_part),
         }
     }
