@@ -203,11 +203,13 @@ impl Node {
     pub const HOSTNAME_SINCE: u16 = 5;
     /// Earlier versions would lose `zone` from their snapshots, and form a cluster without regard to it.
     pub const ZONE_SINCE: u16 = 6;
+    /// Earlier versions would lose `name_is_stale` from their snapshots.
+    pub const STALE_NAME_SINCE: u16 = 6;
 
     /// As a topology of this version records it. A node names its zone before it knows its cluster's version.
     pub fn recorded_in(&self, version: u16) -> Node {
         let zone = if version >= Self::ZONE_SINCE { self.zone.clone() } else { String::new() };
-        Node { zone, name_is_stale: self.name_is_stale && version >= stale_names::SINCE, ..self.clone() }
+        Node { zone, name_is_stale: self.name_is_stale && version >= Self::STALE_NAME_SINCE, ..self.clone() }
     }
 
     /// Its host name, if it has one.

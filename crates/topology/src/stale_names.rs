@@ -8,9 +8,6 @@ use slotcast_base::id::NodeId;
 
 use crate::{Node, Shard, Topology};
 
-/// Nodes announce [`Node::name_is_stale`] since this [version](slotcast_base::version).
-pub const SINCE: u16 = 6;
-
 impl Node {
     /// Whether clients are told its address in place of its name. Not with TLS: a certificate is for the name.
     pub fn goes_by_address(&self) -> bool {

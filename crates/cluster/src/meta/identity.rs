@@ -24,7 +24,7 @@ use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::health::{Difference, Position};
-use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions, stale_names};
+use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -224,7 +224,7 @@ impl NodeIdentity {
         let is_told = known == 0 || known >= regions::SINCE;
         let is_new = self.bus.begun().elapsed() < announced.dns_ttl;
         Node {
-            name_is_stale: is_new && (known == 0 || known >= stale_names::SINCE),
+            name_is_stale: is_new && (known == 0 || known >= Node::STALE_NAME_SINCE),
             host: announced.host.unwrap_or_else(|| bus.ip().to_string()),
             hostname: if known >= Node::HOSTNAME_SINCE { announced.hostname } else { String::new() },
             port: announced.ports.plain,

@@ -43,6 +43,11 @@ fn foreign(from: NodeId) -> Answer {
     Answer::Refused(format!("that is not for node {} to ask", from.short()))
 }
 
+fn empty_name(identity: &NodeIdentity) -> Option<String> {
+    let name = identity.location.now().0.hostname;
+    (identity.hello().phase == Phase::Empty && !name.is_empty()).then_some(name)
+}
+
 struct Desk {
     identity: Arc<NodeIdentity>,
     free: Semaphore,
@@ -67,11 +72,7 @@ impl Desk {
         };
         match request {
             Request::Hello => Answer::Hello(self.identity.hello()),
-            Request::EmptyName => {
-                let (is_empty, name) =
-                    (self.identity.hello().phase == Phase::Empty, self.identity.location.now().0.hostname);
-                Answer::EmptyName((is_empty && !name.is_empty()).then_some(name))
-            }
+            Request::EmptyName => Answer::EmptyName(empty_name(&self.identity)),
             Request::Meet(theirs) => {
                 // A member is found by all that ask it; whom it is told to meet it asks itself.
                 if self.identity.hello().phase == Phase::Empty {
