@@ -62,10 +62,13 @@ def rendering(folder: Path) -> None:
         expect_refusal(attempt(*template("--set", values)), reason)
     three, four = (objects("--set", f"nodes={nodes}")["StatefulSet", "cache-slotcast"]["spec"]["template"] for nodes in (3, 4))
     limits = {"1Gi": 70, "1.5G": 70, "64Gi": 70, "512Mi": 64, "0.5Gi": 64, "268435456": 52, "128e6": 26, "64Mi": 10}
-    percents = {f"resources.limits.memory={limit}": percent for limit, percent in limits.items()}
+    percents = {f"resources.limits.memory={limit},persistence.size=1Ti": percent for limit, percent in limits.items()}
+    percents |= {"resources.limits.memory=2Gi,shards=1": 50, "resources.limits.memory=2Gi": 60}  # The default volume is the bound.
     for values, percent in (percents | {"shards=1": 70, "shards=1,maxmemoryPercent=50": 50}).items():
         text = objects("--set", values)["ConfigMap", "cache-slotcast"]["data"]["slotcast.conf"]
-        expect(f"\nmaxmemory {percent}%\n" in text, f"{values} gives maxmemory {percent}%")
+        expect(f"\n#since-format-6 maxmemory {percent}%\n" in text, f"{values} gives maxmemory {percent}%")
+    text = objects("--set", "shards=1")["ConfigMap", "cache-slotcast"]["data"]["slotcast.conf"]
+    expect("\nmaxmemory 40%\n" in text, "an earlier image keeps room for a shard twice")
     reused = objects("--set", "zones=null,staleNameSeconds=null,persistence.autoRecover=null")["StatefulSet", "cache-slotcast"]
     expect(reused["spec"]["template"] == three, "the values of an earlier release get the new defaults")
     own = "topologySpreadConstraints[0].maxSkew=2,topologySpreadConstraints[0].topologyKey"

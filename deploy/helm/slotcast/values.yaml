@@ -33,7 +33,7 @@ resources:
     memory: 1Gi
 
 # The part of resources.limits.memory that keys and values may take.
-# 0: 70, or less in a pod below 1Gi, where the memory that every node needs weighs more.
+# 0: 70, or less in a pod below 1Gi, where the memory that every node needs weighs more, or if persistence.size is too small.
 maxmemoryPercent: 0
 maxmemoryPolicy: allkeys-adaptive
 

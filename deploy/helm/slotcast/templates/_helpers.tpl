@@ -68,14 +68,35 @@ securityContext:
 {{- with $constraints }}{{ toYaml . }}{{ end }}
 {{- end }}
 
-{{/* A node takes up to 1.3 times maxmemory, and in a small pod its fixed 80 MiB count too. */}}
-{{- define "slotcast.maxmemoryPercent" -}}
-{{- $limit := toString .Values.resources.limits.memory }}
-{{- $unit := regexFind "[A-Za-z]*$" $limit }}
+{{/* An upgrade with --reuse-values lacks the defaults of values that its release did not know. */}}
+{{- define "slotcast.staleSeconds" -}}
+{{ int (dig "staleNameSeconds" 35 .Values.AsMap) }}
+{{- end }}
+
+{{- define "slotcast.mebibytes" -}}
+{{- $size := toString . }}
+{{- $unit := regexFind "[A-Za-z]*$" $size }}
 {{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
-{{- $mebibytes := div (mulf (trimSuffix $unit $limit) (get $units $unit) | int64) 1048576 }}
-{{- if lt $mebibytes 1 }}{{ fail (printf "resources.limits.memory is %s, and should be a size such as 512Mi or 2Gi" $limit) }}{{ end }}
-{{- div (mul (sub $mebibytes 80) 1000) (mul $mebibytes 13) | min 70 | max 10 }}
+{{- $mebibytes := div (mulf (trimSuffix $unit $size) (get $units $unit) | int64) 1048576 }}
+{{- if lt $mebibytes 1 }}{{ fail (printf "%s should be a size such as 512Mi or 2Gi" $size) }}{{ end }}
+{{- $mebibytes }}
+{{- end }}
+
+{{/* For a server before format 6, which holds a shard twice while it catches up. */}}
+{{- define "slotcast.formerPercent" -}}
+{{- $replicas := div (mul (int .Values.shards | default (int .Values.nodes)) (int .Values.copies)) (int .Values.nodes) -}}
+{{ ternary 40 60 (lt (int $replicas) 3) }}
+{{- end }}
+
+{{/* A node takes up to 1.3 times maxmemory and 80 MiB. No upgrade can grow a volume, so none raises maxmemory beyond what that holds. */}}
+{{- define "slotcast.maxmemoryPercent" -}}
+{{- $limit := include "slotcast.mebibytes" .Values.resources.limits.memory }}
+{{- $percent := div (mul (sub $limit 80) 1000) (mul $limit 13) | min 70 | max 10 }}
+{{- if .Values.persistence.enabled }}
+{{- $onDisk := div (mul (sub (include "slotcast.mebibytes" .Values.persistence.size) 1024) 100) (mul $limit 4) }}
+{{- $percent = max $onDisk (include "slotcast.formerPercent" .) | min $percent }}
+{{- end }}
+{{- $percent }}
 {{- end }}
 
 {{/* Only the first pods are seeds, so that more pods leave the file as it is and restart nobody. */}}
@@ -91,7 +112,13 @@ cluster-seeds
 cluster-shards {{ int .Values.shards }}
 cluster-copies {{ int .Values.copies }}
 cluster-preferred-endpoint-type hostname
-maxmemory {{ int .Values.maxmemoryPercent | default (include "slotcast.maxmemoryPercent" .) }}%
+maxmemory {{ int .Values.maxmemoryPercent | default (include "slotcast.formerPercent" .) }}%
+# The image's entrypoint puts the next lines in force. To an earlier image they are comments.
+#since-format-6 maxmemory {{ int .Values.maxmemoryPercent | default (include "slotcast.maxmemoryPercent" .) }}%
+#since-format-6 cluster-dns-ttl {{ include "slotcast.staleSeconds" . }}
+{{- if and (not .Values.persistence.enabled) (dig "autoRecover" true .Values.persistence) }}
+#since-format-6 cluster-auto-recover yes
+{{- end }}
 maxmemory-policy {{ .Values.maxmemoryPolicy }}
 {{ .Values.config }}
 {{- end }}

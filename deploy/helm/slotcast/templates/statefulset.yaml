@@ -1,5 +1,3 @@
-{{- /* An upgrade with --reuse-values lacks the defaults of values that its release did not know. */}}
-{{- $staleSeconds := int (dig "staleNameSeconds" 35 .Values.AsMap) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -12,7 +10,7 @@ spec:
   # No node becomes ready alone. Updates still go one pod at a time, but Kubernetes may not look at the pods that are yet to come.
   podManagementPolicy: Parallel
   # A pod takes leaderships over only once its name leads to it.
-  minReadySeconds: {{ $staleSeconds }}
+  minReadySeconds: {{ include "slotcast.staleSeconds" . }}
   updateStrategy:
     type: RollingUpdate
   selector:
@@ -62,15 +60,6 @@ spec:
             - 127.0.0.1
             - --cluster-announce-hostname
             - $(POD_NAME).{{ include "slotcast.domain" . }}
-            {{- if $staleSeconds }}
-            - --cluster-dns-ttl
-            - {{ $staleSeconds | quote }}
-            {{- end }}
-            {{- if and (not .Values.persistence.enabled) (dig "autoRecover" true .Values.persistence) }}
-            # A pod's files end with it, so an empty node under its name proves that it will not return.
-            - --cluster-auto-recover
-            - "yes"
-            {{- end }}
           env:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
