@@ -43,7 +43,7 @@ pub fn path(config: &Config) -> PathBuf {
 pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
     let _turn = CUTTING.lock();
     let held = hold_between_scripts(first, now, SCRIPT_PATIENCE)?;
-    let mut cut = Cut::of_held(first, &held, RECORDS).with_scripts(first);
+    let mut cut = Cut::of_held(first, &held, RECORDS).with_scripts(first).patient();
     drop(held);
     write(path, now, |file| {
         let mut database = None;

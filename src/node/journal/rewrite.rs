@@ -57,7 +57,7 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
     folder.sync()?;
     let held =
         hold_between_scripts(first, Clock::System.machine(), SCRIPT_PATIENCE).map_err(io::Error::other)?;
-    let mut cut = Cut::of_held(first, &held, WITHOUT_SCRIPTS).with_scripts(first);
+    let mut cut = Cut::of_held(first, &held, WITHOUT_SCRIPTS).with_scripts(first).patient();
     let position = first.journal.begin(generation, first.lineage.load(Ordering::Acquire));
     // That one is not held, so it may have writes that are neither in the base nor in the new log.
     if first.databases().count() > held.len() {

@@ -67,3 +67,28 @@ fn a_standalone_port_sends_each_slot_once_while_slots_move() {
         assert_eq!((contents.keys.len(), contents.libraries), (360, 1));
     }
 }
+
+#[test]
+fn a_lost_replica_returns_while_a_second_database_is_busy() {
+    let (mut cluster, [first, lost, _]) =
+        one_shard("moments-lost", &["--durability", "memory", "--maxmemory", "200mb"]);
+    let (port, value) = (cluster.ports[first] + OFFSET, "x".repeat(50_000));
+    let writer = &mut connect(port);
+    write_pages(port, 'a');
+    // More than the log keeps, so that the replica needs a snapshot.
+    all(writer, (0..1200).map(|n| format!("SET user:{n} {value}")));
+    all(writer, ["SELECT 1"]);
+    cluster.kill(lost);
+    beside(
+        || all(writer, (0..PAGES).map(|n| format!("EXPIRE page:{n} 3600"))),
+        || {
+            cluster.run(lost);
+            let bytes = || -> Option<usize> {
+                let report = ask(cluster.ports[lost], &["INFO", "memory"]).ok()?;
+                report.lines().find_map(|line| line.strip_prefix("used_memory_dataset:"))?.parse().ok()
+            };
+            cluster.eventually("it has the keys", || bytes() > Some(PAGES * 100_000 + 1200 * value.len()));
+        },
+    );
+    cluster.has_equal_copies();
+}

@@ -4,18 +4,18 @@
 //! write: an entry of the log, a script, an eviction. The consumer needs no slot's lock to make room.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::memory::discard::discard;
 use crate::snapshot::ahead::{Ahead, Lost};
-use crate::snapshot::throttle::{LOOK, Throttle, share};
+use crate::snapshot::throttle::{LOOK, PATIENCE, Throttle, share};
 
 /// Cuts of this process that have not ended.
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
-const STALLED: Lost = Lost("its reader stood still while writes waited for it");
+pub const STALLED: Lost = Lost("its reader stood still while writes waited for it");
 
 /// Of one cut. It is locked after a slot.
 pub struct Backlog {
@@ -31,6 +31,8 @@ pub struct State {
     pub throttle: Throttle,
     /// The consumer has asked for a slice, so it is not to blame for a wait.
     pub is_pulled: bool,
+    /// No writer waits longer than [`PATIENCE`], even if the consumer goes on.
+    pub bounds_each_wait: bool,
     pub lost: Option<Lost>,
     /// Takes the place of its share of the process's limit.
     own_limit: Option<usize>,
@@ -45,7 +47,7 @@ impl Backlog {
 
     /// Waits until a part may grow by `cost`, or the cut has ended.
     pub fn wait_for_room(&self, part: usize, cost: impl Fn(&Ahead) -> usize) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock();
+        let (mut state, mut waited) = (self.state.lock(), Duration::ZERO);
         while let Some(cost @ 1..) = state.parts.get(part).map(&cost) {
             let (held, limit) = (state.held(), state.limit());
             if state.throttle.admits(cost, held, limit) {
@@ -56,7 +58,8 @@ impl Backlog {
             if !state.is_pulled {
                 state.throttle.note_wait(since, Instant::now());
             }
-            if state.throttle.is_stalled() {
+            waited += since.elapsed().min(2 * LOOK);
+            if state.throttle.is_stalled() || state.bounds_each_wait && waited >= PATIENCE {
                 state.end(STALLED);
             }
         }

@@ -22,7 +22,7 @@ use slotcast_wire::slot::SLOTS;
 use crate::locked::Locked;
 use crate::memory::record::Record;
 use crate::snapshot::ahead::{Ahead, Large, Lost, is_large};
-use crate::snapshot::backlog::Backlog;
+use crate::snapshot::backlog::{Backlog, STALLED};
 use crate::snapshot::item::{Form, ITEMS, RESUMABLE};
 use crate::{Keyspace, first_version};
 
@@ -37,11 +37,14 @@ const ENDED: Lost = Lost("it has ended");
 /// As a snapshot's items, but for the scripts that EVALSHA knows: a single node forgets them when it stops, as Redis does.
 pub const WITHOUT_SCRIPTS: Form = Form { script: |_, _| {}, ..ITEMS };
 
-/// Cuts all databases of a shard. To be called between two changes, by the thread that makes them.
+/// Cuts all databases of a shard. To be called between two changes, by the thread that makes them. After one that has stalled
+/// it is [patient](Cut::patient).
 pub fn cut(first: &Arc<Keyspace>) -> Cut {
     let mut cut = Cut::new(ITEMS).with_scripts(first);
     cut.add(first, |_| true);
-    cut
+    cut.notes_stalls = true;
+    let has_stalled = first.watchers.lock().has_stalled;
+    if has_stalled { cut.patient() } else { cut }
 }
 
 /// The same for one slot of the first database, without scripts. Each [slice](Cut::slice) can be [staged](Keyspace::stage_more) by
@@ -72,6 +75,8 @@ pub struct Cut {
     /// Of a slice that was longer than a chunk; at first, all scripts.
     rest: Bytes,
     ended: bool,
+    /// Whether the next [`cut`] learns how it has ended.
+    notes_stalls: bool,
 }
 
 impl Iterator for Cut {
@@ -99,7 +104,20 @@ impl Cut {
     pub(super) fn within(form: Form, slice: usize, limit: Option<usize>) -> Cut {
         let backlog = Arc::new(Backlog::new(limit));
         let (parts, last, walked, slot, unwritten, large, rest, ended) = Default::default();
-        Cut { backlog, form, slice, parts, last, walked, slot, unwritten, large, rest, ended }
+        Cut {
+            backlog,
+            form,
+            slice,
+            parts,
+            last,
+            walked,
+            slot,
+            unwritten,
+            large,
+            rest,
+            ended,
+            notes_stalls: false,
+        }
     }
 
     /// Of the databases that are [held](crate::snapshot::hold).
@@ -107,6 +125,17 @@ impl Cut {
         let mut cut = Cut::new(form);
         held.iter().for_each(|locked| cut.add_database(first, locked.keyspace().number, |_| true));
         cut
+    }
+
+    /// Lets writers wait longer for a consumer that stands still, as one does that writes to a busy disk.
+    pub fn patient(self) -> Cut {
+        self.backlog.state.lock().throttle.is_patient = true;
+        self
+    }
+
+    /// For a client's cut: from now on it is lost rather than hold one write up for long, as a slow reader of a huge value would.
+    pub fn bound_each_wait(&self) {
+        self.backlog.state.lock().bounds_each_wait = true;
     }
 
     /// Begins with the functions and scripts that a shard has now.
@@ -240,6 +269,13 @@ impl Cut {
 
     fn end(&mut self) {
         self.ended = true;
+        let has_stalled = self.backlog.state.lock().lost == Some(STALLED);
+        if std::mem::take(&mut self.notes_stalls)
+            && (has_stalled || self.walked == self.parts.len())
+            && let Some((first, _)) = self.parts.first()
+        {
+            first.watchers.lock().has_stalled = has_stalled;
+        }
         self.backlog.state.lock().end(ENDED);
         self.backlog.room.notify_all();
     }
@@ -569,6 +605,17 @@ mod tests {
             to.keyspace.vacate([number].into_iter());
             assert_eq!((to.keyspace.usage().keys, to.keyspace.usage().bytes), (0, 0));
         }
+    }
+
+    #[test]
+    fn after_a_stall_cuts_are_patient_until_one_ends() {
+        let bench = Bench::new();
+        let is_patient = || cut(&bench.keyspace).backlog.state.lock().throttle.is_patient;
+        assert!(!is_patient());
+        cut(&bench.keyspace).backlog.state.lock().end(STALLED);
+        assert_eq!([is_patient(), is_patient()], [true; 2]);
+        assert!(cut(&bench.keyspace).all(|chunk| chunk.is_ok()));
+        assert!(!is_patient());
     }
 
     #[test]

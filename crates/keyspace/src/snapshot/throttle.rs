@@ -11,6 +11,8 @@ const MIN_SHARE: usize = 1 << 20;
 const CREDIT_RATIO: usize = 8;
 /// A consumer is stalled if writers wait for so long, and it takes less than [`PROGRESS`]. Shorter than a write's timeout.
 pub const PATIENCE: Duration = Duration::from_secs(2);
+/// The same where a busy disk is the likely cause, and losing the snapshot again would be worse than the wait.
+pub const LONG_PATIENCE: Duration = Duration::from_secs(10);
 const PROGRESS: usize = 1 << 20;
 /// A waiting writer looks again after so long.
 pub const LOOK: Duration = Duration::from_millis(20);
@@ -23,6 +25,8 @@ pub fn share(cuts: usize) -> usize {
 /// Of one cut.
 #[derive(Default)]
 pub struct Throttle {
+    /// [`LONG_PATIENCE`] counts.
+    pub is_patient: bool,
     /// See [`CREDIT_RATIO`].
     credit: usize,
     /// Since the last [`PROGRESS`]: bytes that were taken, and how long writers have waited.
@@ -59,7 +63,7 @@ impl Throttle {
 
     /// See [`PATIENCE`].
     pub fn is_stalled(&self) -> bool {
-        self.waited >= PATIENCE
+        self.waited >= if self.is_patient { LONG_PATIENCE } else { PATIENCE }
     }
 }
 

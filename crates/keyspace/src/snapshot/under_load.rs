@@ -12,7 +12,7 @@ use crate::locked::{Deadline, Locked, Needs};
 use crate::snapshot::cut::Cut;
 use crate::snapshot::hold::hold;
 use crate::snapshot::item::ITEMS;
-use crate::snapshot::throttle::PATIENCE;
+use crate::snapshot::throttle::{LONG_PATIENCE, PATIENCE};
 use crate::snapshot::{Reader, digest};
 use crate::types::list::{End, List};
 
@@ -132,4 +132,13 @@ fn a_cut_follows_its_tables_through_swaps() {
         }
     };
     assert_eq!(consume(cut, swap), expected);
+}
+
+#[test]
+fn a_bounded_wait_ends_a_cut_that_does_not_count_as_stalled() {
+    let first = filled();
+    let (mut cut, begun) = (begin(&first, LIMIT).patient(), Instant::now());
+    cut.bound_each_wait();
+    each_key(&first, put);
+    assert!(begun.elapsed() < LONG_PATIENCE && cut.next().unwrap().is_err());
 }

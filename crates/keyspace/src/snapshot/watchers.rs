@@ -11,6 +11,8 @@ use crate::snapshot::listing::Listing;
 /// Of one database. Those that have ended are forgotten when the next one begins.
 #[derive(Default)]
 pub struct Watchers {
+    /// Of the first database: a replica's snapshot has stalled, and none has ended since.
+    pub(super) has_stalled: bool,
     /// Each with the number of its part that is about this database's tables.
     pub(super) cuts: Vec<(Weak<Backlog>, usize)>,
     /// Each with the count of cuts at which it began.

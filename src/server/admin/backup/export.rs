@@ -166,6 +166,9 @@ impl Entries {
 fn pump(mut entries: Entries, mut spool: Spool, reader: &mpsc::Sender<Bytes>) -> Result<(), String> {
     let mut last_taken = Instant::now();
     while !reader.is_closed() {
+        if !spool.has_room() {
+            entries.cut.bound_each_wait();
+        }
         let place = reader.try_reserve().ok();
         let spools = (place.is_none() || !spool.is_empty()) && spool.has_room() && entries.cut.is_urgent();
         if spools {
