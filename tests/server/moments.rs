@@ -45,12 +45,13 @@ fn saves_and_rewrites_end_while_a_second_database_is_busy() {
     let flags = ["--dir", dir.to_str().unwrap(), "--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
     let node = Node::start(&flags);
     let (mut admin, mut writer) = (node.connect(), node.connect());
-    all(&mut admin, (0..300).map(|n| format!("SETRANGE user:{n} 100000 u")));
+    all(&mut admin, [r#"EVAL "for n=1,200000 do redis.call('set',n,n) end" 0"#]);
     write_pages(node.port, 'a');
     let renewals = (0..PAGES).map(|n| format!("EXPIRE page:{n} 3600"));
     let renewal = Vec::from_iter(
         ["SELECT 1".into(), "MULTI".into()].into_iter().chain(renewals).chain(["EXEC".into()]),
     );
+    all(&mut writer, &renewal);
     // All pages change at once, while the save is still in the first database.
     let (exec, queued) = renewal.split_last().unwrap();
     all(&mut writer, queued);
@@ -75,7 +76,7 @@ fn saves_and_rewrites_end_while_a_second_database_is_busy() {
         Contents::of(&std::fs::read(dir.join("dump.rdb")).unwrap()),
         Download::begin(node.port).finish().unwrap(),
     ] {
-        assert_eq!((contents.keys.len(), contents.pages(b'a')), (300 + PAGES, PAGES));
+        assert_eq!((contents.keys.len(), contents.pages(b'a')), (200_000 + PAGES, PAGES));
     }
     drop(node);
     std::fs::remove_dir_all(dir).unwrap();
