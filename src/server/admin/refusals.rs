@@ -29,13 +29,18 @@ impl Refusals {
     pub fn troubles(&self, context: &Context) -> impl Iterator<Item = String> {
         let live = context.config.live();
         let overdue_since = context.clock.now().saturating_sub(live.busy_reply_threshold.as_millis() as u64);
+        // Health says of a node without a cluster what it waits for.
+        let is_member = context.view().is_some_and(|view| !view.topology.shards.is_empty());
         let found = [
             (self.is_stopping.load(Relaxed), "is shutting down. Stop no other node until it is back."),
             (
-                matches!(context.outage(), Some(Outage::CutOff | Outage::Leaderless)),
+                is_member && matches!(context.outage(), Some(Outage::CutOff | Outage::Leaderless)),
                 "sends its clients away, because it reaches no leader. Look at its network.",
             ),
-            (context.users.table().is_behind, "has yet to learn the cluster's users. Wait for it."),
+            (
+                is_member && context.users.table().is_behind,
+                "has yet to learn the cluster's users. Wait for it.",
+            ),
             (
                 context.view().is_some_and(|view| self.lacks_slots(&view)),
                 "leads a shard that has missed a slot migration, so followers cannot read it. That is mended once all nodes are upgraded.",

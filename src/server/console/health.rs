@@ -1,8 +1,9 @@
 //! How a single node is, in the form of CLUSTER HEALTH, which only a cluster has.
 
-use slotcast_config::setting::EvictionPolicy;
 use slotcast_session::context::Context;
 use slotcast_topology::health::{Health, State};
+
+use crate::server::admin::refusals::evicts_nothing;
 
 /// The part of `maxmemory` from which on a node that evicts nothing is nearly full.
 const NEARLY_FULL_PERCENT: u64 = 95;
@@ -16,7 +17,7 @@ pub fn of_single_node(context: &Context) -> Health {
         ));
     }
     let is_full = live.maxmemory > 0 && context.used_memory() >= live.maxmemory / 100 * NEARLY_FULL_PERCENT;
-    if is_full && live.maxmemory_policy == EvictionPolicy::NoEviction {
+    if is_full && evicts_nothing(context) {
         sentences.push(
             "The keys take all or nearly all of maxmemory, where writes are refused. Raise maxmemory or set a \
              maxmemory-policy, with CONFIG SET."
