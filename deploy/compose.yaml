@@ -5,7 +5,7 @@
 name: slotcast
 
 x-node: &node
-  image: slotcast:0.1.0
+  image: slotcast:0.6.0
   pull_policy: never
   restart: unless-stopped
   init: true

@@ -13,13 +13,13 @@ BUILD_TIMEOUT_S = 3600
 def crates(folder: Path) -> None:
     """Cargo builds each package from its own files, so one that lacks a file fails here."""
     packages = json.loads(run("cargo", "metadata", "--no-deps", "--format-version=1", cwd=ROOT))["packages"]
-    names = [package["name"] for package in packages if package["publish"] != []]
+    names = {package["name"]: package["version"] for package in packages if package["publish"] != []}
     expect({"slotcast", "slotcast-near-cache", "slotcast-wire"} <= set(names), "the server and its libraries can be published")
     # Cargo keeps the crates that it has unpacked by target folder and version, so a folder used before could build an earlier run's.
     environment = os.environ | {"CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_TARGET_DIR": str(folder)}
     flags = [f"--package={name}" for name in names]
     run("cargo", "package", "--locked", "--allow-dirty", *flags, cwd=ROOT, env=environment, timeout=BUILD_TIMEOUT_S)
-    for stem in (f"{name}-{version()}" for name in names):
+    for stem in (f"{name}-{number}" for name, number in names.items()):
         with tarfile.open(folder / f"package/{stem}.crate") as crate:
             expect(crate.extractfile(f"{stem}/LICENSE").read() == (ROOT / "LICENSE").read_bytes(), f"{stem} has the licence")
 

@@ -11,7 +11,8 @@ use std::sync::OnceLock;
 
 /// What a node understands that says nothing of versions.
 pub const FIRST: u16 = 1;
-/// What this one understands. The first change after a release that adds something new raises it by one.
+/// What this one understands. The first change after a release that adds something new raises it by one, and with it the
+/// second number of the workspace's version.
 pub const NEWEST: u16 = 6;
 
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
@@ -27,4 +28,12 @@ pub fn understood() -> u16 {
 /// For fields that earlier versions do not write.
 pub fn first() -> u16 {
     FIRST
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_binarys_version_tells_its_format() {
+        assert_eq!(env!("CARGO_PKG_VERSION_MINOR").parse(), Ok(super::NEWEST));
+    }
 }

@@ -22,7 +22,7 @@ function point(at) {
 function good() {
   const at = Math.floor(Date.now() / 1000);
   const history = Array.from({ length: 720 }, (_, step) => point(at - (at % 5) - 5 * (719 - step)));
-  const vitals = { version: "0.1.0", uptime: 300_000, clients: 42, memory: 6e8, maxmemory: 2 ** 30 };
+  const vitals = { version: "0.6.0", uptime: 300_000, clients: 42, memory: 6e8, maxmemory: 2 ** 30 };
   const nodes = [1, 2, 3].map((n) => ({ id: `n${n}`, address: `10.0.0.${n}:6379`, region: "", zone: `west-${n}`, serving: n === 1, up: true, vitals, history }));
   const replica = (shard, node) => ({ node: node.id, role: node === nodes[shard] ? "leader" : "follower", lag: node === nodes[shard] ? null : shard, leaving: false });
   const cells = (figure) => Array.from({ length: 1024 }, (_, cell) => figure(noise(cell + 1)));
