@@ -38,6 +38,7 @@ impl Topology {
             .map(|leadership| leadership.node)
             .filter(|id| shard.voting().any(|voter| voter == *id));
         let mut candidates = [shard.home].into_iter().chain(present).chain(shard.voting());
-        candidates.find(|id| !self.has_stale_name(*id) && !silent.contains(id)).unwrap_or(shard.home)
+        let fresh = candidates.find(|id| !self.has_stale_name(*id) && !silent.contains(id));
+        fresh.or(present.filter(|id| !silent.contains(id))).unwrap_or(shard.home)
     }
 }

@@ -61,8 +61,6 @@ async fn check(
     group: GroupId,
     topology: &Topology,
 ) -> Result<(), String> {
-    let is_ready =
-        |shard: &Shard| shard.proposer().is_some_and(|proposer| proposer.group().state().borrow().ready);
     let shard =
         hosted.shards.load().get(&group).filter(|shard| is_ready(shard)).cloned().ok_or("it is not open")?;
     if let Some(survey) = &topology.migrations.survey {
@@ -76,6 +74,11 @@ async fn check(
     Ok(())
 }
 
+/// Until then a new leader's state may lack steps that its log has.
+fn is_ready(shard: &Shard) -> bool {
+    shard.proposer().is_some_and(|proposer| proposer.group().state().borrow().ready)
+}
+
 fn owned(shard: &Shard, topology: &Topology) -> Slots {
     (0..SLOTS as u16).filter(|slot| topology.slots.owner(*slot) == Some(shard.id)).collect()
 }
@@ -83,7 +86,7 @@ fn owned(shard: &Shard, topology: &Topology) -> Slots {
 fn holdings(shard: &Shard, topology: &Topology) -> Holdings {
     let refused = shard.ownership.refused();
     let stray = shard.occupied_slots().without(&owned(shard, topology).without(&refused));
-    Holdings { newest: shard.ownership.newest(), refused: refused.ranges(), stray: stray.ranges() }
+    Holdings { newest: shard.ownership.newest(), refused: refused.ranges(), stray: stray.ranges(), is_presumed: false }
 }
 
 /// Gives a shard the slots that the topology names, if its log contradicts that; whether it did.
@@ -92,6 +95,7 @@ pub async fn reconcile(shard: &Shard, topology: &Topology) -> Result<bool, Strin
     let Some(settled) = topology.migrations.settled(shard.id).filter(|_| is_possible) else {
         return Ok(false);
     };
+    let was_ready = is_ready(shard);
     let (ownership, owned) = (&shard.ownership, owned(shard, topology));
     let foreign = shard.occupied_slots().without(&owned);
     let keys: usize = foreign.iter().map(|slot| shard.keyspace.slot_len(slot)).sum();
@@ -103,6 +107,9 @@ pub async fn reconcile(shard: &Shard, topology: &Topology) -> Result<bool, Strin
     if agrees || ownership.newest() > settled {
         return Ok(false);
     }
+    if !was_ready {
+ return Err(format!("{} has no leader yet", shard.id));
+}
     log(shard, settled, &TransferStep::Reconcile(owned), TIMEOUT).await?;
     tracing::warn!(
         "{} has missed a slot migration, and takes its slots from the topology. Slots that it has gained may lack keys; \

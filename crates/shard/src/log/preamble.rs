@@ -26,7 +26,7 @@ use crate::migration::ownership::Ownership;
 /// A version that is lower by more is no sign of a lost entry: SWAPDB has brought it, or its slot counts from the beginning again.
 const MAX_LAG: u32 = 1 << 12;
 
-/// Whether a replica's version is behind one that its leader had earlier. No entry in between can have caused that.
+/// Whether a replica's version is behind one that its leader had earlier. Writes only raise it; see [`MAX_LAG`].
 fn lags(own: KeyVersion, leaders: KeyVersion) -> bool {
     use KeyVersion::{Absent, Present};
     match (own, leaders) {

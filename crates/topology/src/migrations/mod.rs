@@ -159,7 +159,8 @@ impl Migrations {
                 Holdings {
                     newest: TransferId::end_of(self.last + MAX_MISSED),
                     refused: stray.clone(),
-                    stray,
+stray,
+is_presumed: true,
                 },
             )
         };
@@ -177,6 +178,11 @@ impl Migrations {
         let Some(survey) = &mut self.survey else { return false };
         survey.insert(shard, holdings.clone());
         survey.retain(|shard, _| shards.contains(shard));
+        let is_expected = |slot: &u16| self.open.iter().any(|open| contains(&open.slots, *slot));
+        if survey.len() == shards.len() && !survey::vanished(survey, owned).iter().all(is_expected) {
+            // A silent shard may have the only copy of their keys, so it is waited for after all.
+            survey.retain(|_, held| !held.is_presumed);
+        }
         let Some(survey) = self.survey.take_if(|survey| survey.len() == shards.len()) else { return true };
         for (slot, shard) in corrections(&survey, owned) {
             self.begin_anew(owned.owner(slot).into_iter().chain([shard]), epoch);

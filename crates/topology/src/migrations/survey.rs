@@ -22,6 +22,8 @@ pub struct Holdings {
     pub refused: Vec<(u16, u16)>,
     /// The slots of which it has keys, although it refuses them or the map gives them to another shard.
     pub stray: Vec<(u16, u16)>,
+    /// The shard is silent, and this is what the topology expects of it.
+    pub is_presumed: bool,
 }
 
 /// The shards that have reported.
@@ -31,9 +33,12 @@ pub type Survey = BTreeMap<GroupId, Holdings>;
 pub fn corrections(survey: &Survey, map: &SlotMap) -> BTreeMap<u16, GroupId> {
     let mut corrected = BTreeMap::new();
     let serves = |shard: &GroupId, slot| survey.get(shard).is_some_and(|held| !has(&held.refused, slot));
+    // What a shard has said counts more than what is presumed of a silent one.
+    let is_taken = |slot| survey.iter().any(|(shard, held)| has(&held.stray, slot) && serves(shard, slot));
+    let keeps = |owner: &GroupId, slot| serves(owner, slot) && !(survey[owner].is_presumed && is_taken(slot));
     for range in map.ranges() {
         let mut unclaimed = Vec::new();
-        for slot in (range.first..=range.last).filter(|slot| !serves(&range.shard, *slot)) {
+        for slot in (range.first..=range.last).filter(|slot| !keeps(&range.shard, *slot)) {
             let holders = survey.iter().filter(|(_, held)| has(&held.stray, slot));
             // Frozen keys are complete, and staged ones may not be.
             match holders
@@ -54,6 +59,16 @@ pub fn corrections(survey: &Survey, map: &SlotMap) -> BTreeMap<u16, GroupId> {
     corrected
 }
 
+/// The slots that their owners have given away, and of which no report tells where they went.
+pub fn vanished(survey: &Survey, map: &SlotMap) -> Vec<u16> {
+    let corrected = corrections(survey, map);
+    let released = survey.iter().flat_map(|(shard, held)| {
+        let refused = held.refused.iter().flat_map(|(first, last)| *first..=*last);
+        refused.filter(|slot| map.owner(*slot) == Some(*shard) && !has(&held.stray, *slot))
+    });
+    released.filter(|slot| !corrected.contains_key(slot)).collect()
+}
+
 fn has(ranges: &[(u16, u16)], slot: u16) -> bool {
     ranges.get(ranges.partition_point(|(_, last)| *last < slot)).is_some_and(|(first, _)| *first <= slot)
 }
@@ -61,6 +76,18 @@ fn has(ranges: &[(u16, u16)], slot: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_are_not_given_up_for_what_is_presumed_of_a_silent_shard() {
+        let (map, moved) = (SlotMap::even(&[GroupId(1), GroupId(2)]), vec![(5, 5)]);
+        let silent = Holdings { is_presumed: true, ..Holdings::default() };
+        let adopted = Holdings { stray: moved.clone(), ..Holdings::default() };
+        let released = Holdings { refused: moved, ..Holdings::default() };
+        let survey = |source: &Holdings, target: &Holdings| Survey::from([(GroupId(1), source.clone()), (GroupId(2), target.clone())]);
+        assert_eq!(corrections(&survey(&silent, &adopted), &map), [(5, GroupId(2))].into());
+        assert_eq!(vanished(&survey(&released, &silent), &map), [5]);
+        assert!(vanished(&survey(&released, &adopted), &map).is_empty());
+    }
 
     #[test]
     fn a_slot_follows_its_keys_unless_its_owner_serves_it() {
