@@ -86,7 +86,12 @@ fn owned(shard: &Shard, topology: &Topology) -> Slots {
 fn holdings(shard: &Shard, topology: &Topology) -> Holdings {
     let refused = shard.ownership.refused();
     let stray = shard.occupied_slots().without(&owned(shard, topology).without(&refused));
-    Holdings { newest: shard.ownership.newest(), refused: refused.ranges(), stray: stray.ranges(), is_presumed: false }
+    Holdings {
+        newest: shard.ownership.newest(),
+        refused: refused.ranges(),
+        stray: stray.ranges(),
+        is_presumed: false,
+    }
 }
 
 /// Gives a shard the slots that the topology names, if its log contradicts that; whether it did.
@@ -108,8 +113,8 @@ pub async fn reconcile(shard: &Shard, topology: &Topology) -> Result<bool, Strin
         return Ok(false);
     }
     if !was_ready {
- return Err(format!("{} has no leader yet", shard.id));
-}
+        return Err(format!("{} has no leader yet", shard.id));
+    }
     log(shard, settled, &TransferStep::Reconcile(owned), TIMEOUT).await?;
     tracing::warn!(
         "{} has missed a slot migration, and takes its slots from the topology. Slots that it has gained may lack keys; \

@@ -339,7 +339,11 @@ impl Driver {
         };
         let holds_back = |index: &u64| *index >= extent.in_memory && extent.excess >= Some(*index);
         let is_held_back = !has_files && lacking.prompt_cuts.iter().any(holds_back);
-        self.inside.throttle.set_room(backlog_limit.checked_sub(bytes).filter(|_| is_held_back));
+        match backlog_limit.checked_sub(bytes) {
+            _ if lacking.cuts.is_empty() => self.inside.throttle.reset(),
+            Some(room) => self.inside.throttle.set_room(is_held_back.then_some(room)),
+            None => self.inside.throttle.overflow(),
+        }
         let behind_cuts = lacking.cuts.iter().filter(|_| !has_files && bytes <= backlog_limit);
         if let Some(stays) = unsent.chain(behind_cuts).filter(|index| **index >= extent.in_memory).min() {
             extent.excess =

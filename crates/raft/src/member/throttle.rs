@@ -1,7 +1,8 @@
 //! Slows a leader's proposals while its log, which has no files, grows for a follower that is sent a snapshot.
 //!
 //! At its limit the log is purged, and the follower needs the next snapshot as soon as it has this one. So the less room is left,
-//! the fewer bytes a second are proposed. They never stop: a follower that is too slow even for the least rate must cause no outage.
+//! the fewer bytes a second are proposed, and fewer still after a transfer for which the room was not enough.
+//! They never stop: a follower that is too slow even for the least rate must cause no outage.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -13,6 +14,8 @@ use tokio::time::Instant;
 const HORIZON: u64 = 10;
 /// ... and at least so many bytes a second.
 const MIN_RATE: u64 = 4 << 20;
+/// Each overflow divides both by four, so many times at most.
+const MAX_OVERFLOWS: u64 = 3;
 /// No entry, however long, holds the next one up for longer.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
@@ -21,13 +24,27 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 pub struct Throttle {
     /// Bytes a second; 0: any.
     rate: AtomicU64,
+    /// How often the log has reached its limit since no follower needed a snapshot.
+    overflows: AtomicU64,
     until: Mutex<Option<Instant>>,
 }
 
 impl Throttle {
     /// The log may grow by so many more bytes; `None`: no follower waits for it.
     pub fn set_room(&self, room: Option<usize>) {
-        self.rate.store(room.map_or(0, |room| (room as u64 / HORIZON).max(MIN_RATE)), Relaxed);
+        let rate = room.map_or(0, |room| (room as u64 / HORIZON).max(MIN_RATE));
+        self.rate.store(rate >> (2 * self.overflows.load(Relaxed).min(MAX_OVERFLOWS)), Relaxed);
+    }
+
+    /// The log has reached its limit, so slowing writes for this transfer is in vain.
+    pub fn overflow(&self) {
+        self.overflows.fetch_add(u64::from(self.rate.swap(0, Relaxed) > 0), Relaxed);
+    }
+
+    /// No follower gets a snapshot, or has just got one.
+    pub fn reset(&self) {
+        self.rate.store(0, Relaxed);
+        self.overflows.store(0, Relaxed);
     }
 
     /// An entry of so many bytes is proposed.
@@ -48,6 +65,20 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_transfer_after_one_that_was_too_slow_gets_more_time() {
+        let throttle = Throttle::default();
+        let attempt = |()| {
+            throttle.set_room(Some(0));
+            let rate = throttle.rate.load(Relaxed);
+            (0..2).for_each(|_| throttle.overflow());
+            rate >> 10
+        };
+        assert_eq!([(); 5].map(attempt), [4096, 1024, 256, 64, 64]);
+        throttle.reset();
+        assert_eq!(attempt(()), 4096);
+    }
 
     #[test]
     fn pauses_grow_as_the_room_shrinks_up_to_a_limit() {

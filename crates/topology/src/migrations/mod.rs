@@ -159,8 +159,8 @@ impl Migrations {
                 Holdings {
                     newest: TransferId::end_of(self.last + MAX_MISSED),
                     refused: stray.clone(),
-stray,
-is_presumed: true,
+                    stray,
+                    is_presumed: true,
                 },
             )
         };

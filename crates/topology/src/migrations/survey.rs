@@ -83,7 +83,9 @@ mod tests {
         let silent = Holdings { is_presumed: true, ..Holdings::default() };
         let adopted = Holdings { stray: moved.clone(), ..Holdings::default() };
         let released = Holdings { refused: moved, ..Holdings::default() };
-        let survey = |source: &Holdings, target: &Holdings| Survey::from([(GroupId(1), source.clone()), (GroupId(2), target.clone())]);
+        let survey = |source: &Holdings, target: &Holdings| {
+            Survey::from([(GroupId(1), source.clone()), (GroupId(2), target.clone())])
+        };
         assert_eq!(corrections(&survey(&silent, &adopted), &map), [(5, GroupId(2))].into());
         assert_eq!(vanished(&survey(&released, &silent), &map), [5]);
         assert!(vanished(&survey(&released, &adopted), &map).is_empty());
