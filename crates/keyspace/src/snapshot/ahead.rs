@@ -14,13 +14,12 @@ use crate::memory::discard::discard;
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
 use crate::snapshot::item::Form;
+use crate::snapshot::unshared::Unshared;
 
 /// A slot of more than so many slices is not written at once.
 const LARGE_SLOT: usize = 4;
 /// Nor is it worth asking of a slot with more keys.
 const MANY_KEYS: usize = 4096;
-/// What an edit of a large collection copies of the blocks that it shares with a clone, about.
-const EDIT_BYTES: usize = 4 << 10;
 /// Keys that are remembered as unchanged. Beyond it whole slots are written ahead, which need no such note.
 const MAX_UNCHANGED: usize = 1 << 16;
 
@@ -71,9 +70,9 @@ pub(crate) struct Ahead {
     refill: Refill,
     /// Large collections as they were at the cut. They take memory only for blocks that have changed since.
     large: Vec<Large>,
-    /// Of each that is not written to its end: the bytes that its key has let go of, by estimate, and all its bytes.
-    clones: HashMap<Box<[u8]>, (usize, usize)>,
-    /// The sum of the former.
+    /// Of each that is not written to its end.
+    clones: HashMap<Box<[u8]>, Unshared>,
+    /// The sum of their bytes.
     in_clones: usize,
     /// Keys written ahead of a change that gave them no newer version: it did not come, or they were staged.
     unchanged: HashSet<Box<[u8]>>,
@@ -195,6 +194,10 @@ impl Ahead {
                 if is_due(&mut self.unchanged, (flushed.passed, flushed.versions), record) {
                     self.put((flushed.number, flushed.versions), record, out);
                 }
+                // A flushed collection is not freed while its clone waits.
+                if let Some(clone) = self.clones.get_mut(record.key()) {
+                    self.in_clones += clone.charge(record, true);
+                }
                 if out.len() >= self.slice {
                     return self.flushed.push(flushed);
                 }
@@ -220,7 +223,7 @@ impl Ahead {
 
     /// It is written to its end.
     pub fn release(&mut self, large: &Large) {
-        self.in_clones -= self.clones.remove(large.record.key()).map_or(0, |(unshared, _)| unshared);
+        self.in_clones -= self.clones.remove(large.record.key()).map_or(0, |clone| clone.bytes);
     }
 
     fn is_cloned(&self, record: &Record) -> bool {
@@ -234,7 +237,7 @@ impl Ahead {
         }
         let mut clone = record.copy_under(record.key());
         clone.set_version(record.version());
-        self.clones.insert(record.key().into(), (0, record.memory()));
+        self.clones.insert(record.key().into(), Unshared::of(record));
         self.large.push(Large { number, versions, record: clone, form: self.form, next: 0 });
     }
 
@@ -294,9 +297,11 @@ impl Ahead {
     pub fn cost(&self, place: (u16, &Slot), record: Option<&Record>, touch: Touch) -> usize {
         let Some(record) = record else { return 0 };
         match self.lacks(place, record) {
-            true if self.is_cloned(record) => unshared_by(touch, (0, record.memory())),
+            true if self.is_cloned(record) => Unshared::of(record).cost(record, touch == Touch::Replace),
             true => record.memory(),
-            false => self.clones.get(record.key()).map_or(0, |clone| unshared_by(touch, *clone)),
+            false => {
+                self.clones.get(record.key()).map_or(0, |clone| clone.cost(record, touch == Touch::Replace))
+            }
         }
     }
 
@@ -316,10 +321,9 @@ impl Ahead {
                 });
             }
         }
-        if let Some(clone) = record.and_then(|record| self.clones.get_mut(record.key())) {
-            let bytes = unshared_by(touch, *clone);
-            clone.0 += bytes;
-            self.in_clones += bytes;
+        if let Some((clone, record)) = record.and_then(|record| self.clones.get_mut(record.key())).zip(record)
+        {
+            self.in_clones += clone.charge(record, touch == Touch::Replace);
         }
     }
 
@@ -383,11 +387,6 @@ pub(super) fn is_large(slot: &Slot, slice: usize) -> bool {
         bytes += if record.string().is_some() { record.memory() } else { record.memory().min(slice) };
         bytes > LARGE_SLOT * slice
     })
-}
-
-/// Bytes that a change of its key leaves to a clone alone, which has so many of all its bytes to itself already.
-fn unshared_by(touch: Touch, (unshared, all): (usize, usize)) -> usize {
-    (all - unshared).min(if touch == Touch::Edit { EDIT_BYTES } else { all })
 }
 
 /// Whether a record belongs to a cut at these versions, and a walk that has passed some version has not come to it.

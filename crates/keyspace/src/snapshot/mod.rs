@@ -167,6 +167,7 @@ fn put_hash(record: &Record, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod under_load;
+mod unshared;
 
 #[cfg(test)]
 mod tests {
