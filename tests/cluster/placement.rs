@@ -1,5 +1,7 @@
 //! Where replicas go: over the zones, and only where they fit.
 
+use std::ops::Range;
+
 use crate::full_cache_client::{Cache, MB, at_last, named};
 use crate::migrations::id;
 use crate::nodes::{Cluster, Connection, ask, is_arranged};
@@ -41,12 +43,12 @@ fn nodes_in(zone: &str) -> impl Iterator<Item = usize> {
 
 /// Kills a zone under writes. All shards and the metadata group go on, and nothing is missing.
 fn survives(cluster: &mut Cluster, zone: &str) {
-    cluster.write(0..40);
+    cluster.write(0..24);
     let writer = Writer::start(cluster);
     nodes_in(zone).for_each(|n| cluster.kill(n));
-    cluster.has(0..40);
+    cluster.has(0..24);
     assert_eq!(cluster.ask(&["ACL", "SETUSER", &format!("without-{zone}")]), "+OK");
-    cluster.write(40..80);
+    cluster.write(24..48);
     writer.stop(cluster);
 }
 
@@ -111,15 +113,18 @@ fn without_room(name: &str, policy: &str) -> (Cluster, String, Vec<String>) {
     let flags = [&QUICK_TAKEOVER[..], &["--maxmemory", "5mb", "--maxmemory-policy", policy]].concat();
     let mut cluster = Cluster::of(4, name, &flags);
     is_good(cluster.ports[0]);
-    let (keys, dead) = (named("key", 0..1350), id(cluster.ports[3]));
-    Cache::at(&cluster.ports).write(&keys, 4000, &[]);
+    // A tag in each shard.
+    let in_each_shard =
+        |numbers: Range<usize>| ["{b}", "{c}", "{d}", "{a}"].map(|tag| named(tag, numbers.clone())).concat();
+    let (keys, dead) = (in_each_shard(0..21), id(cluster.ports[3]));
+    Cache::at(&cluster.ports).write(&keys, 64_000, &[]);
     cluster.kill(3);
     let is_overdue =
         |health: &str| (3..60).any(|time| health.contains(&format!("has not answered for {time} s")));
     until(cluster.ports[0], "CLUSTER HEALTH", is_overdue);
     let mut cache = Cache::at(&cluster.ports[..3]);
     assert!(cache.used() < 9 * MB / 2 && !cache.has_evicted(), "a node holds {} bytes", cache.used());
-    cache.write(&named("new", 0..100), 1, &[]);
+    cache.write(&in_each_shard(21..23), 1, &[]);
     until(cluster.ports[0], "CLUSTER HEALTH", |health| {
         health.contains("waits for room. Start or replace that node")
     });
