@@ -11,6 +11,9 @@ use crate::Topology;
 
 /// A full cache hovers around its limit, and may be this many percent of it.
 const FULL_PERCENT: u64 = 105;
+/// A cache evicts for a replica only once that has arrived, and holds up to this many percent of its limit meanwhile: enough for
+/// a fourth replica beside three.
+const EXCESS_PERCENT: u64 = 135;
 
 /// How large the shards are, and how much the nodes take. By default everything fits.
 #[derive(Clone, Debug, Default)]
@@ -173,7 +176,8 @@ impl Capacity {
             (Need::Requested, false) => 95,
             (Need::Automatic, true) | (Need::Merge, false) => 100,
             // One excess at a time: the next waits until keys have been evicted for this one.
-            (Need::Requested, true) => return used.max(bytes) <= limit.percent(FULL_PERCENT),
+            (Need::Requested, true) if used.max(bytes) > limit.percent(FULL_PERCENT) => return false,
+            (Need::Requested, true) => EXCESS_PERCENT,
             (Need::Merge, true) => return true,
         };
         used.saturating_add(bytes) <= limit.percent(percent)

@@ -223,6 +223,16 @@ fn only_a_cache_makes_room_for_what_an_operator_wants() {
 }
 
 #[test]
+fn a_full_cache_takes_no_replica_that_would_double_a_node() {
+    let mut model = Model::formed("------", 2, 3);
+    model.settle();
+    model.fill(100, true);
+    model.remove(6);
+    model.settle();
+    assert!(model.waits());
+}
+
+#[test]
 fn the_first_node_of_a_zone_or_region_does_not_shrink_a_cache_to_its_size() {
     for zone in ['c', 'R'] {
         let mut model = Model::formed("aaabbb", 6, 3);
