@@ -29,6 +29,9 @@ pub struct Accounts {
     pub revision: u64,
     /// By name.
     pub users: BTreeMap<String, Account>,
+    /// The cluster's nodes when rules last came from a file. Their files may be older than that one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub loaded_among: BTreeSet<NodeId>,
 }
 
 /// A user.
@@ -53,8 +56,8 @@ pub struct Filing {
     pub node: NodeId,
     /// Why it says so.
     pub cause: Cause,
-    /// Nodes that have left the cluster, and are listed no longer.
-    pub departed: BTreeSet<NodeId>,
+    /// All nodes of the cluster. Others are listed no longer.
+    pub members: BTreeSet<NodeId>,
 }
 
 /// Why a node proposes the rules of its configuration.
@@ -126,7 +129,7 @@ impl Accounts {
             let were_loaded = self.were_just_loaded();
             for account in users.values_mut() {
                 account.is_loaded |= were_loaded && account.rules.is_some();
-                account.filed.retain(|node, _| !filing.departed.contains(node));
+                account.filed.retain(|node, _| filing.members.contains(node));
             }
         }
         for (name, rules) in &change.set {
@@ -140,6 +143,9 @@ impl Accounts {
             }
             if cause != Some(Cause::Confirm) {
                 account.is_loaded = cause.is_some();
+            } else if self.loaded_among.is_empty() {
+                // An earlier version's load still stands in this file, so the files that differ are the older ones.
+                account.is_loaded = false;
             }
             account.filed.extend(change.filing.as_ref().map(|filing| (filing.node, revision)));
         }
@@ -150,6 +156,9 @@ impl Accounts {
         }
         if users.len() > MAX_ACCOUNTS || users.iter().map(bytes).sum::<usize>() > MAX_BYTES {
             return Err(Refusal::TooMuch);
+        }
+        if let Some(filing) = change.filing.as_ref().filter(|filing| filing.cause != Cause::Confirm) {
+            self.loaded_among.clone_from(&filing.members);
         }
         (self.revision, self.users) = (revision, users);
         Ok(())

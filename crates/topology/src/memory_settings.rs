@@ -51,7 +51,10 @@ pub fn inherit(own: &Limit, others: &[&MemorySettings], nodes: usize) -> Limit {
         None
     };
     let alike = settled().filter(|other| other.configured.policy == own.policy);
-    let policy = unanimous(alike.map(|other| &other.wanted.policy));
+    // Few nodes do not turn a store into a cache.
+    let is_backed =
+        own.policy != "noeviction" || alike.clone().count() >= (nodes / 2 + 1).min(nodes.saturating_sub(1));
+    let policy = unanimous(alike.map(|other| &other.wanted.policy)).filter(|_| is_backed);
     Limit { bytes: bytes.unwrap_or(own.bytes), policy: policy.unwrap_or(&own.policy).clone() }
 }
 
@@ -102,6 +105,9 @@ mod tests {
         assert_eq!(inherit(&limit(101, "a"), &[changed, starting], 3), set);
         assert_eq!(inherit(&file, &[changed, plain], 3), file);
         assert_eq!(inherit(&edited, &[changed, changed], 3), edited);
+        let store = limit(100, "noeviction");
+        let cache = &node(&store, &file);
+        assert_eq!([inherit(&store, &[cache; 2], 3), inherit(&store, &[cache], 3)], [file.clone(), store]);
         let lowered = &node(&set, &file);
         assert_eq!([inherit(&set, &[lowered; 2], 3).bytes, inherit(&set, &[lowered], 3).bytes], [100, 900]);
     }

@@ -61,7 +61,10 @@ async fn settle(server: &Server, peers: &Peers, room: u64) -> Option<()> {
         let view = server.context.view()?;
         let (own, reports) = (peers.own(), peers.ask(&view).await);
         let (others, nodes) = (settings(&reports), view.topology.nodes.len());
-        let (wanted, needed) = (inherit(&configured, &others, nodes), needed(&view, &own, &reports));
+        let (mut wanted, needed) = (inherit(&configured, &others, nodes), needed(&view, &own, &reports));
+        if wanted.bytes != u64::MAX && machine::memory().is_some_and(|all| wanted.bytes > all) {
+            wanted.bytes = wanted.bytes.min(room.max(configured.bytes));
+        }
         let running = in_force(&wanted, &others, nodes, (needed.unwrap_or(u64::MAX), room));
         let able = view.topology.nodes.iter().filter(|(id, node)| **id != view.me && node.version >= SINCE);
         let has_heard = reports.len() >= able.count() || others.iter().any(|other| other.is_settled);

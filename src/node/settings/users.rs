@@ -60,8 +60,17 @@ async fn compare(context: &Context, peers: &Peers, revision: u64, file: &Rules) 
         return false;
     };
     let (topology, configured) = (&view.topology, &context.users.configured());
+    let is_password_transient = context.config.live().requirepass != context.config.configured.requirepass;
     let members = topology.nodes.keys().copied().collect();
-    let comparison = Comparison { me: view.me, members, accounts: &topology.accounts, file, configured };
+    let comparison = Comparison {
+        me: view.me,
+        members,
+        accounts: &topology.accounts,
+        file,
+        configured,
+        has_aclfile: !context.config.startup.aclfile.is_empty(),
+        is_password_transient,
+    };
     let overridden =
         Vec::from_iter(comparison.overridden().take(MAX_NAMED).map(|name| printable(&to_bytes(name))));
     peers.settings.overridden.lock().clone_from(&overridden);

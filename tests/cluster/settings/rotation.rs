@@ -97,3 +97,13 @@ fn after_config_set_requirepass_nodes_return_with_either_password() {
     restart(&mut cluster, 2, NEW);
     replace(&mut cluster, 1, NEW);
 }
+
+#[test]
+fn a_password_from_acl_setuser_lasts_although_config_set_had_said_the_same() {
+    let mut cluster = start();
+    (0..NODES).for_each(|n| assert_eq!(said(&cluster, n, "CONFIG SET requirepass new"), "OK"));
+    assert_eq!(said(&cluster, 0, "ACL SETUSER default resetpass >new"), "OK");
+    restart(&mut cluster, 2, &["--requirepass", "old"]);
+    is_good(&cluster, 2, "of these users: default.");
+    accept(&cluster, "old", &[]);
+}

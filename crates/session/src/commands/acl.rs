@@ -233,7 +233,11 @@ fn load(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply
         ));
     }
     let view = context.view().filter(|view| view.topology.version >= FILED_SINCE);
-    let filing = view.map(|view| Filing { node: view.me, cause: Cause::Load, departed: Default::default() });
+    let filing = view.map(|view| Filing {
+        node: view.me,
+        cause: Cause::Load,
+        members: view.topology.nodes.keys().copied().collect(),
+    });
     fulfil(session, context, Wish::Replace(rules, filing), reply)
 }
 

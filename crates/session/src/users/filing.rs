@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use slotcast_base::id::NodeId;
 use slotcast_topology::accounts::{Account, Accounts, AccountsChange, Cause, Filing, to_bytes, to_text};
 
-use crate::users::Rules;
 use crate::users::user::hash;
+use crate::users::{DEFAULT, Rules};
 
 /// Equal for equal rules, whatever the order of the passwords.
 pub fn digest(rules: &[Vec<u8>]) -> String {
@@ -44,6 +44,10 @@ pub struct Comparison<'a> {
     pub file: &'a Rules,
     /// What it said when it last took effect.
     pub configured: &'a Rules,
+    /// Whether the node has an `aclfile`.
+    pub has_aclfile: bool,
+    /// CONFIG SET has changed `requirepass`: both have a password for `default` that the next start may not.
+    pub is_password_transient: bool,
 }
 
 impl Comparison<'_> {
@@ -58,8 +62,11 @@ impl Comparison<'_> {
     pub fn edit(&self, alike: usize) -> AccountsChange {
         let were_loaded = self.accounts.were_just_loaded();
         self.change(Cause::Edit, |name, account| {
-            // The node that loaded it was replaced, or ran an earlier version, and no file is left that says so.
-            let is_orphan = (account.is_loaded || were_loaded && account.rules.is_some())
+            // All nodes were replaced since the load, or it was an earlier version's, and no file is left that says so.
+            let is_orphan = (account.is_loaded || were_loaded)
+                && account.rules.is_some()
+                && self.has_aclfile
+                && self.accounts.loaded_among.is_disjoint(&self.members)
                 && !account.filed.keys().any(|node| self.members.contains(node));
             let is_carried = account.filed.contains_key(&self.me) && alike * 2 > self.members.len()
                 || is_orphan && alike >= self.members.len();
@@ -94,15 +101,15 @@ impl Comparison<'_> {
     }
 
     fn change(&self, cause: Cause, is_meant: impl Fn(&str, &Account) -> bool) -> AccountsChange {
-        let Accounts { revision, users } = self.accounts;
-        let meant = users.iter().filter(|(name, account)| is_meant(name, account));
+        let Accounts { revision, users, .. } = self.accounts;
+        let lasting =
+            users.iter().filter(|(name, _)| !self.is_password_transient || name.as_bytes() != DEFAULT);
+        let meant = lasting.filter(|(name, account)| is_meant(name, account));
         let set = meant.map(|(name, account)| {
             let own = || Some(self.file.get(&to_bytes(name))?.iter().map(|rule| to_text(rule)).collect());
             (name.clone(), if cause == Cause::Confirm { account.rules.clone() } else { own() })
         });
-        let listed = users.values().flat_map(|account| account.filed.keys().copied());
-        let departed = listed.filter(|node| !self.members.contains(node)).collect();
-        let filing = Some(Filing { node: self.me, cause, departed });
+        let filing = Some(Filing { node: self.me, cause, members: self.members.clone() });
         AccountsChange { after: *revision, set: set.collect(), filing, ..AccountsChange::default() }
     }
 }
@@ -121,14 +128,22 @@ mod tests {
 
     /// After a change that gave `app` the rule `#1`: ACL LOAD on a node, or else ACL SETUSER.
     fn accounts(loader: Option<u8>) -> Accounts {
-        let filing = loader.map(|n| Filing { node: node(n), cause: Cause::Load, departed: BTreeSet::new() });
+        let filing = loader.map(|n| Filing { node: node(n), cause: Cause::Load, members: [node(n)].into() });
         let (set, mut accounts) = ([("app".into(), Some(vec!["#1".into()]))].into(), Accounts::default());
         accounts.apply(&AccountsChange { set, filing, ..AccountsChange::default() }).unwrap();
         accounts
     }
 
     fn on_first<'a>(accounts: &'a Accounts, file: &'a Rules) -> Comparison<'a> {
-        Comparison { me: node(1), members: [1, 2, 3].map(node).into(), accounts, file, configured: file }
+        Comparison {
+            me: node(1),
+            members: [1, 2, 3].map(node).into(),
+            accounts,
+            file,
+            configured: file,
+            has_aclfile: true,
+            is_password_transient: false,
+        }
     }
 
     /// The fewest nodes whose edited files change the account.
@@ -140,7 +155,9 @@ mod tests {
     fn only_a_file_that_is_known_to_be_newer_changes_an_account() {
         assert_eq!(needed(&accounts(Some(1))), Some(2));
         assert_eq!(needed(&accounts(Some(2))), None, "the loader knows whether its file was edited");
-        assert_eq!(needed(&accounts(Some(9))), Some(3), "the loader has left");
+        assert_eq!(needed(&accounts(Some(9))), Some(3), "all nodes are new");
+        let partly_replaced = Accounts { loaded_among: [1, 9].map(node).into(), ..accounts(Some(9)) };
+        assert_eq!(needed(&partly_replaced), None, "only the loader may have had the newer file");
         let mut set = accounts(None);
         assert_eq!((needed(&set), on_first(&set, &file("#2")).overridden().count()), (None, 1));
         assert!(on_first(&set, &file("#2")).confirmation().is_empty());

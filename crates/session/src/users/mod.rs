@@ -75,6 +75,8 @@ struct Facts {
     /// What the configuration says; the default user is always there.
     configured: Rules,
     requirepass: String,
+    /// CONFIG SET has changed it.
+    is_password_set: bool,
     accounts: Accounts,
     /// See [`Table::is_behind`].
     is_behind: bool,
@@ -144,8 +146,14 @@ impl Users {
     pub fn new(config: &Config, vocabulary: &'static Vocabulary, mut configured: Rules) -> Arc<Self> {
         let requirepass = config.live().requirepass.clone();
         configured.entry(DEFAULT.to_vec()).or_insert_with(|| default_rules(&requirepass, vocabulary));
-        let facts =
-            Facts { configured, requirepass, accounts: Accounts::default(), is_behind: false, me: None };
+        let facts = Facts {
+            configured,
+            requirepass,
+            accounts: Accounts::default(),
+            is_behind: false,
+            is_password_set: false,
+            me: None,
+        };
         let users = Arc::new(Self {
             vocabulary,
             facts: Mutex::new(facts),
@@ -232,6 +240,17 @@ impl Users {
         facts.accounts.users.get(&to_text(name)).is_some_and(|account| facts.filed(account).is_none())
     }
 
+    /// A user as the cluster has it, where this node follows a file that may be outdated.
+    fn of_cluster(&self, name: &[u8]) -> Option<Arc<User>> {
+        let facts = self.facts.lock();
+        let account =
+            facts.accounts.users.get(&to_text(name)).filter(|account| facts.filed(account).is_some())?;
+        let rules = Vec::from_iter(account.rules.as_ref()?.iter().map(|rule| to_bytes(rule)));
+        // CONFIG SET requirepass changes `default` here, and never its account.
+        let is_own = name == DEFAULT && facts.is_password_set;
+        User::recall(&rules, self.vocabulary).ok().filter(|_| !is_own).map(Arc::new)
+    }
+
     /// The users here, and those that only this node's edited configuration lacks.
     fn names_in_cluster(&self) -> BTreeSet<Vec<u8>> {
         let facts = self.facts.lock();
@@ -300,6 +319,7 @@ impl Users {
             return;
         }
         facts.requirepass = password.to_owned();
+        facts.is_password_set = true;
         if let Some(rules) = facts.configured.get_mut(DEFAULT) {
             *rules = with_password(rules, password, self.vocabulary);
         }

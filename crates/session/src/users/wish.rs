@@ -45,8 +45,11 @@ impl Wish {
         let mut change = AccountsChange { after: table.revision, ..AccountsChange::default() };
         match self {
             Self::Set { name, rules, all_channels } => {
-                let known = table.users.get(name).map(|known| known.user.beginning_with(*all_channels));
-                let user = known.unwrap_or_else(|| User::new(*all_channels));
+                let known =
+                    users.of_cluster(name).or_else(|| table.users.get(name).map(|known| known.user.clone()));
+                let user = known
+                    .as_ref()
+                    .map_or_else(|| User::new(*all_channels), |user| user.beginning_with(*all_channels));
                 let user = user.with(rules.iter().map(Vec::as_slice), users.vocabulary()).map_err(
                     |(rule, why)| {
                         let rule = String::from_utf8_lossy(rule);
@@ -56,7 +59,7 @@ impl Wish {
                     },
                 )?;
                 let rules = user.words();
-                if !table.users.contains_key(name) {
+                if known.is_none() {
                     change.made.insert(to_text(name));
                 }
                 if rules.iter().map(Vec::len).sum::<usize>() > MAX_RULES {
