@@ -10,6 +10,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use slotcast_wire::args::OwnedArgs;
 
+use crate::client::failure::{Failure, first_error};
 use crate::client::reply::{first_reply, printable};
 use crate::client::target::{Address, Target};
 
@@ -107,10 +108,17 @@ impl Connection {
         self.result()
     }
 
+    /// The same, and whether a failure is worth another attempt.
+    pub fn attempt<T: AsRef<[u8]>>(&mut self, words: &[T]) -> Result<OwnedFrame, Failure> {
+        let sent = self.send(words.iter().collect::<OwnedArgs>().encoded());
+        let reply = sent.and_then(|()| self.reply()).map_err(Failure::Passing)?;
+        first_error(std::slice::from_ref(&reply)).map(|()| reply)
+    }
+
     /// Selects a database, unless it is selected: a cluster refuses SELECT.
-    pub fn select(&mut self, database: u64) -> Result<(), String> {
+    pub fn select(&mut self, database: u64) -> Result<(), Failure> {
         if self.database != database {
-            self.command(&["SELECT", &database.to_string()])?;
+            self.attempt(&["SELECT", &database.to_string()])?;
             self.database = database;
         }
         Ok(())

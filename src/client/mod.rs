@@ -3,6 +3,8 @@
 //! Start from [`target::Target`], which is a URL with its login, and [`nodes::Nodes`], which finds the rest of a cluster from there.
 
 pub mod connection;
+pub mod failure;
+pub mod large;
 pub mod nodes;
 pub mod reply;
 pub mod target;

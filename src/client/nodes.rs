@@ -2,13 +2,19 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_wire::slot::SLOTS;
 
 use crate::client::connection::{Connection, PATIENCE};
-use crate::client::reply::{bytes, elements, printable};
+use crate::client::failure::Failure;
+use crate::client::reply::{bytes, elements, field, printable, setting};
 use crate::client::target::{Address, Target};
+
+/// How long after its first failure something is tried again, for a failover or a move to end.
+pub const RETRY_FOR: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// The master of each slot, by number.
 pub type SlotMap = Vec<Option<Address>>;
@@ -39,21 +45,122 @@ pub fn is_no_cluster(error: &str) -> bool {
     error.contains("cluster support disabled")
 }
 
+/// The master that a Sentinel names, if it has just one.
+fn sentinel_master(node: &mut Connection) -> Option<Address> {
+    let reply = node.command(&["SENTINEL", "MASTERS"]).ok()?;
+    let [master] = elements(&reply) else { return None };
+    let value = |name: &[u8]| {
+        let pair = elements(master).chunks_exact(2).find(|pair| bytes(&pair[0]) == name)?;
+        Some(printable(bytes(&pair[1])))
+    };
+    Some(Address { host: value(b"ip")?.into(), port: value(b"port")?.parse().ok()? })
+}
+
 /// All nodes that a target leads to.
 pub struct Nodes {
     /// The one that was asked first.
     pub target: Target,
-    /// Empty: no cluster, the target has all keys.
+    /// Who is asked for the layout, before the masters that are known.
+    seeds: Vec<Address>,
+    /// The one that has told it last, or that a Sentinel has named.
+    entry: Address,
+    /// Empty: no cluster, `entry` has all keys.
     slots: SlotMap,
     open: BTreeMap<Address, Connection>,
+    patience: Duration,
+    retry_for: Duration,
 }
 
 impl Nodes {
     /// Asks one of them.
     pub fn ask(target: Target) -> Result<Self, String> {
-        let mut nodes = Self { target, slots: Vec::new(), open: BTreeMap::new() };
+        let mut nodes = Self { retry_for: RETRY_FOR, ..Self::only(target, PATIENCE) };
         nodes.refresh()?;
+        if nodes.is_cluster() {
+            nodes.seeds.extend(nodes.others());
+        }
         Ok(nodes)
+    }
+
+    /// The other nodes that are up. CLUSTER SLOTS names only masters, and a cluster with one shard has no second one.
+    fn others(&self) -> Vec<Address> {
+        let listed = self.command(&["CLUSTER", "NODES"]).unwrap_or(OwnedFrame::Null);
+        let address = |line: &str| {
+            let mut words = line.split(' ').skip(1);
+            let ((host, port), flags) = (words.next()?.split('@').next()?.rsplit_once(':')?, words.next()?);
+            let address = Address { host: printable(host.as_bytes()).into(), port: port.parse().ok()? };
+            (!flags.contains("fail") && address != self.entry).then_some(address)
+        };
+        String::from_utf8_lossy(bytes(&listed)).lines().filter_map(address).collect()
+    }
+
+    /// Just this server, whatever it is part of. Nothing is tried again.
+    pub fn only(target: Target, patience: Duration) -> Self {
+        let (entry, seeds) = (target.address.clone(), vec![target.address.clone()]);
+        Self {
+            target,
+            seeds,
+            entry,
+            slots: Vec::new(),
+            open: BTreeMap::new(),
+            patience,
+            retry_for: Duration::ZERO,
+        }
+    }
+
+    /// A node that has answered lately.
+    pub fn entry(&self) -> &Address {
+        &self.entry
+    }
+
+    /// Goes over to the standalone ports of a cluster's nodes, which alone have further databases; whether there are any.
+    pub fn use_standalone_ports(&mut self) -> bool {
+        let ports = Vec::from_iter(self.seeds.iter().filter_map(|node| self.standalone_port(node)));
+        let Some(first) = ports.first().cloned() else { return false };
+        (self.entry, self.seeds, self.slots) = (first, ports, Vec::new());
+        true
+    }
+
+    fn standalone_port(&self, node: &Address) -> Option<Address> {
+        let name = if self.target.tls.is_some() { "tls-standalone-port" } else { "standalone-port" };
+        let port =
+            setting(&self.command_at(node, &["CONFIG", "GET", name]).ok()?).filter(|port| *port != 0)?;
+        let standalone = Address { port, ..node.clone() };
+        // Where ports are mapped, that number may lead to another server.
+        let run_id = |address| field(&self.command_at(address, &["INFO", "server"]).ok()?, "run_id");
+        (run_id(node)? == run_id(&standalone)?).then(|| standalone.clone())
+    }
+
+    /// Repeats an attempt while its failure may pass, and asks in between who serves what.
+    pub fn retrying<T>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut since = None;
+        loop {
+            match attempt(self) {
+                Err(Failure::Passing(_))
+                    if since.get_or_insert_with(Instant::now).elapsed() < self.retry_for => {}
+                ended => return ended,
+            }
+            std::thread::sleep(PAUSE);
+            let _ = self.refresh(); // or what is known is tried again
+        }
+    }
+
+    /// The same on the connection to whoever serves a slot. A failure closes it, as replies may be left unread.
+    pub fn at_slot<T>(
+        &mut self,
+        database: u64,
+        slot: u16,
+        mut attempt: impl FnMut(&mut Connection) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        self.retrying(|nodes| {
+            let unserved = || Failure::Passing(format!("no node serves slot {slot}"));
+            let address = nodes.of(slot).cloned().ok_or_else(unserved)?;
+            let node = nodes.node(&address).map_err(|why| Failure::Passing(format!("{address}: {why}")))?;
+            node.select(database).and_then(|()| attempt(node)).inspect_err(|_| nodes.forget(&address))
+        })
     }
 
     /// Whether there may be several.
@@ -68,7 +175,7 @@ impl Nodes {
 
     /// Who serves a slot, as far as that is known.
     pub fn of(&self, slot: u16) -> Option<&Address> {
-        if self.is_cluster() { self.slots.get(slot as usize)?.as_ref() } else { Some(&self.target.address) }
+        if self.is_cluster() { self.slots.get(slot as usize)?.as_ref() } else { Some(&self.entry) }
     }
 
     /// Those that serve slots.
@@ -81,13 +188,17 @@ impl Nodes {
     pub fn node(&mut self, address: &Address) -> Result<&mut Connection, String> {
         Ok(match self.open.entry(address.clone()) {
             Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(place) => place.insert(Connection::open(address, &self.target, PATIENCE)?),
+            Entry::Vacant(place) => place.insert(Connection::open(address, &self.target, self.patience)?),
         })
     }
 
-    /// One request on a new connection to the target: an older one may have been idle for too long. An error names the target.
+    /// One request on a new connection to any node: an older one may have been idle for too long. An error names the node.
     pub fn command<T: AsRef<[u8]>>(&self, words: &[T]) -> Result<OwnedFrame, String> {
-        let address = &self.target.address;
+        self.command_at(&self.entry, words)
+    }
+
+    /// The same to this node.
+    pub fn command_at<T: AsRef<[u8]>>(&self, address: &Address, words: &[T]) -> Result<OwnedFrame, String> {
         let reply =
             Connection::open(address, &self.target, PATIENCE).and_then(|mut node| node.command(words));
         reply.map_err(|error| format!("{address}: {error}"))
@@ -100,23 +211,36 @@ impl Nodes {
 
     /// Asks again who serves what: the one that was asked first, or another that was known.
     pub fn refresh(&mut self) -> Result<(), String> {
-        let mut addresses = [vec![self.target.address.clone()], self.masters()].concat();
-        addresses.dedup();
+        let mut addresses = self.seeds.clone();
+        addresses.extend(self.masters().into_iter().filter(|master| !self.seeds.contains(master)));
         let mut why = String::new();
         for address in addresses {
-            match self.node(&address).and_then(|node| node.command(&["CLUSTER", "SLOTS"])) {
-                Ok(reply) => {
-                    self.slots = slot_map(&reply, &address);
+            match self.layout(&address) {
+                Ok(layout) => {
+                    (self.entry, self.slots) = layout;
                     return Ok(());
                 }
-                Err(error) if is_no_cluster(&error) => return Ok(()),
                 Err(error) => {
                     self.forget(&address);
+                    // One that is silent would take all patience each time.
+                    self.seeds.sort_by_key(|seed| *seed == address);
                     why = format!("{address}: {error}");
                 }
             }
         }
         Err(why)
+    }
+
+    fn layout(&mut self, address: &Address) -> Result<(Address, SlotMap), String> {
+        let node = self.node(address)?;
+        match node.command(&["CLUSTER", "SLOTS"]) {
+            Ok(reply) => Ok((address.clone(), slot_map(&reply, address))),
+            Err(error) if is_no_cluster(&error) => Ok((address.clone(), Vec::new())),
+            Err(error) if error.contains("unknown command") => {
+                Ok((sentinel_master(node).ok_or(error)?, Vec::new()))
+            }
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -71,6 +71,11 @@ pub fn field(reply: &OwnedFrame, name: &str) -> Option<String> {
     Some(printable(value.as_bytes()))
 }
 
+/// The value in the reply to a CONFIG GET of one setting.
+pub fn setting<T: std::str::FromStr>(reply: &OwnedFrame) -> Option<T> {
+    printable(bytes(elements(reply).get(1)?)).parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

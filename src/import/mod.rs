@@ -3,27 +3,31 @@
 //!
 //! All files are checked before the first key is sent. Keys then go a round at a time; a round is bounded in bytes and goes to all nodes
 //! at once. What a node didn't take because slots have moved, or because it is gone, is sent again for a while; keys that are there
-//! already stay as they are unless they are to be replaced.
+//! already stay as they are unless they are to be replaced. At the end the keys are counted that are still there.
 
 mod aof;
 pub mod checked;
 pub mod load;
 pub mod progress;
-pub mod round;
+mod recount;
+mod round;
+mod sender;
 pub mod source;
+pub mod tally;
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use slotcast_base::time::Clock;
 use slotcast_keyspace::rdb::payload::dump_libraries;
-use tracing::info;
+use tracing::{info, warn};
 
+use crate::client::failure::Failure;
 use crate::client::nodes::Nodes;
 use crate::client::target::Target;
-use crate::import::checked::Checked;
-use crate::import::round::{Outgoing, Round, Tally};
+use crate::import::checked::{Checked, each_key, libraries};
+use crate::import::recount::recount;
+use crate::import::sender::Sender;
 use crate::import::source::Source;
+use crate::import::tally::Tally;
 
 /// Between two lines of the log, where no progress bar is shown.
 const PROGRESS: Duration = Duration::from_secs(2);
@@ -38,98 +42,134 @@ pub struct Import {
     pub replace: bool,
 }
 
+/// An import that has come to the end of its files.
+pub struct Report {
+    /// What became of the keys that were not refused.
+    pub keys: Tally,
+    /// What became of the libraries of functions.
+    pub libraries: Tally,
+    refusals: Vec<String>,
+}
+
+impl Report {
+    /// An error that names the refused keys, if there are any.
+    pub fn completeness(&self) -> Result<(), String> {
+        match self.refusals.len() {
+            0 => Ok(()),
+            count => Err(format!("{count} keys were refused:\n{}", self.refusals.join("\n"))),
+        }
+    }
+}
+
 impl Import {
     /// Does it; returns what became of the keys, and of the libraries of functions. An error is for people.
     pub fn run(&self) -> Result<(Tally, Tally), String> {
-        let checked = self.check()?;
-        let mut nodes = Nodes::ask(self.target.clone())?;
-        if nodes.is_cluster() && self.target.database > 0 {
-            return Err(format!(
-                "the URL names database {}, but a cluster has database 0 only",
-                self.target.database
-            ));
-        }
-        for Checked { path, keys, last_database, .. } in &checked {
-            let further = format!("{} has keys in database {last_database}", path.display());
-            match last_database {
-                0 => {}
-                _ if nodes.is_cluster() => {
-                    return Err(format!("{further}, but a cluster has database 0 only"));
-                }
-                _ if self.target.database > 0 => return Err(format!("{further}, so the URL can name none")),
-                _ => {}
-            }
-            // Before anything changes: a server may have fewer databases, and a standalone port only one.
-            if !nodes.is_cluster() {
-                let selected =
-                    nodes.node(&self.target.address)?.select(self.target.database.max(*last_database));
-                selected.map_err(|error| format!("{}: {error}", self.target.address))?;
-            }
-            info!(keys, "{} is whole; its keys go to {}", path.display(), self.target.address);
-        }
-        let begun = Instant::now();
-        let libraries = self.send_libraries(&checked, &mut nodes)?;
-        let keys = self.send_keys(&checked, &mut nodes)?;
-        let (Tally { restored, kept }, seconds) = (keys, begun.elapsed().as_secs_f32());
-        info!(restored, kept, seconds, "done; kept are keys that were there already");
-        Ok((keys, libraries))
+        let files = Checked::all(&self.sources)?;
+        let report = send(&files, &mut Nodes::ask(self.target.clone())?, self.replace)?;
+        report.completeness().map(|()| (report.keys, report.libraries))
     }
+}
 
-    fn check(&self) -> Result<Vec<Checked>, String> {
-        let (now, bar) = (
-            Clock::System.machine(),
-            progress::bytes("checking", self.sources.iter().map(Source::bytes).sum()),
+/// The same for files that are checked already.
+pub fn send(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<Report, String> {
+    reach_databases(files, nodes)?;
+    for file in files {
+        info!(keys = file.keys(), "{} is whole; its keys go to {}", file.path.display(), nodes.entry());
+    }
+    let begun = Instant::now();
+    let libraries = send_libraries(files, nodes, replace)?;
+    let (keys, refusals) = send_keys(files, nodes, replace)?;
+    let (Tally { restored, kept, expired, gone }, seconds) = (keys, begun.elapsed().as_secs_f32());
+    info!(restored, kept, expired, gone, seconds, "done; kept are keys that were there already");
+    if gone > 0 {
+        warn!(
+            "{gone} keys were sent but are gone: evicted because maxmemory is too low for them, or removed by a client"
         );
-        let check = |source| {
-            let before = bar.position();
-            Checked::read(source, now, &|bytes| bar.set_position(before + bytes))
-        };
-        self.sources.iter().map(check).collect()
     }
+    Ok(Report { keys, libraries, refusals })
+}
 
-    /// Each master needs each library, and each file of a cluster's backup has them all.
-    fn send_libraries(&self, checked: &[Checked], nodes: &mut Nodes) -> Result<Tally, String> {
-        let mut tally = Tally::default();
-        for text in BTreeSet::from_iter(checked.iter().flat_map(|checked| &checked.libraries)) {
-            // FUNCTION LOAD refuses some libraries that an earlier release has accepted, and written to a backup.
-            let dump = dump_libraries([&text[..]].into_iter());
-            let words: [&[u8]; 4] =
-                [b"FUNCTION", b"RESTORE", &dump, if self.replace { b"REPLACE" } else { b"APPEND" }];
-            let (masters, mut is_new) = (nodes.masters(), false);
+/// Makes sure, before anything changes, that the servers have all databases that are needed.
+fn reach_databases(files: &[Checked], nodes: &mut Nodes) -> Result<(), String> {
+    let named = nodes.target.database;
+    let further =
+        files.iter().filter(|file| file.last_database() > 0).max_by_key(|file| file.last_database());
+    let last = further.map_or(named, Checked::last_database);
+    let need = match further {
+        Some(file) => format!("{} has keys in database {last}", file.path.display()),
+        None if named > 0 => format!("the URL names database {named}"),
+        None => return Ok(()),
+    };
+    if further.is_some() && named > 0 {
+        return Err(format!("{need}, so the URL can name none"));
+    }
+    if nodes.is_cluster() && !nodes.use_standalone_ports() {
+        return Err(format!(
+            "{need}, but a cluster has database 0 only, except with one shard at a standalone-port: name that port"
+        ));
+    }
+    let selected = nodes.at_slot(last, 0, |_| Ok(()));
+    selected.map_err(|why| format!("{need}, but {}: {}", nodes.entry(), String::from(why)))
+}
+
+/// Each master needs each library.
+fn send_libraries(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<Tally, String> {
+    let mut tally = Tally::default();
+    for text in libraries(files) {
+        // FUNCTION LOAD refuses some libraries that an earlier release has accepted, and written to a backup.
+        let dump = dump_libraries([&text[..]].into_iter());
+        let words: [&[u8]; 4] =
+            [b"FUNCTION", b"RESTORE", &dump, if replace { b"REPLACE" } else { b"APPEND" }];
+        let mut is_new = false;
+        nodes.retrying(|nodes| {
+            let masters = nodes.masters();
             if masters.is_empty() {
-                return Err(format!("{}: its cluster serves no slots yet", self.target.address));
+                return Err(Failure::Passing(format!("{}: its cluster serves no slots yet", nodes.entry())));
             }
             for master in masters {
-                match nodes.node(&master).and_then(|node| node.command(&words)) {
+                match nodes.node(&master).map_err(Failure::Passing).and_then(|node| node.attempt(&words)) {
                     Ok(_) => is_new = true,
-                    Err(error) if error.contains("already exists") => {}
-                    Err(error) => return Err(format!("{master}: {error}")),
+                    Err(Failure::Lasting(why)) if why.contains("already exists") => {}
+                    Err(Failure::Lasting(why)) => return Err(Failure::Lasting(format!("{master}: {why}"))),
+                    Err(Failure::Passing(why)) => {
+                        nodes.forget(&master);
+                        return Err(Failure::Passing(format!("{master}: {why}")));
+                    }
                 }
             }
-            *(if is_new { &mut tally.restored } else { &mut tally.kept }) += 1;
-        }
-        Ok(tally)
-    }
-
-    fn send_keys(&self, checked: &[Checked], nodes: &mut Nodes) -> Result<Tally, String> {
-        let total = checked.iter().map(|checked| checked.keys).sum();
-        let (bar, mut told) = (progress::keys("sending", total), Instant::now());
-        let (mut round, mut tally) = (Round::default(), Tally::default());
-        let take = &mut |mut key: Outgoing<'_>| {
-            key.database += self.target.database;
-            if !round.takes(&key) {
-                round.send(nodes, &mut tally)?;
-                bar.set_position(tally.total());
-                if bar.is_hidden() && told.elapsed() >= PROGRESS {
-                    told = Instant::now();
-                    info!("{} % done", tally.total() * 100 / total.max(1));
-                }
-            }
-            round.add(key, self.replace);
             Ok(())
-        };
-        checked.iter().try_for_each(|checked| checked.each(take))?;
-        round.send(nodes, &mut tally)?;
-        Ok(tally)
+        })?;
+        *(if is_new { &mut tally.restored } else { &mut tally.kept }) += 1;
     }
+    Ok(tally)
+}
+
+/// Returns the counts, and a sentence on each refused key.
+fn send_keys(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<(Tally, Vec<String>), String> {
+    let (total, database) = (files.iter().map(Checked::keys).sum(), nodes.target.database);
+    let (bar, mut told) = (progress::keys("sending", total), Instant::now());
+    let mut sender = Sender::new(nodes, replace);
+    each_key(files, database, &mut |position, key| {
+        bar.set_position(position as u64);
+        if told.elapsed() >= PROGRESS {
+            told = Instant::now();
+            if bar.is_hidden() {
+                info!("{} % done", position as u64 * 100 / total.max(1));
+            }
+        }
+        sender.send(position, key)
+    })?;
+    sender.flush()?;
+    drop(bar);
+    let Sender { mut tally, restored, refusals, .. } = sender;
+    tally.expired += files.iter().map(|file| file.expired).sum::<u64>();
+    if tally.restored > 0 {
+        match recount(nodes, files, database, &restored, tally) {
+            Ok(counted) => tally = counted,
+            Err(why) => {
+                warn!("the keys are counted as they were sent, and some may have been evicted since: {why}")
+            }
+        }
+    }
+    Ok((tally, refusals))
 }

@@ -1,175 +1,116 @@
-//! Keys on their way: a bounded number at a time, each node's in one go.
+//! Requests about keys on their way: a bounded number at a time, each node's in one go, and again until a node answers them.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use redis_protocol::resp2::types::OwnedFrame;
-use slotcast_base::time::Millis;
-use slotcast_keyspace::rdb::payload::dump;
-use slotcast_keyspace::reclaim::uses::Past;
-use slotcast_keyspace::types::value::ValueRef;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::slot::slot_of;
 
+use crate::client::failure::{Failure, is_passing};
 use crate::client::nodes::Nodes;
 use crate::client::reply::printable;
 use crate::client::target::Address;
 
-/// Bytes and keys of a round; one long value may be more.
+/// A round ends with the request that gives it so many bytes or requests.
 const BYTES: usize = 4 << 20;
-const KEYS: usize = 4096;
-/// How long keys are sent again that nobody takes.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(200);
-/// Codes of errors after which a request may be sent again.
-const AGAIN: [&str; 7] = ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "UNCERTAIN", "MASTERDOWN"];
+const REQUESTS: usize = 4096;
 
-/// What has become of keys.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Tally {
-    /// They have the file's value.
-    pub restored: u64,
-    /// They were there, and are as they were.
-    pub kept: u64,
-}
-
-impl Tally {
-    /// All.
-    pub fn total(&self) -> u64 {
-        self.restored + self.kept
-    }
-}
-
-/// A key that is to be sent.
-pub struct Outgoing<'a> {
+/// A request whose first argument is its key.
+pub struct Request<T> {
     /// The database it goes to.
     pub database: u64,
-    /// Its name.
-    pub name: &'a [u8],
-    /// What it holds.
-    pub value: ValueRef<'a>,
-    /// When it expires.
-    pub deadline: Option<Millis>,
-    /// What was remembered of its uses.
-    pub past: Past,
+    /// The command and its arguments.
+    pub words: OwnedArgs,
+    /// What its sender wants back with the reply.
+    pub tag: T,
+    /// Whether an earlier attempt may have been executed.
+    pub is_repeat: bool,
 }
 
-struct Request {
-    slot: u16,
-    name: Vec<u8>,
-    bytes: Vec<u8>,
-}
+/// Requests with their replies.
+type Answered<T> = Vec<(Request<T>, OwnedFrame)>;
 
-/// See the module's documentation.
+/// Requests that are sent together.
 #[derive(Default)]
-pub struct Round {
-    requests: Vec<Request>,
+pub struct Round<T> {
+    /// By database: a file may change between them at every key.
+    requests: BTreeMap<u64, Vec<Request<T>>>,
+    count: usize,
     bytes: usize,
-    database: u64,
 }
 
-impl Round {
-    /// Whether a key can still come along.
-    pub fn takes(&self, key: &Outgoing<'_>) -> bool {
-        self.requests.is_empty()
-            || (self.bytes < BYTES && self.requests.len() < KEYS && self.database == key.database)
+impl<T> Round<T> {
+    /// Whether it is time to send it.
+    pub fn is_full(&self) -> bool {
+        self.bytes >= BYTES || self.count >= REQUESTS
     }
 
-    /// Takes a key along.
-    pub fn add(&mut self, key: Outgoing<'_>, replace: bool) {
-        let deadline = key.deadline.unwrap_or(0).to_string();
-        let Past { idle, frequency } = key.past;
-        let (idle, frequency) = (idle.map(|idle| idle.to_string()), frequency.map(|often| often.to_string()));
-        let payload = dump(key.value);
-        let mut words: Vec<&[u8]> = vec![b"RESTORE", key.name, deadline.as_bytes(), &payload, b"ABSTTL"];
-        match (&idle, &frequency) {
-            (Some(idle), _) => words.extend([&b"IDLETIME"[..], idle.as_bytes()]),
-            (None, Some(frequency)) => words.extend([&b"FREQ"[..], frequency.as_bytes()]),
-            (None, None) => {}
-        }
-        words.extend(replace.then_some(&b"REPLACE"[..]));
-        let bytes = words.iter().collect::<OwnedArgs>().into_parts().0;
-        self.bytes += bytes.len();
-        self.database = key.database;
-        self.requests.push(Request { slot: slot_of(key.name), name: key.name.to_vec(), bytes });
+    /// Takes a request along.
+    pub fn add(&mut self, database: u64, words: &[&[u8]], tag: T) {
+        let words: OwnedArgs = words.iter().collect();
+        self.bytes += words.encoded().len();
+        self.count += 1;
+        self.requests.entry(database).or_default().push(Request { database, words, tag, is_repeat: false });
     }
 
-    /// Sends all, until all are there.
-    pub fn send(&mut self, nodes: &mut Nodes, tally: &mut Tally) -> Result<(), String> {
-        self.bytes = 0;
-        let since = Instant::now();
-        let mut left = std::mem::take(&mut self.requests);
-        loop {
-            let mut why = String::new();
-            left = self.try_once(left, nodes, tally, &mut why)?;
-            if left.is_empty() {
-                return Ok(());
-            }
-            if since.elapsed() > PATIENCE {
-                return Err(format!("{} keys are not taken: {why}", left.len()));
-            }
-            std::thread::sleep(PAUSE);
-            let _ = nodes.refresh(); // or what is known is tried again
+    /// Sends all, and is empty then. No reply is an error that passes.
+    pub fn send(&mut self, nodes: &mut Nodes) -> Result<Answered<T>, String> {
+        let mut answered = Vec::with_capacity(self.count);
+        (self.count, self.bytes) = (0, 0);
+        for (database, mut left) in std::mem::take(&mut self.requests) {
+            nodes.retrying(|nodes| try_once(nodes, database, &mut left, &mut answered))?;
+        }
+        Ok(answered)
+    }
+}
+
+/// Sends each node its part, then reads all their replies. What is to be sent again stays in `left`.
+fn try_once<T>(
+    nodes: &mut Nodes,
+    database: u64,
+    left: &mut Vec<Request<T>>,
+    answered: &mut Answered<T>,
+) -> Result<(), Failure> {
+    let (mut parts, mut why) = (BTreeMap::<Address, Vec<_>>::new(), "no node serves their slots".to_owned());
+    for request in std::mem::take(left) {
+        match nodes.of(slot_of(request.words.as_args().at(1))) {
+            Some(address) => parts.entry(address.clone()).or_default().push(request),
+            None => left.push(request),
         }
     }
-
-    /// Sends each node its part, then reads all their answers. Gives what is to be sent again, and why.
-    fn try_once(
-        &self,
-        requests: Vec<Request>,
-        nodes: &mut Nodes,
-        tally: &mut Tally,
-        why: &mut String,
-    ) -> Result<Vec<Request>, String> {
-        let (mut parts, mut again) = (BTreeMap::<Address, Vec<Request>>::new(), Vec::new());
-        for request in requests {
-            match nodes.of(request.slot) {
-                Some(address) => parts.entry(address.clone()).or_default().push(request),
-                None => again.push(request),
-            }
-        }
-        let sent: Vec<_> = parts
-            .keys()
-            .map(|address| (address.clone(), self.give(nodes, address, &parts[address])))
-            .collect();
-        for (address, sent) in sent {
-            let requests = parts.remove(&address).unwrap_or_default();
-            let mut lost = sent.err();
-            for request in requests {
-                let reply = match &lost {
-                    None => nodes.node(&address).and_then(|node| node.reply()),
-                    Some(why) => Err(why.clone()),
-                };
-                match reply {
-                    Ok(OwnedFrame::SimpleString(_)) => tally.restored += 1,
-                    Ok(OwnedFrame::Error(error)) if error.starts_with("BUSYKEY") => tally.kept += 1,
-                    Ok(OwnedFrame::Error(error))
-                        if AGAIN.contains(&error.split(' ').next().unwrap_or("")) =>
-                    {
-                        *why = printable(error.as_bytes());
-                        again.push(request);
-                    }
-                    Ok(other) => {
-                        let error =
-                            if let OwnedFrame::Error(error) = &other { error } else { "an unknown reply" };
-                        let error = printable(error.as_bytes());
-                        return Err(format!("{address}: the key {}: {error}", request.name.escape_ascii()));
-                    }
-                    Err(error) => {
-                        nodes.forget(&address);
-                        *why = format!("{address}: {error}");
-                        lost = Some(error);
-                        again.push(request);
-                    }
+    let errors =
+        Vec::from_iter(parts.iter().map(|(address, part)| give(nodes, address, database, part).err()));
+    for ((address, requests), mut lost) in parts.into_iter().zip(errors) {
+        for mut request in requests {
+            match lost.clone().map_or_else(|| nodes.node(&address).and_then(|node| node.reply()), Err) {
+                Ok(OwnedFrame::Error(error)) if is_passing(&error) => {
+                    why = printable(error.as_bytes());
+                    request.is_repeat |= error.starts_with("UNCERTAIN");
+                    left.push(request);
+                }
+                Ok(reply) => answered.push((request, reply)),
+                Err(error) => {
+                    nodes.forget(&address);
+                    why = format!("{address}: {error}");
+                    lost = Some(error);
+                    left.push(Request { is_repeat: true, ..request });
                 }
             }
         }
-        Ok(again)
     }
+    match left.len() {
+        0 => Ok(()),
+        count => Err(Failure::Passing(format!("{count} keys are not taken: {why}"))),
+    }
+}
 
-    fn give(&self, nodes: &mut Nodes, address: &Address, requests: &[Request]) -> Result<(), String> {
-        let node = nodes.node(address)?;
-        node.select(self.database)?;
-        node.send(&requests.iter().flat_map(|request| &request.bytes).copied().collect::<Vec<u8>>())
-    }
+fn give<T>(
+    nodes: &mut Nodes,
+    address: &Address,
+    database: u64,
+    requests: &[Request<T>],
+) -> Result<(), String> {
+    let node = nodes.node(address)?;
+    node.select(database)?;
+    node.send(&Vec::from_iter(requests.iter().map(|request| request.words.encoded())).concat())
 }

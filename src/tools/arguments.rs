@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_net::tls::Settings;
 
 use crate::client::target::{Credentials, Target};
@@ -20,7 +21,22 @@ pub fn subcommands() -> Vec<Command> {
     let status = client("status", "Show the nodes and health of a cluster or a single node").arg(&url);
     let backup =
         client("backup", "Save the keys, functions and users of a running cluster or node to a folder")
-            .args([url.clone(), folder.clone().help("A new or empty folder"), no_users.clone()]);
+            .override_usage("slotcast backup [OPTIONS] <URL> <DIR>\n       slotcast backup --check <DIR>")
+            .args([url.clone(), folder.clone().help("A new or empty folder"), no_users.clone()])
+            .arg(
+                option(
+                    "format",
+                    "SERVER",
+                    "Which other server is to load expiring hash fields from the files",
+                )
+                .value_parser(["redis", "valkey"])
+                .default_value("redis"),
+            )
+            .arg(
+                option("check", "DIR", "Read a backup back whole, and say what it holds")
+                    .value_parser(value_parser!(PathBuf))
+                    .conflicts_with_all(["URL", "DIR", "format", "no-users"]),
+            );
     let restore = client("restore", "Bring a backup into a running cluster or node")
         .args([folder.help("A backup, or a folder of RDB files or append-only files"), url, no_users])
         .arg(switch("replace", "Give keys, functions and users that exist the backup's values"))
@@ -113,14 +129,22 @@ pub fn target(matches: &ArgMatches) -> Result<Target, String> {
 }
 
 /// The folder of a backup.
-pub fn folder(matches: &ArgMatches) -> Result<&Path, String> {
-    let folder = matches.get_one::<PathBuf>("DIR").map_or(Path::new(""), PathBuf::as_path);
+pub fn folder<'a>(matches: &'a ArgMatches, argument: &str) -> Result<&'a Path, String> {
+    let folder = matches.get_one::<PathBuf>(argument).map_or(Path::new(""), PathBuf::as_path);
     // An error that names the folder would show the URL's password.
     match folder.to_string_lossy().contains("://") {
         true => {
             Err("a URL stands where the folder belongs: it is `backup URL DIR` and `restore DIR URL`".into())
         }
         false => Ok(folder),
+    }
+}
+
+/// How `backup` is to write its files.
+pub fn dialect(matches: &ArgMatches) -> Dialect {
+    match matches.get_one::<String>("format").map(String::as_str) {
+        Some("valkey") => Dialect::Valkey,
+        _ => Dialect::Redis,
     }
 }
 

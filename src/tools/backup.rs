@@ -1,50 +1,58 @@
-//! `slotcast backup URL DIR`: one RDB file from each master of a cluster, or one of a single node, and the users.
+//! `slotcast backup URL DIR`: one RDB file from each master of a cluster, or one of a single node or a standalone port, and the users.
 
-use std::collections::BTreeSet;
 use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::Path;
 
 use indicatif::HumanBytes;
-use slotcast_base::time::Clock;
+use slotcast_keyspace::rdb::dialect::Dialect;
 use tracing::warn;
 
 use crate::client::connection::{Connection, PATIENCE};
-use crate::client::nodes::Nodes;
+use crate::client::failure::Failure;
+use crate::client::nodes::{Nodes, RETRY_FOR};
 use crate::client::reply::field;
 use crate::client::target::{Address, Target};
-use crate::import::checked::Checked;
+use crate::import::checked::{Checked, libraries};
 use crate::import::progress;
-use crate::import::source::Source;
 use crate::tools::archive::{Draft, USERS};
 use crate::tools::output::say;
-use crate::tools::sync::Failure;
+use crate::tools::sync::Answer;
 use crate::tools::{scan, sync, users};
 
-/// How long after its first failure a cluster's backup is begun again, for a failover or a move to end.
-const RETRY_FOR: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(500);
-
 /// Does it, and prints what the folder holds.
-pub fn run(target: Target, folder: &Path, with_users: bool) -> Result<(), String> {
+pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) -> Result<(), String> {
     if target.database != 0 {
         return Err("a backup has all databases, so its URL names none".into());
     }
     let mut nodes = Nodes::ask(target)?;
     let users = if with_users { users::fetch(&nodes)? } else { Vec::new() };
     let mut draft = Draft::begin(folder)?;
-    let files = if nodes.is_cluster() {
-        cluster(&mut nodes, &mut draft)?
-    } else {
-        vec![single(&nodes.target, &mut draft)?]
+    let scanned = match fetch(&mut nodes, &mut draft)? {
+        Answer::File => None,
+        Answer::Refusal(why) if nodes.is_cluster() => return Err(why),
+        Answer::Refusal(why) => {
+            scan_instead(&nodes, &mut draft)?;
+            Some(format!("The keys were scanned one by one, after this refusal: {why}"))
+        }
     };
-    let (keys, libraries) = verify(&files)?;
+    let mut files = draft.check()?;
+    let is_by_slot = files.iter().any(|file| file.is_before_format_6);
+    let torn = scanned.or(is_by_slot.then(|| "A node of an earlier release has sent it slot by slot".into()));
+    if dialect == Dialect::Valkey {
+        draft.rewrite_for_valkey()?;
+        files = draft.check()?;
+    }
     if with_users {
         let (mut file, path) = draft.create(USERS)?;
         let text: Vec<u8> = users.iter().flat_map(|line| line.iter().chain(b"\n")).copied().collect();
         file.write_all(&text).map_err(|error| format!("{}: {error}", path.display()))?;
     }
-    let (size, users) = (HumanBytes(draft.finish(nodes.target.address.to_string())?), users.len());
+    let size = HumanBytes(draft.finish(nodes.target.address.to_string(), &files, torn.is_none())?);
+    if let Some(why) = torn {
+        warn!("this backup is not from one moment: a write to several keys may be there in part. {why}");
+    }
+    let (keys, libraries, users) =
+        (files.iter().map(Checked::keys).sum::<u64>(), libraries(&files).len(), users.len());
     say(format_args!(
         "{keys} keys, {libraries} function libraries and {users} users are in {} ({size})",
         folder.display()
@@ -52,36 +60,31 @@ pub fn run(target: Target, folder: &Path, with_users: bool) -> Result<(), String
     Ok(())
 }
 
-fn single(target: &Target, draft: &mut Draft) -> Result<PathBuf, String> {
-    let (file, path) = draft.create("keys-1.rdb")?;
+fn scan_instead(nodes: &Nodes, draft: &mut Draft) -> Result<(), String> {
+    draft.clear();
+    let ((file, _), address) = (draft.create("keys-1.rdb")?, nodes.entry());
     let fetched =
-        Connection::open(&target.address, target, PATIENCE).and_then(|mut node| scan::fetch(&mut node, file));
-    fetched.map(|()| path).map_err(|error| format!("{}: {error}", target.address))
+        Connection::open(address, &nodes.target, PATIENCE).and_then(|mut node| scan::fetch(&mut node, file));
+    fetched.map_err(|error| format!("{address}: {error}"))
 }
 
-fn cluster(nodes: &mut Nodes, draft: &mut Draft) -> Result<Vec<PathBuf>, String> {
-    let mut first_failure: Option<Instant> = None;
-    loop {
-        match attempt(nodes, draft) {
-            Ok(files) => return Ok(files),
-            Err(Failure::Lasting(why)) => return Err(why),
-            Err(Failure::Passing(why)) => match first_failure {
-                Some(since) if since.elapsed() > RETRY_FOR => return Err(why),
-                Some(_) => {}
-                None => {
-                    warn!("{why}; trying again for {} s", RETRY_FOR.as_secs());
-                    first_failure = Some(Instant::now());
-                }
-            },
-        }
+/// Begins again after a failover or a move.
+fn fetch(nodes: &mut Nodes, draft: &mut Draft) -> Result<Answer, Failure> {
+    let mut has_warned = false;
+    nodes.retrying(|nodes| {
         draft.clear();
-        std::thread::sleep(PAUSE);
-        let _ = nodes.refresh(); // or what is known is tried again
-    }
+        let answer = attempt(nodes, draft);
+        if let Err(Failure::Passing(why)) = &answer
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            warn!("{why}; trying again for {} s", RETRY_FOR.as_secs());
+        }
+        answer
+    })
 }
 
 /// Asks all masters at the same time, so that their files are from about the same moment.
-fn attempt(nodes: &Nodes, draft: &mut Draft) -> Result<Vec<PathBuf>, Failure> {
+fn attempt(nodes: &Nodes, draft: &mut Draft) -> Result<Answer, Failure> {
     if nodes.slots().contains(&None) {
         return Err(Failure::Passing("not all slots are served".into()));
     }
@@ -90,9 +93,9 @@ fn attempt(nodes: &Nodes, draft: &mut Draft) -> Result<Vec<PathBuf>, Failure> {
     let files = (1..=masters.len()).map(|number| draft.create(&format!("keys-{number}.rdb")));
     let files = files.collect::<Result<Vec<_>, _>>().map_err(Failure::Lasting)?;
     let (target, slots) = (&nodes.target, nodes.slots());
-    std::thread::scope(|scope| {
-        let threads = masters.iter().zip(files).map(|(master, (mut file, path))| {
-            let fetch = move || sync::fetch((master, target), slots, &mut file, bar).map(|()| path);
+    let answers: Result<Vec<_>, _> = std::thread::scope(|scope| {
+        let threads = masters.iter().zip(files).map(|(master, (mut file, _))| {
+            let fetch = move || sync::fetch((master, target), slots, &mut file, bar);
             std::thread::Builder::new().spawn_scoped(scope, fetch)
         });
         let ended = |thread: std::thread::ScopedJoinHandle<'_, _>| thread.join().ok();
@@ -101,26 +104,11 @@ fn attempt(nodes: &Nodes, draft: &mut Draft) -> Result<Vec<PathBuf>, Failure> {
             .into_iter()
             .map(|thread| thread.ok().and_then(ended).unwrap_or_else(lost))
             .collect()
-    })
+    });
+    Ok(answers?.into_iter().find(|answer| matches!(answer, Answer::Refusal(_))).unwrap_or(Answer::File))
 }
 
 /// Roughly the bytes of a master's file, for the progress bar.
 fn estimate(nodes: &Nodes, master: &Address) -> Option<u64> {
-    let report = Connection::open(master, &nodes.target, PATIENCE).ok()?.command(&["INFO", "memory"]).ok()?;
-    field(&report, "used_memory_dataset")?.parse().ok()
-}
-
-/// Reads the files as a restore would; returns how many keys and libraries they have.
-fn verify(files: &[PathBuf]) -> Result<(u64, usize), String> {
-    let sources: Vec<Source> = files.iter().map(|file| Source::file(file)).collect();
-    let bar = progress::bytes("checking", sources.iter().map(Source::bytes).sum());
-    let (mut keys, mut libraries) = (0, BTreeSet::new());
-    for source in &sources {
-        let before = bar.position();
-        let checked =
-            Checked::read(source, Clock::System.machine(), &|bytes| bar.set_position(before + bytes))?;
-        keys += checked.keys;
-        libraries.extend(checked.libraries);
-    }
-    Ok((keys, libraries.len()))
+    field(&nodes.command_at(master, &["INFO", "memory"]).ok()?, "used_memory_dataset")?.parse().ok()
 }

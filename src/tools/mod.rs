@@ -6,6 +6,7 @@
 mod archive;
 mod arguments;
 mod backup;
+mod check;
 mod output;
 mod restore;
 mod scan;
@@ -58,13 +59,14 @@ fn execute(name: &str, matches: &ArgMatches) -> Result<u8, String> {
     output::log_warnings();
     match name {
         "status" => status::run(&target(matches)?),
+        "backup" if matches.contains_id("check") => check::run(folder(matches, "check")?).map(|()| 0),
         "backup" => {
-            let folder = folder(matches)?;
-            backup::run(target(matches)?, folder, !matches.get_flag("no-users")).map(|()| 0)
+            let (folder, dialect) = (folder(matches, "DIR")?, arguments::dialect(matches));
+            backup::run(target(matches)?, folder, !matches.get_flag("no-users"), dialect).map(|()| 0)
         }
         "restore" => {
             let (replace, users) = (matches.get_flag("replace"), arguments::users_wanted(matches));
-            restore::run(folder(matches)?, target(matches)?, replace, users).map(|()| 0)
+            restore::run(folder(matches, "DIR")?, target(matches)?, replace, users).map(|()| 0)
         }
         "cluster" => trial::run(matches),
         _ => {

@@ -2,35 +2,40 @@
 
 use std::path::Path;
 
+use crate::client::nodes::Nodes;
 use crate::client::target::Target;
-use crate::import::Import;
-use crate::import::round::Tally;
+use crate::import;
+use crate::import::tally::Tally;
 use crate::tools::output::say;
 use crate::tools::users::Wanted;
 use crate::tools::{archive, users};
 
 /// Does it, and prints what was restored and what was kept.
 pub fn run(folder: &Path, target: Target, replace: bool, wanted: Wanted) -> Result<(), String> {
-    let (sources, file) = archive::open(folder)?;
-    let users = file.filter(|_| wanted != Wanted::None).map(|file| users::read(&file)).transpose()?;
-    let import = Import { sources, target, replace };
-    let (keys, libraries) = import.run()?;
-    report("keys", keys);
-    report("function libraries", libraries);
+    let backup = archive::open(folder)?;
+    let users = backup.users.as_deref().filter(|_| wanted != Wanted::None).map(users::read).transpose()?;
+    let files = backup.check()?;
+    let mut nodes = Nodes::ask(target)?;
+    let sent = import::send(&files, &mut nodes, replace)?;
+    report("keys", sent.keys);
+    report("function libraries", sent.libraries);
     // Last, as they may take this client's rights away.
     if let Some(users) = users {
-        let (restored, kept) = users::restore(&import.target, &users, wanted)?;
+        let _ = nodes.refresh(); // the node that was named may have died meanwhile
+        let (restored, kept) = users::restore(&nodes, &users, wanted)?;
         say(format_args!("{restored} users restored"));
         kept.iter().for_each(say);
     }
-    Ok(())
+    sent.completeness()
 }
 
-fn report(what: &str, Tally { restored, kept }: Tally) {
-    match kept {
-        0 => say(format_args!("{restored} {what} restored")),
-        _ => say(format_args!(
-            "{restored} {what} restored; {kept} that exist were kept (--replace overwrites them)"
-        )),
-    }
+fn report(what: &str, Tally { restored, kept, expired, gone }: Tally) {
+    let others = [
+        (kept, "that exist were kept (--replace overwrites them)"),
+        (expired, "have expired"),
+        (gone, "were evicted or removed meanwhile"),
+    ];
+    let others =
+        others.iter().filter(|(count, _)| *count > 0).map(|(count, fate)| format!("; {count} {fate}"));
+    say(format_args!("{restored} {what} restored{}", String::from_iter(others)));
 }

@@ -1,22 +1,25 @@
-//! Writes an RDB file of a server that sends none, by SCAN and DUMP: a single node, or a cluster at its standalone port.
+//! Writes an RDB file of a server that sends none, by SCAN and DUMP: an earlier release, or one that does not allow SYNC.
 //!
 //! Each key is read with its deadline in one transaction; different keys are from different moments.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::time::Clock;
 use slotcast_base::version::NEWEST;
+use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::rdb::checksum::Sum;
 use slotcast_keyspace::rdb::file::{LAST, put_database, put_head, put_record};
 use slotcast_keyspace::rdb::payload::{put_library, restore, restore_libraries};
 use slotcast_keyspace::types::value::Value;
 use slotcast_wire::args::encode;
+use tracing::warn;
 
 use crate::client::connection::Connection;
+use crate::client::failure::Failure;
 use crate::client::reply::{bytes, elements, printable};
 use crate::import::progress;
 use crate::tools::status::databases;
@@ -51,15 +54,15 @@ pub fn fetch(node: &mut Connection, file: File) -> Result<(), String> {
     let libraries = restore_libraries(bytes(&node.command(&["FUNCTION", "DUMP"])?), NEWEST);
     let libraries = libraries.map_err(|_| "its functions cannot be read")?;
     output.put(|out| libraries.iter().for_each(|text| put_library(text, out)))?;
-    let mut databases = databases(bytes(&node.command(&["INFO", "keyspace"])?));
-    // At a standalone port the count of a cluster's keys may be incomplete, and SCAN decides.
-    if databases.iter().all(|(number, _)| *number != 0) {
-        databases.insert(0, (0, 0));
-    }
-    let bar = progress::keys("fetching", databases.iter().map(|(_, keys)| keys).sum());
-    for (number, _) in databases {
+    let counted = databases(bytes(&node.command(&["INFO", "keyspace"])?));
+    let bar = progress::keys("fetching", counted.iter().map(|(_, keys)| keys).sum());
+    // A node without a replica may count no keys, so every database is scanned.
+    let numbers =
+        BTreeSet::from_iter((0..selectable(node)?).chain(counted.iter().map(|(number, _)| *number)));
+    for number in numbers {
         node.select(number)?;
-        output.put(|out| put_database(out, number, 0, 0))?;
+        // An empty database is left out: a server with fewer would refuse the file.
+        let mut is_named = false;
         // SCAN may return a key twice, which a file must not have.
         let (mut cursor, mut seen) = (b"0".to_vec(), HashSet::new());
         loop {
@@ -67,6 +70,9 @@ pub fn fetch(node: &mut Connection, file: File) -> Result<(), String> {
             let [next, page] = elements(&reply) else { return Err("its reply to SCAN is not known".into()) };
             let keys: Vec<&[u8]> =
                 elements(page).iter().map(bytes).filter(|key| seen.insert(key.to_vec())).collect();
+            if !keys.is_empty() && !std::mem::replace(&mut is_named, true) {
+                output.put(|out| put_database(out, number, 0, 0))?;
+            }
             keys.chunks(PIPELINE).try_for_each(|keys| copy(node, keys, &mut output))?;
             bar.inc(keys.len() as u64);
             cursor = bytes(next).to_vec();
@@ -78,6 +84,23 @@ pub fn fetch(node: &mut Connection, file: File) -> Result<(), String> {
     output.put(|out| out.extend(LAST))?;
     let sum = output.sum.get().to_le_bytes();
     output.file.write_all(&sum).and_then(|()| output.file.flush()).map_err(unwritten)
+}
+
+/// How many databases SELECT takes, up to the most that slotcast has.
+fn selectable(node: &mut Connection) -> Result<u64, String> {
+    for number in 1..MAX_DATABASES as u64 {
+        match node.select(number) {
+            Ok(()) => {}
+            Err(Failure::Passing(why)) => return Err(why),
+            Err(Failure::Lasting(why)) => {
+                if why.starts_with("NOPERM") {
+                    warn!("databases that INFO does not list are left out: {why}");
+                }
+                return Ok(number);
+            }
+        }
+    }
+    Ok(MAX_DATABASES as u64)
 }
 
 fn copy(node: &mut Connection, keys: &[&[u8]], output: &mut Output) -> Result<(), String> {

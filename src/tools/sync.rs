@@ -2,11 +2,13 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, Write};
+use std::time::Duration;
 
 use indicatif::ProgressBar;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::client::connection::{Connection, PATIENCE, explain};
+use crate::client::connection::{Connection, explain};
+use crate::client::failure::{Failure, is_passing};
 use crate::client::nodes::{SlotMap, slot_map};
 use crate::client::reply::printable;
 use crate::client::target::{Address, Target};
@@ -15,31 +17,37 @@ use crate::client::target::{Address, Target};
 const MAX_LINE: u64 = 4096;
 /// Bytes of the mark that ends a file whose length was not known.
 const MARK_BYTES: usize = 40;
+/// For further bytes. A shard may have to finish another snapshot first.
+const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Why there is no file.
-pub enum Failure {
-    /// Slots or leaderships have moved, or a node is gone; another attempt may succeed.
-    Passing(String),
-    /// Another attempt would end the same.
-    Lasting(String),
+/// How a server has answered SYNC.
+pub enum Answer {
+    /// With the file, which is written.
+    File,
+    /// With this error, which will not pass.
+    Refusal(String),
 }
 
-/// Writes the keys that a master serves by `slots`. The bar advances by bytes.
+/// Writes the keys that a master serves by `slots`, or all keys if that is empty. The bar advances by bytes.
 pub fn fetch(
     (address, target): (&Address, &Target),
     slots: &SlotMap,
     file: &mut File,
     bar: &ProgressBar,
-) -> Result<(), Failure> {
+) -> Result<Answer, Failure> {
     let passing = |why: String| Failure::Passing(format!("{address}: {why}"));
     let mut node = Connection::open(address, target, PATIENCE).map_err(passing)?;
     // Otherwise Redis would collect its writes for a replica. One that does not know the option sends the file all the same.
     let _ = node.command(&["REPLCONF", "rdb-only", "1"]);
     // In one write, so that the node answers both by the same topology: no slot may be in two files, or in none.
     let requests = [&["CLUSTER", "SLOTS"][..], &["SYNC"]].map(|words| words.iter().collect::<OwnedArgs>());
-    node.send(&[requests[0].encoded(), requests[1].encoded()].concat()).map_err(passing)?;
-    if slot_map(&node.result().map_err(passing)?, address) != *slots {
-        return Err(passing("slots or leaderships are moving".into()));
+    if slots.is_empty() {
+        node.send(requests[1].encoded()).map_err(passing)?;
+    } else {
+        node.send(&[requests[0].encoded(), requests[1].encoded()].concat()).map_err(passing)?;
+        if slot_map(&node.result().map_err(passing)?, address) != *slots {
+            return Err(passing("slots or leaderships are moving".into()));
+        }
     }
     let mut from = BufReader::with_capacity(1 << 20, node);
     let mut line = first_line(&mut from).map_err(passing)?;
@@ -51,11 +59,12 @@ pub fn fetch(
             .and_then(|()| first_line(&mut from))
             .map_err(passing)?;
     }
+    let error = line.trim_start_matches('-');
     let (mark, mut left) = match (line.strip_prefix("$EOF:"), line.strip_prefix('$').map(str::parse::<u64>)) {
         (Some(mark), _) if mark.len() == MARK_BYTES => (Some(mark.as_bytes()), u64::MAX),
         (_, Some(Ok(length))) => (None, length),
-        _ if line.contains("try again") => return Err(passing(line.trim_start_matches('-').into())),
-        _ => return Err(Failure::Lasting(format!("{address}: SYNC: {}", line.trim_start_matches('-')))),
+        _ if error.contains("try again") || is_passing(error) => return Err(passing(error.into())),
+        _ => return Ok(Answer::Refusal(format!("{address}: SYNC: {error}"))),
     };
     let unwritten = |error| Failure::Lasting(format!("the backup cannot be written: {error}"));
     let mut tail = Vec::new();
@@ -74,7 +83,8 @@ pub fn fetch(
         bar.inc(length as u64);
     }
     let written = file.stream_position().map_err(unwritten)?;
-    file.set_len(written - mark.map_or(0, <[u8]>::len) as u64).map_err(unwritten)
+    file.set_len(written - mark.map_or(0, <[u8]>::len) as u64).map_err(unwritten)?;
+    Ok(Answer::File)
 }
 
 /// The line that stands before the file, or an error reply. Redis sends empty ones while it saves.

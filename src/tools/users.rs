@@ -8,7 +8,6 @@ use slotcast_config::encoding;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, printable};
-use crate::client::target::Target;
 
 const DEFAULT: &[u8] = b"default";
 
@@ -48,7 +47,7 @@ fn parse<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Users, String> {
         // The server joins the words of a selector again.
         let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
         match (words.next(), words.next()) {
-            (None, _) => {}
+            (None | Some([b'#', ..]), _) => {}
             (Some(b"user"), Some(name)) => _ = users.insert(name.to_vec(), words.map(Vec::from).collect()),
             _ => return Err(format!("line {number} does not begin with `user` and a name")),
         }
@@ -57,9 +56,10 @@ fn parse<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Users, String> {
 }
 
 /// Sets users on the target, and so on all nodes of its cluster. Returns how many, and a sentence on each that differs but was kept.
-pub fn restore(target: &Target, users: &Users, wanted: Wanted) -> Result<(usize, Vec<String>), String> {
-    let failed = |why: String| format!("{}: the keys are restored, but not all users: {why}", target.address);
-    let mut node = Connection::open(&target.address, target, PATIENCE).map_err(failed)?;
+pub fn restore(nodes: &Nodes, users: &Users, wanted: Wanted) -> Result<(usize, Vec<String>), String> {
+    let (address, target) = (nodes.entry(), &nodes.target);
+    let failed = |why: String| format!("{address}: the keys are restored, but not all users: {why}");
+    let mut node = Connection::open(address, target, PATIENCE).map_err(failed)?;
     let list = node.command(&["ACL", "LIST"]).map_err(failed)?;
     let present = parse(elements(&list).iter().map(bytes)).map_err(failed)?;
     let me = target.user.as_deref().unwrap_or(DEFAULT);

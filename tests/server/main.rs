@@ -4,6 +4,7 @@
 //! with a stale value. The commands themselves are in the golden scripts.
 
 mod appendonly;
+mod backups;
 mod blocking;
 mod configuration;
 mod console;

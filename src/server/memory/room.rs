@@ -199,7 +199,13 @@ impl Dispatch<'_> {
             // It is refused for that.
             Some(ValueRef::Collection(_)) => return Ok(0),
         };
-        let end = within(args, length, limit.unwrap_or(usize::MAX))?;
+        let end = match within(args, length, limit.unwrap_or(usize::MAX)) {
+            // It may be that long already, which only the leader knows, and the leader asks again.
+            Err(error) if error == CommandError::STRING_TOO_LONG && shard.outbound.is_relayed => {
+                return Ok(0);
+            }
+            end => end?,
+        };
         Ok(end.saturating_sub(length + args.iter().map(<[u8]>::len).sum::<usize>()) as u64)
     }
 

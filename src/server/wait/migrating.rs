@@ -1,12 +1,14 @@
 //! MIGRATE, carried out by the connection that asks for it: each key is sent as it is, and removed if it is still the same when
 //! the other server has it; one that has changed on its way is sent again. So nobody else waits meanwhile, and no change
-//! is lost.
+//! is lost. A [large] value goes in parts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::id::NodeId;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::rdb::payload::dump;
 use slotcast_session::state::migration::Migration;
 use slotcast_session::state::transaction::{Queued, Watched};
@@ -15,9 +17,14 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
+use crate::client::failure::{Failure, is_passing};
+use crate::client::large::staging::{Destination, Expiry, Outcome};
+use crate::client::nodes::Nodes;
 use crate::client::reply::{first_reply, printable};
+use crate::client::{large, target};
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Step, Task};
@@ -31,13 +38,25 @@ const CHUNK: usize = 64 << 10;
 /// Bytes of a reply: those that MIGRATE asks for are short, and one that is incomplete is decoded again with each read.
 const MAX_REPLY: usize = 64 << 10;
 
+/// Memory above which a value goes in parts: a quarter of the default `proto-max-bulk-len`, as its payload may be longer.
+const LARGE_BYTES: u64 = 16 << 20;
+/// Large values that are on their way, each on a thread; others wait.
+static LARGE_AT_ONCE: Semaphore = Semaphore::const_new(8);
+
+/// A value on its way.
+enum Packed {
+    Payload(Vec<u8>),
+    /// A copy, which shares a collection's blocks, so that its slot is locked only briefly.
+    Large(Arc<Record>),
+}
+
 /// A key on its way.
 struct Parcel {
     /// The key, and the state it must still have to be removed.
     watched: Watched,
     /// Milliseconds it has left; 0: for ever.
     ttl: u64,
-    payload: Vec<u8>,
+    value: Packed,
 }
 
 impl Dispatch<'_> {
@@ -47,10 +66,15 @@ impl Dispatch<'_> {
         let now = self.time_of(shard);
         let locked = shard.lock(&Needs::Slot(slot), now);
         self.wait_for_script(shard, &Needs::Slot(slot)).map_err(|refusal| self.refused(refusal))?;
+        // The other server is likely to have the same limit.
+        let most = LARGE_BYTES.min(self.server.context.config.live().proto_max_bulk_len / 4);
         Ok(locked.live(key).map(|record| Parcel {
             watched: Watched { database: self.session.database, key: key.into(), stamp: locked.stamp(key) },
             ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
-            payload: dump(record.value()),
+            value: match record.memory() as u64 > most {
+                true => Packed::Large(Arc::new(record.copy_under(key))),
+                false => Packed::Payload(dump(record.value())),
+            },
         }))
     }
 }
@@ -93,12 +117,30 @@ impl Connection {
         // In a cluster the slot may be on its way to the other server, too.
         let restore = if self.server.context.cluster.is_some() { "RESTORE-ASKING" } else { "RESTORE" };
         for attempt in 0..TRIES {
-            let Parcel { watched, ttl, payload } = parcel;
-            let (key, ttl) = (watched.key.clone(), ttl.to_string());
-            let mut words: Vec<&[u8]> = vec![restore.as_bytes(), &key, ttl.as_bytes(), &payload];
+            let Parcel { watched, ttl, value } = parcel;
+            let key = watched.key.clone();
             // What is there is from the last attempt.
-            words.extend((migration.replaces || attempt > 0).then_some(&b"REPLACE"[..]));
-            let refusal = target.ask(&words).await?;
+            let replace = migration.replaces || attempt > 0;
+            let refusal = match value {
+                Packed::Payload(payload) => target.restore(restore, &key, ttl, &payload, replace).await?,
+                Packed::Large(record) => {
+                    match send_in_parts(migration, record.clone(), ttl, replace).await? {
+                        Ok(Outcome::Restored | Outcome::Expired) => None,
+                        Ok(Outcome::Kept) => Some("BUSYKEY Target key name already exists.".into()),
+                        Err(Failure::Passing(why)) if !is_passing(&why) => {
+                            return Err(format!("IOERR error or timeout writing to target instance: {why}"));
+                        }
+                        // A Redis that is importing the slot takes only RESTORE, and so may the user's rights.
+                        Err(refusal) => {
+                            let payload = on_thread(move || dump(record.value())).await?;
+                            target
+                                .restore(restore, &key, ttl, &payload, replace)
+                                .await?
+                                .map(|_| refusal.into())
+                        }
+                    }
+                }
+            };
             if refusal.is_some() || migration.copies || self.remove_unchanged(watched).await? {
                 return Ok(refusal);
             }
@@ -181,6 +223,41 @@ impl Connection {
     }
 }
 
+/// Sends a large value over a connection of its own.
+async fn send_in_parts(
+    migration: &Migration,
+    record: Arc<Record>,
+    ttl: u64,
+    replace: bool,
+) -> Result<Result<Outcome, Failure>, String> {
+    let address = target::Address { host: migration.host.as_str().into(), port: migration.port };
+    let mut login = migration.login.clone();
+    // The first connection has selected this database, so it is not negative.
+    let (password, user, database) = (login.pop(), login.pop(), migration.database.unsigned_abs());
+    let mut nodes =
+        Nodes::only(target::Target { address, user, password, database, tls: None }, migration.patience);
+    on_thread(move || {
+        let expiry = (ttl > 0).then_some(Expiry::After(ttl));
+        large::send(
+            &mut nodes,
+            Destination { database, name: record.key(), expiry, replace },
+            &record.value().into(),
+        )
+    })
+    .await
+}
+
+/// Not on the runtime's pool: the work lasts as long as the other server likes, and must not hold up a shutdown.
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    let (turn, (done, result)) = (LARGE_AT_ONCE.acquire().await, oneshot::channel());
+    let thread = std::thread::Builder::new().name("migrate".into()).spawn(move || {
+        let _ = done.send(work());
+        drop(turn);
+    });
+    thread.map_err(|error| format!("ERR No thread for a large value: {error}"))?;
+    result.await.map_err(|_| "ERR A large value was not sent".into())
+}
+
 fn refused_with(why: &str) -> String {
     format!("ERR Target instance replied with error: {why}")
 }
@@ -216,6 +293,21 @@ impl Target {
             return Err("ERR MIGRATE moves keys to another server, and this is the same one".into());
         }
         Ok(target)
+    }
+
+    /// Sends a payload with RESTORE or RESTORE-ASKING; the error it is answered with, if any.
+    async fn restore(
+        &mut self,
+        command: &str,
+        key: &[u8],
+        ttl: u64,
+        payload: &[u8],
+        replace: bool,
+    ) -> Result<Option<String>, String> {
+        let ttl = ttl.to_string();
+        let mut words: Vec<&[u8]> = vec![command.as_bytes(), key, ttl.as_bytes(), payload];
+        words.extend(replace.then_some(&b"REPLACE"[..]));
+        self.ask(&words).await
     }
 
     /// Sends a request; the error it is answered with, if any.

@@ -9,6 +9,7 @@ mod outages;
 mod relaying;
 mod renames;
 mod requests;
+mod restoring;
 mod scripts;
 mod shards;
 mod stalled;

@@ -1,0 +1,45 @@
+//! Whether a request that has failed is worth another attempt.
+
+use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_keyspace::rdb::unfit::Unfit;
+
+use crate::client::reply::printable;
+
+/// Codes of errors after which a request may be sent again.
+const AGAIN: [&str; 8] =
+    ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "UNCERTAIN", "MASTERDOWN", "BUSY"];
+
+/// Why something was not done, in words for people.
+#[derive(Debug)]
+pub enum Failure {
+    /// Slots or leaderships have moved, or a node is gone; another attempt may succeed.
+    Passing(String),
+    /// Another attempt would end the same.
+    Lasting(String),
+}
+
+/// Whether an error reply is one of a failover, a slot move or a start.
+pub fn is_passing(error: &str) -> bool {
+    AGAIN.contains(&error.split(' ').next().unwrap_or_default())
+}
+
+/// Fails with the first error among these replies.
+pub fn first_error(replies: &[OwnedFrame]) -> Result<(), Failure> {
+    replies.iter().try_for_each(|reply| match reply {
+        OwnedFrame::Error(error) if is_passing(error) => Err(Failure::Passing(printable(error.as_bytes()))),
+        OwnedFrame::Error(error) => Err(Failure::Lasting(printable(error.as_bytes()))),
+        _ => Ok(()),
+    })
+}
+
+impl From<Failure> for String {
+    fn from((Failure::Passing(why) | Failure::Lasting(why)): Failure) -> Self {
+        why
+    }
+}
+
+impl From<Unfit> for Failure {
+    fn from(why: Unfit) -> Self {
+        Failure::Lasting(format!("its file: {why}"))
+    }
+}

@@ -1,0 +1,113 @@
+//! `slotcast backup` and `restore` at every port of a cluster with one shard.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+
+use slotcast_testkit::ports::next_port;
+
+use super::{OFFSET, Plain, leader, start};
+use crate::large::elections;
+use crate::nodes::{Cluster, is_arranged};
+
+const ONE_SHARD: &[&str] = &["--cluster-shards", "1"];
+
+/// All that a command has printed, which must succeed.
+fn tool(words: &[&str]) -> String {
+    let binary = std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into());
+    let ended = Command::new(binary).args(words).env_remove("REDISCLI_AUTH").output().unwrap();
+    let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+    assert!(ended.status.success(), "{words:?}: {said}");
+    said
+}
+
+fn url(port: u16) -> String {
+    format!("127.0.0.1:{port}")
+}
+
+fn folder(cluster: &Cluster, number: usize) -> String {
+    format!("{}/backup-{number}", cluster.dir.display())
+}
+
+#[test]
+fn all_databases_go_through_every_port_of_a_node_without_a_replica() {
+    let (mut cluster, sentinel) = (start("restore-databases", ONE_SHARD), next_port());
+    let relay = cluster.add_with(&["--sentinel-port", &sentinel.to_string()]);
+    let port = cluster.ports[relay];
+    cluster.eventually("it has joined", || is_arranged(port));
+    let mut client = Plain::at(&cluster, relay);
+    client.says("SET a 0; SELECT 1; SET a 1 EX 1000; SELECT 15; MSET a 15 b 15", "OK; OK; OK; OK; OK");
+    // A string that is longer than one may grow.
+    client.says("SETRANGE b 1100000 end; CONFIG SET proto-max-bulk-len 1mb", "1100003; OK");
+    client.says("SETRANGE b 1100003 x", "-ERR");
+    client.says("ACL SETUSER scanner on >word ~* +@all -sync", "OK");
+    let scanner = format!("redis://scanner:word@{}", url(port + OFFSET));
+    for (number, url) in [url(port + OFFSET), url(port), url(sentinel), scanner.clone()].iter().enumerate() {
+        let dir = folder(&cluster, number);
+        let said = tool(&["backup", url, &dir]);
+        assert!(said.starts_with("4 keys"), "{url}: {said}");
+        assert_eq!(said.contains("not from one moment"), *url == scanner, "{url}: {said}");
+        client.says("FLUSHALL", "OK");
+        assert!(tool(&["restore", &dir, url]).starts_with("4 keys restored\n"));
+        client.says("SELECT 0; GET a; SELECT 1; GET a; SELECT 15; GETRANGE b -3 -1", "OK; 0; OK; 1; OK; end");
+    }
+    let counts = "db0:keys=1,expires=0,avg_ttl=0\r\ndb1:keys=1,expires=1,avg_ttl=0\r\ndb15:keys=2,expires=0,avg_ttl=0\r\n";
+    for request in ["INFO", "INFO keyspace", "MULTI; INFO keyspace; EXEC"] {
+        cluster.eventually(request, || Plain::at(&cluster, relay).ask(request).contains(counts));
+    }
+}
+
+#[test]
+fn a_busy_queue_is_backed_up_with_each_job_once() {
+    let cluster = start("restore-queue", ONE_SHARD);
+    let mut client = Plain::at(&cluster, 0);
+    let fill =
+        "for n = 1, 2000 do redis.call('setrange', n, 4000, 'x') redis.call('rpush', 'jobs' .. n % 2, n) end";
+    client.says(&format!("EVAL {} 0", fill.replace(' ', "~")), "(nil)");
+    let follower = cluster.ports[(leader(&cluster, "a") + 1) % 3];
+    let (ports, is_done) = ([follower, follower + OFFSET], AtomicBool::new(false));
+    let dirs = [0, 1].map(|number| folder(&cluster, number));
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Relaxed) {
+                client.ask("LMOVE jobs0 jobs1 LEFT RIGHT; LMOVE jobs1 jobs0 LEFT RIGHT");
+            }
+        });
+        let backups = scope.spawn(|| [0, 1].map(|n| tool(&["backup", &url(ports[n]), &dirs[n]]))).join();
+        is_done.store(true, Relaxed);
+        backups.unwrap();
+    });
+    for dir in &dirs {
+        client.says("DEL jobs0 jobs1", "2");
+        tool(&["restore", dir, &url(follower)]);
+        let lists = client.ask("LRANGE jobs0 0 -1; LRANGE jobs1 0 -1");
+        let mut jobs = Vec::from_iter(lists.split(['[', ' ', ']']).filter_map(|job| job.parse::<u32>().ok()));
+        jobs.sort_unstable();
+        assert!(jobs.into_iter().eq(1..=2000), "{dir}: jobs are missing or doubled");
+    }
+}
+
+#[test]
+fn a_long_list_is_restored_without_an_election_and_through_a_failover() {
+    let mut cluster = start("restore-list", &[ONE_SHARD, &["--proto-max-bulk-len", "1mb"]].concat());
+    cluster.eventually("it is arranged", || is_arranged(cluster.ports[0]));
+    let first = leader(&cluster, "list");
+    let (mut client, dir, to) =
+        (Plain::at(&cluster, first + 1), folder(&cluster, 0), url(cluster.ports[first]));
+    for n in 1..=40 {
+        client.says(&format!("RPUSH list {n}{}", "x".repeat(400_000)), &n.to_string());
+    }
+    let (expected, before) = (client.ask("DBSIZE; TTL list; LRANGE list 0 -1"), elections(&cluster));
+    tool(&["backup", &to, &dir]);
+    tool(&["restore", &dir, &url(cluster.ports[(first + 1) % 3] + OFFSET), "--replace"]);
+    assert_eq!(elections(&cluster), before);
+    client.says("LLEN list; FLUSHALL", "40; OK");
+    thread::scope(|scope| {
+        let restore = scope.spawn(|| tool(&["restore", &dir, &to]));
+        while client.ask("DBSIZE") == "0" && !restore.is_finished() {}
+        cluster.kill(first);
+        assert!(["0", "40"].contains(&&*client.ask("LLEN list")), "a part of it can be seen");
+        assert!(restore.join().unwrap().starts_with("1 keys restored\n"));
+    });
+    assert!(client.ask("DBSIZE; TTL list; LRANGE list 0 -1") == expected);
+}
