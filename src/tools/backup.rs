@@ -27,12 +27,16 @@ pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) ->
     let mut nodes = Nodes::ask(target)?;
     let users = if with_users { users::fetch(&nodes)? } else { Vec::new() };
     let mut draft = Draft::begin(folder)?;
-    let scanned = match fetch(&mut nodes, &mut draft)? {
-        Answer::File => None,
-        Answer::Refusal(why) if nodes.is_cluster() => return Err(why),
-        Answer::Refusal(why) => {
+    let scanned = match fetch(&mut nodes, &mut draft) {
+        Ok(Answer::File) => None,
+        Err(Failure::Lasting(why)) => return Err(why),
+        // A proxy may hang up on SYNC instead of refusing it.
+        Ok(Answer::Refusal(why)) | Err(Failure::Passing(why)) => {
+            if nodes.is_cluster() {
+                return Err(why);
+            }
             scan_instead(&nodes, &mut draft)?;
-            Some(format!("The keys were scanned one by one, after this refusal: {why}"))
+            Some(format!("The keys were scanned one by one, as SYNC gave no file: {why}"))
         }
     };
     let mut files = draft.check()?;

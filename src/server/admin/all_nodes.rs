@@ -116,7 +116,7 @@ impl AllNodes {
         }
     }
 
-    /// INFO with the keys of all shards, each as its leader counts them, or without a leader as any replica does.
+    /// INFO with the keys of all shards, each as its leader counts them, or failing that as another replica does.
     async fn count_keys(&self, own: &[u8], reply: &mut Reply<'_>) {
         let (Some(view), Ok((_, Some(Frame::Bulk(text) | Frame::Verbatim(_, text))))) =
             (self.context.view(), FrameDecoder::default().decode(own))
@@ -125,9 +125,12 @@ impl AllNodes {
         };
         let is_up = |node: &NodeId| *node == view.me || self.bus.is_reachable(*node);
         let counters = Vec::from_iter(view.topology.shards.iter().map(|(id, shard)| {
-            (id, view.leader(*id).into_iter().chain(shard.copies.keys().copied()).find(is_up))
+            let leader = view.leader(*id);
+            let others = shard.copies.keys().copied().filter(|node| Some(*node) != leader);
+            let nodes: Vec<NodeId> = leader.into_iter().chain(others).filter(is_up).take(2).collect();
+            (*id, nodes)
         }));
-        let is_asked = |id: &NodeId| *id != view.me && counters.iter().any(|(_, node)| *node == Some(*id));
+        let is_asked = |id: &NodeId| *id != view.me && counters.iter().any(|(_, nodes)| nodes.contains(id));
         let asked = view.topology.nodes.iter().filter(|(id, _)| is_asked(id)).map(async |(id, node)| {
             let (peer, body) =
                 (Peer { node: Some(*id), addr: node.bus }, Bytes::from_static(b"*1\r\n$4\r\nINFO\r\n"));
@@ -135,14 +138,14 @@ impl AllNodes {
                 self.bus.call(peer, Lane::Messages, ALL_NODES_SERVICE, body, COUNTS_PATIENCE).await.ok()?;
             Some((*id, serde_json::from_slice::<KeyCounts>(answer.strip_prefix(&[DONE])?).ok()?))
         });
-        let answers = match timeout(COUNTS_PATIENCE, self.turns.acquire()).await {
+        let mut answers = match timeout(COUNTS_PATIENCE, self.turns.acquire()).await {
             Ok(_turn) => BTreeMap::from_iter(join_all(asked).await.into_iter().flatten()),
             Err(_) => BTreeMap::new(),
         };
-        let here = key_counts::own(&self.context);
-        let shards = counters
-            .iter()
-            .filter_map(|(id, node)| node.and_then(|node| answers.get(&node)?.get(id)).or(here.get(id)));
+        answers.insert(view.me, key_counts::own(&self.context));
+        let shards = counters.iter().filter_map(|(id, nodes)| {
+            nodes.iter().chain([&view.me]).find_map(|node| answers.get(node)?.get(id))
+        });
         reply.verbatim("txt", key_counts::with_section(&String::from_utf8_lossy(&text), shards).as_bytes());
     }
 
