@@ -23,7 +23,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::node::memory::reports::tell;
 use crate::server::Server;
-use crate::server::memory::room::policy;
+use crate::server::memory::policy::policy;
 
 /// The bus's service number.
 const USES_SERVICE: u8 = 7;

@@ -26,8 +26,8 @@ use crate::node::memory::led::{EXPIRED_AT_ONCE, Led, Quota};
 use crate::node::memory::survey::{Database, Survey};
 use crate::server::Server;
 use crate::server::memory::budget::{Fill, Replicas};
+use crate::server::memory::policy::policy;
 use crate::server::memory::pressure::Progress;
-use crate::server::memory::room::policy;
 
 /// Expiry goes on for so long before it rests as long as it has worked.
 const SLICE: Duration = Duration::from_millis(1);

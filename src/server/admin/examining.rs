@@ -26,8 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::server::admin::refusals::{Refusals, evicts_nothing};
 use crate::server::admin::settings_report::SettingsReport;
-
-use crate::server::memory::room::policy;
+use crate::server::memory::policy::policy;
 
 /// The bus's service number.
 const HEALTH_SERVICE: u8 = 4;

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use slotcast_base::id::GroupId;
-use slotcast_config::setting::EvictionPolicy::*;
 use slotcast_session::context::Context;
 use slotcast_session::shared::outage::Outage;
 use slotcast_shard::Shard;
 use slotcast_topology::view::View;
 
+use crate::server::memory::policy::policy;
 use crate::server::script::long::LongScripts;
 
 /// The parts of a server that turn requests away.
@@ -80,15 +80,10 @@ impl Refusals {
 
 /// Whether the policy lets none of the node's keys go, so that writes are refused at `maxmemory`.
 pub fn evicts_nothing(context: &Context) -> bool {
-    match context.config.live().maxmemory_policy {
-        NoEviction => true,
-        AllKeysAdaptive | AllKeysLru | AllKeysLfu | AllKeysRandom => false,
-        VolatileAdaptive | VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl => {
-            let keyspaces = context.keyspaces.load();
-            keyspaces
-                .values()
-                .flat_map(|first| first.databases())
-                .all(|keyspace| keyspace.usage().volatile <= 0)
-        }
-    }
+    let Some(policy) = policy(context.config.live().maxmemory_policy) else { return true };
+    let keyspaces = context.keyspaces.load();
+    keyspaces
+        .values()
+        .flat_map(|first| first.databases())
+        .all(|keyspace| policy.allows(keyspace.usage()) == 0)
 }

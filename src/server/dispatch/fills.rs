@@ -18,7 +18,7 @@ use slotcast_wire::slot::slot_of;
 use crate::server::connection::batch::Prepared;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Position, Unsettled};
-use crate::server::memory::room::policy;
+use crate::server::memory::policy::policy;
 
 /// `SET key value PX ttl`. A client that repeats its option, which Redis allows too, asks for the quorum.
 const MAX_WORDS: usize = 5;

@@ -1,5 +1,6 @@
 //! The node's memory budget, and what a write meets when it is used up.
 
 pub(crate) mod budget;
+pub(crate) mod policy;
 pub(crate) mod pressure;
 pub(crate) mod room;

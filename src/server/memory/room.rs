@@ -8,11 +8,11 @@ use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::source::Script;
 use slotcast_command::spec::{Command, Flags, GrowFn, KeySpec};
-use slotcast_config::setting::{EvictionPolicy, Live};
+use slotcast_config::setting::Live;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::record::Record;
-use slotcast_keyspace::reclaim::eviction::{First, Policy};
+use slotcast_keyspace::reclaim::eviction::First;
 use slotcast_keyspace::reclaim::uses::Counting;
 use slotcast_keyspace::reclaim::write_behind::{QUEUES, is_queue, queue_number};
 use slotcast_keyspace::types::value::ValueRef;
@@ -24,6 +24,7 @@ use slotcast_wire::slot::slot_of;
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
 use crate::server::memory::budget::{Peer, Replicas};
+use crate::server::memory::policy::policy;
 
 /// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
@@ -227,23 +228,6 @@ impl Dispatch<'_> {
 /// Whether a write only reads these keys.
 fn is_source(keys: &KeySpec) -> bool {
     keys.flags.starts_with("RO")
-}
-
-/// What a setting of `maxmemory-policy` lets go; `None`: nothing.
-pub fn policy(configured: EvictionPolicy) -> Option<Policy> {
-    let (volatile, first) = match configured {
-        EvictionPolicy::NoEviction => return None,
-        EvictionPolicy::AllKeysAdaptive => (false, First::LeastUseful),
-        EvictionPolicy::AllKeysLru => (false, First::LeastRecent),
-        EvictionPolicy::AllKeysLfu => (false, First::LeastFrequent),
-        EvictionPolicy::AllKeysRandom => (false, First::Random),
-        EvictionPolicy::VolatileAdaptive => (true, First::LeastUseful),
-        EvictionPolicy::VolatileLru => (true, First::LeastRecent),
-        EvictionPolicy::VolatileLfu => (true, First::LeastFrequent),
-        EvictionPolicy::VolatileRandom => (true, First::Random),
-        EvictionPolicy::VolatileTtl => (true, First::Soonest),
-    };
-    Some(Policy { volatile, first })
 }
 
 fn counting(live: &Live) -> Counting {

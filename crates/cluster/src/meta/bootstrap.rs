@@ -197,10 +197,9 @@ pub fn admit(
         ));
     }
     let others = || topology.nodes.iter().filter(|(other, _)| *other != id);
-    let same_client = |other: &Node| (&other.host, other.client_port()) == (&node.host, node.client_port());
     // One that answers somewhere else has moved, and will say so.
     if let Some((other, known)) =
-        others().find(|(other, known)| same_client(known) && find(**other) == Ok(known.bus))
+        others().find(|(other, known)| same_client(known, node) && find(**other) == Ok(known.bus))
     {
         return Err(format!(
             "node {other} has the same client address {}:{}",
@@ -208,16 +207,31 @@ pub fn admit(
             known.client_port()
         ));
     }
+    place(topology, applicant, find, replace_after)
+}
+
+fn same_client(one: &Node, other: &Node) -> bool {
+    (&one.host, one.client_port()) == (&other.host, other.client_port())
+}
+
+/// Whether a node that may come takes the place of one that is gone.
+fn place(
+    topology: &Topology,
+    Applicant { id, node, .. }: &Applicant,
+    find: impl Fn(NodeId) -> Result<SocketAddr, Duration>,
+    replace_after: Duration,
+) -> Result<Change, String> {
     let join = Change::Join { id: *id, node: node.recorded_in(topology.version) };
     if topology.nodes.contains_key(id) {
         return Ok(join);
     }
-    let same_place = |known: &Node| same_client(known) || known.bus == node.bus;
+    let same_place = |known: &Node| same_client(known, node) || known.bus == node.bus;
     // What a node of another region had is of no use here.
     let is_near = |known: &Node| known.region == node.region || same_place(known);
-    let near = others().filter(|(_, known)| is_near(known));
+    let near = topology.nodes.iter().filter(|(_, known)| is_near(known));
     let gone = near.filter_map(|(other, known)| {
-        Some((same_place(known), known.zone == node.zone, find(*other).err()?, *other))
+        let likeness = (known.hostname == node.hostname, known.zone == node.zone);
+        Some((same_place(known), likeness, find(*other).err()?, *other))
     });
     let went_alone = topology.origin.is_some();
     let is_needed = |id| went_alone && topology.shards.values().any(|shard| shard.counts_on(id));
