@@ -10,6 +10,7 @@ use slotcast_base::id::{GroupId, MemberId, NodeId};
 use crate::Topology;
 use crate::capacity::{Limit, Sizes, Wait};
 use crate::health::{Case, Known, State};
+use crate::memory_settings::{MemorySettings, inherit};
 use crate::planning::Forecast;
 
 /// Changes that a health check looks ahead. Replicas move in the first few; later ones add or end one shard each.
@@ -30,11 +31,20 @@ pub fn sizes(topology: &Topology, nodes: &BTreeMap<NodeId, Known>) -> Sizes {
     });
     // Leaders evict for their followers, and any node may come to lead.
     let evicts = reports.clone().all(|(_, report)| report.evicts);
+    let settings = reports.clone().filter_map(|(_, report)| report.settings.as_ref());
+    let memories: Vec<&MemorySettings> = settings.map(|settings| &settings.memory).collect();
     for (id, report) in reports {
         sizes.unknown_nodes.remove(id);
         sizes.unknown_shards.retain(|shard| !report.led.contains_key(shard));
-        if report.maxmemory > 0 {
-            sizes.limits.insert(*id, Limit { bytes: report.maxmemory, evicts });
+        // A starting node is about to take over what CONFIG SET has changed on the others.
+        let bytes = match report.settings.as_ref().map(|settings| &settings.memory) {
+            Some(own) if !own.is_settled && own.running.bytes == own.configured.bytes => {
+                inherit(&own.configured, &memories, topology.nodes.len()).bytes
+            }
+            _ => report.maxmemory,
+        };
+        if (1..u64::MAX).contains(&bytes) {
+            sizes.limits.insert(*id, Limit { bytes, evicts });
         }
         for (shard, bytes) in &report.replica_bytes {
             sizes.shards.insert(*shard, sizes.of(*shard).max(*bytes));
