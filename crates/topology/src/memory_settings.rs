@@ -51,9 +51,7 @@ pub fn inherit(own: &Limit, others: &[&MemorySettings], nodes: usize) -> Limit {
         None
     };
     let alike = settled().filter(|other| other.configured.policy == own.policy);
-    // Few nodes do not turn a store into a cache.
-    let is_backed =
-        own.policy != "noeviction" || alike.clone().count() >= (nodes / 2 + 1).min(nodes.saturating_sub(1));
+    let is_backed = may_overrule(own, alike.clone().count(), nodes);
     let policy = unanimous(alike.map(|other| &other.wanted.policy)).filter(|_| is_backed);
     Limit { bytes: bytes.unwrap_or(own.bytes), policy: policy.unwrap_or(&own.policy).clone() }
 }
@@ -73,11 +71,17 @@ pub fn in_force(
     let is_deferred = exceeds(needed, wanted.bytes) && exceeds(median, wanted.bytes);
     let policies = || all.iter().map(|limit| &limit.policy);
     let of_most = policies().find(|policy| policies().filter(|other| other == policy).count() * 2 > nodes);
-    let so_far = unanimous(others.iter().filter(|other| other.is_settled).map(|other| &other.running.policy));
+    let running = others.iter().filter(|other| other.is_settled).map(|other| &other.running.policy);
+    let so_far = unanimous(running.clone()).filter(|_| may_overrule(wanted, running.count(), nodes));
     Limit {
         bytes: if is_deferred { median } else { wanted.bytes },
         policy: of_most.or(so_far).unwrap_or(&wanted.policy).clone(),
     }
+}
+
+/// Whether so many others may give a node their policy. Few nodes do not turn a store into a cache.
+fn may_overrule(own: &Limit, others: usize, nodes: usize) -> bool {
+    own.policy != "noeviction" || others >= (nodes / 2 + 1).min(nodes.saturating_sub(1))
 }
 
 fn unanimous<T: PartialEq>(mut values: impl Iterator<Item = T>) -> Option<T> {
@@ -119,6 +123,7 @@ mod tests {
         assert_eq!(in_force(&new, &[before, before], 3, (500, 9000)), old);
         assert_eq!(in_force(&new, &[before], 3, (500, 9000)), old);
         assert_eq!(in_force(&new, &[before, after], 3, (500, 9000)), new);
+        assert_eq!(in_force(&limit(900, "noeviction"), &[before], 3, (500, 9000)).policy, "noeviction");
         assert_eq!(in_force(&new, &[], 1, (500, 9000)), new);
         assert_eq!(in_force(&new, &[before, before], 3, (102, 9000)).bytes, 100, "the keys fit");
         assert_eq!(in_force(&new, &[before, before], 3, (500, 300)).bytes, 300, "the machine is smaller");

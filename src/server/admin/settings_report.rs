@@ -43,7 +43,7 @@ impl SettingsReport {
         }
         if secrets[0] != secrets[1] {
             remarks.push(
-                "a former cluster secret is still accepted. Restart each node with the new one alone.".into(),
+                "a former cluster secret is still accepted. Restart each node with the new one alone, and replace or forget nodes that are lost.".into(),
             );
         }
         let is_apart =

@@ -83,6 +83,17 @@ fn an_outdated_file_brings_nobody_back_and_a_wrong_one_stays_on_its_node() {
     is_good(&cluster, 0, "Nodes differ in users (app)");
     ["intern i", "guest g", "app old"].iter().for_each(|login| accept(&cluster, login, &[]));
     accept(&cluster, "app new", &[1, 2]);
+    assert!(said(&cluster, 0, "ACL SETUSER app +get").contains("files differ about this user"));
     assert_eq!(said(&cluster, 0, "ACL DELUSER app"), "(integer) 1");
     accept(&cluster, "app new", &[]);
+}
+
+#[test]
+fn a_password_that_acl_load_took_from_config_set_outlasts_a_restart() {
+    let mut cluster = start(None, &[]);
+    (0..NODES).for_each(|n| assert_eq!(said(&cluster, n, "CONFIG SET requirepass new"), "OK"));
+    assert_eq!(said(&cluster, 0, "ACL LOAD"), "OK");
+    restart(&mut cluster, 0, OLD);
+    accept(&cluster, "old", &[]);
+    accept(&cluster, "new", ALL);
 }

@@ -232,7 +232,10 @@ fn load(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply
             "ERR The file has no user default, which would then need no password (protected-mode)",
         ));
     }
-    let view = context.view().filter(|view| view.topology.version >= FILED_SINCE);
+    // Then `default` gets the password of a CONFIG SET, which no file has. The other users are confirmed a moment later.
+    let is_transient = !rules.contains_key(DEFAULT)
+        && context.config.live().requirepass != context.config.configured.requirepass;
+    let view = context.view().filter(|view| view.topology.version >= FILED_SINCE && !is_transient);
     let filing = view.map(|view| Filing {
         node: view.me,
         cause: Cause::Load,

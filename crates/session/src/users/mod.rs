@@ -240,15 +240,20 @@ impl Users {
         facts.accounts.users.get(&to_text(name)).is_some_and(|account| facts.filed(account).is_none())
     }
 
-    /// A user as the cluster has it, where this node follows a file that may be outdated.
-    fn of_cluster(&self, name: &[u8]) -> Option<Arc<User>> {
+    /// Whether this node follows a file that says otherwise than the account. Either may be the outdated one.
+    fn is_in_dispute(&self, name: &[u8]) -> bool {
         let facts = self.facts.lock();
         let account =
-            facts.accounts.users.get(&to_text(name)).filter(|account| facts.filed(account).is_some())?;
-        let rules = Vec::from_iter(account.rules.as_ref()?.iter().map(|rule| to_bytes(rule)));
+            facts.accounts.users.get(&to_text(name)).filter(|account| facts.filed(account).is_some());
         // CONFIG SET requirepass changes `default` here, and never its account.
         let is_own = name == DEFAULT && facts.is_password_set;
-        User::recall(&rules, self.vocabulary).ok().filter(|_| !is_own).map(Arc::new)
+        account.filter(|_| !is_own).is_some_and(|account| {
+            let agreed = account
+                .rules
+                .as_ref()
+                .map(|rules| BTreeSet::from_iter(rules.iter().map(|rule| to_bytes(rule))));
+            agreed != facts.configured.get(name).map(|rules| rules.iter().cloned().collect())
+        })
     }
 
     /// The users here, and those that only this node's edited configuration lacks.

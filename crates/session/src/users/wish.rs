@@ -12,6 +12,11 @@ use crate::users::{DEFAULT, Rules, Users};
 /// Bytes of one user's rules. Each of its requests may have to look at all of them.
 const MAX_RULES: usize = 64 << 10;
 
+/// Adding rules to either form of the user could spread a revoked password.
+const IN_DISPUTE: CommandError = CommandError::text(
+    "ERR The nodes' files differ about this user: restart the remaining nodes, send ACL LOAD, or begin the rules with reset",
+);
+
 /// See the module's documentation.
 pub enum Wish {
     /// ACL SETUSER.
@@ -45,8 +50,11 @@ impl Wish {
         let mut change = AccountsChange { after: table.revision, ..AccountsChange::default() };
         match self {
             Self::Set { name, rules, all_channels } => {
-                let known =
-                    users.of_cluster(name).or_else(|| table.users.get(name).map(|known| known.user.clone()));
+                let resets = rules.first().is_some_and(|rule| rule.eq_ignore_ascii_case(b"reset"));
+                if users.is_in_dispute(name) && !resets {
+                    return Err(IN_DISPUTE);
+                }
+                let known = table.users.get(name).map(|known| known.user.clone());
                 let user = known
                     .as_ref()
                     .map_or_else(|| User::new(*all_channels), |user| user.beginning_with(*all_channels));
