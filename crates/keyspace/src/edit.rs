@@ -11,7 +11,7 @@ use crate::effect::{Change, Effect, Key};
 use crate::event::FIELDS_EXPIRED;
 use crate::locked::{Deadline, Execution, Held, Locked, WrongType};
 use crate::memory::discard::discard;
-use crate::memory::record::Record;
+use crate::memory::record::{MAX_MOVED, Record};
 use crate::memory::slot::Slot;
 use crate::memory::totals::Usage;
 use crate::reclaim::expiry::ELEMENTS_AT_ONCE;
@@ -271,7 +271,11 @@ impl Locked<'_> {
     /// Puts a value at a key that comes from another server (RESTORE), with what that has remembered of its uses.
     pub fn restore(&mut self, key: &[u8], value: Value, deadline: Option<Millis>, past: Past) {
         self.put_record(match value {
-            Value::Bytes(bytes) => Record::inline(key, &bytes, deadline),
+            Value::Bytes(bytes) if bytes.len() <= MAX_MOVED => Record::inline(key, &bytes, deadline),
+            Value::Bytes(mut bytes) => {
+                bytes.shrink_to_fit();
+                Record::of(key, Value::Bytes(bytes), deadline)
+            }
             value => Record::of(key, value, deadline),
         });
         if let Some(record) = self.live(key) {

@@ -56,7 +56,7 @@ const MAX_LEN: usize = u32::MAX as usize;
 /// Bytes of a packed collection that lies in its record: each change copies them twice.
 const MAX_PACKED: usize = 1024;
 /// Bytes of a string that is copied whenever its record gets another key, or gains or loses a deadline.
-const MAX_MOVED: usize = 16 << 10;
+pub(crate) const MAX_MOVED: usize = 16 << 10;
 /// What stands before its elements: how many there are.
 const COUNT: usize = size_of::<u16>();
 
