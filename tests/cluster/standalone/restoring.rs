@@ -36,11 +36,12 @@ fn all_databases_go_through_every_port_of_a_node_without_a_replica() {
     let port = cluster.ports[relay];
     cluster.eventually("it has joined", || is_arranged(port));
     let mut client = Plain::at(&cluster, relay);
+    client.says("FLUSHALL", "OK");
     client.says("SET a 0; SELECT 1; SET a 1 EX 1000; SELECT 15; MSET a 15 b 15", "OK; OK; OK; OK; OK");
     // A string that is longer than one may grow.
     client.says("SETRANGE b 1100000 end; CONFIG SET proto-max-bulk-len 1mb", "1100003; OK");
     client.says("SETRANGE b 1100003 x", "-ERR");
-    client.says("ACL SETUSER scanner on >word ~* +@all -sync", "OK");
+    client.says("ACL SETUSER scanner on >word allkeys +@all -sync", "OK");
     let scanner = format!("redis://scanner:word@{}", url(port + OFFSET));
     for (number, url) in [url(port + OFFSET), url(port), url(sentinel), scanner.clone()].iter().enumerate() {
         let dir = folder(&cluster, number);
@@ -94,6 +95,7 @@ fn a_long_list_is_restored_without_an_election_and_through_a_failover() {
     let first = leader(&cluster, "list");
     let (mut client, dir, to) =
         (Plain::at(&cluster, first + 1), folder(&cluster, 0), url(cluster.ports[first]));
+    client.says("FLUSHALL", "OK");
     for n in 1..=40 {
         client.says(&format!("RPUSH list {n}{}", "x".repeat(400_000)), &n.to_string());
     }
