@@ -1,7 +1,8 @@
 //! Compares a node's configured users with the cluster's accounts, so that an edited file takes effect and an outdated one does not.
 //!
 //! 1. A node whose file says what an account says confirms that. From then on it takes the user from its file, at every start.
-//! 2. When most nodes have confirmed and have the same edited file, the account follows it, for the nodes that join later or never confirmed.
+//! 2. When most nodes have the same edited file, the account follows it, for the nodes that join later or never confirmed. After
+//!    ACL SETUSER or DELUSER, only nodes that have confirmed count.
 //!
 //! A file that never agreed with an account may be older than it, and changes nothing. Nor does a single node's edit reach others.
 
@@ -68,8 +69,12 @@ impl Comparison<'_> {
                 && self.has_aclfile
                 && self.accounts.loaded_among.is_disjoint(&self.members)
                 && !account.filed.keys().any(|node| self.members.contains(node));
-            // A file that never agreed may be like this one because both are outdated.
-            let unproven = self.members.iter().filter(|node| !account.filed.contains_key(node)).count();
+            // A file that never agreed with a command may be like this one because both are older than that.
+            let unproven = self
+                .members
+                .iter()
+                .filter(|node| !account.is_loaded && !account.filed.contains_key(node))
+                .count();
             let is_carried = account.filed.contains_key(&self.me)
                 && alike.saturating_sub(unproven) * 2 > self.members.len()
                 || is_orphan && alike >= self.members.len();
@@ -156,11 +161,7 @@ mod tests {
 
     #[test]
     fn only_a_file_that_is_known_to_be_newer_changes_an_account() {
-        assert_eq!(
-            needed(&accounts(Some(1))),
-            None,
-            "the loader may have gone back to the others' outdated file"
-        );
+        assert_eq!(needed(&accounts(Some(1))), Some(2));
         assert_eq!(needed(&accounts(Some(2))), None, "the loader knows whether its file was edited");
         assert_eq!(needed(&accounts(Some(9))), Some(3), "all nodes are new");
         let partly_replaced = Accounts { loaded_among: [1, 9].map(node).into(), ..accounts(Some(9)) };
