@@ -181,6 +181,6 @@ fn a_node_that_is_too_small_does_not_replace_a_lost_one() {
     cluster.says(2, "raise its maxmemory");
     cluster.write(0..10);
     configure(&cluster.ports[2..], "maxmemory 0");
-    is_good(cluster.ports[0]);
+    until(cluster.ports[0], "CLUSTER HEALTH", |health| health.starts_with("good Settings of"));
     cluster.has_equal_copies();
 }

@@ -71,6 +71,9 @@ fn maxclients_is_fitted_to_a_hard_limit_and_the_log_keeps_its_share() {
     let mut crowd: Vec<Connection> = (0..HARD).map(|_| Connection::open(cluster.ports[0])).collect();
     assert_eq!(crowd[HARD - 1].line(), "-ERR max number of clients reached");
     write_much(std::slice::from_mut(&mut client));
+    let health = until(|| reply(&mut client, "CLUSTER HEALTH"), |health| health.contains("at maxclients"));
+    assert!(!health.contains("files"), "{health}");
+    crowd.remove(0);
     until(|| reply(&mut client, "CLUSTER HEALTH"), |health| health.starts_with("good"));
 }
 

@@ -217,8 +217,8 @@ fn writes_get_their_replies_while_their_node_gives_its_replica_up() {
         let arranged = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             cluster.eventually("they count", || counted.load(Relaxed) > 100);
             cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", "1"]);
-            let holds_it = |port: &&u16| ask(**port, &["INFO", "keyspace"]).unwrap().contains("db0:");
-            let holders = || cluster.ports.iter().filter(|port| holds_it(&&(**port + OFFSET))).count();
+            let holds_it = |port: &&u16| ask(**port, &["DEBUG", "OBJECT", "n"]).unwrap().starts_with('+');
+            let holders = || cluster.ports.iter().filter(holds_it).count();
             cluster.eventually("one replica is left", || holders() == 1);
         }));
         is_over.store(true, Relaxed);
