@@ -606,7 +606,7 @@ mod tests {
                 remark.starts_with(&format!("x:1: '{name} {given}'")) && remark.ends_with("instead"),
                 "{remark}"
             );
-            assert!(config.set(&[(name, given)]).is_err(), "{name}");
+            assert_eq!(config.set(&[(name, given)]).is_ok(), given == used, "{name}");
         }
         for line in ["hz -1", "databases 0", "maxmemory-policy any-lrm", "notify-keyspace-events Z"] {
             assert!(refused(line).contains(line));
