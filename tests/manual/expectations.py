@@ -126,7 +126,7 @@ REGIONS = [
 ]
 
 BACKUP = [
-    Check("slotcast backup", "there is a file per node", prints("ls $BACKUP/monday/*.rdb | wc -l", "3")),
+    Check("slotcast backup 127.0.0.1", "there is a file per node", prints("ls $BACKUP/monday/*.rdb | wc -l", "3")),
     Check("slotcast restore", "the user is restored", "redis-cli -p 7001 acl users | grep -x shop"),
     Check("--cluster backup", "there is a file per node", prints("ls $BACKUP/*.rdb | wc -l", "3")),
     Check("redis/appendonlydir", "the logged key is imported", has_key("-p 7001", "from-log", "3")),

@@ -123,8 +123,10 @@ def fix_finds_nothing_left_of_a_reshard_that_was_broken_off():
 
 @test
 def set_timeout_holds_at_once_and_says_that_no_file_is_written():
+    before = cluster.ask(1, "CONFIG", "GET", "cluster-node-timeout")[1]
     contains(tool("set-timeout", 7000), "edit it there")
     equal([cluster.ask(node, "CONFIG", "GET", "cluster-node-timeout")[1] for node in NODES], ["7000"] * 3)
+    tool("set-timeout", before)  # Health would name the difference to the nodes that later tests add.
 
 
 @test
