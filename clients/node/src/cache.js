@@ -1,14 +1,12 @@
 // The near cache: values in this process, behind them the cluster, behind that whatever a loader asks.
 //
-// A read goes through three steps and ends at the first that knows: the L1 (l1.js), the cluster, the loader. At most one read
-// of a key is under way in each step; others wait for it. What a loader brings is written only if nobody has written or
-// deleted the key since the loader began: its VERSION is asked for first. The loader holds a *lease*, a key of its own beside
-// the value. Other processes wait until that is gone instead of loading too.
+// A read goes through three steps and ends at the first that knows: the L1 (l1.js), the cluster, the loader (loads.js). At most
+// one read of a key is under way in each step; others wait for it.
 //
 // What can't be written is remembered (recovery.js) and written when the cluster is back. Until then this process reads it.
 //
 // Behind the public methods a key is its id (keys.js), with the client's `keyPrefix` in front.
-import { randomBytes, randomUUID } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { EventEmitter } from "node:events";
 import { hostname } from "node:os";
 import { LRUCache } from "lru-cache";
@@ -20,8 +18,9 @@ import { Follower } from "./follower.js";
 import { bytesOf, idOf, join, nameOf, slotOf, slotsIn } from "./keys.js";
 import { L1 } from "./l1.js";
 import { Link } from "./link.js";
+import { Loads, MAX_LOADS } from "./loads.js";
 import { Newest } from "./newest.js";
-import { readAt, transact } from "./position.js";
+import { readAt } from "./position.js";
 import { Recovery } from "./recovery.js";
 import { Remote } from "./remote.js";
 import { Scope, wordCodec } from "./scope.js";
@@ -36,6 +35,7 @@ export { PositionFile } from "./position_file.js";
 /** @import { Events, Key, Lifetime, Loader, NearCache as Interface, Options, Policy } from "../index.js" */
 /** @import { Breaker } from "./breaker.js" */
 /** @import { Entry, Log } from "./l1.js" */
+/** @import { Job } from "./loads.js" */
 
 const DEFAULTS = {
   maxEntries: 10_000,
@@ -57,9 +57,6 @@ const DEFAULTS = {
 
 /** While there is a last value, a loader that has failed is left alone for so long. */
 const RETRY_MS = 1_000;
-/** A loader that outlives its callers is given up after this, and so many loads are under way before no more such are begun. */
-const LONGEST_LOAD_MS = 60_000;
-const MAX_LOADS = 16_384;
 /** Keys that are known to hold a scope's word. A scope names its key again before each use. */
 const MAX_SCOPES = 10_000;
 
@@ -70,12 +67,6 @@ const valueOf = ({ value }) => value;
  * Tells an event, if anybody listens: when what is being done now is done. So a listener finds the cache as it is then, and what it
  * throws is its own affair. What waits is bounded by what one reply of the cluster brings.
  * @typedef {<E extends keyof Events>(name: E, ...told: Events[E]) => void} Tell
- */
-
-/**
- * One key's load. `given` is the key as the application wrote it. `isAway`: the cluster isn't asked. A value there with `dueMs` or less
- * to live is to be replaced.
- * @typedef {{ key: string, given: Key, load: Loader<any, any>, content: Content, policy?: Policy, isAway?: boolean, dueMs?: number }} Job
  */
 
 /** @extends {EventEmitter<Events>} @implements {Interface} */
@@ -116,13 +107,17 @@ export class NearCache extends EventEmitter {
     this.#words = new Content(wordCodec(codec));
     this.#l1 = new L1(this.#options);
     this.#fetches = new Flights(maxStalenessMs);
-    this.#loads = new Flights(maxStalenessMs);
     const remote = (this.#remote = new Remote(client, hardTimeoutMs, this.#tell, report));
     /** @type {import("./recovery.js").Ended} */
     const ended = (key, how) => this.#tell("ended", String(this.#keyOf(key)), how);
     const recovery = (this.#recovery = new Recovery(maxIntents, ended, report));
     const audience = { change: this.#change.bind(this), changeSlots: this.#changeSlots.bind(this) };
     const follower = (this.#follower = new Follower(remote.client, new Link(client, { id, name }, report), audience, this.#tell, report));
+    this.#loads = new Loads(remote, follower, this.#options, {
+      forget: (key) => this.#forget(key),
+      loaded: (key, error) => this.#tell("loaded", String(this.#keyOf(key)), error),
+      uncached: (error) => this.#reportRefusal(error, "a value was not cached"),
+    });
     const newest = newestWins ? new Newest(remote.client, id) : undefined;
     const written = (/** @type {string} */ key) => {
       this.#loads.leave(key);
@@ -346,7 +341,7 @@ export class NearCache extends EventEmitter {
       const { loadSoftTimeoutMs = this.#options.loadSoftTimeoutMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
       const patience = Math.min(last ? loadSoftTimeoutMs : Infinity, loadHardTimeoutMs);
       if (patience < Infinity && this.#loads.size >= MAX_LOADS) throw new Error(`${MAX_LOADS} keys are being loaded`);
-      return this.#answer("loader", await within("the loader", this.#joinLoad({ key, given, load, content, policy, isAway }), patience));
+      return this.#answer("loader", await within("the loader", this.#loads.join({ key, given, load, content, policy, isAway }), patience));
     } catch (error) {
       if (!last || error instanceof UndecodableError) throw error;
       if (isLoading) last.retryAt = performance.now() + RETRY_MS;
@@ -393,71 +388,6 @@ export class NearCache extends EventEmitter {
     entry.retryAt = now + RETRY_MS;
     // What another process has refreshed has more time to live than this entry had, halfway to being due.
     const dueMs = life * (1 - refreshAt / 2);
-    this.#joinLoad({ ...job, content: this.#contentOf(job.key), dueMs }).catch((error) => this.#report(error, "an early refresh has failed"));
-  }
-
-  /** @param {Job} job */
-  #joinLoad(job) {
-    return this.#loads.join(job.key, this.#follower.logAt(job.key), performance.now(), () => this.#load(job));
-  }
-
-  /** @param {Job} job */
-  async #load(job) {
-    const { key, given, load, content, policy, isAway } = job;
-    const { absentTtlMs, leaseMs } = this.#options;
-    const { ttlMs = this.#options.ttlMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
-    const token = randomUUID();
-    const lease = isAway ? undefined : await this.#lease(job, token).catch((error) => this.#reportRefusal(error, "a value was not cached"));
-    if (lease?.loaded !== undefined) return lease.loaded;
-    try {
-      const longest = loadHardTimeoutMs < Infinity ? Math.max(loadHardTimeoutMs, LONGEST_LOAD_MS) : leaseMs;
-      const value = (await within("the loader", Promise.resolve(load(given)), longest)) ?? null;
-      const lifetime = Math.ceil(value === null ? absentTtlMs : ttlMs);
-      if (lease) await this.#finish(key, token, { text: content.encode(value), ttlMs: lifetime, version: lease.version });
-      this.#tell("loaded", String(this.#keyOf(key)), undefined);
-      return value;
-    } catch (error) {
-      if (lease) await this.#finish(key, token);
-      this.#tell("loaded", String(this.#keyOf(key)), error);
-      throw error;
-    }
-  }
-
-  /**
-   * Waits until nobody else loads the key: then the lease is ours, and this is the key's version; or here is what was loaded.
-   * @param {Job} job @param {string} token @returns {Promise<{ loaded?: any, version: string }>}
-   */
-  async #lease({ key, content, dueMs = -1 }, token) {
-    const [remote, name, leaseMs] = [this.#remote, nameOf(key), Math.ceil(this.#options.leaseMs)];
-    for (;;) {
-      let released;
-      const [held, text, ttl, version] = await remote.ask(remote.withLease(key, (lease) => {
-        released = this.#follower.changeOf(lease, leaseMs); // listens before it asks, so it can't miss the end
-        const take = ["set", nameOf(lease), token, "PX", leaseMs, "NX"];
-        return transact(remote.client, take, ["get", name], ["pttl", name], ["call", "version", name]);
-      }));
-      const loaded = Number(ttl) >= 0 && Number(ttl) <= dueMs ? undefined : content.decodeKnown(key, text);
-      if (loaded !== undefined) {
-        if (held) await this.#finish(key, token);
-        this.#forget(key);
-        return { loaded, version };
-      }
-      if (held) return { version };
-      await released;
-    }
-  }
-
-  /**
-   * Keeps what was loaded, unless the key has changed meanwhile, and gives the lease back. In this order: to remove any key of a slot
-   * gives the absent ones another version. It is no script, since the user may lack `@scripting`.
-   * @param {string} key @param {string} token @param {{ text: string, ttlMs: number, version: string }} [loaded]
-   */
-  async #finish(key, token, loaded) {
-    const [remote, name] = [this.#remote, nameOf(key)];
-    // The client finds the node by a command that it knows.
-    const first = loaded ? ["set", name, loaded.text, "PX", loaded.ttlMs, "IFVERSION", loaded.version] : ["exists", name];
-    const finishing = transact(remote.client, first, ["call", "delex", nameOf(remote.leaseOf(key)), "IFEQ", token]);
-    await remote.ask(finishing).catch((error) => this.#reportRefusal(error, "a value was not cached"));
-    if (loaded) this.#forget(key);
+    this.#loads.join({ ...job, content: this.#contentOf(job.key), dueMs }).catch((error) => this.#report(error, "an early refresh has failed"));
   }
 }
