@@ -90,7 +90,13 @@ export async function startCluster({ speaksTls = false, flags = "" } = {}) {
   const port = await freePorts(3);
   const tls = speaksTls ? await certify(folder) : undefined;
   const options = ["--data", folder, "--base-port", String(port), ...(tls ? ["--tls", folder] : []), `--flags=${flags}`];
-  const run = (...words) => promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
+  const paused = new Set();
+  let isLimited = false;
+  const run = (...words) => {
+    if (words[0] === "pause") paused.add(words[1]);
+    else paused.delete(words[1]);
+    return promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
+  };
   await run("up");
   await allLead(port);
   const stop = async () => {
@@ -98,6 +104,7 @@ export async function startCluster({ speaksTls = false, flags = "" } = {}) {
     rmSync(folder, { recursive: true, force: true });
   };
   const limit = async (bytes) => {
+    isLimited = bytes !== 0;
     const nodes = [0, 1, 2].map((n) => new Redis(port + n));
     for (const node of nodes) {
       await node.config("set", "maxmemory", bytes);
@@ -105,7 +112,12 @@ export async function startCluster({ speaksTls = false, flags = "" } = {}) {
     }
     if (!bytes) await takesWrites(port);
   };
-  return { port, securePort: port + TLS_OFFSET, tls, run, limit, allLead: () => allLead(port), stop };
+  /** Undoes what a failed test has left: the next one would wait for a paused node for ever. */
+  const mend = async () => {
+    for (const node of paused) await run("resume", node);
+    if (isLimited) await limit(0);
+  };
+  return { port, securePort: port + TLS_OFFSET, tls, run, limit, mend, allLead: () => allLead(port), stop };
 }
 
 function listens(port) {

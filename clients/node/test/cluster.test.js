@@ -1,6 +1,6 @@
 // Against real nodes: three of them, and a single one.
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import calculateSlot from "cluster-key-slot";
 import { Redis } from "ioredis";
@@ -27,6 +27,7 @@ function unlessLate(error) {
 const warm = (cache, key) => eventually(() => cache.read(key).then(({ source }) => source === "near", unlessLate), `${key} is near`);
 
 before(async () => (cluster = await startCluster()));
+afterEach(() => cluster.mend());
 after(async () => {
   for (const { cache, client } of open) {
     cache.close();

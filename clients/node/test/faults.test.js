@@ -1,7 +1,7 @@
 // The scenarios that need real nodes. Those of a line that fails have a single one; the others have a cluster that lets nobody
 // in without a name and a password, and speak TLS with it.
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import calculateSlot from "cluster-key-slot";
 import { Cluster, Redis } from "ioredis";
 import { NearCache } from "../src/cache.js";
@@ -27,6 +27,7 @@ before(async () => {
   await admin.acl("SETUSER", "default", "off");
   admin.disconnect();
 });
+afterEach(() => cluster.mend());
 after(() => cluster.stop());
 
 /** A client that ends with the test. */

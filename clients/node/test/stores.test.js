@@ -1,6 +1,6 @@
 // A source that is written to: through the cache, and behind it, against three real nodes.
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { eventually, startCluster } from "./cluster.js";
 import { connect } from "./connect.js";
@@ -15,6 +15,7 @@ function start(options) {
 }
 
 before(async () => (cluster = await startCluster()));
+afterEach(() => cluster.mend());
 after(async () => {
   for (const { cache, client } of open) {
     cache.close();
