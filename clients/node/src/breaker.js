@@ -1,5 +1,8 @@
 // A circuit breaker: what has failed to answer is asked by one now and then, and the others do without it at once.
 //
+// One failure *opens* it, which matters to callers that have an alternative: a stale value, a loader, a deferred write. The others
+// still ask, since it may be a failover or one slow reply. If the failures last, the shard is *down*, and no caller asks.
+//
 // Without a clock: times are milliseconds since any fixed moment.
 
 /** The first pause after a failure; each that follows may be twice as long as the one before. */
@@ -14,6 +17,11 @@ export class Breaker {
   #probedAt = -Infinity;
   /** It has failed and not answered since. */
   isOpen = false;
+  /** It has failed for so long that only a probe asks it. */
+  isDown = false;
+  #answeredAt = -Infinity;
+  /** Requests have waited in vain from the one time to the other. */
+  #silence = { from: -Infinity, to: -Infinity };
   #turned;
 
   /** @param {(isOpen: boolean) => void} turned Is told when it opens and when it closes. */
@@ -24,7 +32,7 @@ export class Breaker {
   /** Whether whoever asks this is to ask. @param {number} now */
   admits(now) {
     if (!this.isOpen) return true;
-    const admits = now >= this.#until && now >= this.#probedAt + PROBE_MS;
+    const admits = !this.isDown && now >= this.#until && now >= this.#probedAt + PROBE_MS;
     if (admits) this.#probedAt = now;
     return admits;
   }
@@ -38,7 +46,25 @@ export class Breaker {
     this.#turn(true);
   }
 
-  answered() {
+  /** A request has ended without an answer. After `downMs` of that the shard is down. @param {number} askedAt @param {number} now @param {number} downMs */
+  unanswered(askedAt, now, downMs) {
+    // A long time in which nobody has asked says nothing of the shard.
+    const goesOn = this.isOpen && this.#silence.to > this.#answeredAt && askedAt - this.#silence.to < downMs;
+    const from = Math.max(goesOn ? Math.min(this.#silence.from, askedAt) : askedAt, this.#answeredAt);
+    this.#silence = { from, to: now };
+    this.isDown ||= now - from >= downMs;
+    this.failed(now);
+  }
+
+  /** @param {number} now */
+  goDown(now) {
+    this.isDown = true;
+    this.failed(now);
+  }
+
+  answered(now = this.#answeredAt) {
+    this.#answeredAt = now;
+    this.isDown = false;
     this.#turn(false);
   }
 

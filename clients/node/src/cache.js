@@ -118,6 +118,7 @@ export class NearCache extends EventEmitter {
       loaded: (key, error) => this.#tell("loaded", String(this.#keyOf(key)), error),
       uncached: (error) => this.#reportRefusal(error, "a value was not cached"),
     });
+    remote.logAt = (key) => follower.logAt(key);
     const newest = newestWins ? new Newest(remote.client, id) : undefined;
     const written = (/** @type {string} */ key) => {
       this.#loads.leave(key);
@@ -323,7 +324,7 @@ export class NearCache extends EventEmitter {
   async #miss(key, given, load, policy, isUnwritten) {
     const [now, content] = [performance.now(), this.#contentOf(key)];
     const last = isUnwritten ? undefined : this.#l1.findLast(key, now, policy?.staleForMs);
-    const breaker = last?.log.breaker ?? this.#remote.breaker;
+    const breaker = this.#remote.breakerOf(key);
     if (last && ((load && now < last.retryAt) || !breaker.admits(now))) return this.#answer("stale", last.value);
 
     let isLoading = false;
@@ -356,7 +357,7 @@ export class NearCache extends EventEmitter {
    */
   async #fetch(key, content, breaker, isPatient) {
     const { hardTimeoutMs, softTimeoutMs } = this.#options;
-    const start = (/** @type {() => boolean} */ isCurrent) => this.#fetchAndKeep(key, content, breaker, isCurrent);
+    const start = (/** @type {() => boolean} */ isCurrent) => this.#fetchAndKeep(key, content, isCurrent);
     const flight = this.#fetches.join(key, this.#follower.logAt(key), performance.now(), start);
     if (isPatient) return flight;
     const { isOpen } = breaker;
@@ -366,14 +367,14 @@ export class NearCache extends EventEmitter {
     });
   }
 
-  /** @param {string} key @param {Content} content @param {Breaker} breaker @param {() => boolean} isCurrent @returns {Promise<any>} */
-  async #fetchAndKeep(key, content, breaker, isCurrent) {
+  /** @param {string} key @param {Content} content @param {() => boolean} isCurrent @returns {Promise<any>} */
+  async #fetchAndKeep(key, content, isCurrent) {
     const [askedAt, slot, name] = [performance.now(), slotOf(key), nameOf(key)];
-    const { history, index, replies } = await this.#remote.ask(readAt(this.#remote.client, slot, ["pttl", name], ["get", name]), breaker);
+    const { history, index, replies } = await this.#remote.send(key, (client) => readAt(client, slot, ["pttl", name], ["get", name]), { isRead: true });
     const [ttl, text] = [Number(replies[0]), replies[1]];
     const value = content.decode(key, text);
     const log = this.#follower.logOf(history, key, slot);
-    log?.breaker.answered();
+    log?.breaker.answered(performance.now());
     if (log && isCurrent()) {
       const read = { value, bytes: text?.length ?? 0, log, index, askedAt, ttl: ttl < 0 ? Infinity : ttl };
       if (this.#l1.keep(key, read, performance.now())) log.confirm(index);

@@ -1,10 +1,15 @@
 // The way to the cluster for reads and writes: the client, how long a reply is waited for, and the names of leases.
+import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
 import { MisdirectedError, explain, isForbidden, isRefused } from "./errors.js";
 import { idInSlot, slotOf, tagOf } from "./keys.js";
+import { Transport } from "./transport.js";
 import { within } from "./within.js";
 
 /** @import { Client } from "./position.js" */
+
+/** Nodes that have a breaker. */
+const MAX_NODES = 1_024;
 
 /** The same client with other options for its connections. @param {Client} client @param {object} options @param {object} [ofCluster] */
 export function duplicate(client, options, ofCluster) {
@@ -21,6 +26,11 @@ export class Remote {
   prefix;
   /** Whether the cluster answers, for those who know no log of the shard. */
   breaker;
+  /** The log that reports a key's changes, if it is followed. @type {(key: string) => import("./l1.js").Log | undefined} */
+  logAt = () => undefined;
+  /** By address, for keys whose shard is not known. @type {LRUCache<string, Breaker>} */
+  #breakers;
+  #transport;
   #isConfined;
   #timeoutMs;
   #report;
@@ -34,8 +44,26 @@ export class Remote {
     if (this.prefix) this.client.on("error", () => {}); // each command fails for itself
     this.#isConfined = Boolean(this.prefix);
     this.breaker = new Breaker((isOpen) => tell("breaker", undefined, isOpen));
+    this.#breakers = new LRUCache({ max: MAX_NODES, memoMethod: () => new Breaker((isOpen) => tell("breaker", undefined, isOpen)) });
+    this.#transport = new Transport(this.client, timeoutMs);
     this.#timeoutMs = timeoutMs;
     this.#report = report;
+  }
+
+  /** Whether a key's shard answers. @param {string} key */
+  breakerOf(key) {
+    return this.logAt(key)?.breaker ?? this.#breakers.memo(this.#transport.routes.addressOf(slotOf(key)));
+  }
+
+  /**
+   * The one way to a key's shard (transport.js). `ask` must use the client that it is given.
+   * @template T @param {string} key @param {(client: Client) => Promise<T>} ask @param {import("./transport.js").SendOptions} [options]
+   */
+  send(key, ask, options) {
+    return this.#transport.send(key, this.breakerOf(key), ask, options).catch((error) => {
+      if (error instanceof MisdirectedError) this.#report(error);
+      throw error;
+    });
   }
 
   /** Waits for a reply, and tells the breaker whether there was one. @template T @param {Promise<T>} reply */
@@ -50,8 +78,7 @@ export class Remote {
       if (isRefused(error)) breaker.answered();
       else {
         breaker.failed(performance.now());
-        // A node that hangs keeps its connection, and the client goes on asking it until it looks who leads its shards now.
-        if ("nodes" in this.client && this.client.status === "ready") this.client.refreshSlotsCache();
+        this.#transport.routes.refresh();
       }
       throw error;
     }
@@ -77,6 +104,7 @@ export class Remote {
   }
 
   close() {
+    this.#transport.close();
     if (this.prefix) this.client.disconnect();
   }
 }

@@ -1,0 +1,48 @@
+// Which node a client asks for a slot, and how it is made to find another when that one does not answer.
+
+/** @import { Redis } from "ioredis" */
+/** @import { Client } from "./position.js" */
+
+/** The least time between two reloads of the slot map. */
+const REFRESH_MS = 250;
+
+export class Routes {
+  /** @type {any} */
+  #client;
+  #refreshAt = 0;
+
+  /** @param {Client} client */
+  constructor(client) {
+    this.#client = client;
+  }
+
+  /** Empty for a client of one node, or if no node is known. @param {number} slot @returns {string} */
+  addressOf(slot) {
+    return this.#client.slots?.[slot]?.[0] ?? "";
+  }
+
+  /** @param {number} slot @returns {Redis | undefined} */
+  nodeOf(slot) {
+    return "nodes" in this.#client ? this.#client.connectionPool.getInstanceByKey(this.addressOf(slot)) : this.#client;
+  }
+
+  /** Reloads the slot map. A node that hangs keeps its connection, so the client would go on asking it. */
+  async refresh() {
+    const client = this.#client;
+    if (!("nodes" in client) || client.status !== "ready" || performance.now() < this.#refreshAt) return;
+    this.#refreshAt = Infinity;
+    const fails = () => new Promise((resolve) => client.refreshSlotsCache(resolve));
+    if ((await fails()) && (await this.#addStartupNodes())) await fails();
+    this.#refreshAt = performance.now() + REFRESH_MS;
+  }
+
+  /** The client forgets the nodes that lead no shard, so all that it knows may hang. The next slot map removes these again. */
+  async #addStartupNodes() {
+    const client = this.#client;
+    const nodes = await client.resolveStartupNodeHostnames().catch(() => []);
+    if (client.status !== "ready") return false;
+    const pool = client.connectionPool;
+    for (const node of nodes) if (!pool.getInstanceByKey(`${node.host}:${node.port}`)) pool.findOrCreate(node);
+    return true;
+  }
+}
