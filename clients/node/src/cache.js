@@ -12,6 +12,7 @@ import { hostname } from "node:os";
 import { LRUCache } from "lru-cache";
 import { Batch, forAll, together } from "./batch.js";
 import { Content, UndecodableError } from "./content.js";
+import { DeferredLoads } from "./deferred_loads.js";
 import { MisdirectedError, isRefused, reporter } from "./errors.js";
 import { Flights } from "./flights.js";
 import { Follower } from "./follower.js";
@@ -82,6 +83,7 @@ export class NearCache extends EventEmitter {
   #follower;
   #fetches;
   #loads;
+  #deferred;
   #recovery;
   #writer;
   #startup;
@@ -113,15 +115,20 @@ export class NearCache extends EventEmitter {
     const recovery = (this.#recovery = new Recovery(maxIntents, ended, report));
     const audience = { change: this.#change.bind(this), changeSlots: this.#changeSlots.bind(this) };
     const follower = (this.#follower = new Follower(remote.client, new Link(client, { id, name }, report), audience, this.#tell, report));
+    // A scope's token that was made up in an outage is nobody else's.
+    const mayStore = (/** @type {string} */ key) => !this.#scopes?.has(key) && !recovery.waiting(key, performance.now());
+    this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, forget: this.#forget.bind(this), closed: this.#closing.signal, report });
     this.#loads = new Loads(remote, follower, this.#options, {
       forget: (key) => this.#forget(key),
       loaded: (key, error) => this.#tell("loaded", String(this.#keyOf(key)), error),
+      deferred: this.#deferred,
       uncached: (error) => this.#reportRefusal(error, "a value was not cached"),
     });
     remote.logAt = (key) => follower.logAt(key);
     const newest = newestWins ? new Newest(remote.client, id) : undefined;
     const written = (/** @type {string} */ key) => {
       this.#loads.leave(key);
+      this.#deferred.drop(key);
       this.#forget(key);
     };
     this.#writer = new Writer({ remote, follower, recovery, newest, defers: maxIntents > 0, closed: this.#closing.signal, written, report });
@@ -238,7 +245,7 @@ export class NearCache extends EventEmitter {
   }
 
   stats() {
-    const waiting = this.#recovery.size;
+    const waiting = this.#recovery.size + this.#deferred.waiting;
     return { ...this.#counts, ...this.#follower.counts, ...this.#recovery.counts, waiting, entries: this.#l1.size };
   }
 
@@ -293,6 +300,7 @@ export class NearCache extends EventEmitter {
   #change(log, key, index) {
     this.#l1.change(log, key, index, performance.now());
     this.#recovery.change(log, key, index);
+    this.#deferred.drop(key);
     this.#fetches.outdate(key);
     this.#loads.outdate(key);
     if (!this.listenerCount("changed")) return;
@@ -307,6 +315,7 @@ export class NearCache extends EventEmitter {
     else this.#l1.changeSlots(log, ranges, index, performance.now());
     this.#recovery.changeSlots(log, ranges, index);
     const slots = new Set(slotsIn(ranges));
+    this.#deferred.dropAll((key) => isAll || slots.has(slotOf(key)));
     for (const flights of [this.#fetches, this.#loads]) flights.outdateAll((key) => isAll || slots.has(slotOf(key)));
   }
 
@@ -323,9 +332,9 @@ export class NearCache extends EventEmitter {
    */
   async #miss(key, given, load, policy, isUnwritten) {
     const [now, content] = [performance.now(), this.#contentOf(key)];
-    const last = isUnwritten ? undefined : this.#l1.findLast(key, now, policy?.staleForMs);
+    const last = this.#deferred.find(key, now, policy?.staleForMs) ?? (isUnwritten ? undefined : this.#l1.findLast(key, now, policy?.staleForMs));
     const breaker = this.#remote.breakerOf(key);
-    if (last && ((load && now < last.retryAt) || !breaker.admits(now))) return this.#answer("stale", last.value);
+    if (last && (isUnwritten || (load && now < last.retryAt) || !breaker.admits(now))) return this.#answer("stale", last.value);
 
     let isLoading = false;
     let isAway = isUnwritten || (!last && load !== undefined && !breaker.admits(now));
@@ -372,6 +381,7 @@ export class NearCache extends EventEmitter {
     const [askedAt, slot, name] = [performance.now(), slotOf(key), nameOf(key)];
     const { history, index, replies } = await this.#remote.send(key, (client) => readAt(client, slot, ["pttl", name], ["get", name]), { isRead: true });
     const [ttl, text] = [Number(replies[0]), replies[1]];
+    if (text !== null) this.#deferred.drop(key);
     const value = content.decode(key, text);
     const log = this.#follower.logOf(history, key, slot);
     log?.breaker.answered(performance.now());

@@ -28,6 +28,7 @@ export const MAX_LOADS = 16_384;
  * @typedef {object} Cache
  * @property {(key: string) => void} forget Something newer than what it knows is in the cluster.
  * @property {(key: string, error: unknown) => void} loaded A loader has ended.
+ * @property {import("./deferred_loads.js").DeferredLoads} deferred Keeps what is loaded without the cluster.
  * @property {(error: unknown) => undefined} uncached The cluster has failed a load, which goes on without it.
  */
 
@@ -81,12 +82,15 @@ export class Loads {
     const { ttlMs = this.#options.ttlMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
     const token = randomUUID();
     const lease = isAway ? undefined : await this.#lease(job, token).catch(this.#cache.uncached);
+    this.#cache.deferred.drop(key);
     if (lease?.loaded !== undefined) return lease.loaded;
+    const defer = !lease && this.#remote.breakerOf(key).isOpen ? this.#cache.deferred.begin(key, content) : undefined;
     try {
       const longest = loadHardTimeoutMs < Infinity ? Math.max(loadHardTimeoutMs, LONGEST_LOAD_MS) : leaseMs;
       const value = (await within("the loader", Promise.resolve(load(given)), longest)) ?? null;
       const lifetime = Math.ceil(value === null ? absentTtlMs : ttlMs);
       if (lease) await this.#finish(key, token, { text: content.encode(value), ttlMs: lifetime, version: lease.version });
+      defer?.(value, lifetime);
       this.#cache.loaded(key, undefined);
       return value;
     } catch (error) {

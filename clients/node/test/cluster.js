@@ -85,7 +85,7 @@ async function allLead(port) {
 }
 
 /** Three nodes. `run` does what scripts/cluster offers: `await run("kill", 2)`; `limit` bounds their memory, 0: not at all. */
-export async function startCluster({ speaksTls = false, flags = "" } = {}) {
+export async function startCluster({ speaksTls = false, flags = "", shards = 3 } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
   const port = await freePorts(3);
   const tls = speaksTls ? await certify(folder) : undefined;
@@ -97,8 +97,8 @@ export async function startCluster({ speaksTls = false, flags = "" } = {}) {
     else paused.delete(words[1]);
     return promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
   };
-  await run("up");
-  await allLead(port);
+  await run("up", ...(shards === 3 ? [] : ["--shards", shards]));
+  if (shards >= 3) await allLead(port);
   const stop = async () => {
     await run("down");
     rmSync(folder, { recursive: true, force: true });
