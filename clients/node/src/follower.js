@@ -11,7 +11,7 @@ import { Breaker } from "./breaker.js";
 import { explain, isForbidden, isRefused } from "./errors.js";
 import { bytesOf, idInSlot, idOf, nameOf, parseRanges, rangesOf, slotOf, slotsIn } from "./keys.js";
 import { Log } from "./l1.js";
-import { describe, idAfter, indexOf, isInexact, logName, readAt } from "./position.js";
+import { NO_LOG, describe, idAfter, indexOf, isInexact, lacksLog, logName, readAt } from "./position.js";
 import { Shards } from "./shards.js";
 import { within } from "./within.js";
 
@@ -30,6 +30,8 @@ const MAX_CHANGES = 10_000;
 const MAX_GONE = 20;
 /** If all logs are followed, new shards are looked for so often: a log tells of slots that leave before another shard has them. */
 const SURVEY_MS = 1_000;
+
+const LACKS_LOG = "changes of some keys cannot be followed: the node has no replica of their shard, and not all nodes are upgraded";
 
 /**
  * A log was read up to `id`, by the name that `slot` gives it, and listeners have heard of all up to the index `told`. `probe` is a key
@@ -91,6 +93,7 @@ export class Follower {
    * @param {string} history @param {string} key
    */
   logOf(history, key, slot = slotOf(key)) {
+    if (history === NO_LOG) return undefined;
     this.#shards.note(slot, history);
     this.#follow(history, slot);
     this.#cursors.get(history)?.slots.add(slot);
@@ -187,7 +190,8 @@ export class Follower {
   async #pauseAfter(cause) {
     if (this.#isClosed) return;
     const error = explain(cause, this.#link.connection);
-    if (isRefused(error)) this.#report(error, "the invalidation log cannot be read, so nothing is kept in this process");
+    if (lacksLog(error)) this.#report(LACKS_LOG);
+    else if (isRefused(error)) this.#report(error, "the invalidation log cannot be read, so nothing is kept in this process");
     if (isForbidden(error)) {
       // The user's rights have changed.
       for (const cursor of this.#cursors.values()) this.#end(cursor);
@@ -228,7 +232,11 @@ export class Follower {
       if (cursor && this.#shards.ambiguous.has(history)) this.#end(cursor);
       return slot === undefined || this.#cursors.has(history);
     });
-    return (await Promise.all(following)).every(Boolean);
+    const areFollowed = (await Promise.all(following)).every(Boolean);
+    if (!this.#shards.isPartial) return areFollowed;
+    this.#report(LACKS_LOG);
+    await sleep(REFUSED_PAUSE_MS);
+    return false;
   }
 
   /** @param {string} history @param {number} slot */
@@ -255,7 +263,7 @@ export class Follower {
     }
     const begunAt = performance.now();
     const found = await readAt(connection, slot, ["exists", nameOf(probe)]);
-    this.#shards.note(slot, found.history);
+    if (found.history !== NO_LOG) this.#shards.note(slot, found.history);
     if (found.history !== history) return;
     const from = saved?.get(history) ?? -1;
     const isResumed = found.floor <= from && from <= found.index;

@@ -17,6 +17,12 @@ export const idAfter = (index) => `${index}-18446744073709551615`;
 /** Stands for the shard where a server of an earlier release doesn't name it. */
 const UNNAMED = "4294967295:";
 
+/** The history of what was read at a node that has no log of the shard. Nothing of it can be kept. */
+export const NO_LOG = "";
+
+/** What the standalone port of a node without a replica answers until all nodes are upgraded. @param {any} error */
+export const lacksLog = (error) => error?.name === "ReplyError" && error.message.startsWith("ERR This takes a replica of the shard");
+
 /** Whether a history is known only by its lineage, which the client may have rounded. @param {string} history */
 export const isInexact = (history) => history.startsWith(UNNAMED);
 
@@ -29,7 +35,8 @@ export async function transact(client, ...commands) {
     throw error.previousErrors?.[0] ?? error;
   });
   if (replies?.length !== commands.length) throw new Error("a transaction was answered in part");
-  return replies.map(([error, reply]) => {
+  return replies.map(([error, reply], n) => {
+    if (lacksLog(error) && commands[n][0] === "xinfo") return null;
     if (error) throw error;
     return reply;
   });
@@ -50,6 +57,7 @@ export async function readAt(client, slot, ...commands) {
  * @param {unknown} reply @returns {{ history: string, index: number, floor: number, slots?: string }}
  */
 export function describe(reply) {
+  if (reply === null) return { history: NO_LOG, index: 0, floor: 0 };
   const { position, lineage, slots, "last-generated-id": last, "max-deleted-entry-id": floor } = fields(reply);
   const history = position ? position.slice(0, position.lastIndexOf(":")) : `${UNNAMED}${BigInt(lineage)}`;
   return { history, index: indexOf(last), floor: indexOf(floor), slots };

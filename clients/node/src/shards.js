@@ -1,12 +1,14 @@
 // Which slots belong to which shard's history, as far as is known. It says where to look for a log; no entry's freshness depends on it.
 import { setTimeout as sleep } from "node:timers/promises";
 import { SLOTS, parseRanges, slotsIn } from "./keys.js";
-import { describe, isInexact, logName } from "./position.js";
+import { describe, isInexact, lacksLog, logName } from "./position.js";
 import { within } from "./within.js";
 
 /** Between two surveys. */
 const GAP_MS = 100;
 const REPLY_MS = 2_500;
+/** A node without a shard's log does not say which slots that shard has, so a survey goes on so many slots further. */
+const STRIDE = 512;
 
 export class Shards {
   #client;
@@ -18,6 +20,8 @@ export class Shards {
   #next;
   /** Histories that several shards seem to have, on servers that don't name the shard. @type {Set<string>} */
   ambiguous = new Set();
+  /** Whether the last survey met a shard of which the node has no log. */
+  isPartial = false;
 
   /** @param {import("./position.js").Client} client */
   constructor(client) {
@@ -58,8 +62,17 @@ export class Shards {
   async #ask() {
     const isKnown = new Uint8Array(SLOTS);
     const [seen, ambiguous] = [new Set(), new Set()];
+    let isPartial = false;
     for (let slot = 0; slot >= 0; slot = isKnown.indexOf(0, slot)) {
-      const { history, slots } = await within("the cluster", this.#describe(slot), REPLY_MS);
+      const log = await within("the cluster", this.#describe(slot), REPLY_MS).catch((error) => {
+        if (!lacksLog(error)) throw error;
+      });
+      if (!log) {
+        isPartial = true;
+        slot += STRIDE;
+        continue;
+      }
+      const { history, slots } = log;
       if (isInexact(history) && seen.has(history)) for (const set of [ambiguous, this.ambiguous]) set.add(history);
       seen.add(history);
       for (const owned of [slot, ...slotsIn(slots)]) {
@@ -67,7 +80,7 @@ export class Shards {
         this.note(owned, history);
       }
     }
-    this.ambiguous = ambiguous;
+    Object.assign(this, { ambiguous, isPartial });
   }
 
   /** @param {number} slot */
