@@ -16,6 +16,7 @@ import { DeferredLoads } from "./deferred_loads.js";
 import { MisdirectedError, isRefused, reporter } from "./errors.js";
 import { Flights } from "./flights.js";
 import { Follower } from "./follower.js";
+import { HitReports } from "./hit_reports.js";
 import { bytesOf, idOf, join, nameOf, slotOf, slotsIn } from "./keys.js";
 import { L1 } from "./l1.js";
 import { Link } from "./link.js";
@@ -81,6 +82,7 @@ export class NearCache extends EventEmitter {
   #remote;
   #l1;
   #follower;
+  #hitReports;
   #fetches;
   #loads;
   #deferred;
@@ -114,7 +116,8 @@ export class NearCache extends EventEmitter {
     const ended = (key, how) => this.#tell("ended", String(this.#keyOf(key)), how);
     const recovery = (this.#recovery = new Recovery(maxIntents, ended, report));
     const audience = { change: this.#change.bind(this), changeSlots: this.#changeSlots.bind(this) };
-    const follower = (this.#follower = new Follower(remote.client, new Link(client, { id, name }, report), audience, this.#tell, report));
+    const link = new Link(client, { id, name }, report);
+    const follower = (this.#follower = new Follower(remote.client, link, audience, this.#tell, report));
     // A scope's token that was made up in an outage is nobody else's.
     const mayStore = (/** @type {string} */ key) => !this.#scopes?.has(key) && !recovery.waiting(key, performance.now());
     this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, forget: this.#forget.bind(this), closed: this.#closing.signal, report });
@@ -125,6 +128,7 @@ export class NearCache extends EventEmitter {
       uncached: (error) => this.#reportRefusal(error, "a value was not cached"),
     });
     remote.logAt = (key) => follower.logAt(key);
+    this.#hitReports = new HitReports(this.#l1, link, follower);
     const newest = newestWins ? new Newest(remote.client, id) : undefined;
     const written = (/** @type {string} */ key) => {
       this.#loads.leave(key);
@@ -255,6 +259,7 @@ export class NearCache extends EventEmitter {
 
   close() {
     this.#closing.abort();
+    this.#hitReports.close();
     this.#follower.close();
     this.#remote.close();
     this.#startup?.close();

@@ -14,6 +14,7 @@
 // Times are milliseconds since any fixed moment.
 import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
+import { MAX_HITS } from "./hit_schedule.js";
 import { slotOf, slotsIn } from "./keys.js";
 
 /** What surrounds a key and its value in memory, roughly. */
@@ -66,8 +67,9 @@ export class Log {
 
 /**
  * `value` is undefined where the key doesn't exist; `index` is where it was read; `until` is when it ends, or has ended.
+ * `hits` is 0 unless the key is in the schedule of hit reports, which counts it down.
  * @typedef {{ value: any, log: Log, slot: number, index: number, askedAt: number, until: number, bytes: number, retryAt: number,
- *   last?: Entry }} Entry
+ *   hits: number, last?: Entry }} Entry
  */
 
 /** The entries of all shards, bounded in number and bytes: what was not used lately goes. */
@@ -78,6 +80,10 @@ export class L1 {
   #entries;
   /** The same by slot, so that dropping a slot costs only its own entries. @type {Set<Entry>[]} */
   #slots = [];
+  /** Changes heard of so far, of any key; a whole slot counts as one. */
+  changes = 0;
+  /** Is told of an entry's first hit, and of the next again if it returns false. @type {(key: string, value: unknown) => boolean} */
+  onFirstHit = () => true;
 
   /** @param {{ maxEntries: number, maxBytes: number, maxStalenessMs: number, staleForMs: number }} limits */
   constructor({ maxEntries, maxBytes, maxStalenessMs, staleForMs }) {
@@ -98,7 +104,15 @@ export class L1 {
   /** The key's entry, if it may be served. @param {string} key @param {number} now */
   find(key, now) {
     const entry = this.#entries.get(key);
-    return entry && now < this.#servedUntil(entry) ? entry : undefined;
+    if (!entry || !(now < this.#servedUntil(entry))) return undefined;
+    if (entry.hits < MAX_HITS && (entry.hits > 0 || entry.value === undefined || this.onFirstHit(key, entry.value))) entry.hits++;
+    return entry;
+  }
+
+  /** The key's entry, if the cluster is thought to have its value. This is no use of it. @param {string} key @param {number} now */
+  peek(key, now) {
+    const entry = this.#entries.peek(key);
+    return entry?.value !== undefined && now < entry.until ? entry : undefined;
   }
 
   /** The last value known, if it may still stand in for a new one. @param {string} key @param {number} now */
@@ -120,13 +134,14 @@ export class L1 {
     const last = value === undefined ? this.findLast(key, now) : undefined;
     if (last) last.until = Math.min(last.until, now);
     const size = ENTRY_BYTES + 2 * key.length + bytes + (last?.bytes ?? 0);
-    const entry = { value, log, slot, index, askedAt, until: askedAt + ttl, bytes: size, retryAt: 0, last };
+    const entry = { value, log, slot, index, askedAt, until: askedAt + ttl, bytes: size, retryAt: 0, hits: 0, last };
     if (this.#entries.set(key, entry).has(key)) (this.#slots[slot] ??= new Set()).add(entry);
     return true;
   }
 
   /** Rule 3. @param {Log} log @param {string} key @param {number} index @param {number} now */
   change(log, key, index, now) {
+    this.changes++;
     log.noteChange(slotOf(key), index);
     const entry = this.#entries.peek(key);
     if (entry && (entry.log !== log || entry.index < index)) entry.until = Math.min(entry.until, now);
@@ -138,6 +153,7 @@ export class L1 {
    */
   changeSlots(log, ranges, index, now) {
     for (const slot of slotsIn(ranges)) {
+      this.changes++;
       log.noteChange(slot, index);
       for (const entry of this.#slots[slot] ?? []) if (entry.log !== log || entry.index < index) entry.until = Math.min(entry.until, now);
     }
