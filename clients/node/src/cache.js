@@ -36,6 +36,7 @@ export { PositionFile } from "./position_file.js";
 /** @import { Cluster, Redis } from "ioredis" */
 /** @import { Events, Key, Lifetime, Loader, NearCache as Interface, Options, Policy } from "../index.js" */
 /** @import { Breaker } from "./breaker.js" */
+/** @import { Place } from "./flights.js" */
 /** @import { Entry, Log } from "./l1.js" */
 /** @import { Job } from "./loads.js" */
 
@@ -306,8 +307,8 @@ export class NearCache extends EventEmitter {
     this.#l1.change(log, key, index, performance.now());
     this.#recovery.change(log, key, index);
     this.#deferred.drop(key);
-    this.#fetches.outdate(key);
-    this.#loads.outdate(key);
+    this.#fetches.outdate(key, log, index);
+    this.#loads.outdate(key, log, index);
     if (!this.listenerCount("changed")) return;
     const name = this.#keyOf(key);
     if (typeof name === "string") this.#tell("changed", name);
@@ -371,7 +372,7 @@ export class NearCache extends EventEmitter {
    */
   async #fetch(key, content, breaker, isPatient) {
     const { hardTimeoutMs, softTimeoutMs } = this.#options;
-    const start = (/** @type {() => boolean} */ isCurrent) => this.#fetchAndKeep(key, content, isCurrent);
+    const start = this.#fetchAndKeep.bind(this, key, content);
     const flight = this.#fetches.join(key, this.#follower.logAt(key), performance.now(), start);
     if (isPatient) return flight;
     const { isOpen } = breaker;
@@ -381,8 +382,8 @@ export class NearCache extends EventEmitter {
     });
   }
 
-  /** @param {string} key @param {Content} content @param {() => boolean} isCurrent @returns {Promise<any>} */
-  async #fetchAndKeep(key, content, isCurrent) {
+  /** @param {string} key @param {Content} content @param {() => boolean} isCurrent @param {Place} place @returns {Promise<any>} */
+  async #fetchAndKeep(key, content, isCurrent, place) {
     const [askedAt, slot, name] = [performance.now(), slotOf(key), nameOf(key)];
     const { history, index, replies } = await this.#remote.send(key, (client) => readAt(client, slot, ["pttl", name], ["get", name]), { isRead: true });
     const [ttl, text] = [Number(replies[0]), replies[1]];
@@ -390,6 +391,7 @@ export class NearCache extends EventEmitter {
     const value = content.decode(key, text);
     const log = this.#follower.logOf(history, key, slot);
     log?.breaker.answered(performance.now());
+    place(log, index);
     if (log && isCurrent()) {
       const read = { value, bytes: text?.length ?? 0, log, index, askedAt, ttl: ttl < 0 ? Infinity : ttl };
       if (this.#l1.keep(key, read, performance.now())) log.confirm(index);

@@ -5,7 +5,7 @@
 //
 // 1. Serve an entry until its time to live is over, its key changes, or its log hasn't been verified for `maxStalenessMs`.
 //    In the last case it is kept, and served again as soon as the log has been read on.
-// 2. Keep only what is as new as the newest change known of its slot, and was asked for since the log has been followed. A
+// 2. Keep only what is as new as the newest change known of its key, and was asked for since the log has been followed. A
 //    value that was read before a change and arrives behind it is not taken.
 // 3. A change ends the entry of its key if that is older. Only what was read is kept, never what was written, so one's own
 //    writes are changes like all others.
@@ -16,14 +16,14 @@ import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
 import { MAX_HITS } from "./hit_schedule.js";
 import { slotOf, slotsIn } from "./keys.js";
+import { RecentChanges } from "./recent_changes.js";
 
 /** What surrounds a key and its value in memory, roughly. */
 const ENTRY_BYTES = 200;
 
 /** What is known of a shard's invalidation log. A `history` is a shard and its lineage; another one is another log. */
 export class Log {
-  /** Slot to the index of its newest change. @type {Map<number, number>} */
-  #changed = new Map();
+  changes = new RecentChanges();
   #start;
 
   /**
@@ -44,11 +44,6 @@ export class Log {
     this.verifiedAt = now;
   }
 
-  /** @param {number} slot @param {number} index */
-  noteChange(slot, index) {
-    this.#changed.set(slot, Math.max(index, this.newestChange(slot)));
-  }
-
   /** Any key may have changed. @param {number} index */
   noteChangeOfAll(index) {
     this.#start = Math.max(index, this.#start);
@@ -59,9 +54,9 @@ export class Log {
     this.confirmed = Math.max(index, this.confirmed);
   }
 
-  /** @param {number} slot */
-  newestChange(slot) {
-    return Math.max(this.#changed.get(slot) ?? 0, this.#start);
+  /** @param {string} key @param {number} slot */
+  newestChange(key, slot) {
+    return Math.max(this.changes.newest(key, slot), this.#start);
   }
 }
 
@@ -130,7 +125,7 @@ export class L1 {
    */
   keep(key, { value, bytes, log, index, askedAt, ttl }, now) {
     const slot = slotOf(key);
-    if (askedAt < log.begunAt || index < log.newestChange(slot)) return false;
+    if (askedAt < log.begunAt || index < log.newestChange(key, slot)) return false;
     const last = value === undefined ? this.findLast(key, now) : undefined;
     if (last) last.until = Math.min(last.until, now);
     const size = ENTRY_BYTES + 2 * key.length + bytes + (last?.bytes ?? 0);
@@ -142,7 +137,7 @@ export class L1 {
   /** Rule 3. @param {Log} log @param {string} key @param {number} index @param {number} now */
   change(log, key, index, now) {
     this.changes++;
-    log.noteChange(slotOf(key), index);
+    log.changes.noteKey(key, index);
     const entry = this.#entries.peek(key);
     if (entry && (entry.log !== log || entry.index < index)) entry.until = Math.min(entry.until, now);
   }
@@ -154,7 +149,7 @@ export class L1 {
   changeSlots(log, ranges, index, now) {
     for (const slot of slotsIn(ranges)) {
       this.changes++;
-      log.noteChange(slot, index);
+      log.changes.noteSlot(slot, index);
       for (const entry of this.#slots[slot] ?? []) if (entry.log !== log || entry.index < index) entry.until = Math.min(entry.until, now);
     }
   }

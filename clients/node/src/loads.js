@@ -3,14 +3,18 @@
 // What a loader brings is written only if nobody has written or deleted the key since the loader began: its VERSION is asked for
 // first. The loader holds a *lease*, a key of its own beside the value. Other processes wait until that is gone instead of loading too.
 import { randomUUID } from "node:crypto";
+import { isRefused } from "./errors.js";
 import { Flights } from "./flights.js";
-import { nameOf } from "./keys.js";
+import { nameOf, slotOf } from "./keys.js";
 import { transact } from "./position.js";
+import { SlotVersions } from "./slot_versions.js";
+import { UnsentError } from "./transport.js";
 import { within } from "./within.js";
 
 /** @import { Key, Loader, Policy } from "../index.js" */
 /** @import { Content } from "./content.js" */
 /** @import { Follower } from "./follower.js" */
+/** @import { Log } from "./l1.js" */
 /** @import { Remote } from "./remote.js" */
 
 /** A loader that outlives its callers is given up after this, and so many loads are under way before no more such are begun. */
@@ -21,6 +25,11 @@ export const MAX_LOADS = 16_384;
  * One key's load. `given` is the key as the application wrote it. `isAway`: the cluster isn't asked. A value there with `dueMs` or less
  * to live is to be replaced.
  * @typedef {{ key: string, given: Key, load: Loader<any, any>, content: Content, policy?: Policy, isAway?: boolean, dueMs?: number }} Job
+ */
+
+/**
+ * A lease that is ours. When the loader began the key had this `version`, and the source had every change up to `index` of the `log`.
+ * @typedef {{ token: string, version: string, log: Log | undefined, index: number }} Lease
  */
 
 /**
@@ -38,6 +47,9 @@ export class Loads {
   #follower;
   #options;
   #cache;
+  #slotVersions;
+  /** How many loads are under way, by slot. @type {Map<number, number>} */
+  #crowds = new Map();
 
   /**
    * @param {Remote} remote @param {Follower} follower
@@ -49,15 +61,16 @@ export class Loads {
     this.#follower = follower;
     this.#options = options;
     this.#cache = cache;
+    this.#slotVersions = new SlotVersions(remote, follower);
   }
 
   get size() {
     return this.#flights.size;
   }
 
-  /** The key has changed. @param {string} key */
-  outdate(key) {
-    this.#flights.outdate(key);
+  /** The key has changed. @param {string} key @param {Log} log @param {number} index */
+  outdate(key, log, index) {
+    this.#flights.outdate(key, log, index);
   }
 
   /** Any of these keys may have. @param {(key: string) => boolean} isNamed */
@@ -72,29 +85,53 @@ export class Loads {
 
   /** @param {Job} job */
   join(job) {
-    return this.#flights.join(job.key, this.#follower.logAt(job.key), performance.now(), () => this.#load(job));
+    return this.#flights.join(job.key, this.#follower.logAt(job.key), performance.now(), (_, place) => {
+      const slot = slotOf(job.key);
+      this.#count(slot, 1);
+      return this.#load(job, place).finally(() => this.#count(slot, -1));
+    });
   }
 
-  /** @param {Job} job */
-  async #load(job) {
-    const { key, given, load, content, policy, isAway } = job;
+  /** @param {number} slot @param {number} more */
+  #count(slot, more) {
+    const count = (this.#crowds.get(slot) ?? 0) + more;
+    if (count) this.#crowds.set(slot, count);
+    else this.#crowds.delete(slot);
+  }
+
+  /** @param {Job} job @param {import("./flights.js").Place} place */
+  async #load(job, place) {
+    const token = randomUUID();
+    const turn = job.isAway ? undefined : await this.#lease(job, token).catch((error) => {
+      // It may have been taken all the same.
+      if (!isRefused(error) && !(error instanceof UnsentError)) this.#release(job.key, token);
+      return this.#cache.uncached(error);
+    });
+    this.#cache.deferred.drop(job.key);
+    if (turn?.loaded !== undefined) return turn.loaded;
+    const log = this.#follower.logAt(job.key);
+    const index = log ? Math.max(log.index, log.confirmed) : 0;
+    place(log, index);
+    const run = () => this.#run(job, turn && { token, version: turn.version, log, index });
+    // Without a log its value cannot be offered again.
+    return turn && !log ? this.#slotVersions.holding(run) : run();
+  }
+
+  /** @param {Job} job @param {Lease | undefined} lease */
+  async #run({ key, given, load, content, policy }, lease) {
     const { absentTtlMs, leaseMs } = this.#options;
     const { ttlMs = this.#options.ttlMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
-    const token = randomUUID();
-    const lease = isAway ? undefined : await this.#lease(job, token).catch(this.#cache.uncached);
-    this.#cache.deferred.drop(key);
-    if (lease?.loaded !== undefined) return lease.loaded;
     const defer = !lease && this.#remote.breakerOf(key).isOpen ? this.#cache.deferred.begin(key, content) : undefined;
     try {
       const longest = loadHardTimeoutMs < Infinity ? Math.max(loadHardTimeoutMs, LONGEST_LOAD_MS) : leaseMs;
       const value = (await within("the loader", Promise.resolve(load(given)), longest)) ?? null;
       const lifetime = Math.ceil(value === null ? absentTtlMs : ttlMs);
-      if (lease) await this.#finish(key, token, { text: content.encode(value), ttlMs: lifetime, version: lease.version });
+      if (lease) await this.#finish(key, lease, content.encode(value), lifetime);
       defer?.(value, lifetime);
       this.#cache.loaded(key, undefined);
       return value;
     } catch (error) {
-      if (lease) await this.#finish(key, token);
+      if (lease) await this.#release(key, lease.token);
       this.#cache.loaded(key, error);
       throw error;
     }
@@ -108,33 +145,63 @@ export class Loads {
     const [remote, name, leaseMs] = [this.#remote, nameOf(key), Math.ceil(this.#options.leaseMs)];
     for (;;) {
       let released;
-      const [held, text, ttl, version] = await remote.ask(remote.withLease(key, (lease) => {
+      const [, holder, text, ttl, version] = await remote.send(key, (client) => remote.withLease(key, (lease) => {
         released = this.#follower.changeOf(lease, leaseMs); // listens before it asks, so it can't miss the end
-        const take = ["set", nameOf(lease), token, "PX", leaseMs, "NX"];
-        return transact(remote.client, take, ["get", name], ["pttl", name], ["call", "version", name]);
+        // After a reconnect this is sent again, and may find its own lease.
+        const take = [["set", nameOf(lease), token, "PX", leaseMs, "NX"], ["get", nameOf(lease)]];
+        return transact(client, ...take, ["get", name], ["pttl", name], ["call", "version", name]);
       }));
       const loaded = Number(ttl) >= 0 && Number(ttl) <= dueMs ? undefined : content.decodeKnown(key, text);
       if (loaded !== undefined) {
-        if (held) await this.#finish(key, token);
+        if (holder === token) await this.#releaseInCalm(key, token);
         this.#cache.forget(key);
         return { loaded, version };
       }
-      if (held) return { version };
-      await released;
+      if (holder === token) return { version };
+      await Promise.race([released, this.#follower.changeOf(key, leaseMs)]);
     }
   }
 
   /**
-   * Keeps what was loaded, unless the key has changed meanwhile, and gives the lease back. In this order: to remove any key of a slot
-   * gives the absent ones another version. It is no script, since the user may lack `@scripting`.
-   * @param {string} key @param {string} token @param {{ text: string, ttlMs: number, version: string }} [loaded]
+   * Keeps what was loaded, unless the key has changed meanwhile, and gives the lease back: in the same transaction, unless that could
+   * void other loads (slot_versions.js). It is no script, since the user may lack `@scripting`.
+   * @param {string} key @param {Lease} lease @param {string} text @param {number} ttlMs
    */
-  async #finish(key, token, loaded) {
-    const [remote, name] = [this.#remote, nameOf(key)];
+  async #finish(key, { token, version, log, index }, text, ttlMs) {
+    const isAlone = this.#crowds.get(slotOf(key)) === 1;
+    /** @param {string} version */
+    const store = async (version) => {
+      const commands = [["set", nameOf(key), text, "PX", ttlMs, "IFVERSION", version], ...(isAlone ? [this.#removal(key, token)] : [])];
+      const [reply] = await this.#remote.send(key, (client) => transact(client, ...commands));
+      return reply !== null;
+    };
+    try {
+      if (!(await store(version)) && log) await this.#slotVersions.holding(() => this.#slotVersions.retry(key, { log, index, version }, store));
+    } catch (error) {
+      this.#cache.uncached(error);
+      this.#release(key, token); // a full cluster refuses the whole transaction
+      return;
+    } finally {
+      this.#cache.forget(key);
+    }
+    if (!isAlone) await this.#releaseInCalm(key, token);
+  }
+
+  /** The caller doesn't wait for a lease that is held back. @param {string} key @param {string} token */
+  async #releaseInCalm(key, token) {
+    const calm = this.#slotVersions.calm();
+    if (calm) calm.then(() => this.#release(key, token));
+    else await this.#release(key, token);
+  }
+
+  /** If that fails, the lease expires. @param {string} key @param {string} token */
+  async #release(key, token) {
     // The client finds the node by a command that it knows.
-    const first = loaded ? ["set", name, loaded.text, "PX", loaded.ttlMs, "IFVERSION", loaded.version] : ["exists", name];
-    const finishing = transact(remote.client, first, ["call", "delex", nameOf(remote.leaseOf(key)), "IFEQ", token]);
-    await remote.ask(finishing).catch(this.#cache.uncached);
-    if (loaded) this.#cache.forget(key);
+    await this.#remote.send(key, (client) => transact(client, ["exists", nameOf(key)], this.#removal(key, token))).catch(() => {});
+  }
+
+  /** @param {string} key @param {string} token */
+  #removal(key, token) {
+    return ["call", "delex", nameOf(this.#remote.leaseOf(key)), "IFEQ", token];
   }
 }
