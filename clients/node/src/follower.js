@@ -62,6 +62,8 @@ export class Follower {
   #wanted = new Set();
   /** How the keys begin that the user may hear of; `[""]`: all. @type {string[] | undefined} */
   #prefixes;
+  /** One request at a time, however many surveys fail meanwhile. @type {Promise<unknown> | undefined} */
+  #askingPrefixes;
   /** If all logs are followed: the indexes to go on from, by history. @type {Promise<Map<string, number>> | undefined} */
   #saved;
   /** `key ID` for who waits for a key's change; as many as there are loads. */
@@ -150,6 +152,7 @@ export class Follower {
   close() {
     this.#isClosed = true;
     clearInterval(this.#surveys);
+    this.#shards.close();
     this.#link.close();
   }
 
@@ -177,7 +180,8 @@ export class Follower {
 
   async #learnPrefixes() {
     if (this.#prefixes) return;
-    const reply = await this.#link.connection.callBuffer("invalidations", "prefixes").catch((error) => {
+    this.#askingPrefixes ??= this.#link.connection.callBuffer("invalidations", "prefixes").finally(() => (this.#askingPrefixes = undefined));
+    const reply = await this.#askingPrefixes.catch((error) => {
       if (!isRefused(error)) throw error;
       return [""]; // the user may not ask, and perhaps still read all logs
     });
@@ -250,19 +254,18 @@ export class Follower {
 
   /** @param {string} history @param {number} slot */
   async #begin(history, slot) {
-    const { connection } = this.#link;
     const [saved] = await Promise.all([this.#saved, this.#learnPrefixes()]);
     const [prefixes, probe] = [this.#prefixes, this.#probeIn(slot)];
     if (probe === undefined) return;
     // A single node notes changes from the first reader on.
-    await connection.call("xread", "COUNT", 1, ...this.#filter(), "STREAMS", logName(slot), "$");
+    await this.#link.read(history, probe, (client) => client.call("xread", "COUNT", 1, ...this.#filter(), "STREAMS", logName(slot), "$"));
     if (isInexact(history)) await this.#shards.survey();
     if (this.#shards.ambiguous.has(history)) {
       this.#report("nothing of some shards is kept in this process: this release of the server does not tell them apart; upgrade it");
       return sleep(REFUSED_PAUSE_MS);
     }
     const begunAt = performance.now();
-    const found = await readAt(connection, slot, ["exists", nameOf(probe)]);
+    const found = await this.#link.read(history, probe, (client) => readAt(client, slot, ["exists", nameOf(probe)]));
     if (found.history !== NO_LOG) this.#shards.note(slot, found.history);
     if (found.history !== history) return;
     const from = saved?.get(history) ?? -1;
@@ -314,7 +317,7 @@ export class Follower {
       const due = cursors.filter(({ isReading, hasNews, askedAt }) => !isReading && (hasNews || now - askedAt >= WAIT_MS));
       // A shard that doesn't answer must not hold up the others.
       await within("a shard", Promise.all(due.map((cursor) => this.#read(cursor))), WAIT_MS).catch(() => {});
-      const idle = led().filter(({ isReading }) => !isReading);
+      const idle = led().filter(({ isReading, log }) => !isReading && !this.#link.isDown(log.history));
       if (!idle.some(({ hasNews }) => hasNews)) await this.#awaitNews(address, idle);
       this.#attend();
     }
@@ -348,7 +351,8 @@ export class Follower {
     const [name, confirmed] = [logName(slot), log.confirmed];
     // EXISTS is only answered by the leader; XRANGE by every copy.
     const range = ["xrangeBuffer", name, `(${cursor.id}`, "+", "COUNT", MAX_CHANGES, ...this.#filter()];
-    const found = await readAt(this.#link.connection, slot, ["exists", nameOf(cursor.probe)], range, ["xinfo", "STREAM", name]);
+    const commands = [["exists", nameOf(cursor.probe)], range, ["xinfo", "STREAM", name]];
+    const found = await this.#link.read(log.history, cursor.probe, (client) => readAt(client, slot, ...commands));
     if (log.verifiedAt === -Infinity) return;
     if (found.history !== log.history) return this.#lookElsewhere(cursor, found.history);
     const changes = /** @type {[id: Buffer, fields: Buffer[]][]} */ (found.replies[1]);

@@ -1,5 +1,4 @@
 // The way to the cluster for reads and writes: the client, how long a reply is waited for, and the names of leases.
-import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
 import { MisdirectedError, explain, isForbidden, isRefused } from "./errors.js";
 import { idInSlot, slotOf, tagOf } from "./keys.js";
@@ -8,15 +7,19 @@ import { within } from "./within.js";
 
 /** @import { Client } from "./position.js" */
 
-/** Nodes that have a breaker. */
-const MAX_NODES = 1_024;
-
 /** The same client with other options for its connections. @param {Client} client @param {object} options @param {object} [ofCluster] */
 export function duplicate(client, options, ofCluster) {
   if (!("nodes" in client)) return client.duplicate({ ...options, keyPrefix: "" });
   // Version 5 of ioredis replaces a cluster's redisOptions, with the password in them; version 6 merges.
   const redisOptions = { ...client.options.redisOptions, ...options, keyPrefix: "" };
   return client.duplicate([], { ...ofCluster, keyPrefix: "", redisOptions });
+}
+
+/** Ends a duplicate for good. ioredis forgets a `disconnect` that comes at the wrong moment of a reconnect. @param {Client} client */
+export function disconnect(client) {
+  Object.assign(client.options, { retryStrategy: null, clusterRetryStrategy: null });
+  client.on("ready", () => client.disconnect());
+  client.disconnect();
 }
 
 export class Remote {
@@ -28,8 +31,6 @@ export class Remote {
   breaker;
   /** The log that reports a key's changes, if it is followed. @type {(key: string) => import("./l1.js").Log | undefined} */
   logAt = () => undefined;
-  /** By address, for keys whose shard is not known. @type {LRUCache<string, Breaker>} */
-  #breakers;
   #transport;
   #isConfined;
   #timeoutMs;
@@ -44,15 +45,14 @@ export class Remote {
     if (this.prefix) this.client.on("error", () => {}); // each command fails for itself
     this.#isConfined = Boolean(this.prefix);
     this.breaker = new Breaker((isOpen) => tell("breaker", undefined, isOpen));
-    this.#breakers = new LRUCache({ max: MAX_NODES, memoMethod: () => new Breaker((isOpen) => tell("breaker", undefined, isOpen)) });
-    this.#transport = new Transport(this.client, timeoutMs);
+    this.#transport = new Transport(this.client, timeoutMs, (isOpen) => tell("breaker", undefined, isOpen));
     this.#timeoutMs = timeoutMs;
     this.#report = report;
   }
 
-  /** Whether a key's shard answers. @param {string} key */
+  /** Whether a key's shard answers; while the shard is not known, its node. @param {string} key */
   breakerOf(key) {
-    return this.logAt(key)?.breaker ?? this.#breakers.memo(this.#transport.routes.addressOf(slotOf(key)));
+    return this.logAt(key)?.breaker ?? this.#transport.breaker(this.#transport.routes.addressOf(slotOf(key)));
   }
 
   /**
@@ -105,6 +105,8 @@ export class Remote {
 
   close() {
     this.#transport.close();
-    if (this.prefix) this.client.disconnect();
+    if (!this.prefix) return;
+    if (this.client.status !== "ready") this.#transport.abort();
+    disconnect(this.client);
   }
 }

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { SLOTS, parseRanges, slotsIn } from "./keys.js";
 import { describe, isInexact, lacksLog, logName } from "./position.js";
-import { within } from "./within.js";
+import { Transport } from "./transport.js";
 
 /** Between two surveys. */
 const GAP_MS = 100;
@@ -11,7 +11,8 @@ const REPLY_MS = 2_500;
 const STRIDE = 512;
 
 export class Shards {
-  #client;
+  /** Its own: any replica answers a survey, which says nothing of whether the shard serves. */
+  #transport;
   /** By slot. @type {(string | undefined)[]} */
   #histories = new Array(SLOTS);
   /** @type {Promise<unknown>} */
@@ -25,7 +26,11 @@ export class Shards {
 
   /** @param {import("./position.js").Client} client */
   constructor(client) {
-    this.#client = client;
+    this.#transport = new Transport(client, REPLY_MS);
+  }
+
+  close() {
+    this.#transport.abort();
   }
 
   /** @param {number} slot */
@@ -64,7 +69,8 @@ export class Shards {
     const [seen, ambiguous] = [new Set(), new Set()];
     let isPartial = false;
     for (let slot = 0; slot >= 0; slot = isKnown.indexOf(0, slot)) {
-      const log = await within("the cluster", this.#describe(slot), REPLY_MS).catch((error) => {
+      const breaker = this.#transport.breaker(slot);
+      const log = await this.#transport.send(logName(slot), breaker, (client) => this.#describe(client, slot), { isRead: true }).catch((error) => {
         if (!lacksLog(error)) throw error;
       });
       if (!log) {
@@ -83,12 +89,12 @@ export class Shards {
     Object.assign(this, { ambiguous, isPartial });
   }
 
-  /** @param {number} slot */
-  async #describe(slot) {
-    const log = describe(await this.#client.xinfo("STREAM", logName(slot), "FULL"));
+  /** @param {import("./position.js").Client} client @param {number} slot */
+  async #describe(client, slot) {
+    const log = describe(await client.xinfo("STREAM", logName(slot), "FULL"));
     if (log.slots !== undefined) return { ...log, slots: parseRanges(log.slots) };
     // Earlier releases name a shard's slots only to a reader that the log does not reach back to. A single node's may reach back.
-    const [[, fields] = []] = await this.#client.xrange(logName(slot), "(0-0", "+", "COUNT", 1);
+    const [[, fields] = []] = await client.xrange(logName(slot), "(0-0", "+", "COUNT", 1);
     return { ...log, slots: parseRanges(fields?.[3] === "window" ? fields[5] : `0-${SLOTS - 1}`) };
   }
 }

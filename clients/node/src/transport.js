@@ -3,6 +3,8 @@
 // Invariant: once `send` has failed, nothing more of its request is written to a socket. While a shard is down (breaker.js), `send`
 // fails at once, and a probe in the background finds out when the shard is back.
 import { setTimeout as sleep } from "node:timers/promises";
+import { LRUCache } from "lru-cache";
+import { Breaker } from "./breaker.js";
 import { explain, isRefused } from "./errors.js";
 import { nameOf, slotOf } from "./keys.js";
 import { Request, sweep, viewsOf } from "./request.js";
@@ -10,7 +12,6 @@ import { Routes } from "./routes.js";
 import { within } from "./within.js";
 
 /** @import { Redis } from "ioredis" */
-/** @import { Breaker } from "./breaker.js" */
 /** @import { Client } from "./position.js" */
 
 /** A shard is down after this share of the timeout without an answer, but never within the time of an ordinary failover. */
@@ -25,7 +26,9 @@ const PROBE_MS = 2_500;
 const PROBE_PAUSE_MS = 200;
 /** So often it is checked whether the client has a connection again. */
 const POLL_MS = 10;
-const PROBE_OPTIONS = { retryStrategy: null, lazyConnect: true, enableOfflineQueue: true, enableReadyCheck: false, disconnectTimeout: 0 };
+/** Breakers that are known by a name. */
+const MAX_BREAKERS = 1_024;
+const PROBE_OPTIONS = { retryStrategy: null, sentinelRetryStrategy: () => null, lazyConnect: true, enableOfflineQueue: true, enableReadyCheck: false, disconnectTimeout: 0 };
 
 /** The request has certainly had no effect, and never will. */
 export class UnsentError extends Error {}
@@ -52,15 +55,24 @@ export class Transport {
   #watch;
   /** @type {NodeJS.Timeout | undefined} */
   #sweep;
+  /** @type {LRUCache<string | number, Breaker>} */
+  #breakers;
   #isClosed = false;
+  #isAborted = false;
 
-  /** @param {Client} client @param {number} timeoutMs */
-  constructor(client, timeoutMs) {
+  /** @param {Client} client @param {number} timeoutMs @param {(isOpen: boolean) => void} [turned] Hears of the named breakers. */
+  constructor(client, timeoutMs, turned) {
+    this.#breakers = new LRUCache({ max: MAX_BREAKERS, memoMethod: () => new Breaker(turned) });
     this.routes = new Routes(client);
     this.#client = client;
     this.#viewFor = viewsOf(client);
     this.#timeoutMs = timeoutMs;
     this.#downMs = Math.max(DOWN_SHARE * timeoutMs, MIN_DOWN_MS);
+  }
+
+  /** For callers that keep none of their own. @param {string | number} name */
+  breaker(name) {
+    return this.#breakers.memo(name);
   }
 
   /**
@@ -69,6 +81,7 @@ export class Transport {
    * @returns {Promise<T>}
    */
   async send(key, breaker, ask, options = {}) {
+    if (this.#isAborted) throw new UnsentError("the cache was closed");
     const askedAt = performance.now();
     // Shards that share a lost connection need not find that out one after the other.
     if (this.#probes.size && !breaker.isDown && !this.#hasConnection(key)) breaker.goDown(askedAt);
@@ -107,6 +120,13 @@ export class Transport {
     this.#isClosed = true;
     clearTimeout(this.#watch);
     for (const { connection } of this.#probes.values()) connection?.disconnect();
+  }
+
+  /** Also fails all requests, whose timers would keep the process alive. */
+  abort() {
+    this.close();
+    this.#isAborted = true;
+    for (const request of this.#waiting.keys()) request.cancel(new Error("the cache was closed"));
   }
 
   /** @param {string} key @param {Breaker} breaker @param {Request} request @param {number} askedAt */

@@ -1,7 +1,9 @@
 // An outage piles nothing up: requests fail at once, leave nothing in the client, and are not sent later.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { after, before, describe, test } from "node:test";
 import { setImmediate as turn, setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { Cluster } from "ioredis";
 import { Breaker } from "../src/breaker.js";
 import { slotOf } from "../src/keys.js";
@@ -15,6 +17,8 @@ before(async () => (node = await startNode()));
 after(() => node.stop());
 
 const SHORT = { hardTimeoutMs: 1_200 };
+/** The cache knows the shard of every slot before it serves. */
+const FOLLOWS_ALL = { positions: [] };
 const keysOf = (name, length) => Array.from({ length }, (_, n) => `${name}:${n}`);
 
 /** What a call gives without waiting for a timer or a socket. */
@@ -41,7 +45,7 @@ test("a shard is down after unbroken silence, not after single failures", () => 
 describe("one node", { concurrency: true }, () => {
   for (const fault of ["cut", "hush"]) {
     test(`after a ${fault} every call ends at once, and the client holds nothing of them`, async (t) => {
-      const { cache, client, line, mend } = await behindLine(t, node.port, SHORT, { maxRetriesPerRequest: null });
+      const { cache, client, line, mend } = await behindLine(t, node.port, { ...SHORT, ...FOLLOWS_ALL }, { maxRetriesPerRequest: null });
       await become(cache, fault, undefined);
       line[fault]();
       await Promise.allSettled(keysOf(fault, 100).map((key) => cache.get(key)));
@@ -86,6 +90,24 @@ describe("one node", { concurrency: true }, () => {
     assert.equal(await repeated, 100);
   });
 
+  test("a cache that is closed in an outage lets its process end", async (t) => {
+    const line = await startLine(undefined);
+    t.after(line.cut);
+    const program = `
+      import { Cluster, Redis } from "ioredis";
+      import { NearCache } from "./src/cache.js";
+      const options = { lazyConnect: true, keyPrefix: "own:", disconnectTimeout: 0 };
+      for (const port of [${line.port}, ${node.port}]) for (const ms of [0, 5, 20, 150, 1500]) {
+        for (const client of [new Redis(port, options), new Cluster([port], { lazyConnect: true, redisOptions: options })]) {
+          const cache = new NearCache(client, { hardTimeoutMs: 1100 }).on("error", () => {});
+          Promise.allSettled([cache.getOrLoad("a", async () => 1), cache.set("b", 1)]);
+          setTimeout(() => cache.close(), ms);
+        }
+      }`;
+    const run = promisify(execFile)(process.execPath, ["--input-type=module", "-e", program], { cwd: new URL("..", import.meta.url), timeout: 30_000 });
+    await assert.doesNotReject(run);
+  });
+
   test("a short outage opens the breaker and fails no read", async (t) => {
     const { cache, cut, mend } = await behindLine(t, node.port, { maxStalenessMs: 300, staleForMs: 60_000, softTimeoutMs: 20 }, { maxRetriesPerRequest: null });
     await cache.set("short", 1);
@@ -99,7 +121,7 @@ describe("one node", { concurrency: true }, () => {
 
   test("what is loaded in an outage is loaded once, and stored unless the key has changed", async (t) => {
     const writer = clientAt(t, node.port);
-    const { cache, cut, mend } = await behindLine(t, node.port, {}, { enableOfflineQueue: false });
+    const { cache, cut, mend } = await behindLine(t, node.port, FOLLOWS_ALL, { enableOfflineQueue: false });
     const keys = ["kept", "changed", "removed", "present"];
     await writer.set("present", '"theirs"');
     await become(cache, "followed", undefined);
