@@ -16,17 +16,19 @@ export class KeyvSlotcast extends EventEmitter {
   opts: any;
 
   get(key: string): Promise<any>;
-  /** `ttl` is in milliseconds. Without one, the value lives for up to a year. */
+  /** `ttl` is in milliseconds. Without one, the value lives for up to a year. False: in an outage, the key is removed instead. */
   set(key: string, value: unknown, ttl?: number): Promise<boolean>;
   /** Returns whether the key existed. */
   delete(key: string): Promise<boolean>;
-  /** Invalidates the namespace in all processes, with one write. */
+  /** Invalidates the namespace in all processes, with one write. Rejects if that write is deferred. */
   clear(): Promise<void>;
   has(key: string): Promise<boolean>;
   getMany(keys: string[]): Promise<any[]>;
   /** Returns a boolean for each entry, which Keyv 5 passes on but declares as `void`. */
   setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<any>;
-  /** Returns whether all keys existed. */
+  /** Returns whether all keys existed. Keyv 6 gets a boolean for each key instead. */
   deleteMany(keys: string[]): Promise<boolean>;
   hasMany(keys: string[]): Promise<boolean[]>;
+  /** The namespace's keys and values, by `SCAN`. It is always there; a mock need not have it. */
+  iterator?(): AsyncGenerator<[key: string, value: any], void>;
 }

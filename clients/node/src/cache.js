@@ -25,8 +25,10 @@ import { Newest } from "./newest.js";
 import { readAt } from "./position.js";
 import { Recovery } from "./recovery.js";
 import { Remote } from "./remote.js";
+import { scan } from "./scan.js";
 import { Scope, wordCodec } from "./scope.js";
 import { Startup } from "./startup.js";
+import { Tokens } from "./tokens.js";
 import { within } from "./within.js";
 import { WriteBehind } from "./write_behind.js";
 import { Writer } from "./writer.js";
@@ -80,6 +82,8 @@ export class NearCache extends EventEmitter {
   #words;
   /** @type {LRUCache<string, true> | undefined} */
   #scopes;
+  /** From the first scope on. @type {import("./scope.js").Shared | undefined} */
+  #ofScopes;
   #remote;
   #l1;
   #follower;
@@ -190,7 +194,8 @@ export class NearCache extends EventEmitter {
 
   /** @param {Key} key */
   async delete(key) {
-    return this.#writer.delete(this.#idOf(key));
+    const id = this.#idOf(key);
+    return this.#checked(id, this.#writer.delete(id));
   }
 
   /** @param {(batch: Batch) => unknown} [request] @returns {any} */
@@ -221,7 +226,7 @@ export class NearCache extends EventEmitter {
     let kept = null;
     const keep = async () => (kept = await client.call("set", nameOf(key), text, "PX", Math.ceil(ttlMs), "IFVERSION", known?.replies[0]));
     const sent = known && (await this.#writer.write(key, keep).catch((error) => this.#reportRefusal(error, "a value was not cached")));
-    if (sent && (kept !== null || sent === "later")) return sent;
+    if (sent && (kept !== null || sent === "later")) return this.#checked(key, Promise.resolve(sent));
     return this.delete(given).catch((cause) => {
       throw new Error(`the source has the value of ${key}, the cluster perhaps an old one`, { cause });
     });
@@ -242,7 +247,7 @@ export class NearCache extends EventEmitter {
 
   /** @param {Key} name @returns {Scope} */
   scope(name) {
-    return new Scope(this, name, (key) => void (this.#scopes ??= new LRUCache({ max: MAX_SCOPES })).set(this.#idOf(key), true));
+    return new Scope(this, name, (this.#ofScopes ??= this.#prepareScopes()));
   }
 
   positions() {
@@ -264,6 +269,32 @@ export class NearCache extends EventEmitter {
     this.#follower.close();
     this.#remote.close();
     this.#startup?.close();
+  }
+
+  /** @returns {import("./scope.js").Shared} */
+  #prepareScopes() {
+    this.#scopes = new LRUCache({ max: MAX_SCOPES });
+    const tokens = new Tokens({
+      remote: this.#remote,
+      words: this.#words,
+      maxDeferred: this.#options.maxIntents,
+      closed: this.#closing.signal,
+      report: this.#report,
+      remove: (key) => this.#writer.delete(key),
+      learned: (key, token) => token !== this.#l1.findLast(key, performance.now(), Infinity)?.value && this.#forget(key),
+      isDeferred: (key) => this.#recovery.waiting(key, performance.now()) !== undefined,
+    });
+    const mark = (/** @type {Key} */ name) => {
+      const key = this.#idOf(name);
+      this.#scopes?.set(key, true);
+      return key;
+    };
+    return { tokens, mark, scan: (start) => scan(this.#remote, start, this.#options.hardTimeoutMs) };
+  }
+
+  /** The name of a written key may carry an outdated token. @param {string} key @param {Promise<"now" | "later">} writing */
+  #checked(key, writing) {
+    return this.#ofScopes?.tokens.beside(key, writing) ?? writing;
   }
 
   /** @param {Key} key */
@@ -299,7 +330,7 @@ export class NearCache extends EventEmitter {
   #prepare(given, value, { ttlMs = this.#options.ttlMs } = {}) {
     const key = this.#idOf(given);
     const text = this.#contentOf(key).encode(value);
-    return () => this.#writer.set(key, text, Math.ceil(ttlMs));
+    return () => this.#checked(key, this.#writer.set(key, text, Math.ceil(ttlMs)));
   }
 
   /** @param {Log} log @param {string} key @param {number} index */

@@ -1,6 +1,7 @@
 // Keys that can be dropped together, as in crates/near-cache (its scope.rs). A scope is a key that holds a word, and the keys in it
 // carry the word in their names. Another word makes all of them others; what has the old names expires.
 import { randomBytes } from "node:crypto";
+import { isRefused } from "./errors.js";
 import { bytesOf, idOf, join, nameOf } from "./keys.js";
 
 /** @import { Key, NearCache, Options, Scope as Interface } from "../index.js" */
@@ -23,23 +24,51 @@ export const wordCodec = (codec) => ({
   decode: (/** @type {string} */ text) => (BARE.test(text) ? text : codec.decode(text)),
 });
 
-/** @implements {Interface} */
+/**
+ * What the scopes of a cache share. `mark` tells the cache that a key holds a word, and gives the key's id.
+ * @typedef {{ mark(name: Key): string, tokens: import("./tokens.js").Tokens, scan(start: Key): AsyncGenerator<string[]> }} Shared
+ */
+
+/** Beyond its interface it has what the store for Keyv needs. @implements {Interface} */
 export class Scope {
   #cache;
   #name;
-  #mark;
+  #shared;
 
-  /** @param {NearCache} cache @param {Key} name @param {(name: Key) => void} mark Tells the cache that a key holds a word. */
-  constructor(cache, name, mark) {
-    this.#mark = mark;
+  /** @param {NearCache} cache @param {Key} name @param {Shared} shared */
+  constructor(cache, name, shared) {
+    this.#shared = shared;
     this.#cache = cache;
     this.#name = name;
   }
 
   /** @param {Key} key @returns {Promise<any>} */
   async key(key) {
-    this.#mark(this.#name);
-    return join(key, `@${await this.#cache.getOrLoad(this.#name, async () => word(), LIFETIME)}`);
+    const id = this.#shared.mark(this.#name);
+    const token = String(await this.#cache.getOrLoad(this.#name, async () => word(), LIFETIME));
+    this.#shared.tokens.note(token, id);
+    return join(key, `@${token}`);
+  }
+
+  /** Reads the token like any value, and invents none. @param {boolean} mayBeStale In an outage the last known one will do. */
+  readToken(mayBeStale) {
+    this.#shared.mark(this.#name);
+    return this.#cache.read(this.#name, undefined, mayBeStale ? LIFETIME : undefined);
+  }
+
+  /** The token for a write: the leader's, which is created if need be. In an outage the last known one, if any. */
+  async confirmToken() {
+    const confirmed = await this.#shared.tokens.confirm(this.#shared.mark(this.#name), word, YEAR_MS).catch((error) => {
+      if (isRefused(error)) throw error;
+    });
+    // Also if it is confirmed: this keeps it in the process, for the next outage.
+    const known = await this.readToken(true).catch(() => undefined);
+    return confirmed ?? known?.value;
+  }
+
+  /** Pages of what follows the scope's name and a colon in the cluster's keys. */
+  scan() {
+    return this.#shared.scan(join(this.#name, ":"));
   }
 
   /** @param {Key} key @param {Key[]} tags @returns {Promise<any>} */
@@ -56,12 +85,12 @@ export class Scope {
   }
 
   clear() {
-    this.#mark(this.#name);
+    this.#shared.mark(this.#name);
     return this.#cache.set(this.#name, word(), LIFETIME);
   }
 
   /** Its name doesn't carry this scope's word, which who is cut off may not know. @param {Key} tag */
   #tag(tag) {
-    return new Scope(this.#cache, join(this.#name, ":tag:", tag), this.#mark);
+    return new Scope(this.#cache, join(this.#name, ":tag:", tag), this.#shared);
   }
 }
