@@ -1,18 +1,26 @@
 // The two cache handlers of Next.js: `cacheHandler` for pages, route handlers, `fetch` and `unstable_cache`, and one of `cacheHandlers`
 // for "use cache". They share their tags (next_entries.js).
 import { AsyncLocalStorage } from "node:async_hooks";
-import { createHash } from "node:crypto";
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { createHash, randomUUID } from "node:crypto";
 import { buffer } from "node:stream/consumers";
+import { Build } from "./next_build.js";
 import { Entries } from "./next_entries.js";
+import { Pages } from "./next_pages.js";
 import { within } from "./within.js";
 
 /** @import { NearCache } from "../index.js" */
 /** @import { Handlers, HandlerOptions, UseCacheEntry } from "../next.js" */
-/** @typedef {Pick<Entries, "get" | "set" | "revalidate">} Store */
+/** @import { CacheControl, Lookup } from "./next_build.js" */
+/** @import { Attempt } from "./next_pages.js" */
+/**
+ * @typedef {{ entries: Entries, attempt: Attempt, revalidate: Entries["revalidate"], onError: (error: unknown) => void,
+ *   outsideRender: <T>(call: () => T) => T }} Parts
+ */
 
-const TAGS_HEADER = "x-next-cache-tags";
+/** Misses whose time one request remembers. Beyond them, data counts as old as the request. */
+const MAX_MISSES = 1_000;
+/** How long the workers of one build share a response that the application did not ask to cache. */
+const BUILD_DATA_SECONDS = 3_600;
 
 /** The clock of Next.js's own timestamps. */
 const now = () => performance.timeOrigin + performance.now();
@@ -28,81 +36,105 @@ export function createHandlers(cache, { name = "next", ttlMs = 30 * 86_400_000, 
   const entries = new Entries(cache, { name, ttlMs, now });
   // In a render's async context Next.js takes the cache's use of time and randomness for the page's, and aborts the prerender.
   const outsideRender = AsyncLocalStorage.snapshot();
-  /** A page can be rendered without the cache, so a failure is a miss. @param {() => Promise<unknown>} call */
+  /** A page can be rendered without the cache, so a failure is a miss. @type {Attempt} */
   const attempt = (call) => outsideRender(() => within("the cluster", call(), timeoutMs).catch((error) => void onError(error)));
-  /** @type {Store} */
-  const store = {
-    get: (key, tags) => attempt(() => entries.get(key, tags)),
-    set: async (key, value, about) => void (await attempt(() => entries.set(key, value, about))),
-    revalidate: (tags) => outsideRender(() => entries.revalidate(tags)),
-  };
-  return { CacheHandler: handlerClass(store), useCacheHandler: useCacheHandler(store, onError) };
+  /** @type {Parts} */
+  const parts = { entries, attempt, onError, outsideRender, revalidate: (tags, profile) => outsideRender(() => entries.revalidate(tags, profile)) };
+  return { CacheHandler: handlerClass(parts), useCacheHandler: useCacheHandler(parts) };
 }
 
-/** @param {Store} store @returns {Handlers["CacheHandler"]} */
-function handlerClass(store) {
-  /** @type {string | undefined} */
-  let buildId;
+/** What all requests of a process share. @param {string} folder @param {Parts} parts */
+function openSite(folder, { entries, attempt, onError }) {
+  const build = new Build(folder, now(), onError);
+  // Registered this early, a build learns of a flush before its first server starts.
+  const registering = build.isRunning ? attempt(() => entries.history.startOf(build)) : undefined;
+  const pages = new Pages(build, { entries, attempt, now });
+  pages.prepare();
+  return { build, registering, pages };
+}
+
+/** Builds share data and images. @param {string} [kind] */
+const isData = (kind) => kind === "FETCH" || kind === "IMAGE";
+
+/** Next.js refreshes data in the background once it is older than `revalidate`. @param {any} entry @param {number | false} [revalidate] */
+const asStale = (entry, revalidate) => ({ ...entry, lastModified: now() - ((revalidate || entry.value.revalidate) + 1) * 1_000 });
+
+/** @param {Parts} parts @returns {Handlers["CacheHandler"]} */
+function handlerClass(parts) {
+  const { entries, attempt, revalidate, outsideRender } = parts;
+  /** @type {ReturnType<typeof openSite> | undefined} */
+  let site;
+  const pages = () => {
+    if (!site) throw new Error("slotcast's cache handler needs the Node.js runtime");
+    return site.pages;
+  };
+  const ofBuild = (/** @type {string} */ key) => `build:${site?.build.runId}:${key}`;
 
   return class CacheHandler {
     /** Next.js makes a handler for each request. */
     #began = now();
-    #folder;
+    /** Data is loaded after its miss, so an action's own revalidation does not void it. @type {Map<string, number>} */
+    #missedAt = new Map();
 
     /** @param {{ serverDistDir?: string }} context */
     constructor({ serverDistDir }) {
-      this.#folder = serverDistDir;
+      if (serverDistDir !== undefined) site ??= outsideRender(() => openSite(serverDistDir, parts));
     }
 
-    /** @param {string} key @param {{ kind?: string, tags?: string[], softTags?: string[] }} context */
-    async get(key, { kind, tags = [], softTags = [] }) {
-      return (await store.get(this.#key(key, kind), [...tags, ...softTags])) ?? null;
+    /** @param {string} key @param {Lookup & { tags?: string[], softTags?: string[], revalidate?: number | false }} context */
+    async get(key, context) {
+      if (!isData(context.kind)) return outsideRender(() => pages().get(key, context));
+      const [askedAt, tags] = [now(), [...(context.tags ?? []), ...(context.softTags ?? [])]];
+      await site?.registering;
+      const found = await attempt(async () => (await entries.find(`data:${key}`, tags)) ?? (site?.build.isRunning ? entries.find(ofBuild(key), tags) : undefined));
+      if (found?.state === "fresh") return found.value;
+      if (!this.#missedAt.has(key) && this.#missedAt.size < MAX_MISSES) this.#missedAt.set(key, askedAt);
+      return found?.state === "stale" ? asStale(found.value, context.revalidate) : null;
     }
 
-    /** @param {string} key @param {any} value @param {{ tags?: string[], cacheControl?: { expire?: number } }} context */
-    async set(key, value, { tags = [], cacheControl }) {
-      const ofResponse = value?.headers?.[TAGS_HEADER]?.split(",") ?? [];
-      const about = { tags: [...tags, ...ofResponse], began: this.#began, expire: cacheControl?.expire };
-      await store.set(this.#key(key, value?.kind), { value, lastModified: Math.floor(now()), cacheControl }, about);
+    /** @param {string} key @param {any} value @param {{ tags?: string[], cacheControl?: CacheControl, isImplicitBuildTimeCache?: boolean }} context */
+    async set(key, value, context) {
+      if (!isData(value?.kind)) return outsideRender(() => pages().set(key, value, context, this.#began));
+      const { tags = [], cacheControl, isImplicitBuildTimeCache } = context;
+      const [name, expire] = isImplicitBuildTimeCache ? [ofBuild(key), BUILD_DATA_SECONDS] : [`data:${key}`, cacheControl?.expire];
+      const began = this.#missedAt.get(key) ?? this.#began;
+      await attempt(() => entries.set(name, { value, lastModified: Math.floor(now()), cacheControl }, { tags, began, expire }));
     }
 
-    /** @param {string | string[]} tags */
-    async revalidateTag(tags) {
-      await store.revalidate([tags].flat());
+    /** @param {string | string[]} tags @param {{ expire?: number }} [profile] */
+    async revalidateTag(tags, profile) {
+      await revalidate([tags].flat(), profile);
     }
 
     resetRequestCache() {}
-
-    /** A page names the scripts of its build, so builds share only data and images. @param {string} key @param {string} [kind] */
-    #key(key, kind) {
-      if (kind === "FETCH" || kind === "IMAGE") return `data:${key}`;
-      if (this.#folder === undefined) throw new Error("slotcast's cache handler needs the Node.js runtime");
-      buildId ??= readFileSync(join(this.#folder, "../BUILD_ID"), "utf8").trim();
-      return `page:${buildId}:${key}`;
-    }
   };
 }
 
-/** @param {Store} store @param {(error: unknown) => void} onError @returns {Handlers["useCacheHandler"]} */
-function useCacheHandler(store, onError) {
+/** @param {Parts} parts */
+function useCacheHandler({ entries, attempt, revalidate, onError }) {
   /** Entries that are still being rendered, for which `get` must wait: one for each call of `set` under way. @type {Map<string, Promise<void>>} */
   const pending = new Map();
+  // Under `next dev` the build's id stays the same when the code is edited between two runs.
+  const salt = process.env.NODE_ENV === "development" ? randomUUID() : "";
   /** Keys hold the build's id and all arguments, and can be of any length. @param {string} key */
-  const nameOf = (key) => `function:${createHash("sha256").update(key, "utf16le").digest("base64url")}`;
+  const nameOf = (key) => `function:${createHash("sha256").update(salt + key, "utf16le").digest("base64url")}`;
 
   /** @param {string} key @param {Promise<UseCacheEntry>} rendering */
   async function write(key, rendering) {
     const { value, tags, stale, timestamp, expire, revalidate } = await rendering;
     const entry = { value: await buffer(value), tags, stale, timestamp, expire, revalidate };
-    await store.set(nameOf(key), entry, { tags, began: timestamp, expire });
+    await attempt(() => entries.set(nameOf(key), entry, { tags, began: timestamp, expire }));
   }
 
   return {
+    /** @param {string} key @param {string[]} softTags */
     async get(key, softTags = []) {
       await pending.get(key);
-      const entry = await store.get(nameOf(key), softTags);
-      return entry && { ...entry, value: new Blob([entry.value]).stream() };
+      const found = await attempt(() => entries.find(nameOf(key), softTags));
+      if (!found || found.state === "expired") return undefined;
+      return { ...found.value, value: new Blob([found.value.value]).stream(), ...(found.state === "stale" && { revalidate: -1 }) };
     },
+    /** @param {string} key @param {Promise<UseCacheEntry>} rendering */
     async set(key, rendering) {
       const writing = write(key, rendering).catch(onError);
       pending.set(key, writing);
@@ -111,6 +143,7 @@ function useCacheHandler(store, onError) {
     },
     async refreshTags() {}, // the near cache follows them all the time
     getExpiration: async () => Infinity, // tells Next.js to leave soft tags to `get`
-    updateTags: (tags) => store.revalidate(tags),
+    updateTags: revalidate,
+    expireTags: (/** @type {string[]} */ ...tags) => revalidate(tags), // its name in Next.js 15
   };
 }

@@ -3,17 +3,40 @@
 // A tag that was evicted matches nothing.
 //
 // Tokens are read after the render, so a tag that was revalidated during it would look current. Such an entry is not stored.
+//
+// A revalidation with a profile only makes entries stale. So a tag has a second key, which only an immediate expiry changes: an entry
+// whose first token is outdated is stale while its second matches. Neither kind of revalidation reads, so neither can undo the other.
 import { randomUUID } from "node:crypto";
 import { deserialize, serialize } from "node:v8";
 import { LRUCache } from "lru-cache";
+import { History } from "./next_history.js";
 
 /** @import { NearCache } from "../index.js" */
-/** @typedef {{ token: string, at: number }} Tag `at`: when it was revalidated, by its writer's clock; 0: never. */
-/** @typedef {{ token: string | undefined, seenAt: number, changedAt: number }} Seen A tag as this process last read it. */
-/** @typedef {{ tokens: [tag: string, token: string][], began: number, data: string }} Stored */
+/**
+ * `at`: when it was revalidated, by its writer's clock; 0: not since the key was created, nor after `quietSince`.
+ * `staleUntil`: how long older entries may still be served.
+ * @typedef {{ token: string, at: number, quietSince?: number, staleUntil?: number }} Tag
+ */
+/** @typedef {{ token: string | undefined, seenAt: number, changedAt: number, staleUntil: number }} Seen A tag as this process last read it. */
+/** @typedef {[tag: string, token: string, expiryToken?: string]} Tokens */
+/** @typedef {{ tokens: Tokens[], began: number, data: string }} Stored */
+/** @typedef {"fresh" | "stale" | "expired"} State */
+/** @typedef {{ value: any, state: State }} Found */
 
 /** Tags whose last change this process remembers. For others, only the writer's clock tells when it was. */
 const MAX_SEEN = 50_000;
+
+/** The name of a tag's second key. @param {string} tag */
+const expiryOf = (tag) => `_N_T_expiry:${tag}`;
+
+/** Tags with this prefix stand for paths, which are revalidated without a profile. @param {string} tag */
+const canBeStale = (tag) => !tag.startsWith("_N_T_");
+
+/** @param {string[]} tags */
+const withExpiries = (tags) => [...tags, ...tags.filter(canBeStale).map(expiryOf)];
+
+/** @param {State[]} states @returns {State} */
+const worstOf = (states) => (states.includes("expired") ? "expired" : states.includes("stale") ? "stale" : "fresh");
 
 export class Entries {
   #cache;
@@ -29,21 +52,39 @@ export class Entries {
     this.#name = name;
     this.#ttlMs = ttlMs;
     this.#now = now;
+    this.history = new History(cache, { name, now });
   }
 
   /**
-   * A private copy of the value; undefined if there is none, or one of its tags or of the reader's was revalidated.
-   * @param {string} key @param {string[]} readerTags
+   * A private copy of the value, and its state by its own tags and the reader's.
+   * @param {string} key @param {string[]} readerTags @returns {Promise<Found | undefined>}
    */
-  async get(key, readerTags) {
+  async find(key, readerTags) {
     // The reader's tags are read on a miss too: `set` then notices a change of theirs without any other machine's clock.
     const [found, ofReader] = await Promise.all([this.#cache.get(`${this.#name}:${key}`), Promise.all(readerTags.map((tag) => this.#read(tag)))]);
     if (!found) return undefined;
     const { tokens, began, data } = /** @type {Stored} */ (found);
-    const matches = await Promise.all(tokens.map(async ([tag, token]) => (await this.#read(tag)).token === token));
+    const states = await Promise.all(tokens.map((ofTag) => this.#stateOf(ofTag)));
     const isOwn = (/** @type {number} */ n) => tokens.some(([tag]) => tag === readerTags[n]);
-    const isValid = matches.every(Boolean) && ofReader.every(({ changedAt }, n) => changedAt < began || isOwn(n));
-    return isValid ? deserialize(Buffer.from(data, "base64")) : undefined;
+    if (ofReader.some(({ changedAt }, n) => changedAt >= began && !isOwn(n))) states.push("expired");
+    return { value: deserialize(Buffer.from(data, "base64")), state: worstOf(states) };
+  }
+
+  /** @param {string[]} tags */
+  async createTags(tags) {
+    await Promise.all(withExpiries(tags).map((name) => this.#create(name)));
+  }
+
+  /** The state of something that was rendered after `time` and holds no tokens. @param {number} time @param {string[]} tags */
+  async stateSince(time, tags) {
+    const isQuiet = async (/** @type {string} */ name) => {
+      const { at, quietSince } = (await this.#cache.get(this.#tagKey(name))) ?? (await this.#create(name));
+      return (at || (quietSince ?? (await this.history.quietSince(name)) ?? Infinity)) <= time;
+    };
+    return worstOf(await Promise.all(tags.map(async (tag) => {
+      if (await isQuiet(tag)) return "fresh";
+      return (await this.#read(tag)).staleUntil > this.#now() && (await isQuiet(expiryOf(tag))) ? "stale" : "expired";
+    })));
   }
 
   /**
@@ -55,16 +96,39 @@ export class Entries {
     if (ttlMs <= 0) return;
     // Not JSON: values hold Buffers and Maps.
     const data = serialize(value).toString("base64");
-    const seen = await Promise.all(tags.map((tag) => this.#readOrCreate(tag)));
-    if (seen.some(({ changedAt }) => changedAt >= began)) return;
-    const tokens = tags.map((tag, n) => [tag, seen[n].token]);
+    const tokens = await Promise.all(tags.map((tag) => this.#tokensOf(tag, began)));
+    if (tokens.includes(undefined)) return;
     await this.#cache.set(`${this.#name}:${key}`, { tokens, began, data }, { ttlMs });
   }
 
-  /** @param {string[]} tags */
-  async revalidate(tags) {
+  /**
+   * Fails unless the cluster has the revalidation.
+   * @param {string[]} tags @param {{ expire?: number }} [profile] `expire`: for how many seconds stale entries may be served.
+   */
+  async revalidate(tags, profile) {
     const at = this.#now();
-    await Promise.all(tags.map((tag) => this.#cache.set(this.#tagKey(tag), { token: randomUUID(), at }, { ttlMs: this.#ttlMs })));
+    const staleMs = profile ? Math.min((profile.expire ?? Infinity) * 1_000, this.#ttlMs) : 0;
+    const names = staleMs > 0 ? tags : withExpiries(tags);
+    const outcomes = await Promise.all(names.flatMap((name) => {
+      const tag = { token: randomUUID(), at, staleUntil: staleMs > 0 && canBeStale(name) ? at + staleMs : undefined };
+      return [this.#cache.set(this.#tagKey(name), tag, { ttlMs: this.#ttlMs }), this.history.record(name, at)];
+    }));
+    if (outcomes.includes("later")) throw new Error(`the cluster has not confirmed the revalidation of ${tags.join(", ")}; this process keeps trying`);
+  }
+
+  /** @param {Tokens} tokens @returns {Promise<State>} */
+  async #stateOf([tag, token, expiryToken]) {
+    const seen = await this.#read(tag);
+    if (seen.token === token) return "fresh";
+    return expiryToken && seen.staleUntil > this.#now() && (await this.#read(expiryOf(tag))).token === expiryToken ? "stale" : "expired";
+  }
+
+  /** What an entry holds of a tag; undefined if the tag has expired since the render began. @param {string} tag @param {number} began */
+  async #tokensOf(tag, began) {
+    const [seen, expiry] = await Promise.all([this.#readOrCreate(tag), canBeStale(tag) ? this.#readOrCreate(expiryOf(tag)) : undefined]);
+    if (seen.changedAt < began) return [tag, seen.token, expiry?.token];
+    // Stored as stale. Otherwise a tag that is revalidated during every render would keep the oldest entry in service.
+    return seen.staleUntil && expiry && expiry.changedAt < began ? [tag, "", expiry.token] : undefined;
   }
 
   /** @param {string} tag */
@@ -79,8 +143,13 @@ export class Entries {
 
   /** @param {string} tag */
   async #readOrCreate(tag) {
-    const create = async () => ({ token: randomUUID(), at: 0 });
-    return this.#note(tag, await this.#cache.getOrLoad(this.#tagKey(tag), create, { ttlMs: this.#ttlMs, refreshAt: 1 }));
+    return this.#note(tag, await this.#create(tag));
+  }
+
+  /** @param {string} tag @returns {Promise<Tag>} */
+  async #create(tag) {
+    const create = async () => ({ token: randomUUID(), at: 0, quietSince: await this.history.quietSince(tag) });
+    return /** @type {Tag} */ (await this.#cache.getOrLoad(this.#tagKey(tag), create, { ttlMs: this.#ttlMs, refreshAt: 1 }));
   }
 
   /**
@@ -89,14 +158,14 @@ export class Entries {
    * @param {string} name @param {Tag | null | undefined} tag
    */
   #note(name, tag) {
-    const { token, at = 0 } = tag ?? {};
+    const { token, at = 0, staleUntil = 0 } = tag ?? {};
     const [now, before] = [this.#now(), this.#seen.get(name)];
     let changedAt = before?.changedAt ?? 0;
     if (token !== before?.token) {
       const isCreated = before?.token === undefined && at === 0;
       if (!isCreated) changedAt = Math.max(before?.seenAt ?? 0, Math.min(at, now));
     }
-    const seen = { token, seenAt: now, changedAt };
+    const seen = { token, seenAt: now, changedAt, staleUntil };
     this.#seen.set(name, seen);
     return seen;
   }

@@ -137,14 +137,14 @@ test("a wrong clock neither hides a revalidation of a tag that was read nor stop
     let time = 10_000;
     const [right, wrong] = [0, skew].map((by) => new Entries(caches[0], { name: `skew${skew}`, ttlMs: 600_000, now: () => ++time + by }));
     const began = ++time;
-    await right.get("data", ["sale"]);
+    await right.find("data", ["sale"]);
     await wrong.revalidate(["sale"]);
     await right.set("page", "old", { tags: ["sale"], began });
-    assert.equal(await right.get("page", []), undefined);
+    assert.equal(await right.find("page", []), undefined);
     await right.set("page", "new", { tags: ["sale"], began: ++time });
-    assert.equal(await right.get("page", []), "new");
+    assert.deepEqual(await right.find("page", []), { value: "new", state: "fresh" });
     await wrong.revalidate(["sale"]);
-    assert.equal(await right.get("page", []), undefined);
+    assert.equal((await right.find("page", [])).state, "expired");
   }
 });
 
