@@ -19,6 +19,8 @@ import { within } from "./within.js";
 
 /** Misses whose time one request remembers. Beyond them, data counts as old as the request. */
 const MAX_MISSES = 1_000;
+/** How long after its start a server delays the end of a revalidation while it prepares its pages. */
+const MAX_HOLD_MS = 500;
 /** How long the workers of one build share a response that the application did not ask to cache. */
 const BUILD_DATA_SECONDS = 3_600;
 
@@ -49,7 +51,7 @@ function openSite(folder, { entries, attempt, onError }) {
   // Registered this early, a build learns of a flush before its first server starts.
   const registering = build.isRunning ? attempt(() => entries.history.startOf(build)) : undefined;
   const pages = new Pages(build, { entries, attempt, now });
-  pages.prepare();
+  entries.history.holdRecords(within("the cluster", pages.prepare(), MAX_HOLD_MS));
   return { build, registering, pages };
 }
 

@@ -10,8 +10,8 @@ import { createHash, randomUUID } from "node:crypto";
 /** @import { Build } from "./next_build.js" */
 /** @typedef {{ id: string, builtAt: number | null }} Registration `builtAt` is null once revalidations may have been lost. */
 
-/** More buckets mean fewer needless renders, and more requests when a build is registered. */
-const BUCKETS = 256;
+/** More buckets mean fewer needless renders, and a slower first request, which registers the build. */
+const BUCKETS = 32;
 const LIFE = { ttlMs: 365 * 86_400_000, refreshAt: 1 };
 /** A cluster that did not keep a registration, perhaps for lack of memory, is asked again after this. */
 const REGISTER_AGAIN_MS = 10_000;
@@ -22,6 +22,8 @@ export class History {
   #now;
   /** @type {{ done: Promise<unknown>, at: number } | undefined} */
   #registering;
+  /** @type {Promise<unknown> | undefined} */
+  #hold;
 
   /** @param {NearCache} cache @param {{ name: string, now: () => number }} options */
   constructor(cache, { name, now }) {
@@ -30,8 +32,14 @@ export class History {
     this.#now = now;
   }
 
+  /** Delays writes of buckets, so that the tags that are being created still find theirs quiet. @param {Promise<unknown>} until */
+  holdRecords(until) {
+    this.#hold = until.catch(() => {});
+  }
+
   /** @param {string} tag @param {number} at */
-  record(tag, at) {
+  async record(tag, at) {
+    await this.#hold;
     return this.#cache.set(this.#bucketOf(tag), at, LIFE);
   }
 

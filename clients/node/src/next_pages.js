@@ -63,7 +63,7 @@ export class Pages {
    * Creates the keys of the prerendered pages' tags, in the background. Without its key a tag is judged by its bucket, so the
    * revalidations of other tags would soon void every page that nobody has asked for yet.
    */
-  prepare() {
+  async prepare() {
     if (this.#preparing || !this.#build.hasPages) return;
     const [build, entries] = [this.#build, this.#entries];
     const create = async (/** @type {string} */ path) => entries.createTags([...tagsOf(await build.metadata(path)), replacedTag(path)]);
@@ -75,6 +75,7 @@ export class Pages {
     const retry = () => void (this.#preparing = undefined);
     this.#preparing = entries.history.startOf(build).then((builtAt) => (builtAt === null ? retry() : entries.history.prepareOnce(build, createAll)))
       .catch((error) => isRefused(error) || retry());
+    await this.#preparing;
   }
 
   /** @param {string} key @param {Lookup} lookup @returns {Promise<Page | null>} */

@@ -45,7 +45,7 @@ function claim(first) {
 }
 
 /** A port such that `count` from it on are free, and those of TLS and the bus (+ 10,000). Below the ephemeral range. */
-async function freePorts(count) {
+export async function freePorts(count) {
   for (;;) {
     const base = 11_000 + 10 * Math.floor(Math.random() * 900);
     if (!(await Promise.all([base, base + TLS_OFFSET, base + 10_000].map(claim))).every(Boolean)) continue;

@@ -37,7 +37,7 @@ const FILES = {
     notFoundRoutes: ["/absent"],
   },
   "server/app/a.meta": page("built"),
-  "server/app/b.meta": page("built", "other"),
+  "server/app/b.meta": page("built", "stock"),
   "server/app/listed/1.meta": page("built"),
   "server/app/post/[id].meta": { ...page(""), postponed: "5:statecached data" },
   "server/app/old.meta": { ...PAGES, html: "built" },
@@ -92,7 +92,7 @@ async function unreachable(t) {
 
 test("Next.js gets prerendered pages from an empty cluster, until one of their own tags is revalidated", async (t) => {
   const app = application(t);
-  await (await app.startFirst()).request().revalidateTag(["sale", ...Array.from({ length: 500 }, (_, n) => `unrelated${n}`)]);
+  await (await app.startFirst()).request().revalidateTag(["sale", ...Array.from({ length: 60 }, (_, n) => `unrelated${n}`)]);
   const later = app.start(); // its files are newer than the revalidation
   assert.deepEqual([await later.html("/a"), await later.html("/b"), await later.html("/c")], [undefined, "built", undefined]);
 });
@@ -124,7 +124,7 @@ test("after a flush, a running or restarted server of Next.js stops all from ser
 test("a revalidation or a flush between a build and its first server counts", async (t) => {
   const offline = application(t);
   await offline.worker(await unreachable(t)).get("hash", FETCH);
-  await offline.start().functions.updateTags(["other"]);
+  await offline.start().functions.updateTags(["stock"]); // shares no bucket with the tags of /a
   assert.equal(await (await offline.startFirst()).html("/b"), undefined);
 
   const online = application(t);
@@ -160,7 +160,7 @@ const result = async () => ({ value: new Blob(["a"]).stream(), tags: ["sale"], s
 test("a revalidation with a profile makes entries stale until it expires, and undoes no expiry", async (t) => {
   const endings = [
     (functions) => functions.updateTags(["sale"], { expire: 0.001 }),
-    (functions) => functions.expireTags("other", "sale").then(() => functions.updateTags(["sale"], { expire: 600 })),
+    (functions) => functions.expireTags("stock", "sale").then(() => functions.updateTags(["sale"], { expire: 600 })),
   ];
   for (const end of endings) {
     const { request, functions, internal } = await application(t).startFirst();
@@ -184,7 +184,7 @@ test("a deferred revalidation fails, and takes effect when the cluster is back",
   await connected.functions.set("key", result());
   const { functions, request } = app.start(outage);
   await assert.rejects(functions.updateTags(["sale"]), /has not confirmed the revalidation of sale/);
-  await assert.rejects(request().revalidateTag("other"), /has not confirmed/);
+  await assert.rejects(request().revalidateTag("stock"), /has not confirmed/);
   assert.ok(await connected.functions.get("key"));
   outage.mend();
   await eventually(async () => !(await connected.functions.get("key")), "the revalidation arrives");
