@@ -1,16 +1,28 @@
-//! Every public item that a release of this crate has offered. An item that is removed or renamed breaks the
-//! build of this file, as it would break a user's. Add to it at a release; never take anything out.
+//! Every public item that a release of this crate has offered, with its signature. What would break a user's build
+//! breaks that of this file: another type or bound, a lost trait, a new field of a literal, a new variant in a match.
+//! Add to it at a release; never change what it has.
 //!
-//! One function per module. The compiler is the test: nothing here is run.
+//! One function per module. The compiler is the test: nothing here is run. `_` stands for a type that users cannot name.
 
-#![allow(dead_code)]
+#![allow(dead_code, clippy::type_complexity)]
 
+use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
 use std::ops::{Deref, DerefMut};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use slotcast_near_cache::{
+    batch, builder, cache, changes, content, error, events, failure, l1, loading, options, policy, positions,
+    recovering, recovery, scope, told, write_behind,
+};
+use slotcast_wire::invalidation::Push;
+use slotcast_wire::position::Position;
 
 /// The type implements each of the traits.
 macro_rules! implements {
@@ -20,214 +32,630 @@ macro_rules! implements {
     })+};
 }
 
-/// The struct has each of the fields, and they are public.
-macro_rules! fields {
-    ($type:ty: $($field:tt),+) => {
-        let _ = |it: $type| {
-            $(let _ = &it.$field;)+
-        };
+/// The struct has exactly these fields, so users can write it as a literal.
+macro_rules! literal {
+    ($type:ident: $($(#[$when:meta])? $field:ident: $of:ty),+) => {
+        let _ = |$($(#[$when])? $field: $of),+| $type { $($(#[$when])? $field),+ };
     };
 }
 
+/// The struct has these public fields, and may have others.
+macro_rules! fields {
+    ($type:ty: $($field:ident: $of:ty),+) => {
+        $(let _ = |it: &$type| is::<*const $of>(&raw const it.$field);)+
+    };
+}
+
+trait Threadsafe {}
+impl<T: Send + Sync + Unpin> Threadsafe for T {}
+
+/// Has all auto traits.
+trait Plain {}
+impl<T: Threadsafe + UnwindSafe + RefUnwindSafe> Plain for T {}
+
+fn is<T>(_: T) {}
+
+fn sendable<T>(_: impl Future<Output = T> + Send) {}
+
+fn batch() {
+    use slotcast_near_cache::batch::*;
+
+    implements!(Batch: Clone, Debug, Threadsafe);
+    fn _put<V: content::Stored>(it: &Batch, key: impl AsRef<[u8]>, value: V) -> Result<(), error::Error> {
+        Batch::put::<V>(it, key, value)
+    }
+    fn _remove(it: &Batch, key: impl AsRef<[u8]>) -> Result<(), error::Error> {
+        Batch::remove(it, key)
+    }
+    let _: fn(&Batch, &scope::Scope) -> Result<(), error::Error> = Batch::clear;
+    fn _remove_by_tag(it: &Batch, scope: &scope::Scope, tag: impl AsRef<[u8]>) -> Result<(), error::Error> {
+        Batch::remove_by_tag(it, scope, tag)
+    }
+    let _ = |it: &Batch| sendable::<Result<recovering::Sent, error::Error>>(Batch::send(it));
+}
+
+fn builder() {
+    use slotcast_near_cache::builder::*;
+
+    implements!(Builder: Debug, Threadsafe);
+    fn _name(it: Builder, name: impl Into<String>) -> Builder {
+        Builder::name(it, name)
+    }
+    let _: fn(Builder) -> Builder = Builder::newest_wins;
+    fn _positions(it: Builder, store: impl positions::PositionStore) -> Builder {
+        Builder::positions(it, store)
+    }
+    fn _on_first_sync<F, E>(
+        it: Builder,
+        hook: impl Fn(cache::NearCache) -> F + Send + Sync + 'static,
+    ) -> Builder
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<content::Reason>,
+    {
+        Builder::on_first_sync::<F, E>(it, hook)
+    }
+    fn _on_cold_start<F, E>(
+        it: Builder,
+        hook: impl Fn(cache::NearCache) -> F + Send + Sync + 'static,
+    ) -> Builder
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<content::Reason>,
+    {
+        Builder::on_cold_start::<F, E>(it, hook)
+    }
+    fn _on_change<F, E>(it: Builder, hook: impl Fn(changes::Changes) -> F + Send + Sync + 'static) -> Builder
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: Into<content::Reason>,
+    {
+        Builder::on_change::<F, E>(it, hook)
+    }
+    let _ = |it: Builder| sendable::<Result<cache::NearCache, error::Error>>(Builder::connect(it));
+}
+
 fn cache() {
-    use slotcast_near_cache::cache::{NearCache, Source, Stats};
-    implements!(Source: Copy, Debug, Eq, Send, Sync);
-    let _ = |it: Source| matches!(it, Source::Near);
-    let _ = |it: Source| matches!(it, Source::Cluster);
-    let _ = |it: Source| matches!(it, Source::Bypass);
-    let _ = |it: Source| matches!(it, Source::Loader);
-    let _ = |it: Source| matches!(it, Source::Stale);
-    implements!(Stats: Copy, Debug, Default, Eq, Send, Sync);
-    fields!(Stats: hits, misses, bypassed, coalesced, stale, loads, waiting, recovery, refused,
-        invalidated_keys, invalidated_slots, evicted, streams, shards, subscriptions, resumed, flushed,
-        entries, bytes);
-    implements!(NearCache: Clone, Debug, Send, Sync);
-    let _ = (NearCache::connect, NearCache::with, NearCache::events, NearCache::stats, NearCache::verified);
-    let _ = (NearCache::cursors, NearCache::close);
+    use slotcast_near_cache::cache::*;
+
+    implements!(Source: Copy, Debug, Eq, Plain);
+    let _ = |it: Source| match it {
+        Source::Near | Source::Cluster | Source::Bypass | Source::Loader | Source::Stale => {}
+    };
+
+    implements!(Stats: Copy, Debug, Default, Eq, Plain);
+    literal!(Stats: hits: u64, misses: u64, bypassed: u64, coalesced: u64, stale: u64, loads: u64,
+        waiting: u64, recovery: recovery::Ends, refused: u64, invalidated_keys: u64, invalidated_slots: u64,
+        evicted: u64, streams: u64, shards: u64, subscriptions: u64, resumed: u64, flushed: u64,
+        entries: usize, bytes: usize);
+
+    implements!(NearCache: Clone, Debug, Threadsafe);
+    let _ =
+        |options: options::Options| sendable::<Result<NearCache, error::Error>>(NearCache::connect(options));
+    let _: fn(options::Options) -> builder::Builder = NearCache::builder;
+    async fn _connect_since(
+        options: options::Options,
+        since: impl IntoIterator<Item = Position>,
+    ) -> Result<(NearCache, events::Listener), error::Error> {
+        NearCache::connect_since(options, since).await
+    }
+    let _: fn(&NearCache, policy::Policy) -> NearCache = NearCache::with;
+    fn _scope(it: &NearCache, name: impl AsRef<[u8]>) -> scope::Scope {
+        NearCache::scope(it, name)
+    }
+    async fn _get_or_load<V, E, F>(
+        it: &NearCache,
+        key: impl AsRef<[u8]>,
+        loader: impl FnOnce(loading::Load) -> F,
+    ) -> Result<Option<Arc<V>>, error::Error>
+    where
+        V: content::Stored,
+        E: Into<content::Reason>,
+        F: Future<Output = Result<Option<V>, E>> + Send + 'static,
+    {
+        NearCache::get_or_load::<V, E, F>(it, key, loader).await
+    }
+    async fn _read_or_load<V, E, F>(
+        it: &NearCache,
+        key: impl AsRef<[u8]>,
+        loader: impl FnOnce(loading::Load) -> F,
+    ) -> Result<(Option<Arc<V>>, Source), error::Error>
+    where
+        V: content::Stored,
+        E: Into<content::Reason>,
+        F: Future<Output = Result<Option<V>, E>> + Send + 'static,
+    {
+        NearCache::read_or_load::<V, E, F>(it, key, loader).await
+    }
+    async fn _get(it: &NearCache, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, error::Error> {
+        NearCache::get(it, key).await
+    }
+    async fn _read(it: &NearCache, key: impl AsRef<[u8]>) -> Result<(Option<Bytes>, Source), error::Error> {
+        NearCache::read(it, key).await
+    }
+    async fn _mget<K: AsRef<[u8]>>(
+        it: &NearCache,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<Option<Bytes>>, error::Error> {
+        NearCache::mget::<K>(it, keys).await
+    }
+    async fn _read_many<K: AsRef<[u8]>>(
+        it: &NearCache,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<(Option<Bytes>, Source)>, error::Error> {
+        NearCache::read_many::<K>(it, keys).await
+    }
+    async fn _put<V: content::Stored>(
+        it: &NearCache,
+        key: impl AsRef<[u8]>,
+        value: V,
+    ) -> Result<recovering::Sent, error::Error> {
+        NearCache::put::<V>(it, key, value).await
+    }
+    async fn _remove(it: &NearCache, key: impl AsRef<[u8]>) -> Result<recovering::Sent, error::Error> {
+        NearCache::remove(it, key).await
+    }
+    async fn _write_through<V: content::Stored, E: Into<content::Reason>>(
+        it: &NearCache,
+        key: impl AsRef<[u8]>,
+        value: V,
+        store: impl Future<Output = Result<(), E>>,
+    ) -> Result<recovering::Sent, error::Error> {
+        NearCache::write_through::<V, E>(it, key, value, store).await
+    }
+    fn _write_behind(it: &NearCache, name: impl AsRef<[u8]>) -> write_behind::WriteBehind {
+        NearCache::write_behind(it, name)
+    }
+    let _: fn(&NearCache) -> batch::Batch = NearCache::batch;
+    async fn _set(
+        it: &NearCache,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+        ttl: Option<Duration>,
+    ) -> Result<(), error::Error> {
+        NearCache::set(it, key, value, ttl).await
+    }
+    async fn _del(it: &NearCache, key: impl AsRef<[u8]>) -> Result<bool, error::Error> {
+        NearCache::del(it, key).await
+    }
+    let _: fn(&NearCache) -> events::Listener = NearCache::events;
+    let _: fn(&NearCache) -> failure::Failures = NearCache::failures;
+    let _: fn(&NearCache) -> Stats = NearCache::stats;
+    let _: fn(&NearCache) -> Option<Duration> = NearCache::verified;
+    let _: fn(&NearCache) -> Vec<Position> = NearCache::cursors;
+    let _ = |it: NearCache| sendable::<()>(NearCache::close(it));
+}
+
+fn changes() {
+    use slotcast_near_cache::changes::*;
+
+    implements!(Changes: Clone, Debug, Default, Eq, Plain);
+    fields!(Changes: keys: BTreeSet<Bytes>, slots: BTreeSet<u16>);
+    fn _contains(it: &Changes, key: impl AsRef<[u8]>) -> bool {
+        Changes::contains(it, key)
+    }
+    let _: fn(&Changes) -> bool = Changes::is_empty;
 }
 
 fn content() {
-    use slotcast_near_cache::content::{Content, Json, Reason};
-    let _: Option<Reason> = None;
-    implements!(Json<()>: Copy, Debug, Default, Eq, Deref, DerefMut, Send, Sync);
-    fields!(Json<()>: 0);
-    implements!(Content: Clone, Debug, Eq, Send, Sync);
-    let _ = Content::bytes;
+    use slotcast_near_cache::content::*;
+    let _ = |it: Reason| -> Box<dyn std::error::Error + Send + Sync> { it };
+
+    implements!(Json<u8>: Copy, Debug, Default, Eq, Deref<Target = u8>, DerefMut, Stored, Plain);
+    let _: fn(u8) -> Json<u8> = Json;
+
+    implements!(Content: Clone, From<Bytes>, Eq, Debug, Threadsafe);
+    fn _of<V: Stored>(value: V) -> Result<Content, Reason> {
+        Content::of::<V>(value)
+    }
+    let _: fn(&Content) -> &Bytes = Content::bytes;
+    fn _decoded<V: Stored>(it: &Content) -> Result<Arc<V>, Reason> {
+        Content::decoded::<V>(it)
+    }
+    fn _is_readable<V: Stored>(content: &Content) -> bool {
+        is_readable::<V>(content)
+    }
 }
 
 fn error() {
-    use slotcast_near_cache::error::Error;
-    implements!(Error: Clone, Debug, Eq, Display, std::error::Error, Send, Sync);
-    let _ = |it: Error| matches!(it, Error::Refused(_));
-    let _ = |it: Error| matches!(it, Error::Unserved(_));
-    let _ = |it: Error| matches!(it, Error::Uncertain(_));
-    let _ = |it: Error| matches!(it, Error::Source(_));
-    let _ = |it: Error| matches!(it, Error::Malformed(_));
-    let _ = Error::is_certain;
+    use slotcast_near_cache::error::*;
+
+    implements!(Error: Clone, Debug, Display, std::error::Error, Eq, Threadsafe);
+    let _ = |it: Error| match it {
+        Error::Refused(a) => is::<String>(a),
+        Error::Unserved(a) => is::<String>(a),
+        Error::Uncertain(a) => is::<String>(a),
+        Error::Source(a) => is::<Arc<dyn std::error::Error + Send + Sync>>(a),
+        Error::Malformed(a) => is::<String>(a),
+    };
+    let _: fn(&Error) -> bool = Error::is_certain;
 }
 
 fn events() {
-    use slotcast_near_cache::events::{End, Event, Events, Listener};
-    implements!(Event: Clone, Debug, Eq, Send, Sync);
-    let _ = |it: Event| matches!(it, Event::Subscribed(_));
-    let _ = |it: Event| matches!(it, Event::Changed { keys: _, to: _ });
-    let _ = |it: Event| matches!(it, Event::Dropped { slots: _, reason: _, to: _ });
-    let _ = |it: Event| matches!(it, Event::Breaker { shard: _, is_open: _ });
-    let _ = |it: Event| matches!(it, Event::Loaded { key: _, is_refresh: _, error: _ });
-    let _ = |it: Event| matches!(it, Event::Ended { key: _, end: _ });
-    let _ = |it: Event| matches!(it, Event::Missed(_));
-    implements!(End: Copy, Debug, Eq, Send, Sync);
-    let _ = |it: End| matches!(it, End::Recovered);
-    let _ = |it: End| matches!(it, End::Overtaken);
-    let _ = |it: End| matches!(it, End::Dropped);
-    implements!(Events: Clone, Debug, Default, Send, Sync);
-    let _ = (Events::listen, Events::is_heard, Events::of);
-    implements!(Listener: Debug, Send, Sync);
-    let _ = Listener::next;
+    use slotcast_near_cache::events::*;
+
+    implements!(Event: Clone, Debug, Eq, Threadsafe);
+    let _ = |it: Event| match it {
+        Event::Subscribed(a) => is::<told::Subscribed>(a),
+        Event::Changed { keys, to } => is::<(Arc<[Bytes]>, Position)>((keys, to)),
+        Event::Dropped { slots, reason, to } => {
+            is::<(Vec<(u16, u16)>, slotcast_wire::invalidation::Reason, Position)>((slots, reason, to))
+        }
+        Event::Breaker { shard, is_open } => is::<(Option<u32>, bool)>((shard, is_open)),
+        Event::Loaded { key, is_refresh, error } => {
+            is::<(Bytes, bool, Option<error::Error>)>((key, is_refresh, error))
+        }
+        Event::Ended { key, end } => is::<(Bytes, End)>((key, end)),
+        Event::Missed(a) => is::<u64>(a),
+    };
+
+    implements!(End: Copy, Debug, Eq, Plain);
+    let _ = |it: End| match it {
+        End::Recovered | End::Overtaken | End::Dropped => {}
+    };
+
+    implements!(Events: Clone, Debug, Default, Threadsafe);
+    let _: fn(&Events) -> Listener = Events::listen;
+    let _: fn(&Events) -> bool = Events::is_heard;
+    fn _tell(it: &Events, event: impl FnOnce() -> Event) {
+        Events::tell(it, event)
+    }
+    let _: fn(&Events, &l1::L1, &Push) -> Option<Event> = Events::of;
+
+    implements!(Listener: Debug, Plain);
+    let _ = |it: &mut Listener| sendable::<Option<Event>>(Listener::next(it));
+}
+
+fn failure() {
+    use slotcast_near_cache::failure::*;
+
+    implements!(Doing: Copy, Debug, Eq, Plain);
+    let _ = [
+        Doing::Subscribing,
+        Doing::Identifying,
+        Doing::Keeping,
+        Doing::Writing,
+        Doing::Storing,
+        Doing::Syncing,
+        Doing::Saving,
+    ];
+
+    implements!(Failure: Clone, Debug, Eq, Display, Threadsafe);
+    fields!(Failure: doing: Doing, key: Option<Bytes>, error: error::Error);
+
+    implements!(Failures: Debug, Plain);
+    let _ = |it: &mut Failures| sendable::<Option<Failure>>(Failures::next(it));
 }
 
 fn follow() {
-    use slotcast_near_cache::follow::{Act, Follow, Node, Offer};
-    let _: Option<Node> = None;
-    implements!(Offer: Copy, Debug, Eq, Send, Sync);
-    fields!(Offer: lineage, floor);
-    implements!(Act: Clone, Debug, Eq, Send, Sync);
-    let _ = |it: Act| matches!(it, Act::Locate);
-    let _ = |it: Act| matches!(it, Act::Ask(_));
-    let _ = |it: Act| matches!(it, Act::Subscribe(_, _));
-    let _ = |it: Act| matches!(it, Act::Leave(_));
-    implements!(Follow: Debug, Send, Sync);
-    let _ = (Follow::decide, Follow::is_calm, Follow::new, Follow::located, Follow::offered);
-    let _ = (Follow::heard_of, Follow::answered, Follow::lost, Follow::take, Follow::shards);
-    let _ = Follow::followed_at;
+    use slotcast_near_cache::follow::*;
+    let _ = |it: Node| -> Arc<str> { it };
+
+    implements!(Offer: Copy, Debug, Eq, Plain);
+    literal!(Offer: lineage: u64, floor: u64);
+
+    implements!(Act: Clone, Debug, Eq, Plain);
+    let _ = |it: Act| match it {
+        Act::Ask(a) => is::<Node>(a),
+        Act::Subscribe(a, b) => is::<(Node, Vec<u32>)>((a, b)),
+        Act::Leave(a) => is::<Node>(a),
+        Act::Locate => {}
+    };
+
+    implements!(Follow: Debug, Plain);
+    let _: fn(&mut Follow, &l1::L1, Duration) -> Vec<Act> = Follow::decide;
+    let _: fn(&Follow) -> bool = Follow::is_calm;
+    let _: fn(Duration, u64) -> Follow = Follow::new;
+    let _: fn(&mut Follow, Vec<Node>, Duration) = Follow::located;
+    let _: fn(&mut Follow, &Node, Option<Vec<(u32, Offer)>>, Duration) = Follow::offered;
+    let _: fn(&mut Follow, u32, Duration) = Follow::heard_of;
+    let _: fn(
+        &mut Follow,
+        &l1::L1,
+        &Node,
+        &[(u32, Option<told::Subscribed>)],
+        Duration,
+    ) -> Vec<told::Subscribed> = Follow::answered;
+    let _: fn(&mut Follow, &Node, Duration) = Follow::lost;
+    let _: fn(&mut Follow, &l1::L1, &Node, &Push, Duration, Duration) -> bool = Follow::take;
+    fn _shards(it: &Follow) -> impl Iterator<Item = u32> {
+        Follow::shards(it)
+    }
+    fn _followed_at<'a>(it: &'a Follow, node: &'a Node) -> impl Iterator<Item = u32> + 'a {
+        Follow::followed_at(it, node)
+    }
 }
 
 fn l1() {
-    use slotcast_near_cache::l1::{Counters, Found, L1, Limits, Lookup, Value};
-    implements!(Limits: Clone, Debug, Send, Sync);
-    fields!(Limits: max_entries, max_bytes, max_staleness, prefixes);
-    implements!(Lookup: Clone, Debug, Eq, Send, Sync);
-    let _ = |it: Lookup| matches!(it, Lookup::Hit(_));
-    let _ = |it: Lookup| matches!(it, Lookup::Miss);
-    let _ = |it: Lookup| matches!(it, Lookup::Unverified);
-    implements!(Found: Clone, Debug, Eq, Send, Sync);
-    fields!(Found: content, expires_at, taken_at, spared_until, verified_at);
-    implements!(Counters: Debug, Default, Send, Sync);
-    fields!(Counters: keys, slots, refused, evicted);
-    implements!(Value: Clone, Debug, Send, Sync);
-    fields!(Value: content, stamp, expires_at, taken_at);
-    implements!(L1: Debug, Send, Sync);
-    fields!(L1: counters);
-    let _ = (L1::new, L1::entries, L1::bytes, L1::lookup, L1::hit, L1::hits, L1::find, L1::is_vouched_for);
-    let _ = (L1::verified_at, L1::fill, L1::written, L1::forget, L1::cursors, L1::cursor, L1::position_of);
-    let _ = (L1::is_told_since, L1::changed, L1::spare, L1::covers, L1::resume, L1::subscribed, L1::not_of);
-    let _ = (L1::take, L1::vouched);
+    use slotcast_near_cache::l1::*;
+
+    implements!(Limits: Clone, Debug, Plain);
+    literal!(Limits: max_entries: usize, max_bytes: usize, max_staleness: Duration,
+        prefixes: Vec<Bytes>);
+
+    implements!(Lookup: Clone, Debug, Eq, Plain);
+    let _ = |it: Lookup| match it {
+        Lookup::Hit(a) => is::<Option<Bytes>>(a),
+        Lookup::Miss | Lookup::Unverified => {}
+    };
+
+    implements!(Found: Clone, Debug, Eq, Threadsafe);
+    literal!(Found: content: Option<content::Content>, expires_at: Option<Duration>, taken_at: Duration,
+        spared_until: Duration, verified_at: Option<Duration>);
+
+    implements!(Counters: Debug, Default, Plain);
+    literal!(Counters: keys: AtomicU64, slots: AtomicU64, refused: AtomicU64, evicted: AtomicU64);
+
+    implements!(Value: Clone, Debug, Threadsafe);
+    literal!(Value: content: Option<content::Content>, stamp: Position, expires_at: Option<Duration>,
+        taken_at: Duration);
+
+    implements!(L1: Debug, Threadsafe);
+    fields!(L1: counters: Counters);
+    let _: fn(Limits) -> L1 = L1::new;
+    let _: fn(&L1) -> usize = L1::entries;
+    let _: fn(&L1) -> usize = L1::bytes;
+    let _: fn(&L1, &[u8], Duration) -> Lookup = L1::lookup;
+    let _: fn(&L1, &[u8], Duration) -> Option<Option<Bytes>> = L1::hit;
+    let _: fn(&L1) -> u64 = L1::hits;
+    let _: fn(&L1, &[u8], Duration) -> Option<Found> = L1::find;
+    let _: fn(&L1, &Found, Duration) -> bool = L1::is_vouched_for;
+    let _: fn(&L1, u32) -> Option<Duration> = L1::verified_at;
+    let _: fn(&L1, &[u8], Value) -> bool = L1::fill;
+    let _: fn(&L1, &[u8], Value) = L1::written;
+    let _: fn(&L1, &[u8]) = L1::forget;
+    let _: fn(&L1) -> Vec<Position> = L1::cursors;
+    let _: fn(&L1, u32) -> Option<Position> = L1::cursor;
+    let _: fn(&L1, &[u8]) -> Option<Position> = L1::position_of;
+    let _: fn(&L1, &[u8], Position) -> bool = L1::is_told_since;
+    let _: fn(&L1, &[u8]) -> u64 = L1::changed;
+    let _: fn(&L1, &[u8], Duration) = L1::spare;
+    let _: fn(&L1, &[u8]) -> bool = L1::covers;
+    let _: fn(&L1, &[Position]) = L1::resume;
+    let _: fn(&L1, &told::Subscribed) -> told::Start = L1::subscribed;
+    let _: fn(&L1, u32, &[(u16, u16)]) -> Vec<(u16, u16)> = L1::not_of;
+    let _: fn(&L1, &Push, Option<Duration>) -> Result<(), told::Gap> = L1::take;
+    let _: fn(&L1, Position, u64, Option<Duration>) -> Result<(), told::Gap> = L1::vouched;
 }
 
 fn loading() {
-    use slotcast_near_cache::loading::{From, Load, Loaded, Loading, Readable, Work};
-    implements!(From: Copy, Debug, Eq, Send, Sync);
-    let _ = |it: From| matches!(it, From::Here);
-    let _ = |it: From| matches!(it, From::Stale);
-    let _ = |it: From| matches!(it, From::Cluster);
-    let _ = |it: From| matches!(it, From::Source);
-    let _: Option<Loaded> = None;
-    let _: Option<Work> = None;
-    let _: Option<Readable> = None;
-    implements!(Load: Clone, Debug, Default, Send, Sync);
-    let _ = Load::set_ttl;
-    implements!(Loading: Debug, Send, Sync);
-    fields!(Loading: fetching, recovering, flights, loads);
-    let _ = Loading::new;
+    use slotcast_near_cache::loading::*;
+
+    implements!(From: Copy, Debug, Eq, Plain);
+    let _ = |it: From| match it {
+        From::Here | From::Stale | From::Cluster | From::Source => {}
+    };
+    let _ = |it: Loaded| -> Result<(Option<content::Content>, From), error::Error> { it };
+    let _ =
+        |it: Work| -> Pin<Box<dyn Future<Output = Result<Option<content::Content>, error::Error>> + Send>> {
+            it
+        };
+    let _ = |it: Readable| -> fn(&content::Content) -> bool { it };
+
+    implements!(Load: Clone, Debug, Default, Threadsafe);
+    fn _before<V: content::Stored>(it: &Load) -> Option<Arc<V>> {
+        Load::before::<V>(it)
+    }
+    fn _unchanged<V>(it: &Load) -> Option<V> {
+        Load::unchanged::<V>(it)
+    }
+    let _: fn(&Load, Duration) = Load::set_ttl;
+
+    implements!(Loading: Debug, Threadsafe);
+    fields!(Loading: fetching: Arc<_>, recovering: Arc<recovering::Recovering>, flights: _,
+        loads: AtomicU64);
+    let _: fn(Arc<recovering::Recovering>, events::Events) -> Loading = Loading::new;
+    async fn _obtain(
+        it: &Arc<Loading>,
+        key: &[u8],
+        policy: &policy::Policy,
+        readable: Readable,
+        work: impl FnOnce(Load) -> Work,
+    ) -> Loaded {
+        Loading::obtain(it, key, policy, readable, work).await
+    }
 }
 
 fn options() {
-    use slotcast_near_cache::options::{Login, Options};
-    implements!(Login: Clone, Debug, Eq, Send, Sync);
-    fields!(Login: user, password);
-    implements!(Options: Clone, Debug, Send, Sync);
-    fields!(Options: seeds, login, addresses, max_staleness, max_entries, max_bytes, prefixes, heartbeat,
-        timeout, policy, recovery);
+    use slotcast_near_cache::options::*;
+
+    implements!(Login: Clone, Eq, Debug, Plain);
+    literal!(Login: user: String, password: String);
+
+    implements!(Options: Clone, Debug, Threadsafe);
+    #[cfg(not(feature = "tls"))]
+    implements!(Options: Plain);
+    literal!(Options: seeds: Vec<String>, login: Option<Login>, addresses: Vec<(String, String)>,
+        max_staleness: Duration, max_entries: usize, max_bytes: usize, prefixes: Vec<Bytes>,
+        heartbeat: Duration, timeout: Duration, policy: policy::Policy, recovery: recovery::Bounds,
+        #[cfg(feature = "tls")] tls: Option<Arc<tokio_rustls::rustls::ClientConfig>>);
+    fn _new<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> Options {
+        Options::new::<S>(seeds)
+    }
 }
 
 fn policy() {
-    use slotcast_near_cache::policy::{Age, Policy};
-    implements!(Policy: Clone, Debug, Default, PartialEq, Send, Sync);
-    fields!(Policy: ttl, absent_ttl, jitter, refresh_at, stale_for, soft_timeout, lease, hard_timeout);
-    let _ = (Policy::age, Policy::lifetime);
-    implements!(Age: Copy, Debug, Eq, Send, Sync);
-    let _ = |it: Age| matches!(it, Age::Fresh);
-    let _ = |it: Age| matches!(it, Age::Due);
-    let _ = |it: Age| matches!(it, Age::Unheard);
-    let _ = |it: Age| matches!(it, Age::Over);
-    let _ = |it: Age| matches!(it, Age::Tried);
-    let _ = |it: Age| matches!(it, Age::Gone);
-    let _ = Age::is_stale;
+    use slotcast_near_cache::policy::*;
+
+    implements!(Policy: Clone, Debug, PartialEq, Default, Plain);
+    literal!(Policy: ttl: Duration, absent_ttl: Duration, jitter: f64, refresh_at: f64,
+        stale_for: Duration, soft_timeout: Duration, lease: Duration, hard_timeout: Duration);
+    let _: fn(&Policy, &l1::Found, Duration, Duration) -> Age = Policy::age;
+    let _: fn(&Policy, Duration, f64) -> Duration = Policy::lifetime;
+
+    implements!(Age: Copy, Debug, Eq, Plain);
+    let _ = |it: Age| match it {
+        Age::Fresh | Age::Due | Age::Unheard | Age::Over | Age::Tried | Age::Gone => {}
+    };
+    let _: fn(Age) -> bool = Age::is_stale;
+}
+
+fn positions() {
+    use slotcast_near_cache::positions::*;
+
+    implements!(PositionFile: Clone, Debug, PositionStore, Plain);
+    fn _new(path: impl Into<PathBuf>) -> PositionFile {
+        PositionFile::new(path)
+    }
 }
 
 fn recovering() {
-    use slotcast_near_cache::recovering::{Begun, Recovering, Sent, Write};
-    implements!(Sent: Copy, Debug, Eq, Send, Sync);
-    let _ = |it: Sent| matches!(it, Sent::Now);
-    let _ = |it: Sent| matches!(it, Sent::Later);
-    implements!(Write: Clone, Debug, Send, Sync);
-    fields!(Write: content, lifetime, begun);
-    implements!(Begun: Clone, Debug, Send, Sync);
-    fields!(Begun: version, at);
-    implements!(Recovering: Debug, Send, Sync);
-    fields!(Recovering: fetching);
-    let _ = (Recovering::new, Recovering::bring, Recovering::version, Recovering::run);
+    use slotcast_near_cache::recovering::*;
+
+    implements!(Sent: Copy, Debug, Eq, Plain);
+    let _ = |it: Sent| match it {
+        Sent::Now | Sent::Later => {}
+    };
+
+    implements!(Write: Clone, Debug, Threadsafe);
+    literal!(Write: content: Option<content::Content>, lifetime: Duration, begun: Option<Begun>);
+
+    implements!(Begun: Clone, Debug, Plain);
+    literal!(Begun: version: Option<Bytes>, at: Option<Position>);
+
+    implements!(Recovering: Debug, Threadsafe);
+    fields!(Recovering: fetching: Arc<_>);
+    let _: fn(Arc<_>) -> Recovering = Recovering::new;
+    let _ = |it: &Recovering, key: &Bytes, write: Write| {
+        sendable::<Result<Sent, error::Error>>(Recovering::bring(it, key, write))
+    };
+    async fn _write_through(
+        it: &Recovering,
+        key: &Bytes,
+        value: (content::Content, Duration),
+        policy: &policy::Policy,
+        store: impl Future<Output = Result<(), error::Error>>,
+    ) -> Result<Sent, error::Error> {
+        Recovering::write_through(it, key, value, policy, store).await
+    }
+    let _ = |it: &Recovering, key: &Bytes| {
+        sendable::<Result<(Bytes, Option<Position>), error::Error>>(Recovering::version(it, key))
+    };
+    let _ = |it: Arc<Recovering>| sendable::<()>(Recovering::run(it));
 }
 
 fn recovery() {
-    use slotcast_near_cache::recovery::{Attempt, Bounds, Ends, Intent, Recovery, UNKNOWN};
-    implements!(Bounds: Copy, Debug, Default, Eq, Send, Sync);
-    fields!(Bounds: max_intents, max_bytes, max_age);
-    let _ = UNKNOWN;
-    implements!(Intent: Clone, Debug, Eq, Send, Sync);
-    fields!(Intent: content, expires_at, changes);
-    implements!(Attempt: Copy, Debug, Eq, Send, Sync);
-    let _ = |it: Attempt| matches!(it, Attempt::Written);
-    let _ = |it: Attempt| matches!(it, Attempt::Failed);
-    let _ = |it: Attempt| matches!(it, Attempt::Overtaken);
-    let _ = |it: Attempt| matches!(it, Attempt::Refused);
-    implements!(Ends: Copy, Debug, Default, Eq, Send, Sync);
-    fields!(Ends: recovered, overtaken, dropped);
-    implements!(Recovery: Debug, Default, Send, Sync);
-    fields!(Recovery: ends, events);
-    let _ = (Recovery::new, Recovery::len, Recovery::is_empty, Recovery::intend, Recovery::heard);
-    let _ = (Recovery::judge, Recovery::tried, Recovery::supersede, Recovery::waiting, Recovery::holds);
+    use slotcast_near_cache::recovery::*;
+
+    implements!(Bounds: Copy, Debug, Eq, Default, Plain);
+    literal!(Bounds: max_intents: usize, max_bytes: usize, max_age: Duration);
+    const _: u32 = UNKNOWN;
+
+    implements!(Intent: Clone, Debug, Eq, Threadsafe);
+    fields!(Intent: content: Option<content::Content>, expires_at: Duration, changes: u32);
+
+    implements!(Attempt: Copy, Debug, Eq, Plain);
+    let _ = |it: Attempt| match it {
+        Attempt::Written | Attempt::Failed | Attempt::Overtaken | Attempt::Refused => {}
+    };
+
+    implements!(Ends: Copy, Debug, Default, Eq, Plain);
+    literal!(Ends: recovered: u64, overtaken: u64, dropped: u64);
+
+    implements!(Recovery: Debug, Default, Threadsafe);
+    fields!(Recovery: ends: Ends, events: events::Events);
+    let _: fn(Bounds) -> Recovery = Recovery::new;
+    let _: fn(&Recovery) -> usize = Recovery::len;
+    let _: fn(&Recovery) -> bool = Recovery::is_empty;
+    let _: fn(
+        &mut Recovery,
+        &l1::L1,
+        &Bytes,
+        Option<content::Content>,
+        (Duration, Option<Position>),
+        Duration,
+    ) -> Option<u64> = Recovery::intend;
+    let _: fn(&mut Recovery, &Push) = Recovery::heard;
+    fn _due(
+        it: &mut Recovery,
+        l1: &l1::L1,
+        now: Duration,
+        most: usize,
+        admits: impl Fn(u32) -> bool,
+    ) -> Vec<(Bytes, u64)> {
+        Recovery::due(it, l1, now, most, admits)
+    }
+    let _: fn(&Recovery, &l1::L1, &Bytes, u64, Position, Duration) -> Option<Intent> = Recovery::judge;
+    let _: fn(&mut Recovery, &l1::L1, &Bytes, u64, Attempt, bool) = Recovery::tried;
+    let _: fn(&mut Recovery, &[u8], Duration) = Recovery::supersede;
+    let _: fn(&Recovery, &[u8], Duration) -> Option<(Option<content::Content>, bool)> = Recovery::waiting;
+    let _: fn(&Recovery, &[u8]) -> bool = Recovery::holds;
 }
 
 fn scope() {
-    use slotcast_near_cache::scope::Scope;
-    implements!(Scope: Clone, Debug, Send, Sync);
-    let _ = Scope::clear;
+    use slotcast_near_cache::scope::*;
+
+    implements!(Scope: Clone, Debug, Threadsafe);
+    async fn _key(it: &Scope, key: impl AsRef<[u8]>) -> Result<Bytes, error::Error> {
+        Scope::key(it, key).await
+    }
+    async fn _tagged(
+        it: &Scope,
+        key: impl AsRef<[u8]>,
+        tags: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Bytes, error::Error> {
+        Scope::tagged(it, key, tags).await
+    }
+    async fn _remove_by_tag(it: &Scope, tag: impl AsRef<[u8]>) -> Result<recovering::Sent, error::Error> {
+        Scope::remove_by_tag(it, tag).await
+    }
+    let _ = |it: &Scope| sendable::<Result<recovering::Sent, error::Error>>(Scope::clear(it));
 }
 
 fn told() {
-    use slotcast_near_cache::told::{Gap, Start, Subscribed};
-    implements!(Subscribed: Clone, Debug, Eq, Send, Sync);
-    fields!(Subscribed: start, position, epoch, slots);
-    implements!(Start: Copy, Debug, Eq, Send, Sync);
-    let _ = |it: Start| matches!(it, Start::Fresh);
-    let _ = |it: Start| matches!(it, Start::Resumed);
-    let _ = |it: Start| matches!(it, Start::Flush);
-    implements!(Gap: Copy, Debug, Eq, Send, Sync);
+    use slotcast_near_cache::told::*;
+
+    implements!(Subscribed: Clone, Debug, Eq, Plain);
+    literal!(Subscribed: start: Start, position: Position, epoch: u64, slots: Vec<(u16, u16)>);
+
+    implements!(Start: Copy, Debug, Eq, Plain);
+    let _ = |it: Start| match it {
+        Start::Fresh | Start::Resumed | Start::Flush => {}
+    };
+
+    implements!(Gap: Copy, Debug, Eq, Plain);
 }
 
 fn write_behind() {
-    use slotcast_near_cache::write_behind::{Portion, WriteBehind};
-    implements!(WriteBehind: Clone, Debug, Send, Sync);
-    let _: Option<Portion<()>> = None;
+    use slotcast_near_cache::write_behind::*;
+
+    implements!(WriteBehind: Clone, Debug, Threadsafe);
+    async fn _put<V: content::Stored>(
+        it: &WriteBehind,
+        key: impl AsRef<[u8]>,
+        value: V,
+    ) -> Result<(), error::Error> {
+        WriteBehind::put::<V>(it, key, value).await
+    }
+    async fn _remove(it: &WriteBehind, key: impl AsRef<[u8]>) -> Result<(), error::Error> {
+        WriteBehind::remove(it, key).await
+    }
+    async fn _get_or_load<V, E, F>(
+        it: &WriteBehind,
+        key: impl AsRef<[u8]>,
+        loader: impl FnOnce(loading::Load) -> F,
+    ) -> Result<Option<Arc<V>>, error::Error>
+    where
+        V: content::Stored,
+        E: Into<content::Reason>,
+        F: Future<Output = Result<Option<V>, E>> + Send + 'static,
+    {
+        WriteBehind::get_or_load::<V, E, F>(it, key, loader).await
+    }
+    fn _key(it: &WriteBehind, key: impl AsRef<[u8]>) -> Bytes {
+        WriteBehind::key(it, key)
+    }
+    async fn _run<V, E, F>(it: &WriteBehind, store: impl Fn(Portion<V>) -> F) -> error::Error
+    where
+        V: content::Stored,
+        F: Future<Output = Result<(), E>>,
+    {
+        WriteBehind::run::<V, E, F>(it, store).await
+    }
+    let _ = |it: Portion<u8>| -> Vec<(Bytes, Option<u8>)> { it };
 }
 
-#[cfg(feature = "tls")]
-fn options_with_tls() {
-    fields!(slotcast_near_cache::options::Options: tls);
-}
-
-// A generic function has no path expression of its own, so the rest are called as a user calls them.
+// Whether a generic function's future is `Send` depends on its arguments, so these are also called as a user calls them.
 
 async fn loader(_: slotcast_near_cache::loading::Load) -> Result<Option<String>, std::io::Error> {
     Ok(None)
@@ -303,4 +731,24 @@ fn generic_recovery(
     l1: &slotcast_near_cache::l1::L1,
 ) {
     recovery.due(l1, Duration::ZERO, 1, |_| true);
+}
+
+fn futures_are_send() {
+    let _ = |cache| sendable(generic_cache(cache));
+    let _ = |loading, policy| sendable(generic_loading(loading, policy));
+    let _ = |recovering, policy| sendable(generic_recovering(recovering, policy));
+}
+
+fn position_store() -> Box<dyn positions::PositionStore> {
+    struct Own;
+    impl positions::PositionStore for Own {
+        fn load(&self) -> std::io::Result<Vec<Position>> {
+            Ok(Vec::new())
+        }
+
+        fn save(&self, _: &[Position]) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+    Box::new(Own)
 }
