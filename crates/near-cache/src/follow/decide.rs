@@ -118,7 +118,9 @@ impl Follow {
         let since = followed.needy.unwrap_or(now);
         let for_long = now.saturating_sub(since) > LONGEST_AVOIDED;
         let hope = |(node, known): (&Node, &Known)| {
-            let useless = followed.at.as_ref() == Some(node) || self.is_avoided(node, shard, now);
+            let useless = followed.at.as_ref() == Some(node)
+                || self.is_avoided(node, shard, now)
+                || followed.flushed_by.contains(node);
             let goes_on = known.offers.get(&shard).is_some_and(|offer| offer.goes_on(at));
             goes_on && known.shut.is_over(now) && !(for_long && useless)
         };

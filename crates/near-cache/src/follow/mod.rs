@@ -20,7 +20,7 @@ pub(crate) mod follower;
 pub(crate) mod pause;
 mod rewind;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,6 +103,8 @@ struct Followed {
     /// It is with no node, or with one that does not vouch for it.
     needy: Option<Duration>,
     avoided: BTreeMap<Node, Pause>,
+    /// These could not resume it, whatever they offer: behind a load balancer one node is asked and another subscribed to.
+    flushed_by: BTreeSet<Node>,
 }
 
 /// See the module's documentation.
@@ -196,6 +198,9 @@ impl Follow {
                 }
                 Some(Subscribed { position, .. }) => {
                     // It remembers less than it did when it was asked: perhaps another remembers more.
+                    self.shards
+                        .entry(*shard)
+                        .and_modify(|followed| _ = followed.flushed_by.insert(node.clone()));
                     self.learn(
                         node,
                         *shard,
@@ -228,6 +233,7 @@ impl Follow {
     fn take_over(&mut self, node: &Node, shard: u32, now: Duration) {
         let Some(followed) = self.shards.get_mut(&shard) else { return };
         (followed.at, followed.since, followed.needy) = (Some(node.clone()), now, None);
+        followed.flushed_by.clear();
         for known in self.nodes.values_mut() {
             if let Some(pending) = &mut known.pending {
                 pending.shards.remove(&shard);
@@ -312,8 +318,6 @@ impl Follow {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use bytes::Bytes;
     use slotcast_wire::invalidation::Reason;
 
@@ -341,6 +345,8 @@ mod tests {
         follow: Follow,
         /// Of each node's logs.
         floors: [u64; 5],
+        /// What all offer instead, as when a load balancer has another node answer.
+        offered_floor: Option<u64>,
         down: [bool; 5],
         /// Just started: names no shards when it is subscribed to.
         blank: [bool; 5],
@@ -358,7 +364,8 @@ mod tests {
             };
             let (l1, follow) = (L1::new(limits), Follow::new(PATIENCE, 1));
             let (down, blank, acts) = ([false; 5], [false; 5], Vec::new());
-            let mut scene = Scene { l1, follow, floors: [50; 5], down, blank, now: ms(10), acts };
+            let mut scene =
+                Scene { l1, follow, floors: [50; 5], offered_floor: None, down, blank, now: ms(10), acts };
             scene.look();
             scene
         }
@@ -381,7 +388,9 @@ mod tests {
                 Ask(at) => {
                     let n: usize = at.parse().unwrap();
                     let shards = (0..5).filter(|shard| Self::has(n, *shard));
-                    let offers = shards.map(|shard| (shard, Offer { lineage: 7, floor: self.floors[n] }));
+                    let offers = shards.map(|shard| {
+                        (shard, Offer { lineage: 7, floor: self.offered_floor.unwrap_or(self.floors[n]) })
+                    });
                     let offers = (!self.down[n]).then(|| offers.collect());
                     self.follow.offered(at, offers, self.now);
                 }
@@ -516,6 +525,15 @@ mod tests {
         scene.follow.lost(&node(others[1]), scene.now);
         scene.pass(ms(300), &[0, 1, 2, 3, 4]);
         assert_eq!((scene.followed()[&shard], scene.l1.cursor(shard).unwrap().index), (others[0], 500));
+    }
+
+    #[test]
+    fn a_shard_is_begun_anew_where_offers_are_never_kept() {
+        let mut scene = Scene::new();
+        (scene.floors, scene.offered_floor) = ([200; 5], Some(50));
+        (0..5).for_each(|n| scene.follow.lost(&node(n), scene.now));
+        scene.pass(ms(6000), &[0, 1, 2, 3, 4]);
+        assert_eq!(scene.l1.cursors(), Vec::from_iter((0..5).map(|shard| at(shard, 500))));
     }
 
     #[test]

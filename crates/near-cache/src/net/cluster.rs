@@ -3,9 +3,13 @@
 //! What the nodes say is followed: MOVED changes one slot's node at once, a lost connection or CLUSTERDOWN asks for all of
 //! them again. Requests are repeated, with a pause that grows and is never the same, as long as they certainly did nothing
 //! and there is time; a read is repeated whatever became of it.
+//!
+//! A standalone port and a single node name no slots and serve them all. The cache stays with one for as long as its connection
+//! holds: a node that cannot serve closes it or falls silent.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -32,6 +36,8 @@ const ASK_ONE: Duration = Duration::from_millis(1500);
 const REFRESH_PAUSE: Duration = Duration::from_millis(50);
 
 const NO_REPLY: &str = "no reply in time";
+/// How a standalone port and a single node refuse CLUSTER SLOTS.
+const NO_CLUSTER: &str = "cluster support disabled";
 
 /// What a request does, which decides whether it may be sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +56,15 @@ pub struct Cluster {
     slots: Mutex<Vec<Arc<str>>>,
     nodes: Mutex<HashMap<Arc<str>, Arc<Node>>>,
     refreshed: tokio::sync::Mutex<Option<Instant>>,
+    /// The address that serves all slots, if it knows no cluster.
+    standalone: Mutex<Option<Arc<str>>>,
 }
 
 #[derive(Debug, Default)]
 struct Node {
     connection: tokio::sync::Mutex<Option<Connection>>,
+    /// A connection has been replaced since the slots were last asked for.
+    has_reconnected: AtomicBool,
 }
 
 /// What became of a request, and when the attempt that was answered began.
@@ -80,7 +90,8 @@ impl Cluster {
     /// Nothing is connected yet.
     pub fn new(options: Options) -> Self {
         let slots = Mutex::new(vec![Arc::from(""); SLOTS]);
-        Self { options, slots, nodes: Mutex::default(), refreshed: tokio::sync::Mutex::default() }
+        let (nodes, refreshed, standalone) = Default::default();
+        Self { options, slots, nodes, refreshed, standalone }
     }
 
     /// Brings a request to the node that serves `slot`. The time is when the attempt that was answered began.
@@ -202,6 +213,7 @@ impl Cluster {
         if let Some(open) = connection.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(open.clone());
         }
+        node.has_reconnected.fetch_or(connection.is_some(), Ordering::Relaxed);
         let opened = Connection::open(&self.options.way(address)).await?;
         *connection = Some(opened.clone());
         Ok(opened)
@@ -226,12 +238,36 @@ impl Cluster {
     /// Asks for the slots, unless somebody has just done so. The text says why nobody told.
     pub async fn refresh(&self, deadline: Instant) -> Result<(), String> {
         let mut refreshed = self.refreshed.lock().await;
-        if refreshed.is_some_and(|at| at.elapsed() < REFRESH_PAUSE) {
+        if refreshed.is_some_and(|at| at.elapsed() < REFRESH_PAUSE) || self.stays_standalone() {
             return Ok(());
         }
-        self.learn(self.ask_any(&["CLUSTER", "SLOTS"], deadline, read_slots).await?);
+        let read = |frame: &Frame, asked: &str| match frame.as_error() {
+            Some(error) if error.contains(NO_CLUSTER) => {
+                Some((vec![(0, SLOTS - 1, asked.into())], Some(asked.into())))
+            }
+            _ => Some((read_slots(frame, asked)?, None)),
+        };
+        let mut addresses = self.addresses();
+        // The one that has just failed may well answer this question.
+        let failed = self.standalone.lock().clone();
+        addresses.sort_by_key(|address| failed.as_deref() == Some(address));
+        let (ranges, standalone) = self.ask_in_turn(addresses, &["CLUSTER", "SLOTS"], deadline, read).await?;
+        self.learn(ranges);
+        *self.standalone.lock() = standalone;
         *refreshed = Some(Instant::now());
         Ok(())
+    }
+
+    /// Whether one address serves all slots, and its connection has held since this was last asked.
+    fn stays_standalone(&self) -> bool {
+        let address = self.standalone.lock().clone();
+        let Some(node) = address.and_then(|address| self.nodes.lock().get(&address).cloned()) else {
+            return false;
+        };
+        // Who holds the lock for long is reconnecting, and has said so.
+        let is_closed =
+            node.connection.try_lock().is_ok_and(|held| held.as_ref().is_none_or(Connection::is_closed));
+        !node.has_reconnected.swap(false, Ordering::Relaxed) && !is_closed
     }
 
     /// Asks one node after the other until `read` makes sense of what one says. The text says why of none.
@@ -241,8 +277,18 @@ impl Cluster {
         deadline: Instant,
         read: impl Fn(&Frame, &str) -> Option<T>,
     ) -> Result<T, String> {
+        self.ask_in_turn(self.addresses(), words, deadline, read).await
+    }
+
+    async fn ask_in_turn<T>(
+        &self,
+        addresses: Vec<String>,
+        words: &[&str],
+        deadline: Instant,
+        read: impl Fn(&Frame, &str) -> Option<T>,
+    ) -> Result<T, String> {
         let mut why = "no time is left".to_owned();
-        for address in self.addresses() {
+        for address in addresses {
             if Instant::now() >= deadline {
                 break;
             }
