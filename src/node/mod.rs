@@ -15,6 +15,7 @@ mod leftovers;
 mod listening;
 pub mod memory;
 pub mod migration;
+mod mirroring;
 mod outage_watch;
 mod relay;
 pub mod salvage;
@@ -262,6 +263,8 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterTask) {
     server.context.users.replicate(cluster.me, cluster.changes.clone());
     settings::start(server, &cluster.bus);
     forwarding::serve(server, &cluster.bus);
+    mirroring::serve(server, &cluster.bus);
+    spawn(Class::Client, mirroring::keep(server.clone(), cluster.bus.clone()));
     tokio::spawn(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
     tokio::spawn(follow_users(server.context.clone(), cluster.changed.clone(), cluster.caught_up.clone()));

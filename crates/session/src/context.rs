@@ -16,6 +16,7 @@ use slotcast_raft::group::Group;
 use slotcast_topology::PortKind;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::view::View;
+use slotcast_tracking::ring::Ring;
 use slotcast_tracking::rings::Rings;
 use slotcast_tracking::table::Table;
 use tokio::sync::mpsc;
@@ -79,6 +80,13 @@ pub struct Context {
 }
 
 impl Context {
+    /// A shard's invalidation log: that of the replica here, unless the standalone port has a mirror in its place.
+    pub fn log(&self, shard: GroupId, is_standalone: bool) -> Option<Arc<Ring>> {
+        let mirrored =
+            self.rings.mirrors.all().get(&shard).filter(|_| is_standalone).map(|mirror| mirror.ring.clone());
+        mirrored.or_else(|| self.rings.ring(shard).filter(|_| self.keyspaces.load().contains_key(&shard)))
+    }
+
     /// The view a request goes by.
     pub fn view(&self) -> Option<Arc<View>> {
         self.cluster.as_ref().map(|cluster| cluster.load_full())

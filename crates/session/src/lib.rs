@@ -41,6 +41,7 @@ use crate::pubsub::subscriptions::Subscriptions;
 use crate::shared::clients::Client;
 use crate::state::following::Following;
 use crate::state::journaled::Journaled;
+use crate::state::reading::PinnedLog;
 use crate::state::tracking::Tracking;
 use crate::state::transaction::Transaction;
 use crate::users::Users;
@@ -85,6 +86,8 @@ pub struct Session {
     pub subscriptions: Subscriptions,
     /// INVALIDATIONS SUBSCRIBE.
     pub following: Option<Box<Following>>,
+    /// While EXEC writes its reply.
+    pub pinned_log: Option<Box<PinnedLog>>,
     /// MONITOR.
     pub monitors: bool,
     /// CLIENT STAMP ON: replies say as of when they are true.
@@ -163,6 +166,7 @@ impl Session {
             following: None,
             monitors: false,
             stamped: false,
+            pinned_log: None,
             no_touch: false,
             journaled: Journaled::default(),
             last_command: "",

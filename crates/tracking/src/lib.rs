@@ -12,6 +12,7 @@ pub mod excerpt;
 pub mod feed;
 pub mod filter;
 mod frames;
+pub mod mirror;
 pub mod prefixes;
 pub mod ring;
 pub mod rings;

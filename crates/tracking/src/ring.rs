@@ -257,6 +257,17 @@ impl Ring {
         Extent { lineage, floor, head, bytes }
     }
 
+    /// The floor that it would have with a limit of so many bytes.
+    pub fn floor_within(&self, limit: usize) -> u64 {
+        let state = self.state.lock();
+        let mut bytes = state.open.len();
+        let beyond = state.closed.iter().rev().find(|closed| {
+            bytes += closed.segment.len();
+            bytes > limit
+        });
+        beyond.map_or(state.floor, |closed| closed.segment.last()).min(state.head)
+    }
+
     /// What comes after a cursor; a stretch at most.
     pub fn next(&self, cursor: &Cursor) -> Next {
         let state = self.state.lock();

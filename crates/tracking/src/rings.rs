@@ -13,6 +13,7 @@ use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
 use tokio::sync::Notify;
 
+use crate::mirror::{MirrorMap, Mirrors};
 use crate::ring::Ring;
 
 /// Readers that a write wakes by itself; more are woken by a task.
@@ -68,6 +69,8 @@ pub struct Rings {
     crowd: Arc<Crowd>,
     /// Somebody has asked for a position: from then on nothing is left out.
     wanted: AtomicBool,
+    /// The logs of other nodes' replicas.
+    pub mirrors: Mirrors,
 }
 
 impl Reader {
@@ -144,6 +147,31 @@ impl Rings {
         self.rings.load()
     }
 
+    /// All of them, with these mirrors in their shards' places.
+    pub fn with(&self, mirrors: &MirrorMap) -> Guard<Arc<BTreeMap<GroupId, Arc<Ring>>>> {
+        if mirrors.is_empty() {
+            return self.all();
+        }
+        let mut rings = BTreeMap::clone(&self.all());
+        rings.extend(mirrors.iter().map(|(shard, mirror)| (*shard, mirror.ring.clone())));
+        Guard::from_inner(Arc::new(rings))
+    }
+
+    /// All that a port has: only the standalone port reads mirrors.
+    pub fn at_port(&self, is_standalone: bool) -> Guard<Arc<BTreeMap<GroupId, Arc<Ring>>>> {
+        if is_standalone { self.with(&self.mirrors.all()) } else { self.all() }
+    }
+
+    /// The bytes of each ring and each mirror.
+    pub fn sizes(&self) -> Vec<usize> {
+        let (rings, mirrors) = (self.all(), self.mirrors.all());
+        rings
+            .values()
+            .chain(mirrors.values().map(|mirror| &mirror.ring))
+            .map(|ring| ring.extent().bytes)
+            .collect()
+    }
+
     /// A shard's.
     pub fn ring(&self, shard: GroupId) -> Option<Arc<Ring>> {
         self.rings.load().get(&shard).cloned()
@@ -178,5 +206,6 @@ impl Rings {
     /// See [`Ring::retire`].
     pub fn retire(&self, now: Millis, age: Millis, limit: usize) {
         self.rings.load().values().for_each(|ring| ring.retire(now, age, limit));
+        self.mirrors.all().values().for_each(|mirror| mirror.ring.retire(now, age, limit));
     }
 }

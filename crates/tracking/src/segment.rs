@@ -3,8 +3,8 @@
 //! ```text
 //! record = index - the previous record's (varint) | length * 4 + kind (varint) | slot u16 | key
 //! ```
-//! Ten bytes a change and the key; written by the machine, read by every subscriber. Nothing here comes from outside, but
-//! reading past the end is impossible all the same.
+//! Ten bytes a change and the key; written by the machine, read by every subscriber. Mirrors get these bytes from other
+//! nodes, so the format is part of the bus's; reading past the end is impossible.
 
 /// What changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,16 @@ impl Segment {
     /// Empty; its records have indexes of at least `base`.
     pub fn new(base: u64) -> Self {
         Self { base, last: base, bytes: Vec::new() }
+    }
+
+    /// Of another node's records, which count from `base`.
+    pub fn of_bytes((base, last): (u64, u64), bytes: &[u8]) -> Self {
+        Self { base, last, bytes: bytes.to_vec() }
+    }
+
+    /// Its records.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// Index of the last record; the base if there is none.

@@ -148,7 +148,7 @@ fn address(node: &Node) -> String {
 /// The near caches among this node's connections.
 fn report(context: &Context) -> Report {
     let extents: BTreeMap<_, _> =
-        context.rings.all().iter().map(|(shard, ring)| (*shard, ring.extent())).collect();
+        context.rings.at_port(true).iter().map(|(shard, ring)| (*shard, ring.extent())).collect();
     let (mut report, mut positions_left, now) = (Report::default(), MAX_POSITIONS, context.clock.now());
     for client in context.connections(None) {
         let profile = client.profile.lock();

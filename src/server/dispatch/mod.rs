@@ -8,6 +8,7 @@ pub(crate) mod admission;
 pub(crate) mod afar;
 mod databases;
 mod fills;
+pub(crate) mod logs;
 pub mod moving;
 mod pausing;
 pub(crate) mod piece;
@@ -255,6 +256,12 @@ impl<'a> Dispatch<'a> {
             return self.reject(args, &error);
         }
         if let Some(step) = self.is_screened.then(|| self.screen(entry, args)).flatten() {
+            return step;
+        }
+        if entry.session.is_some()
+            && self.is_standalone()
+            && let Some(step) = self.want_logs(entry, args)
+        {
             return step;
         }
         match entry.session {

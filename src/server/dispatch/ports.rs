@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::server::admin::all_nodes::{CLIENTS_SINCE, is_error, is_for_all_nodes};
 use crate::server::admin::key_counts;
+use crate::server::dispatch::logs::reads_log;
 use crate::server::dispatch::standalone::FRESH;
 use crate::server::dispatch::step::{Obstacle, Step};
 use crate::server::dispatch::{Dispatch, READ_ONLY};
@@ -87,7 +88,7 @@ impl Dispatch<'_> {
                 self.session.database == 0 && (name == "readonly" || name.starts_with("cluster|"))
             }
             (false, "select") => args.at(1) != b"0",
-            (false, name) => name == "watch" || entry.session.is_none() && !writes,
+            (false, name) => name == "watch" || reads_log(entry) || entry.session.is_none() && !writes,
         };
         changes_sides.then(|| {
             self.session.port.standalone = !self.session.port.standalone;

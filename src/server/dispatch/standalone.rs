@@ -35,7 +35,7 @@ const WALKS: [&str; 4] = ["scan", "keys", "dbsize", "randomkey"];
 
 const NOT_YET: CommandError =
     CommandError::text("CLUSTERDOWN The standalone port serves once all nodes are upgraded");
-const NO_REPLICA: CommandError =
+pub(crate) const NO_REPLICA: CommandError =
     CommandError::text("ERR This takes a replica of the shard on this node, and there is none");
 const DIVIDED: CommandError =
     CommandError::text("ERR The cluster has several shards now, and only database 0");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_session::state::transaction::Queued;
 use slotcast_session::verdict::Verdict;
@@ -49,6 +50,8 @@ pub enum Obstacle {
     Lease(Arc<Shard>),
     /// It would miss early fills that are acknowledged and not yet applied.
     Fills(Unsettled),
+    /// It reads the invalidation log of a shard whose mirror is still being filled.
+    Mirror(GroupId),
     /// CLIENT PAUSE.
     Pause,
     /// Memory is short while keys are evicted, or until other writes are applied.

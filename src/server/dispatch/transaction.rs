@@ -30,6 +30,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::asker;
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::logs::reads_logs;
 use crate::server::dispatch::scripts::{Scripted, Unfinished};
 use crate::server::dispatch::step::{Obstacle, Plan, Position, Refusal, Step, Task};
 use crate::server::recorder::{Ended, Sharers};
@@ -109,6 +110,10 @@ impl<'a> Dispatch<'a> {
         let (mut bytes, mut stopwatch) = (Vec::new(), Stopwatch::start());
         // Taken before: what is read may be newer, never older.
         let stamp = self.session.stamped.then(|| shard.stamp_of(shard.history.applied(), -1));
+        let is_pinned = queued.requests.len() > data.len()
+            && reads_logs(queued)
+            && !data.iter().any(|(command, _)| command.is_write());
+        let pinned_log = is_pinned.then(|| self.pin_log(shard.id)).flatten();
         let ends = match selections {
             Some(databases) => {
                 let memory = if has_scripts { self.memory_for(shard, scripted)? } else { Memory::default() };
@@ -139,6 +144,7 @@ impl<'a> Dispatch<'a> {
             return Err(Step::Retry(Obstacle::Lease(shard.clone())));
         }
         self.out.extend_from_slice(&stamp.unwrap_or_default());
+        self.session.pinned_log = pinned_log.filter(|_| ends.is_some());
         self.put_together(queued, (&bytes, ends.as_deref()), &stopwatch.stop().unwrap_or_default());
         Err(Step::Done)
     }
@@ -292,6 +298,7 @@ impl<'a> Dispatch<'a> {
             match entry.session_at(self.session.port) {
                 _ if queued.denied.contains_key(&at) => drop(self.error(&queued.denied[&at])),
                 None => {
+                    self.session.pinned_log.iter_mut().for_each(|pinned| pinned.before = None);
                     self.out.extend_from_slice(replies.next().unwrap_or_default());
                     (took, nth) = (sharers.time_of(times, nth, entry), nth + 1);
                 }
@@ -318,6 +325,7 @@ impl<'a> Dispatch<'a> {
             self.recorder.finish(self.session, Ended { entry, args, reply, took, weight });
         }
         weight.into_iter().for_each(|weight| pace::charge(nth.saturating_sub(1), weight));
+        self.session.pinned_log = None;
         // EXEC itself is still to be shown.
         self.recorder.recorded.is_shown = false;
         self.follow(&before);

@@ -12,6 +12,7 @@ use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Write};
 use slotcast_shard::forwarding::outcome::Outcome;
+use slotcast_shard::forwarding::span::Span;
 use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::script::job::Job;
@@ -86,6 +87,12 @@ async fn execute(server: Arc<Server>, shard: Arc<Shard>, (tag, proto): (Tag, Pro
     let attendant =
         Attendant { server: server.clone(), asker: Asker::default(), proto, leads: true, forwarded };
     let (slot, left, is_transaction) = (job.slot, job.for_sender.clone(), job.watched.is_some());
+    // Taken before: what is read may be newer, never older.
+    let (lineage, first, mut stamp) = (shard.history.lineage(), shard.history.applied(), Vec::new());
+    if tag.is_stamped && !is_transaction {
+        // As for a relayed script that writes.
+        stamp = shard.stamp_of(first, 0);
+    }
     // With several shards, the leader of another may know the text.
     let lacks_text = job.databases.is_none() && job.unknown_texts(&shard.keyspace.scripts).next().is_some();
     let rehearsed = match lacks_text {
@@ -104,8 +111,13 @@ async fn execute(server: Arc<Server>, shard: Arc<Shard>, (tag, proto): (Tag, Pro
     // Its condition's entry was not confirmed. It has written nothing, so it can be sent again.
     let bytes = bytes.filter(|bytes| *bytes != bytes_of(&CommandError::text(UNCERTAIN)));
     let has_gone = has_gone(&shard, slot);
+    let span = Span { lineage, first, last: shard.history.applied() };
     let encode = move || match (bytes, left.and_then(|left| left.lock().take())) {
-        (Some(_), Some(answer)) => {
+        (Some(_), Some(mut answer)) => {
+            answer.bytes.splice(..0, stamp);
+            if is_transaction {
+                span.put(&mut answer.bytes);
+            }
             Outcome::Ran { told: answer.told(is_transaction, &answer.sent_tally()), took: answer.took }
                 .bytes()
         }

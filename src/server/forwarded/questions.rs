@@ -103,8 +103,8 @@ fn look(
     let mut is_final = true;
     let mut each = |errand| match errand {
         Errand::Index => index(server, first, group),
-        Errand::Read { proto, database, slots, requests } => {
-            read(server, first.database(database), proto, &slots, &requests).into()
+        Errand::Read { proto, is_stamped, database, slots, requests } => {
+            read(server, first.database(database), (proto, is_stamped), &slots, &requests).into()
         }
         Errand::Watch(database, key) => {
             let (shard, slot, mut version) = (first.database(database), slot_of(key), Vec::new());
@@ -161,13 +161,20 @@ impl Territory for Ranges<'_> {
     }
 }
 
-fn read(server: &Server, shard: &Shard, proto: Proto, slots: &[(u16, u16)], requests: &[&[u8]]) -> Vec<u8> {
+fn read(
+    server: &Server,
+    shard: &Shard,
+    (proto, stamped): (Proto, bool),
+    slots: &[(u16, u16)],
+    requests: &[&[u8]],
+) -> Vec<u8> {
     let (mut bytes, mut refused, mut request) = (Vec::new(), Vec::new(), Request::default());
     for (nth, encoded) in requests.iter().enumerate() {
         let Some(command) = parse_logged(encoded, &mut request) else { return Outcome::Gone.bytes() };
         let (args, mark) = (request.args(encoded), bytes.len());
         let needs = needs(command, args).map_or(Needs::Nothing, Needs::closed);
-        let occasion = Occasion::local(shard.stamp.now(), shard.stamp.seed(), Asker::default());
+        let occasion =
+            Occasion::local(shard.stamp.now(), shard.stamp.seed(), Asker { stamped, ..Asker::default() });
         let reply = &mut Reply::new(&mut bytes, proto);
         let spared =
             Spared::of(server, shard).filter(|spared| spared.concerns(shard, (command, args), occasion.now));

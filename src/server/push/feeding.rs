@@ -16,6 +16,7 @@ use slotcast_shard::Shard;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::server::Server;
+use crate::server::push::mirrored::want_all_mirrors;
 
 /// When a connection's stream is to be looked at next.
 pub struct Feeding {
@@ -86,12 +87,22 @@ impl Feeding {
     }
 
     fn feed(&mut self, following: &mut Following, server: &Server, now: Instant, out: &mut Vec<u8>) {
-        let (rings, slots) = (server.context.rings.all(), ShardSlots(server.context.view()));
+        let (rings, slots) = (&server.context.rings, ShardSlots(server.context.view()));
+        // Looked up once: a shard's age has to be that of the ring that is read.
+        let mirrors = following.is_standalone.then(|| rings.mirrors.all());
+        let rings = mirrors.as_ref().map_or_else(|| rings.all(), |mirrors| rings.with(mirrors));
         if now < self.heartbeat {
             return following.feed.pull(&rings, &slots, out);
         }
         self.heartbeat = now + following.heartbeat;
-        let ages = ages(server, now);
+        let mut ages = ages(server, now);
+        if let Some(mirrors) = mirrors {
+            want_all_mirrors(server);
+            for (shard, mirror) in mirrors.iter() {
+                ages.remove(shard);
+                ages.extend(mirror.as_of(now).map(|as_of| (*shard, (now - as_of).as_millis() as u64)));
+            }
+        }
         ages.keys().for_each(|shard| following.feed.expect(*shard, None));
         following.feed.pull(&rings, &slots, out);
         following.feed.heartbeat(&rings, &ages, out);

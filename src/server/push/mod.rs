@@ -4,6 +4,7 @@ pub mod amendments;
 pub(crate) mod backlog;
 pub mod feeding;
 pub mod invalidation;
+pub(crate) mod mirrored;
 pub(crate) mod monitoring;
 pub mod notifications;
 pub mod observed;

@@ -40,8 +40,13 @@ pub async fn fetch(server: &Server, home: &Shard, job: &Job) -> Vec<(Sha, Arc<[u
 
 async fn fetch_one(server: &Server, home: &Shard, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {
     let show: OwnedArgs = [&b"SCRIPT"[..], b"SHOW", sha].into_iter().collect();
-    let question =
-        Errand::Read { proto: Proto::Resp2, database: 0, slots: Vec::new(), requests: vec![show.encoded()] };
+    let question = Errand::Read {
+        proto: Proto::Resp2,
+        is_stamped: false,
+        database: 0,
+        slots: Vec::new(),
+        requests: vec![show.encoded()],
+    };
     let stand_ins = server.stand_ins.load_full();
     let others = stand_ins.values().filter(|other| other.id != home.id);
     let mut answers = FuturesUnordered::from_iter(others.map(|other| other.outbound.ask(&question)));

@@ -73,6 +73,7 @@ impl Connection {
         let holders = self.holders(|first, last| slot.is_none_or(|slot| (first..=last).contains(&slot)))?;
         let ask = |(shard, slots): &(Arc<Shard>, Vec<_>)| {
             shard.outbound.ask(&Errand::Read {
+                is_stamped: false,
                 proto,
                 database: 0,
                 slots: slots.clone(),

@@ -104,6 +104,7 @@ impl Awaited {
             Awaited::Obstacle(
                 Obstacle::Leader
                 | Obstacle::Layout
+                | Obstacle::Mirror(_)
                 | Obstacle::Move
                 | Obstacle::Pause
                 | Obstacle::Room

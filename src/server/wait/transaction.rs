@@ -3,23 +3,35 @@
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_command::error::CommandError;
+use slotcast_session::state::reading::PinnedLog;
 use slotcast_session::state::transaction::Queued;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
+use slotcast_shard::forwarding::span::{POSITIONS_SINCE, Span};
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::script::job::Answer;
 use slotcast_shard::stopwatch::Times;
+use slotcast_tracking::ring::Ring;
+use slotcast_wire::invalidation::write_stamp;
+use slotcast_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::server::connection::Connection;
+use crate::server::dispatch::logs::reads_logs;
 use crate::server::dispatch::piece::propose;
+use crate::server::dispatch::standalone::{FRESH, NO_REPLICA};
 use crate::server::dispatch::step::Plan;
 use crate::server::dispatch::transaction::sweeping;
+use crate::server::push::mirrored::await_log;
 use crate::server::wait::afar::uncertain;
 use crate::server::wait::pending::{Deferred, Replies};
 
 /// A transaction's replies, and its times if it has executed on this node. `None`: nothing was done.
 type Executed = Option<(Replies, Option<Times>)>;
+
+const LOG_BEHIND: CommandError =
+    CommandError::text("TRYAGAIN This node's copy of the invalidation log is behind");
 
 impl Connection {
     /// Waits for its replies, and tells how long it `took`.
@@ -65,7 +77,17 @@ impl Connection {
             self.send_later(bytes);
             return Deferred::Answered;
         };
-        if let (true, Some(shard), Some((id, index))) = (self.session.stamped, shard, self.written.last())
+        let span = Span::behind(&bytes, ends.as_deref().unwrap_or_default())
+            .filter(|_| self.session.port.standalone);
+        if let Some(shard) = shard.as_ref().filter(|shard| span.is_some() || shard.outbound.is_relayed) {
+            if ends.is_some() && reads_logs(queued) {
+                self.session.pinned_log = Some(Box::new(Box::pin(self.log_at(shard.id, span)).await));
+            }
+            if let Some(Span { lineage, first, .. }) = span.filter(|_| self.session.stamped) {
+                write_stamp(&mut self.output, Position { shard: shard.id.0, lineage, index: first }, -1);
+            }
+        } else if let (true, Some(shard), Some((id, index))) =
+            (self.session.stamped, shard, self.written.last())
             && id == shard.id
         {
             self.output.extend_from_slice(&shard.stamp_of(index, -1));
@@ -74,6 +96,19 @@ impl Connection {
         *took = Some(times.total);
         self.dispatching(|dispatch| dispatch.put_together(queued, (&bytes, ends.as_deref()), &times));
         Deferred::Answered
+    }
+
+    /// The invalidation log for a transaction that has executed on its leader. Clients take what it reads there as proof that they
+    /// have missed nothing.
+    async fn log_at(&mut self, shard: GroupId, span: Option<Span>) -> PinnedLog {
+        let has_mirrors =
+            self.server.context.view().is_some_and(|view| view.topology.version >= POSITIONS_SINCE);
+        let Some(Span { lineage, first, last }) = span.filter(|_| has_mirrors) else {
+            return PinnedLog { shard, ring: Err(NO_REPLICA), before: None };
+        };
+        let has_it = |ring: &Ring| ring.lineage() == lineage && ring.extent().head >= last;
+        let ring = await_log(&self.server, shard, Instant::now() + FRESH, has_it).await;
+        PinnedLog { shard, ring: ring.ok_or(LOG_BEHIND), before: Some((lineage, first)) }
     }
 
     /// The answer to a piece of one step, if it comes in time.

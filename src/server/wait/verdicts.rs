@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
 use crate::server::dispatch::piece::first_request;
+use crate::server::push::mirrored::want_mirror;
 use crate::server::wait::pending::Deferred;
 
 impl Connection {
@@ -157,6 +158,9 @@ impl Connection {
         let until = reading.block.and_then(|block| self.wait_until(block));
         let bell = Arc::new(Bell(Notify::new()));
         let listening = Listening::join(context.rings.clone(), bell.clone());
+        let is_standalone = reading.is_standalone;
+        let (mirrored, replicated): (Vec<_>, Vec<_>) = (reading.streams.iter().map(|(_, shard, _)| *shard))
+            .partition(|shard| is_standalone && context.rings.mirrors.all().contains_key(shard));
         loop {
             listening.reader().looks();
             self.session.renew_rights(&context);
@@ -168,12 +172,15 @@ impl Connection {
                 return Deferred::Answered;
             }
             let shards = self.server.shards.load_full();
-            let replicas = || reading.streams.iter().map(|(_, shard, _)| shards.get(shard));
+            let replicas = || replicated.iter().map(|shard| shards.get(shard));
             if replicas().flatten().any(|replica| replica.has_failed()) {
                 return Deferred::Close;
             }
             // The client's next read is told where the log is now.
-            let is_gone = replicas().any(|replica| replica.is_none());
+            let is_gone = mirrored.iter().chain(&replicated).any(|shard| {
+                let is_mirrored = is_standalone && want_mirror(&self.server, *shard);
+                !is_mirrored && !shards.contains_key(shard)
+            });
             drop(shards);
             let look = Instant::now() + ABANDONED_CHECK;
             let next = until.map_or(look, |until| until.min(look));

@@ -32,6 +32,7 @@ use crate::server::connection::Connection;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::{first_request, propose, with_first_request};
 use crate::server::dispatch::step::{Obstacle, Task};
+use crate::server::push::mirrored::await_log;
 use crate::server::recorder::{Ended, Recorder};
 use crate::server::script::attendant::Attendant;
 use crate::server::wait::pending::{Awaited, Deadlines, Deferred, Pending, Replies, UNCERTAIN};
@@ -259,6 +260,14 @@ impl Connection {
             }
             Obstacle::Fills(unsettled) => {
                 if !Box::pin(self.wait_for_fills(unsettled)).await {
+                    return self.give_up(name);
+                }
+            }
+            Obstacle::Mirror(shard) => {
+                let until = self.patience(Instant::now());
+                if Box::pin(await_log(&self.server, *shard, until, |_| true)).await.is_none()
+                    && Instant::now() >= until
+                {
                     return self.give_up(name);
                 }
             }

@@ -4,6 +4,7 @@ mod failovers;
 mod fills;
 mod merging;
 mod moments;
+mod near_caches;
 mod one_shard;
 mod outages;
 mod relaying;

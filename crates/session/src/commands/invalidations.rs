@@ -99,18 +99,18 @@ fn subscribe(
     // First of all: from here on no change is left out.
     let mut following = Following::new(Feed::new(wishes), context.rings.clone(), session.client.clone());
     (following.heartbeat, following.max_delay) = (heartbeat, max_delay);
+    following.is_standalone = session.port.standalone;
     let shard_slots = ShardSlots(context.view());
-    let (rings, here) = (context.rings.all(), context.keyspaces.load());
     let shards = shards(context, &shard_slots);
     reply.map(shards.len());
     for shard in shards {
         let from = from.iter().find(|from| from.shard == shard.0).map(|from| (from.lineage, from.index));
         let (slots, epoch) = shard_slots.slots(shard);
         // A copy whose history isn't known yet has no positions to give.
-        let ring = rings.get(&shard).filter(|ring| here.contains_key(&shard) && ring.extent().lineage != 0);
+        let ring = context.log(shard, session.port.standalone).filter(|ring| ring.has_history());
         let (start, position, elsewhere) = match ring {
             Some(ring) => {
-                let (start, position) = following.feed.follow(shard, ring, from);
+                let (start, position) = following.feed.follow(shard, &ring, from);
                 (start.name(), position, String::new())
             }
             None => {
@@ -169,7 +169,7 @@ fn acknowledge(
     let Some(following) = &mut session.following else { return Err(NOT_SUBSCRIBED) };
     let positions: Vec<Position> = args.from(2).iter().map(position).collect::<Result<_, _>>()?;
     positions.iter().for_each(|position| following.feed.acknowledge(*position));
-    let rings = context.rings.all();
+    let rings = context.rings.at_port(session.port.standalone);
     let here = positions.into_iter().filter(|position| rings.contains_key(&GroupId(position.shard)));
     session.show_positions(here, context.clock.now());
     reply.ok();
@@ -229,7 +229,7 @@ fn status(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let rings = context.rings.all();
+    let rings = context.rings.at_port(session.port.standalone);
     let standings: std::collections::BTreeMap<_, _> =
         session.following.iter().flat_map(|following| following.feed.standings()).collect();
     reply.map(rings.len());

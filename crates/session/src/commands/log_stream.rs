@@ -56,7 +56,7 @@ fn read(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let mut reading = parse(args, session, context)?;
-    let rings = context.rings.all();
+    let rings = context.rings.at_port(session.port.standalone);
     let positions = reading.streams.iter().filter_map(|(_, shard, after)| {
         Some(Position { shard: shard.0, lineage: rings.get(shard)?.lineage(), index: after.ms })
     });
@@ -79,6 +79,7 @@ fn parse(args: Args<'_>, session: &Session, context: &Context) -> Result<Reading
         prefixes: Vec::new(),
         block: None,
         proto: session.proto,
+        is_standalone: session.port.standalone,
     };
     let mut at = 1;
     loop {
@@ -152,9 +153,16 @@ fn describe(
     let (shard, ring) = log_of(args.at(2), session, context)?;
     // Readers take the lineage as proof that their ids still hold, and this replica's may be out of a backup. A follower
     // knows better only when it has applied what its leader had. Asked first: the log is of a new lineage before that.
-    let is_continuous =
-        context.cluster.is_none() || context.groups.load().get(&shard).and_then(Group::as_of).is_some();
-    let extent = if is_continuous { ring.extent() } else { Extent { lineage: 0, ..ring.extent() } };
+    // A mirror is taken only from a leader that knows.
+    let is_mirror = context.rings.ring(shard).is_none_or(|own| !Arc::ptr_eq(&own, &ring));
+    let is_continuous = is_mirror
+        || context.cluster.is_none()
+        || context.groups.load().get(&shard).and_then(Group::as_of).is_some();
+    let before =
+        session.pinned_log.as_ref().filter(|pinned| pinned.shard == shard).and_then(|pinned| pinned.before);
+    let extent = ring.extent();
+    let (lineage, head) = before.unwrap_or((extent.lineage, extent.head));
+    let extent = Extent { lineage: if is_continuous { lineage } else { 0 }, head, ..extent };
     let is_full = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"full"));
     reply.map(6 + usize::from(is_full));
     for (name, index) in [("last-generated-id", extent.head), ("max-deleted-entry-id", extent.floor)] {
@@ -195,11 +203,14 @@ fn log_of(key: &[u8], session: &Session, context: &Context) -> Result<(GroupId, 
         Some(view) => view.topology.slots.owner(slot),
         None => here.keys().next().copied(),
     };
-    let ring = shard.filter(|shard| here.contains_key(shard)).and_then(|shard| context.rings.ring(shard));
+    if let Some(pinned) = session.pinned_log.as_ref().filter(|pinned| Some(pinned.shard) == shard) {
+        return Ok((pinned.shard, pinned.ring.clone()?));
+    }
+    let ring = shard.and_then(|shard| context.log(shard, session.port.standalone));
     if let (Some(shard), Some(ring)) = (shard, ring) {
         return Ok((shard, ring));
     }
-    if session.port.standalone {
+    if session.port.standalone && shard.is_some() {
         return Err(CommandError::text(
             "ERR This takes a replica of the shard on this node, and there is none",
         ));

@@ -36,7 +36,7 @@ const CLASSES: [&str; 3] = ["read", "write", "other"];
 pub fn page(context: &Context) -> String {
     let facts = Facts::gather(context, 0, PortKind::default()).with_connections(context, None);
     let durations = durations(context);
-    let log = context.rings.all().values().map(|ring| ring.extent().bytes as f64).sum();
+    let log = context.rings.sizes().iter().sum::<usize>() as f64;
     let mut families = node(&facts);
     families.extend(connections(&facts));
     families.extend(keys(&facts, log));

@@ -35,7 +35,7 @@ pub fn parts(context: &Context, vitals: &Vitals, Allocator { allocated, active, 
         keyspaces.values().flat_map(|keyspace| keyspace.databases()).map(|keyspace| bytes(keyspace) as u64).sum()
     };
     let log = context.groups.load().values().map(|group| group.log_memory() as u64).sum();
-    let invalidations = context.rings.all().values().map(|ring| ring.extent().bytes as u64).sum();
+    let invalidations = context.rings.sizes().iter().sum::<usize>() as u64;
     let part = |field, statistic, label, bytes| Part { field, statistic, label, bytes, is_overhead: true };
     let other = |field, statistic, label, bytes| Part { field, statistic, label, bytes, is_overhead: false };
     vec![

@@ -21,6 +21,8 @@ pub struct Following {
     pub heartbeat: Duration,
     /// How long changes may be gathered before they are pushed.
     pub max_delay: Duration,
+    /// Whether it is told of mirrors too.
+    pub is_standalone: bool,
     /// Woken by news.
     pub listening: Listening,
 }
@@ -29,7 +31,7 @@ impl Following {
     /// Begins to be woken.
     pub fn new(feed: Feed, rings: Arc<Rings>, client: Arc<Client>) -> Self {
         let listening = Listening::join(rings, client);
-        Self { feed, heartbeat: Duration::ZERO, max_delay: Duration::ZERO, listening }
+        Self { feed, heartbeat: Duration::ZERO, max_delay: Duration::ZERO, is_standalone: false, listening }
     }
 }
 

@@ -1,14 +1,27 @@
 //! An XREAD of invalidation logs that may have to wait, and how changes look as a stream's entries.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::{GroupId, StreamId};
+use slotcast_command::error::CommandError;
 use slotcast_tracking::excerpt::{Change, Excerpt};
 use slotcast_tracking::feed::SlotOwners;
+use slotcast_tracking::ring::Ring;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::context::Context;
 use crate::state::following::ShardSlots;
+
+/// The invalidation log of a transaction's shard, as that transaction reads it. Its session commands run after its data requests.
+pub struct PinnedLog {
+    /// The shard.
+    pub shard: GroupId,
+    /// It has all that the data requests have seen.
+    pub ring: Result<Arc<Ring>, CommandError>,
+    /// For the requests in front of those: the lineage and index before they executed.
+    pub before: Option<(u64, u64)>,
+}
 
 /// An XREAD, as it is tried and tried again.
 #[derive(Clone)]
@@ -23,6 +36,8 @@ pub struct Reading {
     pub block: Option<Duration>,
     /// How the reply is written.
     pub proto: Proto,
+    /// Whether it may read mirrors.
+    pub is_standalone: bool,
 }
 
 impl Reading {
@@ -31,7 +46,7 @@ impl Reading {
         let shard_slots = ShardSlots(context.view());
         let (mut found, mut frames) = (0, Vec::new());
         for (key, shard, after) in &mut self.streams {
-            let Some(ring) = context.rings.ring(*shard) else { continue };
+            let Some(ring) = context.log(*shard, self.is_standalone) else { continue };
             let excerpt = Excerpt::after(&ring, *after, StreamId::MAX, self.count, &self.prefixes);
             if excerpt.is_empty() {
                 // The next try need not search the keys of other prefixes again.

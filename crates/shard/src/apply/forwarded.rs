@@ -9,6 +9,7 @@ use crate::apply::machine::{Entry, ShardMachine};
 use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::forwarding::kept::MAX_SPARE;
 use crate::forwarding::outcome::{Outcome, Told, read_answer};
+use crate::forwarding::span::Span;
 use crate::forwarding::tag::Tag;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
@@ -46,7 +47,7 @@ impl ShardMachine {
     fn keep_replies(&self, entry: &mut Entry<'_>, tag: Tag, proto: Proto) {
         self.shard.kept.lock().release(&tag);
         entry.lacks_replies = false;
-        let asker = Asker { author: Some(RELAYED), ..Asker::default() };
+        let asker = Asker { author: Some(RELAYED), stamped: tag.is_stamped, ..Asker::default() };
         let steps = (0..tag.units).map(|_| PieceStep::Logged).collect();
         let (_, answer) =
             self.piece(Piece { asker, proto, ..Piece::of(ReturnAddress::here().0, steps) }, entry);
@@ -61,13 +62,18 @@ impl ShardMachine {
             {
                 return;
             }
-            PieceReply::Applied { bytes, transaction, index, refused, .. } => Outcome::Done {
-                index,
-                reached,
-                refused,
-                told: Told { transaction, messages, ..Told::of(&bytes) },
+            PieceReply::Applied { mut bytes, transaction, index, refused, .. } => {
+                if transaction.is_some() {
+                    Span { lineage: self.shard.history.lineage(), first: index, last: index }.put(&mut bytes);
+                }
+                Outcome::Done {
+                    index,
+                    reached,
+                    refused,
+                    told: Told { transaction, messages, ..Told::of(&bytes) },
+                }
+                .bytes()
             }
-            .bytes(),
             _ => Outcome::Gone.bytes(),
         };
         let mut kept = self.shard.kept.lock();
@@ -109,6 +115,10 @@ impl ShardMachine {
         }
         let author = asker.author.filter(|_| entry.refused.is_none())?;
         told.read.iter().for_each(|key| self.shard.observer.remember(author, key));
+        if author == RELAYED && asker.stamped && told.transaction.is_none() {
+            // The log does not name the script's keys, so the stamp promises them no time to live.
+            reply.raw(&self.shard.stamp_of(entry.index, 0));
+        }
         reply.raw(told.bytes);
         entry.messages.extend(told.messages);
         told.transaction

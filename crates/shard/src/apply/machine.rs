@@ -672,8 +672,14 @@ mod tests {
         let (many, one) = (vec![vec!["get", "page"]; 100], vec![[&["mget"][..], &["page"; 100]].concat()]);
         for (reads, is_kept) in [(&many[..3], true), (&many[..], false), (&one[..], false)] {
             let ((mut machine, shard, _), mut entry) = (machine(), Vec::new());
-            let tag =
-                Tag { life: 1, number: 0, floor: 0, units: reads.len() as u32 + 2, kept: Some(Proto::Resp2) };
+            let tag = Tag {
+                life: 1,
+                number: 0,
+                floor: 0,
+                units: reads.len() as u32 + 2,
+                kept: Some(Proto::Resp2),
+                is_stamped: false,
+            };
             proposal::begin(5, LogTime(1), 1, &mut entry);
             proposal::put_tag(&tag, &mut entry);
             request(&["setrange", "page", "1000000", "x"], &mut entry);

@@ -31,6 +31,8 @@ pub enum Errand<'a> {
     Read {
         /// How the replies are written.
         proto: Proto,
+        /// Whether they have stamps.
+        is_stamped: bool,
         /// The selected one.
         database: u32,
         /// The first and last slots that a read without keys walks over; none: all.
@@ -173,8 +175,11 @@ impl<'a> Errand<'a> {
                 });
             }
             Errand::Index => out.push(1),
-            Errand::Read { proto, database, slots, requests } => {
-                numbers(out, &[2, (*proto == Proto::Resp3).into(), (*database).into()]);
+            Errand::Read { proto, is_stamped, database, slots, requests } => {
+                numbers(
+                    out,
+                    &[if *is_stamped { 9 } else { 2 }, (*proto == Proto::Resp3).into(), (*database).into()],
+                );
                 put_list(out, slots, |out, (first, last)| numbers(out, &[(*first).into(), (*last).into()]));
                 put_list(out, requests, |out, request| put_short_bytes(out, request));
             }
@@ -232,7 +237,8 @@ impl<'a> Errand<'a> {
                 scripts: read_list(from, |from| Ok((read_number(from)?, Script::read(from)?)))?,
             }),
             [1] => Errand::Index,
-            [2] => Errand::Read {
+            [kind @ (2 | 9)] => Errand::Read {
+                is_stamped: kind == 9,
                 proto: proto(from)?,
                 database: read_number(from)?,
                 slots: read_list(from, |from| Ok((read_number(from)?, read_number(from)?)))?,
@@ -277,7 +283,7 @@ mod tests {
 
     #[test]
     fn errands_come_back_and_no_cut_of_them_is_one() {
-        let tag = Tag { life: 7, number: 8, floor: 2, units: 3, kept: Some(Proto::Resp3) };
+        let tag = Tag { life: 7, number: 8, floor: 2, units: 3, kept: Some(Proto::Resp3), is_stamped: true };
         let databases = Some(Databases { requests: vec![1, 300], watched: vec![0] });
         let script = Script {
             requests: vec![b"a", b""],
@@ -297,7 +303,20 @@ mod tests {
                 scripts,
             }),
             Errand::Index,
-            Errand::Read { proto: Proto::Resp2, database: 3, slots: vec![(0, 16383)], requests: vec![b"r"] },
+            Errand::Read {
+                proto: Proto::Resp3,
+                is_stamped: true,
+                database: 0,
+                slots: vec![],
+                requests: vec![b"r"],
+            },
+            Errand::Read {
+                proto: Proto::Resp2,
+                is_stamped: false,
+                database: 3,
+                slots: vec![(0, 16383)],
+                requests: vec![b"r"],
+            },
             Errand::Watch(2, b"key"),
             Errand::Wake { database: 1, waits: true, request: b"w" },
             Errand::Copies { index: u64::MAX, replicas: 2, on_disk: Some(false), millis: 5 },

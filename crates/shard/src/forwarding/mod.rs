@@ -10,4 +10,5 @@ pub mod kept;
 pub mod outbound;
 pub mod outcome;
 pub mod queue_update;
+pub mod span;
 pub mod tag;

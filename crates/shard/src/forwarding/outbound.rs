@@ -19,6 +19,7 @@ use crate::asker::{Asker, PieceReply};
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
 use crate::forwarding::fetching::Fetching;
 use crate::forwarding::outcome::{Outcome, TALLY, Told};
+use crate::forwarding::span::POSITIONS_SINCE;
 use crate::forwarding::tag::{Marks, QUESTIONS, Tag};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
@@ -118,17 +119,21 @@ impl Outbound {
             .steps
             .iter()
             .map_while(|step| if let PieceStep::Read(args) = step { Some(args.encoded()) } else { None });
+        let is_stamped =
+            self.is_relayed && piece.asker.stamped && self.version.load(Relaxed) >= POSITIONS_SINCE;
         if self.is_relayed && reads.clone().count() == piece.steps.len() {
             let (proto, database) = (piece.proto, piece.database);
-            let bytes = Errand::Read { proto, database, slots: Vec::new(), requests: reads.collect() }
-                .bytes(self.shard);
+            let bytes =
+                Errand::Read { proto, is_stamped, database, slots: Vec::new(), requests: reads.collect() }
+                    .bytes(self.shard);
             return self.open(piece, bytes, None, false);
         }
         let sent = piece.steps.iter().filter(|step| !matches!(step, PieceStep::Read(_)));
         debug_assert!(!self.is_relayed || sent.clone().count() == piece.steps.len());
         let kept = self.is_relayed.then_some(piece.proto);
         let number = if self.is_query(&piece.steps, piece.asker) { QUESTIONS } else { 0 };
-        let tag = Tag { life: self.life, number, floor: 0, units: sent.clone().count() as u32, kept };
+        let tag =
+            Tag { life: self.life, number, floor: 0, units: sent.clone().count() as u32, kept, is_stamped };
         let write = Write {
             tag,
             proto: piece.proto,
@@ -404,7 +409,7 @@ mod tests {
         assert_eq!(sent(&outbound), [(0, 0)]);
         outbound.begin_again();
         assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
-        let tag = |life, number| Tag { life, number, floor: 0, units: 1, kept: None };
+        let tag = |life, number| Tag { life, number, floor: 0, units: 1, kept: None, is_stamped: false };
         assert!(outbound.take(&tag(8, 0)).is_none(), "another process's");
         assert_eq!(first.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         assert!(outbound.take(&tag(7, 0)).is_some());

@@ -28,6 +28,8 @@ pub struct Tag {
     pub units: u32,
     /// The sender has no replica: all replicas keep the replies, written in this protocol.
     pub kept: Option<Proto>,
+    /// Those replies are in RESP3 and have stamps.
+    pub is_stamped: bool,
 }
 
 impl Tag {
@@ -41,7 +43,10 @@ impl Tag {
             .iter()
             .for_each(|part| out.extend_from_slice(&part.to_le_bytes()));
         put_u32(&mut out, self.units);
-        out.push(self.kept.map_or(0, |proto| if proto == Proto::Resp3 { 3 } else { 2 }));
+        out.push(
+            self.kept
+                .map_or(0, |proto| if proto == Proto::Resp3 { 3 + u8::from(self.is_stamped) } else { 2 }),
+        );
         out
     }
 
@@ -49,13 +54,14 @@ impl Tag {
     pub fn read(from: &mut &[u8]) -> Result<Tag, Malformed> {
         let mut next = || take(from).map(u64::from_le_bytes);
         let (life, number, floor, units) = (next()?, next()?, next()?, read_u32(from)?);
-        let kept = match take(from)? {
+        let form = take(from)?;
+        let kept = match form {
             [0] => None,
             [2] => Some(Proto::Resp2),
-            [3] => Some(Proto::Resp3),
+            [3 | 4] => Some(Proto::Resp3),
             _ => return Err(Malformed),
         };
-        Ok(Tag { life, number, floor, units, kept })
+        Ok(Tag { life, number, floor, units, kept, is_stamped: form == [4] })
     }
 
     /// Whether it names a *query*: a forwarded script or transaction that only reads. Neither such a tag nor its reply is ever logged.
@@ -165,7 +171,7 @@ mod tests {
     use super::*;
 
     fn tag(life: u64, number: u64, floor: u64) -> Tag {
-        Tag { life, number, floor, units: 1, kept: None }
+        Tag { life, number, floor, units: 1, kept: None, is_stamped: false }
     }
 
     proptest! {

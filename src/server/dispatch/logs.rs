@@ -1,0 +1,48 @@
+//! Requests that read invalidation logs: their mirrors at the standalone port, and their place in a transaction.
+
+use slotcast_base::id::GroupId;
+use slotcast_session::entry::Entry;
+use slotcast_session::state::reading::PinnedLog;
+use slotcast_session::state::transaction::Queued;
+use slotcast_session::table::entry_of;
+use slotcast_wire::args::Args;
+use slotcast_wire::invalidation::LOG_PREFIX;
+use slotcast_wire::slot::slot_of;
+
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Step};
+use crate::server::push::mirrored::{want_all_mirrors, want_mirror};
+
+/// Whether it is a stream command that names an invalidation log.
+pub(super) fn reads_log(entry: &Entry) -> bool {
+    entry.session.is_some() && matches!(entry.name, "xread" | "xrange" | "xinfo|stream")
+}
+
+/// Whether a transaction has one.
+pub(crate) fn reads_logs(queued: &Queued) -> bool {
+    queued.requests.iter().any(|args| entry_of(args.as_args()).is_ok_and(reads_log))
+}
+
+impl Dispatch<'_> {
+    /// Asks for the mirrors that a session command of the standalone port needs; what it has to wait for.
+    pub(super) fn want_logs(&self, entry: &Entry, args: Args<'_>) -> Option<Step> {
+        if matches!(entry.name, "invalidations|subscribe" | "invalidations|status") {
+            // These report each shard by itself, so one that is down must not hold them up.
+            want_all_mirrors(self.server);
+        }
+        let slots = &self.view.as_ref().filter(|_| reads_log(entry))?.topology.slots;
+        let names = args.iter().filter(|word| word.starts_with(LOG_PREFIX));
+        let mut shards = names.filter_map(|name| slots.owner(slot_of(name)));
+        let missing = shards.find(|shard| {
+            want_mirror(self.server, *shard) && self.server.context.log(*shard, true).is_none()
+        });
+        missing.map(|shard| Step::Retry(Obstacle::Mirror(shard)))
+    }
+
+    /// The log of a replica here, before a transaction reads its keys: another thread may apply entries meanwhile.
+    pub(super) fn pin_log(&self, shard: GroupId) -> Option<Box<PinnedLog>> {
+        let ring = self.server.context.rings.ring(shard)?;
+        let extent = ring.extent();
+        Some(Box::new(PinnedLog { shard, before: Some((extent.lineage, extent.head)), ring: Ok(ring) }))
+    }
+}

@@ -1,0 +1,267 @@
+//! The near cache for Rust at every port, and the invalidation logs at nodes without a replica.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use slotcast_near_cache::cache::{NearCache, Source};
+use slotcast_near_cache::options::Options;
+use slotcast_testkit::authority::{Authority, directory};
+use slotcast_testkit::ports::ports;
+use slotcast_wire::frame::Frame;
+use slotcast_wire::invalidation::read_stamp;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+
+use super::{OFFSET, Plain, leader, start};
+use crate::nodes::{Cluster, LIMIT, ask, is_arranged};
+
+/// One in each of three shards.
+const KEYS: [&str; 3] = ["a", "b", "c"];
+
+fn options(ports: impl IntoIterator<Item = u16>) -> Options {
+    Options { timeout: LIMIT, ..Options::new(ports.into_iter().map(|port| format!("127.0.0.1:{port}"))) }
+}
+
+async fn cache_at(port: u16) -> NearCache {
+    NearCache::connect(options([port])).await.unwrap()
+}
+
+/// A port that leads each connection to the next node's standalone port.
+async fn balancer(cluster: &Cluster) -> u16 {
+    let (listener, nodes) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), cluster.ports.clone());
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        for node in nodes.into_iter().cycle() {
+            let (mut client, _) = listener.accept().await.unwrap();
+            tokio::spawn(async move {
+                let mut node = TcpStream::connect(("127.0.0.1", node + OFFSET)).await?;
+                client.set_nodelay(true).and(node.set_nodelay(true))?;
+                tokio::io::copy_bidirectional(&mut client, &mut node).await
+            });
+        }
+    });
+    port
+}
+
+async fn until_hit(cache: &NearCache, key: &str, expected: &str) {
+    let begun = Instant::now();
+    loop {
+        let (value, source) = cache.read(key).await.unwrap();
+        if source == Source::Near && value.as_deref() == Some(expected.as_bytes()) {
+            return;
+        }
+        assert!(
+            begun.elapsed() < LIMIT,
+            "{key} is {value:?} from {source:?}, not {expected}: {:?}",
+            cache.stats()
+        );
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+async fn all_follow(cluster: &Cluster, caches: &[NearCache], value: &str) {
+    for key in KEYS {
+        cluster.ask(&["SET", key, value]);
+        for cache in caches {
+            until_hit(cache, key, value).await;
+        }
+    }
+}
+
+/// A loader runs once, and each way to write is read back at once.
+async fn loads_and_writes(cache: &NearCache, name: &str) {
+    let loader = |value: &'static str| move |_| async move { Ok::<_, Infallible>(Some(value.to_owned())) };
+    for key in KEYS.map(|tag| format!("{{{tag}}}{name}")) {
+        for value in ["loaded", "loaded again"] {
+            assert_eq!(*cache.get_or_load(&key, loader(value)).await.unwrap().unwrap(), "loaded");
+        }
+        cache.put(&key, "put".to_owned()).await.unwrap();
+        assert_eq!(cache.get(&key).await.unwrap().unwrap(), "put");
+        let behind = cache.write_behind(name);
+        behind.put(&key, "queued".to_owned()).await.unwrap();
+        assert_eq!(*behind.get_or_load(&key, loader("old")).await.unwrap().unwrap(), "queued");
+        cache.remove(&key).await.unwrap();
+        assert_eq!(cache.get(&key).await.unwrap(), None);
+    }
+}
+
+fn arrange_replicas(cluster: &Cluster, count: usize) {
+    cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", &count.to_string()]);
+    let logs = |port: &u16| {
+        let mut client = Plain(slotcast_testkit::client::connect(*port));
+        client.ask("INVALIDATIONS STATUS").matches("lineage").count()
+    };
+    cluster.eventually("the replicas are arranged", || {
+        cluster.ports.iter().all(|port| logs(port) == count) && is_arranged(cluster.ports[0])
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_keys_are_hits_at_every_node_while_replicas_go_and_come() {
+    let cluster = start("near-ports", &["--durability", "memory"]);
+    let mut caches = vec![cache_at(balancer(&cluster).await).await];
+    for port in &cluster.ports {
+        caches.push(cache_at(port + OFFSET).await);
+    }
+    all_follow(&cluster, &caches, "three replicas").await;
+    arrange_replicas(&cluster, 1);
+    let with_hook = NearCache::builder(options([balancer(&cluster).await]))
+        .on_change(|_| async { Ok::<_, Infallible>(()) });
+    caches.push(with_hook.newest_wins().connect().await.unwrap());
+    all_follow(&cluster, &caches, "one replica").await;
+    for (n, cache) in caches.iter().enumerate() {
+        assert_eq!(cache.stats().flushed, 0);
+        loads_and_writes(cache, &format!("cache{n}")).await;
+    }
+    arrange_replicas(&cluster, 3);
+    all_follow(&cluster, &caches, "three again").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_confirms_nothing_while_its_source_is_silent() {
+    let cluster = start("near-silent", &["--cluster-copies", "1"]);
+    let source = leader(&cluster, "a");
+    let options = options([cluster.ports[(source + 1) % 3] + OFFSET]);
+    let caches = [NearCache::connect(options.clone()).await.unwrap()];
+    all_follow(&cluster, &caches, "before").await;
+    cluster.signal(source, "STOP");
+    sleep(options.max_staleness + Duration::from_millis(200)).await;
+    let read = timeout(Duration::from_millis(50), caches[0].read("a")).await;
+    cluster.signal(source, "CONT");
+    assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
+    all_follow(&cluster, &caches, "after").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_no_shard_serves_caches_through_a_failover_beside_other_databases() {
+    let mut cluster = start("near-relay", &["--cluster-shards", "1"]);
+    let ca = Authority::new(&directory("near-relay"), "ca");
+    let (me, more) = (ca.sign("node"), ports(2));
+    let files =
+        ["--tls-cert-file", &me.certificate, "--tls-key-file", &me.key, "--tls-ca-cert-file", &ca.file];
+    let relay = cluster.add_with(
+        &[
+            &files[..],
+            &["--tls-standalone-port", &more[0].to_string(), "--replica-port", &more[1].to_string()],
+        ]
+        .concat(),
+    );
+    cluster.eventually("it has joined", || is_arranged(cluster.ports[relay]));
+    let secure = Options { tls: Some(ca.client(Some(&me))), ..options([more[0]]) };
+    let mut caches = vec![NearCache::connect(secure).await.unwrap(), cache_at(more[1]).await];
+    // Each picks one of its seeds, so some lose their node.
+    let (dies, seeds) =
+        (leader(&cluster, "a"), Vec::from_iter(cluster.ports.iter().map(|port| port + OFFSET)));
+    for _ in 0..6 {
+        caches.push(NearCache::connect(options([seeds[dies], seeds[relay]])).await.unwrap());
+    }
+    all_follow(&cluster, &caches, "first").await;
+    cluster.kill(dies);
+    all_follow(&cluster, &caches, "second").await;
+    assert!(caches.iter().all(|cache| cache.stats().flushed == 0));
+
+    let mut client = Plain::at(&cluster, relay);
+    client.says("SELECT 1; MSET a other b other; SELECT 0; SET c third", "OK; OK; OK; OK");
+    until_hit(&caches[0], "c", "third").await;
+    until_hit(&caches[0], "a", "second").await;
+    client.says("SWAPDB 0 1", "OK");
+    until_hit(&caches[0], "a", "other").await;
+}
+
+#[tokio::test]
+async fn a_single_node_serves_a_cache() {
+    let node = Cluster::without_seeds(1, "near-single", "");
+    node.eventually("it listens", || ask(node.ports[0], &["PING"]).is_ok());
+    let caches = [cache_at(node.ports[0]).await];
+    for value in ["first", "second"] {
+        all_follow(&node, &caches, value).await;
+    }
+    loads_and_writes(&caches[0], "single").await;
+}
+
+#[tokio::test]
+async fn a_cache_reads_through_until_all_nodes_are_upgraded() {
+    let mut cluster = Cluster::planned(3, "near-mixed", &["--cluster-copies", "1"]);
+    for n in 0..3 {
+        cluster.version = (n == 2).then_some(5);
+        cluster.run_with(n, &["--standalone-port", &(cluster.ports[n] + OFFSET).to_string()]);
+    }
+    cluster.serves();
+    let cache = cache_at(cluster.ports[0] + OFFSET).await;
+    loads_and_writes(&cache, "mixed").await;
+    for key in KEYS {
+        cache.set(key, "own", None).await.unwrap();
+        match leader(&cluster, key) {
+            0 => until_hit(&cache, key, "own").await,
+            _ => {
+                assert_eq!(cache.read(key).await.unwrap(), (Some("own".into()), Source::Cluster));
+                Plain::at(&cluster, 0).says(&format!("XINFO STREAM __inval__:{{{key}}}"), "-ERR");
+            }
+        }
+    }
+}
+
+/// The index in the first `position` of a reply.
+fn index_in(reply: &str) -> u64 {
+    let position = reply.split("position ").nth(1).and_then(|rest| rest.split(']').next()).expect(reply);
+    position.rsplit(':').next().unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_node_without_a_replica_has_the_log_and_the_stamps_of_the_leader() {
+    let cluster = start("mirrored", &["--cluster-copies", "1"]);
+    let source = leader(&cluster, "a");
+    let (mut there, mut relayed) = (Plain::at(&cluster, source), Plain::at(&cluster, source + 1));
+    there.says("MSET {a}1 v {a}2 v; DEL {a}1", "OK; 1");
+    relayed.says("XRANGE __inval__:{a} - +", &there.ask("XRANGE __inval__:{a} - +"));
+    relayed.send("XREAD BLOCK 0 STREAMS __inval__:{a} $");
+    super::relaying::until_blocked(&cluster, (source + 1) % 3, 1);
+    there.says("SET {a}news v", "OK");
+    assert!(relayed.next().contains("key {a}news"));
+    for n in 0..50 {
+        let written = index_in(&there.ask(&format!("SET {{a}}k{n} v; XINFO STREAM __inval__:{{a}}")));
+        let read = relayed.ask("MULTI; XINFO STREAM __inval__:{a}; EXISTS a; XRANGE __inval__:{a} - +; EXEC");
+        assert!(index_in(&read) >= written && read.contains(&format!("key {{a}}k{n}]")), "{read}");
+    }
+
+    let mut last = (0, 0);
+    for client in [&mut there, &mut relayed] {
+        client.ask("HELLO 3; CLIENT STAMP ON");
+        let scripts = ["EVAL return~redis.call('incr',KEYS[1]) 1 a", "EVAL_RO return~1 1 a"];
+        for requests in ["SET a 1 EX 100", "GET a", "MULTI; INCR a; EXEC", "MULTI; GET a; EXEC"]
+            .into_iter()
+            .chain(scripts)
+        {
+            let reply = Vec::from_iter((0..client.send(requests)).map(|_| client.0.next().unwrap())).pop();
+            let Some(Frame::Attributed(stamp, _)) = reply else { panic!("{requests}: {reply:?}") };
+            let (at, pttl) = read_stamp(&stamp).unwrap();
+            assert!(last == (0, 0) || at.lineage == last.0 && at.index >= last.1, "{requests}: {at}");
+            assert!(!matches!(&requests[..3], "SET" | "GET") || pttl > 0, "{requests}: {pttl}");
+            last = (at.lineage, at.index);
+        }
+    }
+}
+
+#[test]
+fn a_position_in_front_of_a_read_is_never_newer_than_the_value() {
+    let cluster = start("pinned", &["--cluster-copies", "1", "--io-threads-always-active", "yes"]);
+    let source = leader(&cluster, "a");
+    for (node, key) in [(source, "{a}here"), (source + 1, "{a}relayed")] {
+        let (mut writer, mut reader) = (Plain::at(&cluster, source), Plain::at(&cluster, node));
+        writer.says(&format!("INCR {key}"), "1");
+        let writing =
+            std::thread::spawn(move || (0..300).for_each(|_| _ = writer.ask(&format!("INCR {key}"))));
+        let mut reads = Vec::new();
+        while reads.is_empty() || !writing.is_finished() {
+            reads.push(reader.ask(&format!("MULTI; XINFO STREAM __inval__:{{a}}; GET {key}; EXEC")));
+        }
+        let log = Plain::at(&cluster, source).ask(&format!("XRANGE __inval__:{{a}} - + PREFIX {key}"));
+        let changes =
+            Vec::from_iter(log.split(['[', ' ']).filter_map(|id| id.strip_suffix("-0")?.parse::<u64>().ok()));
+        assert_eq!(changes.len(), 301);
+        for read in reads {
+            let value: usize = read.trim_end_matches(']').rsplit(' ').next().unwrap().parse().unwrap();
+            assert!(value >= changes.partition_point(|index| *index <= index_in(&read)), "{read}");
+        }
+    }
+}
