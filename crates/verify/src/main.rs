@@ -2,6 +2,7 @@
 //! acknowledged write must be there, every key's history linearizable, and no cache stale. `scripts/verify` starts it.
 
 mod absence;
+mod application;
 mod authors;
 mod cached;
 mod caches;
@@ -30,6 +31,7 @@ mod processors;
 mod records;
 mod report;
 mod slots;
+mod source;
 mod workload;
 
 use std::net::SocketAddr;
@@ -98,7 +100,7 @@ struct Flags {
     #[arg(long, value_name = "CELLS", num_args = 0.., value_delimiter = ',')]
     #[arg(conflicts_with_all = ["near", "minutes", "faults", "full", "durability", "nodes", "shards", "clients", "caches"])]
     matrix: Option<Vec<String>>,
-    /// The near cache for Node that --near runs, with its dependencies installed.
+    /// The near cache for Node that --near and --matrix run, with its dependencies installed.
     #[arg(long, value_name = "DIR", default_value = "clients/node")]
     node_library: PathBuf,
     /// The caller made network and mount namespaces for this: give each node a network of its own.
@@ -170,7 +172,16 @@ async fn verify(flags: Flags) -> Result<bool, String> {
     if let Some(names) = &flags.matrix {
         make_folder(&flags.dir)?;
         let seed = flags.seed.unwrap_or_default();
-        return matrix::verify(names, &flags.server, &flags.dir, flags.port, flags.namespaces, seed).await;
+        return matrix::verify(
+            names,
+            &flags.server,
+            &flags.node_library,
+            &flags.dir,
+            flags.port,
+            flags.namespaces,
+            seed,
+        )
+        .await;
     }
     let seed = flags.seed.unwrap_or_else(|| rand::make_rng::<SmallRng>().random::<u32>().into());
     let is_clean = match &flags.near {

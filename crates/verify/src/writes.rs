@@ -97,6 +97,11 @@ impl Writes {
         })
     }
 
+    /// The numbers of the acknowledged writes that began after this one, whatever became of it, and that no restore has undone.
+    pub fn acknowledged_after(&self, number: u32) -> impl Iterator<Item = u32> {
+        (number + 1..=self.begun()).filter(|later| matches!(self.fate(*later), Some(Fate::Acknowledged(_))))
+    }
+
     fn fate(&self, number: u32) -> Option<Fate> {
         self.fates.get((number as usize).checked_sub(1)?).copied()
     }

@@ -10,7 +10,7 @@ use slotcast_wire::frame::Frame;
 use tokio::time::sleep;
 
 use crate::connection::{Connection, ask, request};
-use crate::matrix::scene::{Case, HANG, PREFIX, Scene, USER};
+use crate::matrix::scene::{Case, HANG, NEAR_PREFIX, PREFIX, Scene, USER};
 use crate::matrix::setup::{Event, Setup, State, Way};
 use crate::node::{Launch, Node, sentinel_address, standalone_address};
 use crate::{members, network, slots};
@@ -35,6 +35,8 @@ pub const REPLICAS: usize = 3;
 pub struct Site<'a> {
     /// The server's binary.
     pub server: &'a Path,
+    /// The package of the near cache for Node.
+    pub node_library: &'a Path,
     /// The first node's port; with a network, every node's.
     pub port: u16,
     pub network: Option<&'a network::Network>,
@@ -73,7 +75,8 @@ impl Fleet {
             Node::new(index + 1, address, folder, site.network.map(|_| network::namespace(index)), launch)
         };
         let nodes: Vec<Node> = (0..founders + usize::from(setup.event == Event::Add)).map(node).collect();
-        let scene = Rc::new(Scene::new(setup.clone(), nodes.iter().map(|node| node.address).collect(), seed));
+        let addresses = nodes.iter().map(|node| node.address).collect();
+        let scene = Rc::new(Scene::new(setup.clone(), addresses, site.node_library.into(), seed));
         scene.avoided.borrow_mut().extend(founders..nodes.len());
         Fleet {
             nodes,
@@ -210,7 +213,7 @@ impl Fleet {
         if self.scene.setup.has(State::Db) {
             let strays = ask(asked, &["KEYS", &format!("{PREFIX}*")], HANG).await;
             if strays != Some(Frame::Array(Vec::new())) {
-                self.case.fail(format!("database 0, which no client uses, has {strays:?}"));
+                self.case.fail(format!("database 0, which only near caches use, has {strays:?}"));
             }
         }
     }
@@ -260,7 +263,9 @@ fn flags(setup: &Setup, index: usize, address: SocketAddr) -> Vec<String> {
         add(&["--fill-ack", "leader", "--maxmemory-policy", "volatile-lru"]);
     }
     if setup.has(State::User) {
-        add(&["--user", &format!("{USER} on >{USER} ~{PREFIX}* &{PREFIX}* +@all -@dangerous +keys")]);
+        // The names of write-behind queues begin with a brace.
+        let keys = format!("~{PREFIX}* ~{NEAR_PREFIX}* ~{{{NEAR_PREFIX}*");
+        add(&["--user", &format!("{USER} on >{USER} {keys} &{PREFIX}* +@all -@dangerous +keys")]);
     }
     flags
 }

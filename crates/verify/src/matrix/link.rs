@@ -168,8 +168,7 @@ impl Link {
         if avoided.contains(&preferred) && self.connections[self.node].is_some() {
             return self.node;
         }
-        let mut nodes = (0..count).map(|step| (preferred + step) % count);
-        nodes.find(|node| !avoided.contains(node)).unwrap_or(preferred)
+        self.case.scene.balanced(self.offset)
     }
 
     async fn open(&mut self, node: usize) -> bool {

@@ -5,6 +5,7 @@
 //! feature, add a row to [`workloads::WORKLOADS`].
 
 mod backup;
+mod balancer;
 mod events;
 mod fleet;
 mod health;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
+use crate::application::node;
 use crate::matrix::backup::Backup;
 use crate::matrix::events::Director;
 use crate::matrix::fleet::{Fleet, MAX_NODES, MAXMEMORY, Site};
@@ -39,15 +41,25 @@ const FILLER: (usize, Duration) = (64 << 10, Duration::from_millis(50));
 pub async fn verify(
     names: &[String],
     server: &Path,
+    node_library: &Path,
     folder: &Path,
     port: u16,
     namespaces: bool,
     seed: u64,
 ) -> Result<bool, String> {
-    let runs = selection::select(names)?;
+    let mut runs = selection::select(names)?;
     let network = if namespaces { Some(Network::new(MAX_NODES).await?) } else { None };
-    let site = Site { server, port, network: network.as_ref() };
+    let site = Site { server, node_library, port, network: network.as_ref() };
     let (mut passed, mut failed, mut skipped) = (0, 0, 0);
+    if let Some(obstacle) = node::obstacle(node_library).await {
+        for run in &mut runs {
+            for workload in run.workloads.extract_if(.., |workload| workload.needs_node) {
+                println!("SKIPPED {}-{}: {obstacle}", run.setup, workload.name);
+                skipped += 1;
+            }
+        }
+        runs.retain(|run| !run.workloads.is_empty());
+    }
     for (index, run) in runs.iter().enumerate() {
         let (name, cells) = (run.setup.to_string(), run.workloads.len());
         if let Some(obstacle) = events::obstacle(run.setup.event, site.network).await {

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
@@ -21,8 +22,10 @@ pub const GLANCE: Duration = Duration::from_millis(20);
 pub const LANES: usize = 4;
 /// The slots of the lanes' tags: in the first shard, and in each other one if there are three or four.
 pub const LANE_SLOTS: [std::ops::Range<u16>; LANES] = [100..200, 6000..6100, 9000..9100, 14000..14100];
-/// All keys and channels begin so. The restricted user may use no others.
+/// Keys and channels begin so.
 pub const PREFIX: &str = "app:";
+/// The near caches' keys begin so instead. The restricted user may use no others than these two kinds.
+pub const NEAR_PREFIX: &str = "near:";
 /// The restricted user's name and password.
 pub const USER: &str = "app";
 /// The database of [`State::Db`].
@@ -54,6 +57,8 @@ pub struct Scene {
     pub setup: Setup,
     /// Each node's `port`, also of one that joins later.
     pub nodes: Vec<SocketAddr>,
+    /// The package of the near cache for Node.
+    pub node_library: PathBuf,
     /// The node that clients of the standalone port prefer.
     pub entry: Cell<usize>,
     /// The nodes that a load balancer would send no new connection to.
@@ -85,7 +90,7 @@ pub struct Scene {
 }
 
 impl Scene {
-    pub fn new(setup: Setup, nodes: Vec<SocketAddr>, seed: u64) -> Scene {
+    pub fn new(setup: Setup, nodes: Vec<SocketAddr>, node_library: PathBuf, seed: u64) -> Scene {
         let tag = |slots: std::ops::Range<u16>| {
             let mut tags = (0..u32::MAX).map(|number| number.to_string());
             tags.find(|tag| slots.contains(&slot_of(tag.as_bytes()))).unwrap_or_default()
@@ -94,6 +99,7 @@ impl Scene {
             setup,
             buffered: RefCell::new(vec![0; nodes.len()]),
             nodes,
+            node_library,
             entry: Cell::new(0),
             avoided: RefCell::default(),
             victims: RefCell::default(),
@@ -139,6 +145,13 @@ impl Scene {
     /// Whether no event has been under way from this time on.
     pub fn is_calm_since(&self, time: Instant) -> bool {
         self.calm_since.get().is_some_and(|since| since <= time)
+    }
+
+    /// Where a load balancer sends a new connection: so many nodes behind the entry node, or to the next that it does not avoid.
+    pub fn balanced(&self, offset: usize) -> usize {
+        let (count, preferred) = (self.nodes.len(), self.entry.get() + offset);
+        let mut nodes = (0..count).map(|step| (preferred + step) % count);
+        nodes.find(|node| !self.avoided.borrow().contains(node)).unwrap_or(preferred % count)
     }
 
     /// A key in its lane's slot.

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::caches::Watch;
 use crate::clock;
-use crate::near::source::Source;
+use crate::source::Source;
 use crate::workload::Stop;
 
 /// The name of the queues.

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,10 +24,11 @@ use crate::connection::{ask, request};
 use crate::full::MAXMEMORY;
 use crate::load::Load;
 use crate::mishaps::copy_files;
+use crate::near::late;
 use crate::near::relay::Relays;
-use crate::near::source::Source;
 use crate::node::{Node, STOP};
 use crate::slots::Lead;
+use crate::source::Source;
 use crate::{clock, members};
 
 /// The cluster has so many shards, and one more while it has grown.
@@ -60,6 +62,8 @@ pub enum Kind {
     Grow,
     /// The source is down while the cluster is full and evicts.
     Outage,
+    /// Writes behind are abandoned, and can arrive after later writes of their keys.
+    Late,
 }
 
 /// What the faults act on.
@@ -72,6 +76,8 @@ pub struct Stage {
     pub relays: Relays,
     /// The judge of reads, and the writers' lock.
     pub watch: Watch,
+    /// The package of the near cache for Node.
+    pub library: PathBuf,
     /// The judge of writes behind.
     pub source: Rc<RefCell<Source>>,
     /// For the faults' own requests and random choices.
@@ -88,6 +94,9 @@ impl Stage {
                 Kind::Absence => self.stay_away().await,
                 Kind::Grow => self.resize().await,
                 Kind::Outage => self.fill_without_source().await,
+                Kind::Late => {
+                    late::abandon_writes(&self.cluster.addresses(), &self.library, &self.source).await
+                }
             }
         };
         timeout(LONGEST, fault).await.map_err(|_| format!("not done after {LONGEST:?}"))??;

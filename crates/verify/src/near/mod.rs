@@ -1,13 +1,13 @@
 //! The campaign for near caches (`--near`): the Rust and the Node library are held to the same two promises while the cluster
-//! is rearranged, restored and full. No read is stale beyond the bound, and no acknowledged write behind is lost.
+//! is rearranged, restored and full. No read is stale beyond the bound, and no acknowledged write behind is lost or reordered.
 //!
 //! It has none of the general campaign's clients, because restores and evictions break their histories by design.
 
 mod behind;
 pub mod faults;
+mod late;
 mod node_cache;
 mod relay;
-mod source;
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -33,8 +33,8 @@ use crate::full::Gauge;
 use crate::near::faults::{BOUNDS, Kind, SHARDS, Stage};
 use crate::near::node_cache::NodeCache;
 use crate::near::relay::Relays;
-use crate::near::source::Source;
 use crate::records::Records;
+use crate::source::Source;
 use crate::workload::{self, Stop};
 
 /// Nodes, of which the last joins later.
@@ -50,8 +50,6 @@ const PACE: Pace = Pace { tick: Duration::from_millis(50), at_a_tick: 60, max_wa
 const DRAINING: Duration = Duration::from_secs(70);
 /// Between two looks at the source.
 const GLANCE: Duration = Duration::from_millis(100);
-/// Keys with lost writes that are named; all are counted.
-const SHOWN: usize = 3;
 
 /// The nodes' flags.
 pub fn flags() -> Vec<String> {
@@ -84,10 +82,17 @@ pub async fn verify(
         Caches::start(CACHES, PACE, watch.clone(), relays.routes.clone(), cluster.cache_pause.clone())?;
     let client = |number: usize| Client::new(number as u16, nodes.clone(), seed);
     // The last number is one of a client that outwaits the server.
-    let mut stage =
-        Stage { cluster, spare, relays, watch, source: Rc::default(), client: client(u16::MAX.into()) };
+    let mut stage = Stage {
+        cluster,
+        spare,
+        relays,
+        watch,
+        library: library.into(),
+        source: Rc::default(),
+        client: client(u16::MAX.into()),
+    };
     let (stop, gauge) = (Stop::default(), Gauge::default());
-    let (mut tasks, mut workers) = start_writing_behind(&stage, library, &stop).await?;
+    let (mut tasks, mut workers) = start_writing_behind(&stage, &stop).await?;
     for author in 0..AUTHORS {
         let write = authors::write(
             client(author),
@@ -127,10 +132,9 @@ pub async fn verify(
 /// tasks that end only with an error.
 async fn start_writing_behind(
     stage: &Stage,
-    library: &Path,
     stop: &Stop,
 ) -> Result<(Vec<JoinHandle<()>>, JoinSet<String>), String> {
-    let Stage { relays, watch, source, .. } = stage;
+    let Stage { relays, watch, source, library, .. } = stage;
     let mut workers = JoinSet::new();
     let queues = caches::connect(&relays.routes, BOUNDS[0]).await?.write_behind(behind::QUEUES);
     workers.spawn_local(behind::work(queues.clone(), source.clone()));
@@ -181,7 +185,7 @@ fn name(kind: &Kind) -> String {
 /// Waits until the source has every acknowledged write, or it is no use.
 async fn drain(source: &RefCell<Source>) {
     let drained = async {
-        while source.borrow().missing().next().is_some() {
+        while source.borrow().is_draining() {
             sleep(GLANCE).await;
         }
     };
@@ -195,22 +199,17 @@ fn report(shares: &[Share], source: &Source, freshness: &Freshness, mut other: V
         let stale: u64 = shares.iter().map(|share| share.beyond_bound).sum();
         println!("{CACHES} {language} caches: {near} reads from memory; stale over the bound: {stale}");
     }
-    let Source { acknowledged, refused, invented, .. } = source;
+    let Source { acknowledged, refused, .. } = source;
+    let reordered = source.reordered().count();
     let lost: usize = source.missing().map(|(_, count)| count).sum();
     println!(
-        "writes behind: {acknowledged} acknowledged, {refused} batches refused by the source; lost: {lost}"
+        "writes behind: {acknowledged} acknowledged, {refused} batches refused by the source; lost: {lost}; reordered: {reordered}"
     );
     other.extend((*acknowledged == 0).then(|| "no write behind was acknowledged".to_owned()));
-    other
-        .extend((*invented > 0).then(|| format!("the source got {invented} values that nobody had written")));
-    for (key, count) in source.missing().take(SHOWN) {
-        println!(
-            "lost: {}: {count} acknowledged writes are later than what the source has",
-            key.escape_ascii()
-        );
-    }
+    let behind = source.violations();
+    behind.iter().for_each(|line| println!("{line}"));
     let stale = freshness.violations();
     stale.iter().for_each(|line| println!("stale: {line}"));
     other.iter().for_each(|line| println!("also: {line}"));
-    lost == 0 && stale.is_empty() && other.is_empty()
+    behind.is_empty() && stale.is_empty() && other.is_empty()
 }

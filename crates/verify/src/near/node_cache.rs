@@ -22,7 +22,7 @@ use crate::cached::{KEYS, name, number};
 use crate::caches::{Route, Watch};
 use crate::clock;
 use crate::near::behind::QUEUES;
-use crate::near::source::Source;
+use crate::source::Source;
 
 /// The campaign's end of the process's pipes.
 pub struct NodeCache {

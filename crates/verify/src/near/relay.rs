@@ -1,55 +1,175 @@
-//! TCP relays between the near caches and the nodes, so that the caches can be cut off without privileges.
+//! TCP relays between the near caches and the nodes, so that the caches can be cut off, and their requests delayed, without
+//! privileges.
 
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::pin::pin;
+use std::time::Duration;
 
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::spawn_local;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::caches::Route;
 
-/// One relay per node.
+/// A node gets so long to execute a trapped request before it can learn that the client has gone.
+pub const LINGER: Duration = Duration::from_millis(300);
+/// Bytes of requests that are read at once. A marker is looked for within one read.
+const CHUNK: usize = 64 << 10;
+
+/// What the relays do. A trap is sprung by a marker in a request, so it lets pass whatever a library sends to prepare that request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// They forward everything.
+    Open,
+    /// They close every connection, old or new.
+    Cut,
+    /// A trap: the connection stands still until the relays are open. The request then arrives, even if its client has gone.
+    Hold(&'static str),
+    /// A trap: the request arrives, and the relays are cut before its reply does.
+    LoseReply(&'static str),
+}
+
+/// One relay per node. They end when this is dropped.
 pub struct Relays {
     /// Each node's address, and its relay's.
     pub routes: Vec<Route>,
-    is_cut: watch::Sender<bool>,
+    switches: Switches,
+    listeners: JoinSet<()>,
+}
+
+#[derive(Clone)]
+struct Switches {
+    mode: watch::Sender<Mode>,
+    has_trapped: watch::Sender<bool>,
 }
 
 impl Relays {
     /// Listens on loopback ports that the system chooses.
-    pub async fn start(nodes: &[SocketAddr]) -> std::io::Result<Relays> {
-        let mut relays = Relays { routes: Vec::new(), is_cut: watch::Sender::new(false) };
+    pub async fn start(nodes: &[SocketAddr]) -> io::Result<Relays> {
+        let switches =
+            Switches { mode: watch::Sender::new(Mode::Open), has_trapped: watch::Sender::new(false) };
+        let mut relays = Relays { routes: Vec::new(), switches, listeners: JoinSet::new() };
         for node in nodes {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
             relays.routes.push((*node, listener.local_addr()?));
-            spawn_local(accept(listener, *node, relays.is_cut.subscribe()));
+            relays.listeners.spawn(accept(listener, *node, relays.switches.clone()));
         }
         Ok(relays)
     }
 
-    /// While they are cut, the relays close every connection, old or new.
+    pub fn set(&self, mode: Mode) {
+        self.switches.mode.send_replace(mode);
+    }
+
+    /// Cuts the relays, or opens them.
     pub fn set_cut(&self, is_cut: bool) {
-        self.is_cut.send_replace(is_cut);
+        self.set(if is_cut { Mode::Cut } else { Mode::Open });
+    }
+
+    /// Waits until a request has sprung a trap.
+    pub async fn trapped(&self) {
+        let _ = self.switches.has_trapped.subscribe().wait_for(|has_trapped| *has_trapped).await;
     }
 }
 
-async fn accept(listener: TcpListener, node: SocketAddr, is_cut: watch::Receiver<bool>) {
+impl Switches {
+    async fn until(&self, wanted: Mode) {
+        let _ = self.mode.subscribe().wait_for(|mode| *mode == wanted).await;
+    }
+
+    /// The trap that these bytes spring.
+    fn sprung_by(&self, bytes: &[u8]) -> Option<Mode> {
+        let mode = *self.mode.borrow();
+        let (Mode::Hold(marker) | Mode::LoseReply(marker)) = mode else { return None };
+        bytes.windows(marker.len()).any(|window| window == marker.as_bytes()).then_some(mode)
+    }
+}
+
+async fn accept(listener: TcpListener, node: SocketAddr, switches: Switches) {
+    let mut connections = JoinSet::new();
     while let Ok((cache, _)) = listener.accept().await {
-        let mut is_cut = is_cut.clone();
-        spawn_local(async move {
+        while connections.try_join_next().is_some() {}
+        let switches = switches.clone();
+        connections.spawn(async move {
             tokio::select! {
                 biased;
-                _ = is_cut.wait_for(|is_cut| *is_cut) => {}
-                _ = forward(cache, node) => {}
+                () = switches.until(Mode::Cut) => {}
+                _ = forward(cache, node, &switches) => {}
             }
         });
     }
 }
 
-async fn forward(mut cache: TcpStream, node: SocketAddr) -> std::io::Result<()> {
+async fn forward(mut cache: TcpStream, node: SocketAddr, switches: &Switches) -> io::Result<()> {
     let mut node = TcpStream::connect(node).await?;
     cache.set_nodelay(true)?;
     node.set_nodelay(true)?;
-    copy_bidirectional(&mut cache, &mut node).await.map(drop)
+    let ((mut from_cache, mut to_cache), (mut from_node, mut to_node)) = (cache.split(), node.split());
+    let (mut replies, mut chunk) = (pin!(copy(&mut from_node, &mut to_cache)), Vec::with_capacity(CHUNK));
+    loop {
+        chunk.clear();
+        // Replies flow only here, so none does while a request is trapped.
+        let count = tokio::select! {
+            ended = &mut replies => return ended.map(drop),
+            count = from_cache.read_buf(&mut chunk) => count?,
+        };
+        if count == 0 {
+            return Ok(());
+        }
+        let Some(trap) = switches.sprung_by(&chunk) else {
+            to_node.write_all(&chunk).await?;
+            continue;
+        };
+        switches.has_trapped.send_replace(true);
+        if let Mode::Hold(_) = trap {
+            switches.until(Mode::Open).await;
+        }
+        to_node.write_all(&chunk).await?;
+        sleep(LINGER).await;
+        if let Mode::LoseReply(_) = trap {
+            switches.mode.send_replace(Mode::Cut);
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Relays in a mode, and both ends of a connection through them that has carried a byte without the marker.
+    async fn connected(mode: Mode) -> (Relays, TcpStream, TcpStream) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let relays = Relays::start(&[listener.local_addr().unwrap()]).await.unwrap();
+        relays.set(mode);
+        let mut cache = TcpStream::connect(relays.routes[0].1).await.unwrap();
+        let (mut node, _) = listener.accept().await.unwrap();
+        cache.write_u8(b'a').await.unwrap();
+        assert_eq!(node.read_u8().await.unwrap(), b'a');
+        (relays, cache, node)
+    }
+
+    #[tokio::test]
+    async fn a_held_request_arrives_after_its_client_has_gone() {
+        let (relays, mut cache, mut node) = connected(Mode::Hold("!")).await;
+        cache.write_u8(b'!').await.unwrap();
+        drop(cache);
+        relays.trapped().await;
+        assert!(tokio::time::timeout(LINGER, node.read_u8()).await.is_err());
+        relays.set(Mode::Open);
+        assert_eq!(node.read_u8().await.unwrap(), b'!');
+    }
+
+    #[tokio::test]
+    async fn a_request_arrives_and_its_reply_is_lost() {
+        let (relays, mut cache, mut node) = connected(Mode::LoseReply("!")).await;
+        cache.write_u8(b'!').await.unwrap();
+        assert_eq!(node.read_u8().await.unwrap(), b'!');
+        node.write_u8(b'+').await.unwrap();
+        assert!(cache.read_u8().await.is_err());
+        assert_eq!(*relays.switches.mode.borrow(), Mode::Cut);
+    }
 }

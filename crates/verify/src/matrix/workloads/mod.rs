@@ -3,6 +3,7 @@
 
 mod counters;
 mod fills;
+mod near;
 mod pipelines;
 mod pubsub;
 mod queues;
@@ -14,6 +15,7 @@ mod walks;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 
+use crate::application::Language;
 use crate::matrix::scene::Case;
 use crate::matrix::setup::Setup;
 
@@ -30,14 +32,23 @@ pub struct Workload {
     pub audit: fn(Case) -> LocalBoxFuture<'static, Vec<i64>>,
     /// Whether the product offers the feature there.
     pub suits: fn(&Setup) -> bool,
+    /// Whether it runs a Node process.
+    pub needs_node: bool,
 }
 
 const fn row(name: &'static str, run: Start) -> Workload {
-    Workload { name, run, burst: None, audit: |_| async { Vec::new() }.boxed_local(), suits: |_| true }
+    Workload {
+        name,
+        run,
+        burst: None,
+        audit: |_| async { Vec::new() }.boxed_local(),
+        suits: |_| true,
+        needs_node: false,
+    }
 }
 
 /// All rows.
-pub static WORKLOADS: [Workload; 9] = [
+pub static WORKLOADS: [Workload; 11] = [
     Workload {
         audit: |case| counters::audit(case).boxed_local(),
         ..row("counters", |case| counters::run(case).boxed_local())
@@ -65,4 +76,6 @@ pub static WORKLOADS: [Workload; 9] = [
         burst: Some(|case| pipelines::burst(case).boxed_local()),
         ..row("pipelines", |case| pipelines::run(case).boxed_local())
     },
+    row("rustcache", |case| near::run(case, Language::Rust).boxed_local()),
+    Workload { needs_node: true, ..row("nodecache", |case| near::run(case, Language::Node).boxed_local()) },
 ];
