@@ -1,113 +1,218 @@
-// The application in shop/, built by `next build` and served by two `next start`, which share nothing but the cluster.
+// One build of shop/ is served with Next.js's own cache, and by two servers that share nothing but the cluster. Both get the same
+// requests and must give the same answers. Then the cluster loses keys, which Next.js's own cache has no equivalent for.
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
-import { createInterface } from "node:readline";
 import { after, before, describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
-import { eventually, startCluster } from "../../../clients/node/test/cluster.js";
+import { Cluster } from "ioredis";
+import { eventually, startCluster, startLine } from "../../../clients/node/test/cluster.js";
+import { Site } from "./next_site.js";
 
-const SHOP = fileURLToPath(new URL("shop", import.meta.url));
-const NEXT = fileURLToPath(new URL("node_modules/next/dist/bin/next", import.meta.url));
-const PATIENCE_MS = 60_000;
 /** Each path, and the name of its value in the source, which is its tag too. */
-const COMMON = { "/fetched": "fetched", "/computed": "computed", "/dynamic": "dynamic" };
-const MODES = { classic: { ...COMMON, "/listed/1": "listed", "/api/answer": "answer" }, components: { ...COMMON, "/used": "used" } };
+const COMMON = { "/fetched": "fetched", "/computed": "computed", "/dynamic": "dynamic", "/status": "status", "/post/built": "post-built", "/post/new": "post-new" };
+const FUNCTIONS = { "/used": "used", "/remote": "remote", "/custom": "custom" };
+const MODES = {
+  "15": { ...COMMON, ...FUNCTIONS, "/api/answer": "answer", "/edge": "edge" },
+  "16": { ...COMMON, "/api/answer": "answer", "/edge": "edge", "/listed/1": "listed" },
+  "16-components": { ...COMMON, ...FUNCTIONS, "/shell/1": "shell" },
+};
+const PAGES_ROUTER = { "/old/built": "old-built", "/old/status": "old-status" };
+const ONE_KEY_PER_SHARD = ["{a}barrier", "{b}barrier", "{c}barrier"];
 
 /** The application's database. */
-const values = new Map();
-let queries = 0;
-const source = createServer((request, response) => {
-  queries++;
-  response.end(values.get(request.url.slice(1)) ?? "first");
-});
-let cluster;
+const versions = new Map();
+const valueOf = (name) => `${name}~${versions.get(name) ?? 1}`;
+const change = (name) => versions.set(name, (versions.get(name) ?? 1) + 1);
+const source = createServer((request, response) => response.end(valueOf(request.url.slice(1))));
+let cluster, client, unreachable, site, builtIn, one, other;
 
 before(async () => {
   cluster = await startCluster();
+  client = new Cluster([{ host: "127.0.0.1", port: cluster.port }], { slotsRefreshTimeout: 30_000 });
+  unreachable = { UNREACHABLE: "1", CACHE_PORT: (await startLine(undefined)).port };
   await once(source.listen(0, "127.0.0.1"), "listening");
 });
 after(async () => {
   source.close();
   source.closeAllConnections();
-  await cluster.stop();
+  client?.disconnect();
+  await cluster?.stop();
 });
 
-/** Starts a server with a copy of the build, so that nothing reaches the other through the disk. */
-async function start(env, number) {
-  const folder = `${SHOP}/../.next-server-${number}`;
-  rmSync(folder, { recursive: true, force: true });
-  cpSync(SHOP, folder, { recursive: true });
-  const server = spawn(process.execPath, [NEXT, "start", "--hostname", "127.0.0.1", "--port", "0"], { cwd: folder, env });
-  const ended = once(server, "exit");
-  let complaints = "";
-  server.stderr.on("data", (text) => (complaints += text));
-  const address = await new Promise((resolve, reject) => {
-    createInterface(server.stdout).on("line", (line) => line.includes("http://") && resolve(line.match(/http:\/\/[\d.:]+/)[0]));
-    ended.then(() => reject(new Error(`next start has ended: ${complaints}`)));
-  });
-  return {
-    complaints: () => complaints,
-    async read(path) {
-      const response = await fetch(address + path);
-      assert.equal(response.status, 200, complaints);
-      return { value: (await response.text()).match(/<output>(.*?)<\/output>/)?.[1], cache: response.headers.get("x-nextjs-cache") };
-    },
-    async revalidate(what) {
-      assert.equal((await fetch(`${address}/api/revalidate`, { method: "POST", body: JSON.stringify(what) })).status, 204);
-    },
-    async stop() {
-      server.kill("SIGKILL");
-      await ended;
-      rmSync(folder, { recursive: true });
-    },
-  };
+/** Until both servers have finished their writes, and have heard of all writes so far. */
+async function settle() {
+  const until = (holds) => Promise.all([one, other].map((server) => eventually(async () => holds(await server.post("/api/progress", ONE_KEY_PER_SHARD)), "it settles")));
+  await until(({ calls }) => calls === 0);
+  const mark = performance.now();
+  await Promise.all(ONE_KEY_PER_SHARD.map((key) => client.set(key, mark)));
+  await until(({ values }) => values.every((value) => value === mark));
 }
 
-/** Waits until all these servers show the value without asking the source, and without rendering unless the page is dynamic. */
-function allCache(servers, path, value) {
-  const isCached = async () => {
-    const before = queries;
-    const reads = await Promise.all(servers.map((server) => server.read(path)));
-    return queries === before && reads.every((read) => read.value === value && (path === "/dynamic" || read.cache === "HIT"));
-  };
-  return eventually(isCached, `${path} is cached as ${value}`, PATIENCE_MS);
+/** Asks one of our servers and the one with the built-in cache. */
+async function same(server, path, options) {
+  await settle();
+  const [ours, theirs] = await Promise.all([server, builtIn].map((asked) => asked.read(path, options)));
+  assert.deepEqual({ ...ours, path, body: "" }, { ...theirs, path, body: "" });
+  assert.ok(ours.status < 500, server.complaints);
+  return { ...ours, isIdentical: ours.body === theirs.body };
 }
 
-for (const [mode, paths] of Object.entries(MODES)) {
-  describe(mode, () => {
-    const servers = [];
-    before(async () => {
-      values.clear();
-      const places = { CACHE_PORT: String(cluster.port), SOURCE: `http://127.0.0.1:${source.address().port}` };
-      const env = { ...process.env, ...places, MODE: mode, NEXT_TELEMETRY_DISABLED: "1" };
-      rmSync(`${SHOP}/.next-${mode}`, { recursive: true, force: true });
-      await promisify(execFile)(process.execPath, [NEXT, "build"], { cwd: SHOP, env });
-      for (const number of [1, 2]) servers.push(await start(env, number));
-    });
-    after(async () => {
-      await Promise.all(servers.map((server) => server.stop()));
-      rmSync(`${SHOP}/.next-${mode}`, { recursive: true, force: true });
-    });
+/** Until renders in the background have ended. A fallback shell stands in for /post/… until then. */
+function rendered(servers, path, name) {
+  const isDone = ({ status, values, headers }) =>
+    (status === 404 ? !versions.has(name) : values.includes(valueOf(name))) && (headers["x-nextjs-cache"] ?? (path.startsWith("/post/") ? "" : "HIT")) === "HIT";
+  return Promise.all(servers.map((server) => eventually(async () => isDone(await server.read(path)), `${path} shows ${valueOf(name)}`)));
+}
 
-    for (const [path, name] of Object.entries(paths)) {
-      test(`Next.js, ${mode}, ${path} is shared, and revalidateTag and revalidatePath reach the other server`, async () => {
-        const [one, other] = servers;
-        await allCache([one], path, "first");
-        values.set(name, "second");
-        await allCache([other], path, "first"); // only the cluster still knows that
-        await one.revalidate({ tag: name });
-        await allCache([other], path, "second");
-        await allCache(servers, path, "second");
-        values.set(name, "third");
-        await other.revalidate({ path });
-        await allCache([one], path, "third");
-        await allCache(servers, path, "third");
-        assert.deepEqual(servers.map((server) => server.complaints()), ["", ""]);
-      });
+/** One server renders a path, and the other serves that, although the source has moved on. */
+async function sameOnBoth(path, name) {
+  await same(other, path);
+  await rendered([other, builtIn], path, name);
+  const kept = new Map(versions);
+  versions.set(name, 999);
+  try {
+    assert.ok(!(await same(one, path)).values.includes(valueOf(name)));
+  } finally {
+    if (kept.has(name)) versions.set(name, kept.get(name));
+    else versions.delete(name);
+  }
+}
+
+const atEachLeader = (call) => Promise.all(client.nodes("master").map(call));
+const keysLike = async (pattern) => (await atEachLeader((node) => node.keys(pattern))).flat();
+const postToBoth = (path, data) => Promise.all([one, builtIn].map((server) => server.post(path, data)));
+
+function testAppRouter(it, mode) {
+  it("prerendered pages, their RSC payloads and their segments come from the build", async () => {
+    const prefetch = { rsc: "1", "next-router-prefetch": "1", "next-router-segment-prefetch": "/_tree" };
+    for (const path of ["/fetched", "/computed", "/post/built"]) {
+      for (const headers of [{}, { rsc: "1" }, ...(mode === "15" ? [] : [prefetch])]) {
+        for (const server of [one, other]) {
+          const answer = await same(server, path, { headers, redirect: "follow" });
+          assert.deepEqual([answer.status, answer.headers["x-nextjs-cache"], answer.isIdentical], [200, "HIT", true]);
+        }
+      }
     }
+    assert.equal((await same(one, "/nowhere")).status, 404);
+  });
+
+  for (const [path, tag] of Object.entries(MODES[mode])) {
+    it(`${path} answers the same through revalidateTag, with and without a profile, and revalidatePath`, async () => {
+      await sameOnBoth(path, tag);
+      // A shell that all parameters share belongs to the route, not to one path.
+      const byPath = tag === "shell" ? { path: "/shell/[id]", type: "page" } : { path };
+      for (const how of [{ tag, profile: "max" }, { tag, profile: { expire: 0 } }, { tag, profile: "max" }, byPath]) {
+        change(tag);
+        await postToBoth("/api/revalidate", how);
+        await sameOnBoth(path, tag);
+      }
+    });
+  }
+
+  it("an action reads its own updateTag", async () => {
+    const [, action] = (await same(one, "/action")).body.match(/\$ACTION_ID_(\w+)/);
+    change("action");
+    assert.deepEqual((await same(one, "/action", { method: "POST", headers: { "next-action": action }, body: "[]" })).values, ["action~2"]);
+    await sameOnBoth("/action", "action");
+  });
+}
+
+function testClassic(it, mode) {
+  it("the Pages Router answers the same through res.revalidate, notFound and redirects", async () => {
+    for (const [path, name] of Object.entries(PAGES_ROUTER)) {
+      await sameOnBoth(path, name);
+      for (let round = 0; round < 2; round++) {
+        change(name);
+        await postToBoth("/api/regenerate", { path });
+        await sameOnBoth(path, name);
+      }
+    }
+  });
+
+  it("a fallback page is served, and a render's lifetime holds on the other server", async () => {
+    const { body } = await same(one, "/old/new");
+    assert.match(body, /<output>fallback/);
+    await same(one, `/_next/data/${body.match(/"buildId":"(.*?)"/)[1]}/old/new.json`);
+    assert.match((await same(other, "/old/new")).headers["cache-control"], /s-maxage=7200/);
+    change("old-timed");
+    await sameOnBoth("/old/timed", "old-timed");
+  });
+
+  it("dynamicParams = false admits the listed path only, also after its revalidation", async () => {
+    assert.deepEqual([(await same(one, "/listed/1")).status, (await same(other, "/listed/2")).status], [200, 404]);
+    change("listed");
+    await one.post("/api/revalidate", { tag: "listed", profile: { expire: 0 } });
+    await settle();
+    for (const server of [one, other]) assert.equal((await server.read("/listed/1")).status, 200);
+    await rendered([one, other], "/listed/1", "listed");
+  });
+
+  if (mode === "15") return;
+  it("an image is optimised once", async () => {
+    for (const [server, expected] of [[one, "MISS"], [other, "HIT"]]) {
+      const { headers, isIdentical } = await same(server, "/_next/image?url=%2Fsquare.png&w=64&q=75");
+      assert.deepEqual([headers["x-nextjs-cache"], isIdentical], [expected, true]);
+    }
+  });
+}
+
+function testLosses(it, mode) {
+  const paths = { ...MODES[mode], ...(mode !== "16-components" && { ...PAGES_ROUTER, "/listed/1": "listed" }) };
+  const allAreCurrent = async (server, isNew) => {
+    for (const [path, name] of Object.entries(paths)) {
+      // Next.js 15 renders these two only in the background, and a new server has nothing but the build's to serve meanwhile.
+      if (isNew && mode === "15" && ["listed", "old-status"].includes(name)) {
+        await eventually(async () => (await server.read(path)).values.includes(valueOf(name)), `${path} is rendered`);
+      }
+      const { status, values } = await server.read(path);
+      assert.deepEqual([path, status, values], [path, 200, [...(path.startsWith("/post/") ? ["heading"] : []), name].map(valueOf)]);
+    }
+  };
+
+  it("a revalidation of the root layout reaches every page and shell", async () => {
+    for (const name of ["heading", ...Object.values(MODES[mode])]) change(name);
+    await one.post("/api/revalidate", { path: "/", type: "layout" });
+    await settle();
+    for (const server of [other, one]) await allAreCurrent(server);
+  });
+
+  it("no prerendered page returns when entries and tags are evicted", async () => {
+    const keys = await keysLike(`${mode}:*`);
+    await Promise.all(keys.filter((key) => /:(page|tag|data|function):/.test(key)).map((key) => client.del(key)));
+    await allAreCurrent(await site.start(), true);
+  });
+
+  it("no prerendered page returns after a flush, and the handlers have had no error", async () => {
+    await atEachLeader((node) => node.flushall());
+    await settle();
+    for (const server of [one, other]) await allAreCurrent(server);
+    assert.doesNotMatch(one.complaints + other.complaints, /slotcast|NearCache|Failed/);
+  });
+
+  it("a server that cannot reach the cluster renders every page, and survives a revalidation", async () => {
+    const alone = await site.start(unreachable);
+    await alone.post("/api/revalidate", { path: "/fetched" });
+    await eventually(() => alone.complaints.includes("has not confirmed the revalidation of _N_T_/fetched"), "the failure is logged");
+    await allAreCurrent(alone, true);
+  });
+}
+
+for (const mode of Object.keys(MODES)) {
+  describe(mode, () => {
+    before(async () => {
+      versions.clear();
+      site = new Site(mode, { CACHE_PORT: cluster.port, SOURCE: `http://127.0.0.1:${source.address().port}` });
+      // Two of the builds cannot reach the cluster, so their servers find it empty.
+      await site.build(mode === "16" ? {} : unreachable);
+      [builtIn, one, other] = await Promise.all([site.start({ BUILT_IN: "1" }), site.start(), site.start()]);
+      await settle();
+      await eventually(async () => (await keysLike(`${mode}:prepared:*`)).length, "the prerendered pages' tags have keys");
+    });
+    after(() => site.remove());
+
+    const it = (name, run) => test(`Next.js ${mode}, ${name}`, run);
+    testAppRouter(it, mode);
+    if (mode !== "16-components") testClassic(it, mode);
+    testLosses(it, mode);
   });
 }

@@ -1,9 +1,3 @@
-import { Cluster } from "ioredis";
-import { NearCache } from "slotcast-near-cache";
-import { createHandlers } from "slotcast-near-cache/next";
-
-// The machine may be busy, and the tests count renders and warnings.
-const client = new Cluster([{ host: "127.0.0.1", port: Number(process.env.CACHE_PORT) }], { slotsRefreshTimeout: 30_000 });
-const cache = new NearCache(client, { softTimeoutMs: 30_000 });
-export const handlers = createHandlers(cache, { name: process.env.MODE, timeoutMs: 30_000 });
+// Next.js also bundles this file into middleware and Edge routes, where ioredis cannot load.
+export const handlers = process.env.NEXT_RUNTIME === "edge" ? {} : (await import("./handlers.js")).handlers;
 export default handlers.CacheHandler;

@@ -1,5 +1,5 @@
-import { createElement, Suspense } from "react";
+import { createElement } from "react";
 
 export default function Layout({ children }) {
-  return createElement("html", null, createElement("body", null, createElement(Suspense, null, children)));
+  return createElement("html", null, createElement("body", null, children));
 }

@@ -1,4 +1,4 @@
-import { cacheLife, cacheTag } from "next/cache";
+import { cacheLife, cacheTag } from "../../next-cache.js";
 import { ask, show } from "../../source.js";
 
 async function load() {

@@ -1,8 +1,8 @@
 import { revalidatePath, revalidateTag } from "next/cache";
 
 export async function POST(request) {
-  const { tag, path } = await request.json();
-  if (tag) revalidateTag(tag, "max");
-  else revalidatePath(path);
+  const { tag, profile, path, type } = await request.json();
+  if (tag) revalidateTag(tag, profile);
+  else revalidatePath(path, type);
   return new Response(null, { status: 204 });
 }

@@ -1,0 +1,4 @@
+// Runs in the Edge runtime.
+export const config = { matcher: "/fetched" };
+
+export function middleware() {}
