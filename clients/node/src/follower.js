@@ -12,6 +12,7 @@ import { explain, isForbidden, isRefused } from "./errors.js";
 import { bytesOf, idInSlot, idOf, nameOf, parseRanges, rangesOf, slotOf, slotsIn } from "./keys.js";
 import { Log } from "./l1.js";
 import { NO_LOG, describe, idAfter, indexOf, isInexact, lacksLog, logName, readAt } from "./position.js";
+import { withoutResending } from "./request.js";
 import { Shards } from "./shards.js";
 import { within } from "./within.js";
 
@@ -331,7 +332,9 @@ export class Follower {
     const names = cursors.map(({ slot }) => logName(slot));
     try {
       const streams = ["STREAMS", ...names, ...cursors.map(({ id }) => id)];
-      const news = /** @type {[name: string][] | null} */ (await node.call("xread", "COUNT", 1, "BLOCK", WAIT_MS, ...this.#filter(), ...streams));
+      // If one of the shards has lost its leader, it would block each new connection too.
+      const asking = withoutResending(node).call("xread", "COUNT", 1, "BLOCK", WAIT_MS, ...this.#filter(), ...streams);
+      const news = /** @type {[name: string][] | null} */ (await asking);
       for (const [name] of news ?? []) cursors[names.indexOf(name)].hasNews = true;
     } catch {
       await sleep(PAUSE_MS); // the next read finds the shard, or reports why it cannot

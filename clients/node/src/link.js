@@ -2,6 +2,7 @@
 // made anew if they fall silent.
 import { isForbidden, isRefused } from "./errors.js";
 import { disconnect, duplicate } from "./remote.js";
+import { IMPATIENT } from "./routes.js";
 import { Transport } from "./transport.js";
 
 /** @import { Redis } from "ioredis" */
@@ -29,7 +30,7 @@ export class Link {
   constructor(client, identity, report) {
     const again = () => RECONNECT_MS; // also if the client would give up
     // With ioredis's own `socketTimeout`, version 5.4.0 prints a line for each reply.
-    const options = { socketTimeout: undefined, disconnectTimeout: 0, replyMapping: "legacy", ...("nodes" in client ? {} : { retryStrategy: again }) };
+    const options = { ...IMPATIENT, socketTimeout: undefined, replyMapping: "legacy", ...("nodes" in client ? {} : { retryStrategy: again }) };
     // The ready check would keep it from all shards while one is down.
     this.connection = duplicate(client, options, { clusterRetryStrategy: again, enableReadyCheck: false });
     this.#transport = new Transport(this.connection, TIMEOUT_MS);

@@ -79,6 +79,9 @@ export function viewsOf(client) {
   };
 }
 
+/** A view of a client whose commands end with their connection. @param {Client} client */
+export const withoutResending = (client) => viewsOf(client)(new Request({ once: true }, () => {}));
+
 /** @param {any} command @param {Unit} unit */
 function adopt(command, unit) {
   command[UNIT] = unit;
@@ -114,6 +117,9 @@ function noteRedirect(command, unit) {
   };
 }
 
+/** Whether a node still owes replies that nobody waits for. @param {any} node */
+export const holdsCancelled = (node) => node.commandQueue.toArray().some((/** @type {any} */ { command }) => command[UNIT]?.request.reason);
+
 /** Frees what a client still holds of cancelled requests. The application's commands keep their order. @param {any} client */
 export function sweep(client) {
   let placeholder;
@@ -131,7 +137,7 @@ export function sweep(client) {
       const request = item.command[UNIT]?.request;
       if (!request?.reason || !request.isRead) continue;
       item.command.reject(request.reason);
-      placeholder ??= new item.command.constructor("ping", [], {}, () => {});
+      placeholder ??= Object.assign(new item.command.constructor("ping", [], {}, () => {}), { [UNIT]: item.command[UNIT] });
       Object.assign(item, { command: placeholder, stream: undefined });
     }
   }

@@ -6,6 +6,9 @@
 /** The least time between two reloads of the slot map. */
 const REFRESH_MS = 250;
 
+/** Options of the cache's own connections. By default ioredis waits for a Sentinel that hangs for ever, and 2 s for a socket to close. */
+export const IMPATIENT = { disconnectTimeout: 0, sentinelCommandTimeout: 2_000 };
+
 export class Routes {
   /** @type {any} */
   #client;
@@ -21,9 +24,9 @@ export class Routes {
     return this.#client.slots?.[slot]?.[0] ?? "";
   }
 
-  /** @param {number} slot @returns {Redis | undefined} */
+  /** None for a client of one node. @param {number} slot @returns {Redis | undefined} */
   nodeOf(slot) {
-    return "nodes" in this.#client ? this.#client.connectionPool.getInstanceByKey(this.addressOf(slot)) : this.#client;
+    return "nodes" in this.#client ? this.#client.connectionPool.getInstanceByKey(this.addressOf(slot)) : undefined;
   }
 
   /** Reloads the slot map. A node that hangs keeps its connection, so the client would go on asking it. */

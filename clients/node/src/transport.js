@@ -5,10 +5,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
+import { Detour } from "./detour.js";
 import { explain, isRefused } from "./errors.js";
 import { nameOf, slotOf } from "./keys.js";
-import { Request, sweep, viewsOf } from "./request.js";
-import { Routes } from "./routes.js";
+import { Request, sweep } from "./request.js";
+import { IMPATIENT, Routes } from "./routes.js";
 import { within } from "./within.js";
 
 /** @import { Redis } from "ioredis" */
@@ -28,7 +29,7 @@ const PROBE_PAUSE_MS = 200;
 const POLL_MS = 10;
 /** Breakers that are known by a name. */
 const MAX_BREAKERS = 1_024;
-const PROBE_OPTIONS = { retryStrategy: null, sentinelRetryStrategy: () => null, lazyConnect: true, enableOfflineQueue: true, enableReadyCheck: false, disconnectTimeout: 0 };
+const PROBE_OPTIONS = { ...IMPATIENT, retryStrategy: null, sentinelRetryStrategy: () => null, lazyConnect: true, enableOfflineQueue: true, enableReadyCheck: false };
 
 /** The request has certainly had no effect, and never will. */
 export class UnsentError extends Error {}
@@ -42,7 +43,7 @@ export class UnsentError extends Error {}
 export class Transport {
   routes;
   #client;
-  #viewFor;
+  #detour;
   #timeoutMs;
   #downMs;
   /** Requests that a caller waits for, the oldest first. @type {Map<Request, { breaker: Breaker, askedAt: number }>} */
@@ -65,7 +66,7 @@ export class Transport {
     this.#breakers = new LRUCache({ max: MAX_BREAKERS, memoMethod: () => new Breaker(turned) });
     this.routes = new Routes(client);
     this.#client = client;
-    this.#viewFor = viewsOf(client);
+    this.#detour = new Detour(client, () => this.#waiting.size === 0);
     this.#timeoutMs = timeoutMs;
     this.#downMs = Math.max(DOWN_SHARE * timeoutMs, MIN_DOWN_MS);
   }
@@ -98,7 +99,7 @@ export class Transport {
       /** @type {Promise<T>} */
       const reply = new Promise((resolve, reject) => {
         fail = reject;
-        ask(this.#viewFor(request)).then(resolve, reject);
+        ask(this.#detour.current.viewFor(request)).then(resolve, reject);
       });
       const answer = await within("the cluster", reply, options.timeoutMs ?? this.#timeoutMs);
       breaker.answered(performance.now());
@@ -115,10 +116,11 @@ export class Transport {
     }
   }
 
-  /** Ends the probes. Requests that a caller waits for go on. */
+  /** Ends its own connections. Requests that wait on the client's go on. */
   close() {
     this.#isClosed = true;
     clearTimeout(this.#watch);
+    this.#detour.end();
     for (const { connection } of this.#probes.values()) connection?.disconnect();
   }
 
@@ -134,7 +136,7 @@ export class Transport {
     const now = performance.now();
     this.#sweep ??= setTimeout(() => {
       this.#sweep = undefined;
-      sweep(this.#client);
+      for (const client of new Set([this.#client, this.#detour.current.client])) sweep(client);
     }, SWEEP_MS).unref();
     if (this.#isClosed) return;
     this.routes.refresh();
@@ -144,9 +146,10 @@ export class Transport {
       this.#silent.set(written.socket, written);
     }
     if (wasDown || !breaker.isDown) return;
-    this.#probe(key, breaker);
     const reason = new Error(`the cluster has not answered within ${Math.round(this.#downMs)} ms`);
     for (const [request, waiting] of this.#waiting) if (waiting.breaker === breaker) request.cancel(reason);
+    this.#detour.takeIfBlocked();
+    this.#probe(key, breaker);
   }
 
   #watchSlow() {
@@ -160,12 +163,18 @@ export class Transport {
     }, SLOW_MS / 2).unref();
   }
 
+  /** @param {string} key */
+  #nodeOf(key) {
+    const { client } = this.#detour.current;
+    return "nodes" in client ? this.routes.nodeOf(slotOf(key)) : client;
+  }
+
   /** Replies come in order, so nothing is answered on a silent socket before what it already owes. @param {string} key */
   #hasConnection(key) {
-    const socket = this.routes.nodeOf(slotOf(key))?.stream;
+    const socket = this.#nodeOf(key)?.stream;
     const owed = socket && !socket.destroyed && this.#silent.get(socket);
     const isSilent = owed && owed.bytesRead === socket.bytesRead && performance.now() - owed.at >= Math.max(this.#downMs, PROBE_MS);
-    return this.#client.status === "ready" && !isSilent;
+    return this.#detour.current.client.status === "ready" && !isSilent;
   }
 
   /**
@@ -182,7 +191,7 @@ export class Transport {
     while (breaker.isDown && !this.#isClosed) {
       // A client that has ended fails each request by itself, and says why.
       if (this.#client.status === "end") break;
-      const node = this.#hasConnection(probe.key) ? this.routes.nodeOf(slotOf(probe.key)) : undefined;
+      const node = this.#hasConnection(probe.key) ? this.#nodeOf(probe.key) : undefined;
       if (node && (await this.#answers(node, probe))) breaker.answered(performance.now());
       else if (!this.#isClosed) {
         this.routes.refresh();

@@ -145,8 +145,10 @@ export async function startNode() {
 /** A way to a port that can fail. `lead(port)`: it goes there from now on; `cut()`: nowhere; `hush()`: what is open says no more. */
 export async function startLine(target) {
   const sockets = new Set();
+  let isFrozen = false;
   const server = createServer({ noDelay: true }, (near) => {
     if (!target) return near.destroy();
+    if (isFrozen) return sockets.add(near.on("error", () => {}));
     const far = connect({ port: target, host: "127.0.0.1", noDelay: true });
     for (const [from, to] of [[near, far], [far, near]]) {
       sockets.add(from);
@@ -156,9 +158,15 @@ export async function startLine(target) {
   await once(server.listen(0, "127.0.0.1").unref(), "listening");
   const lead = (port) => {
     target = port;
+    isFrozen = false;
     for (const socket of sockets) socket.destroy();
     sockets.clear();
   };
   const hush = () => sockets.forEach((socket) => socket.unpipe());
-  return { port: server.address().port, lead, cut: () => lead(undefined), hush };
+  /** New connections say nothing either. */
+  const freeze = () => {
+    isFrozen = true;
+    hush();
+  };
+  return { port: server.address().port, freeze, lead, cut: () => lead(undefined), hush };
 }

@@ -43,7 +43,7 @@ test("a shard is down after unbroken silence, not after single failures", () => 
 });
 
 describe("one node", { concurrency: true }, () => {
-  for (const fault of ["cut", "hush"]) {
+  for (const fault of ["cut", "freeze"]) {
     test(`after a ${fault} every call ends at once, and the client holds nothing of them`, async (t) => {
       const { cache, client, line, mend } = await behindLine(t, node.port, { ...SHORT, ...FOLLOWS_ALL }, { maxRetriesPerRequest: null });
       await become(cache, fault, undefined);
@@ -69,7 +69,7 @@ describe("one node", { concurrency: true }, () => {
       const { client, line, cut, mend } = await behindLine(t, node.port, {}, { maxRetriesPerRequest: null });
       const [send, key] = [transportOver(t, client, 50), `counter:${fault}`];
       await client.ping();
-      await (fault === "cut" ? cut() : line.hush());
+      await (fault === "cut" ? cut() : line.freeze());
       const requests = [send(key, (to) => to.incr(key)), send(key, (to) => transact(to, ["incr", key]))];
       const own = client.incrby(key, 100);
       for (const { reason } of await Promise.allSettled(requests)) assert.equal(reason instanceof UnsentError, fault === "cut");
@@ -77,6 +77,16 @@ describe("one node", { concurrency: true }, () => {
       assert.deepEqual([await own, await client.get(key)], [100, "100"]);
     });
   }
+
+  test("requests go around a connection that cancelled ones block", async (t) => {
+    const { cache, client, line } = await behindLine(t, node.port, SHORT);
+    await become(cache, "around", undefined);
+    const { stream } = client;
+    line.hush();
+    await assert.rejects(cache.get("around:lost"));
+    await become(cache, "around:next", undefined);
+    assert.equal(stream.destroyed, false, "the application's connection is left alone");
+  });
 
   test("a request that is to be sent once is not repeated on the next connection", async (t) => {
     const { client, line, mend } = await behindLine(t, node.port);
