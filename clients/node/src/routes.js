@@ -5,6 +5,8 @@
 
 /** The least time between two reloads of the slot map. */
 const REFRESH_MS = 250;
+/** If another reload is needed within this time, the last one has not helped. */
+const REPEATED_MS = 10_000;
 
 /** Options of the cache's own connections. By default ioredis waits for a Sentinel that hangs for ever, and 2 s for a socket to close. */
 export const IMPATIENT = { disconnectTimeout: 0, sentinelCommandTimeout: 2_000 };
@@ -12,7 +14,7 @@ export const IMPATIENT = { disconnectTimeout: 0, sentinelCommandTimeout: 2_000 }
 export class Routes {
   /** @type {any} */
   #client;
-  #refreshAt = 0;
+  #refreshAt = -Infinity;
 
   /** @param {Client} client */
   constructor(client) {
@@ -33,13 +35,14 @@ export class Routes {
   async refresh() {
     const client = this.#client;
     if (!("nodes" in client) || client.status !== "ready" || performance.now() < this.#refreshAt) return;
+    const isRepeated = performance.now() - this.#refreshAt < REPEATED_MS;
     this.#refreshAt = Infinity;
     const fails = () => new Promise((resolve) => client.refreshSlotsCache(resolve));
-    if ((await fails()) && (await this.#addStartupNodes())) await fails();
+    if ((isRepeated || (await fails())) && (await this.#addStartupNodes())) await fails();
     this.#refreshAt = performance.now() + REFRESH_MS;
   }
 
-  /** The client forgets the nodes that lead no shard, so all that it knows may hang. The next slot map removes these again. */
+  /** The client forgets the nodes that lead no shard, so all that it knows may hang or be partitioned. The next slot map removes these again. */
   async #addStartupNodes() {
     const client = this.#client;
     const nodes = await client.resolveStartupNodeHostnames().catch(() => []);
