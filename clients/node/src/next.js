@@ -13,12 +13,12 @@ import { within } from "./within.js";
 /** @import { CacheControl, Lookup } from "./next_build.js" */
 /** @import { Attempt } from "./next_pages.js" */
 /**
- * @typedef {{ entries: Entries, attempt: Attempt, revalidate: Entries["revalidate"], onError: (error: unknown) => void,
- *   outsideRender: <T>(call: () => T) => T }} Parts
+ * @typedef {{ entries: Entries, attempt: Attempt, onError: (error: unknown) => void, outsideRender: <T>(call: () => T) => T,
+ *   revalidate: (tags: string[], profile?: { expire?: number }) => Promise<void> }} Parts
  */
 
-/** Misses whose time one request remembers. Beyond them, data counts as old as the request. */
-const MAX_MISSES = 1_000;
+/** Reads whose time one request remembers. Beyond them, data counts as old as the request. */
+const MAX_READS = 1_000;
 /** How long after its start a server delays the end of a revalidation while it prepares its pages. */
 const MAX_HOLD_MS = 500;
 /** How long the workers of one build share a response that the application did not ask to cache. */
@@ -40,8 +40,13 @@ export function createHandlers(cache, { name = "next", ttlMs = 30 * 86_400_000, 
   const outsideRender = AsyncLocalStorage.snapshot();
   /** A page can be rendered without the cache, so a failure is a miss. @type {Attempt} */
   const attempt = (call) => outsideRender(() => within("the cluster", call(), timeoutMs).catch((error) => void onError(error)));
+  /** A deferred one must not throw: that would fail a Server Action after it has made its changes. @type {Parts["revalidate"]} */
+  const revalidate = (tags, profile) => outsideRender(async () => {
+    const isConfirmed = await entries.revalidate(tags, profile);
+    if (!isConfirmed) onError(new Error(`the cluster has not confirmed the revalidation of ${tags.join(", ")}; this process keeps trying`));
+  });
   /** @type {Parts} */
-  const parts = { entries, attempt, onError, outsideRender, revalidate: (tags, profile) => outsideRender(() => entries.revalidate(tags, profile)) };
+  const parts = { entries, attempt, onError, outsideRender, revalidate };
   return { CacheHandler: handlerClass(parts), useCacheHandler: useCacheHandler(parts) };
 }
 
@@ -75,8 +80,11 @@ function handlerClass(parts) {
   return class CacheHandler {
     /** Next.js makes a handler for each request. */
     #began = now();
-    /** Data is loaded after its miss, so an action's own revalidation does not void it. @type {Map<string, number>} */
-    #missedAt = new Map();
+    /**
+     * Data is loaded after its first read, so an action's earlier revalidation does not void it. Hits count too: they can start a refresh.
+     * @type {Map<string, number>}
+     */
+    #firstReadAt = new Map();
 
     /** @param {{ serverDistDir?: string }} context */
     constructor({ serverDistDir }) {
@@ -86,11 +94,11 @@ function handlerClass(parts) {
     /** @param {string} key @param {Lookup & { tags?: string[], softTags?: string[], revalidate?: number | false }} context */
     async get(key, context) {
       if (!isData(context.kind)) return outsideRender(() => pages().get(key, context));
-      const [askedAt, tags] = [now(), [...(context.tags ?? []), ...(context.softTags ?? [])]];
+      if (!this.#firstReadAt.has(key) && this.#firstReadAt.size < MAX_READS) this.#firstReadAt.set(key, now());
+      const tags = [...(context.tags ?? []), ...(context.softTags ?? [])];
       await site?.registering;
       const found = await attempt(async () => (await entries.find(`data:${key}`, tags)) ?? (site?.build.isRunning ? entries.find(ofBuild(key), tags) : undefined));
       if (found?.state === "fresh") return found.value;
-      if (!this.#missedAt.has(key) && this.#missedAt.size < MAX_MISSES) this.#missedAt.set(key, askedAt);
       return found?.state === "stale" ? asStale(found.value, context.revalidate) : null;
     }
 
@@ -99,7 +107,7 @@ function handlerClass(parts) {
       if (!isData(value?.kind)) return outsideRender(() => pages().set(key, value, context, this.#began));
       const { tags = [], cacheControl, isImplicitBuildTimeCache } = context;
       const [name, expire] = isImplicitBuildTimeCache ? [ofBuild(key), BUILD_DATA_SECONDS] : [`data:${key}`, cacheControl?.expire];
-      const began = this.#missedAt.get(key) ?? this.#began;
+      const began = this.#firstReadAt.get(key) ?? this.#began;
       await attempt(() => entries.set(name, { value, lastModified: Math.floor(now()), cacheControl }, { tags, began, expire }));
     }
 

@@ -31,7 +31,7 @@ export class Build {
   /** @type {any} */
   #manifest;
   #notFound = new Set();
-  /** @type {{ FileCache: any, lifetimes: any, tags: any, needsListedPages: boolean } | undefined} */
+  /** @type {{ FileCache: any, lifetimes: any, tags: any, listedKinds: unknown[] } | undefined} */
   #next;
 
   /** @param {string} serverDistDir @param {number} now @param {(error: unknown) => void} onError */
@@ -104,12 +104,12 @@ export class Build {
   }
 
   /**
-   * Whether Next.js answers a miss with 404: for the build's `notFound: true`, and in older versions under `dynamicParams = false`.
+   * Whether Next.js answers a miss with 404: for the build's `notFound: true`, and in older versions for a route that admits only listed paths.
    * @param {string} key @param {string} [kind]
    */
   isMissNotFound(key, kind) {
-    if (kind === "PAGES") return this.#notFound.has(pathOf(key));
-    if (kind !== "APP_PAGE" || !this.#next?.needsListedPages) return false;
+    if (kind === "PAGES" && this.#notFound.has(pathOf(key))) return true;
+    if (!this.#next?.listedKinds.includes(kind)) return false;
     const { routes, dynamicRoutes } = this.#manifest;
     return dynamicRoutes[routes[pathOf(key)]?.srcRoute]?.fallback === false;
   }
@@ -121,7 +121,7 @@ export class Build {
 
   /** Next.js 15 ignores an entry's lifetime, and gives a page of another server one second. @param {string} key @param {CacheControl} lifetime */
   setLifetime(key, lifetime) {
-    this.#next?.lifetimes.set(key.startsWith("/route-cache/") ? key : key.replace(/\/index$/, "") || "/", lifetime);
+    this.#next?.lifetimes?.set(key.startsWith("/route-cache/") ? key : key.replace(/\/index$/, "") || "/", lifetime);
   }
 
   /** Makes Next.js serve pages with `STALE_TAG` while it renders them again; false if this version cannot. */
@@ -139,11 +139,12 @@ export class Build {
     this.#notFound = new Set(this.#manifest.notFoundRoutes);
     const load = createRequire(`${this.#folder}/`);
     const [major, minor] = load("next/package.json").version.split(".").map(Number);
+    const isBefore = (/** @type {number[]} */ ...version) => (major - version[0] || minor - version[1]) < 0;
     this.#next = {
       FileCache: load(`${INTERNALS}file-system-cache.js`).default,
-      lifetimes: new (load(`${INTERNALS}shared-cache-controls.external.js`).SharedCacheControls)(this.#manifest),
+      lifetimes: isBefore(15, 4) ? undefined : new (load(`${INTERNALS}shared-cache-controls.external.js`).SharedCacheControls)(this.#manifest),
       tags: load(`${INTERNALS}tags-manifest.external.js`),
-      needsListedPages: major < 16 || (major === 16 && minor < 5),
+      listedKinds: isBefore(15, 4) ? ["APP_PAGE", "APP_ROUTE", "PAGES"] : isBefore(16, 5) ? ["APP_PAGE"] : [],
     };
   }
 

@@ -5,7 +5,7 @@
 // Tokens are read after the render, so a tag that was revalidated during it would look current. Such an entry is not stored.
 //
 // A revalidation with a profile only makes entries stale. So a tag has a second key, which only an immediate expiry changes: an entry
-// whose first token is outdated is stale while its second matches. Neither kind of revalidation reads, so neither can undo the other.
+// whose first token is outdated is stale while its second matches. Both kinds write only new tokens, so neither can undo the other.
 import { randomUUID } from "node:crypto";
 import { deserialize, serialize } from "node:v8";
 import { LRUCache } from "lru-cache";
@@ -14,7 +14,7 @@ import { History } from "./next_history.js";
 /** @import { NearCache } from "../index.js" */
 /**
  * `at`: when it was revalidated, by its writer's clock; 0: not since the key was created, nor after `quietSince`.
- * `staleUntil`: how long older entries may still be served.
+ * `staleUntil`: how long older entries may still be served; 0 after an immediate expiry.
  * @typedef {{ token: string, at: number, quietSince?: number, staleUntil?: number }} Tag
  */
 /** @typedef {{ token: string | undefined, seenAt: number, changedAt: number, staleUntil: number }} Seen A tag as this process last read it. */
@@ -102,18 +102,29 @@ export class Entries {
   }
 
   /**
-   * Fails unless the cluster has the revalidation.
+   * False if the revalidation is deferred.
    * @param {string[]} tags @param {{ expire?: number }} [profile] `expire`: for how many seconds stale entries may be served.
    */
   async revalidate(tags, profile) {
-    const at = this.#now();
     const staleMs = profile ? Math.min((profile.expire ?? Infinity) * 1_000, this.#ttlMs) : 0;
-    const names = staleMs > 0 ? tags : withExpiries(tags);
+    const names = staleMs > 0 ? [...tags, ...(await this.#missedExpiries(tags))] : withExpiries(tags);
+    const at = this.#now();
     const outcomes = await Promise.all(names.flatMap((name) => {
-      const tag = { token: randomUUID(), at, staleUntil: staleMs > 0 && canBeStale(name) ? at + staleMs : undefined };
+      const tag = { token: randomUUID(), at, staleUntil: staleMs > 0 && canBeStale(name) ? at + staleMs : 0 };
       return [this.#cache.set(this.#tagKey(name), tag, { ttlMs: this.#ttlMs }), this.history.record(name, at)];
     }));
-    if (outcomes.includes("later")) throw new Error(`the cluster has not confirmed the revalidation of ${tags.join(", ")}; this process keeps trying`);
+    return !outcomes.includes("later");
+  }
+
+  /**
+   * The adapter's first release expires a tag by its first key alone, and writes no `staleUntil`. Unless the second key changes when
+   * that is overwritten, the expired entries return as stale. A tag that cannot be read may be such a one.
+   * @param {string[]} tags
+   */
+  async #missedExpiries(tags) {
+    const isMissed = (/** @type {Tag | null | undefined} */ tag) => Boolean(tag?.at) && tag?.staleUntil === undefined;
+    const missed = await Promise.all(tags.map((tag) => canBeStale(tag) && this.#cache.get(this.#tagKey(tag)).then(isMissed, () => true)));
+    return tags.filter((_, n) => missed[n]).map(expiryOf);
   }
 
   /** @param {Tokens} tokens @returns {Promise<State>} */

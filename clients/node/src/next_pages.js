@@ -19,6 +19,9 @@ const PREPARED_AT_ONCE = 16;
 /** @returns {LRUCache<string, Page>} */
 const pageCache = () => new LRUCache({ maxSize: MAX_BYTES, sizeCalculation: (page) => serialize(page).length });
 
+/** The kind of lookup that finds a value. @param {any} value @returns {string} */
+const kindOf = (value) => (!value || value.kind === "REDIRECT" ? "PAGES" : value.kind);
+
 /** @param {any} value @returns {string[]} */
 const tagsOf = (value) => value?.headers?.[TAGS_HEADER]?.split(",") ?? [];
 
@@ -97,8 +100,7 @@ export class Pages {
     const { cacheControl } = context;
     const tags = tagsOf(value).filter((tag) => tag !== STALE_TAG);
     const page = { value: tags.length ? withTags(value, tags) : value, lastModified: Math.floor(this.#now()), cacheControl };
-    const kind = !value || value.kind === "REDIRECT" ? "PAGES" : value.kind;
-    const built = await this.#fromBuild(key, { kind, ...context });
+    const built = await this.#fromBuild(key, { kind: kindOf(value), ...context });
     this.#remember(key, page);
     await this.#attempt(() => Promise.all([
       this.#entries.set(this.#nameOf(key), page, { tags: [...(context.tags ?? []), ...tags], began, expire: cacheControl?.expire }),
@@ -145,7 +147,7 @@ export class Pages {
 
   /** @param {string} key @param {Page} page */
   #remember(key, page) {
-    if (!this.#build.isMissNotFound(key, page.value?.kind === "APP_PAGE" ? "APP_PAGE" : "PAGES")) return;
+    if (!this.#build.isMissNotFound(key, kindOf(page.value))) return;
     if (page.lastModified > (this.#latest.get(key)?.lastModified ?? 0)) this.#latest.set(key, page);
   }
 

@@ -32,14 +32,15 @@ const FILES = {
     exports.areTagsStale = (tags, time) => tags.some((tag) => exports.tagsManifest.get(tag)?.stale > time);`,
   "BUILD_ID": "build",
   "prerender-manifest.json": {
-    routes: { "/a": {}, "/b": {}, "/old": {}, "/listed/1": { srcRoute: "/listed/[id]" } },
-    dynamicRoutes: { "/listed/[id]": { fallback: false }, "/post/[id]": { fallback: null } },
+    routes: { "/a": {}, "/b": {}, "/old": {}, "/listed/1": { srcRoute: "/listed/[id]" }, "/known/1": { srcRoute: "/known/[id]" } },
+    dynamicRoutes: { "/listed/[id]": { fallback: false }, "/known/[id]": { fallback: false }, "/post/[id]": { fallback: null } },
     notFoundRoutes: ["/absent"],
   },
   "server/app/a.meta": page("built"),
   "server/app/b.meta": page("built", "stock"),
   "server/app/listed/1.meta": page("built"),
   "server/app/post/[id].meta": { ...page(""), postponed: "5:statecached data" },
+  "server/app/known/1.meta": { ...PAGES, html: "built" },
   "server/app/old.meta": { ...PAGES, html: "built" },
   "server/app/old/[id].meta": { ...PAGES, html: "fallback" },
 };
@@ -48,6 +49,7 @@ const FILES = {
 function application(t, { version = "16.5.0", deploymentId, name = randomUUID() } = {}) {
   const built = join(root, randomUUID());
   const files = { ...FILES, "node_modules/next/package.json": { version }, "required-server-files.json": { config: { deploymentId } } };
+  if (version < "15.4") delete files[`${INTERNALS}/shared-cache-controls.external.js`];
   for (const [file, content] of Object.entries(files)) {
     mkdirSync(dirname(join(built, file)), { recursive: true });
     writeFileSync(join(built, file), typeof content === "string" ? content : JSON.stringify(content));
@@ -63,6 +65,7 @@ function application(t, { version = "16.5.0", deploymentId, name = randomUUID() 
   };
   return {
     name,
+    cache: shared,
     start,
     /** A server that has finished its work in the background. */
     async startFirst() {
@@ -155,6 +158,16 @@ test("Next.js 15 gets no miss under dynamicParams = false, and learns the lifeti
   assert.equal(await other.html("/listed/2"), undefined);
 });
 
+test("Next.js 15.0 gets prerendered pages, and no miss under fallback: false", async (t) => {
+  const app = application(t, { version: "15.0.0" });
+  const { request, html } = await app.startFirst();
+  await request().set("/known/1", { ...PAGES, html: "new" }, { cacheControl: { revalidate: 60 } });
+  assert.equal(await html("/known/1", PAGES), "new");
+  await app.evict("page");
+  const expired = await request().get("/known/1", PAGES);
+  assert.deepEqual([expired.value.html, expired.lastModified], ["new", -1]);
+});
+
 const result = async () => ({ value: new Blob(["a"]).stream(), tags: ["sale"], stale: 1, timestamp: performance.timeOrigin + performance.now(), expire: 600, revalidate: 60 });
 
 test("a revalidation with a profile makes entries stale until it expires, and undoes no expiry", async (t) => {
@@ -178,13 +191,28 @@ test("a revalidation with a profile makes entries stale until it expires, and un
   }
 });
 
-test("a deferred revalidation fails, and takes effect when the cluster is back", async (t) => {
+test("a revalidation with a profile does not bring back what the first release of the adapter has expired", async (t) => {
+  const app = application(t);
+  const { request, html } = await app.startFirst();
+  await request().set("/c", page("old"), {});
+  await app.cache.set(`${app.name}:tag:sale`, { token: randomUUID(), at: performance.timeOrigin + performance.now() });
+  await request().revalidateTag("sale", { expire: 600 });
+  assert.deepEqual([await html("/a"), await html("/c")], [undefined, undefined]);
+
+  await request().set("/c", page("new"), {});
+  await request().revalidateTag("sale", { expire: 600 });
+  assert.equal(await html("/c"), "new");
+});
+
+test("a deferred revalidation is reported without failing the request, and takes effect when the cluster is back", async (t) => {
   const app = application(t);
   const [connected, outage] = [app.start(), await unreachable(t)];
   await connected.functions.set("key", result());
-  const { functions, request } = app.start(outage);
-  await assert.rejects(functions.updateTags(["sale"]), /has not confirmed the revalidation of sale/);
-  await assert.rejects(request().revalidateTag("stock"), /has not confirmed/);
+  const errors = [];
+  const { functions, request } = app.start({ ...outage, onError: (error) => errors.push(error.message) });
+  await functions.updateTags(["sale"]);
+  await request().revalidateTag("stock", { expire: 600 });
+  assert.match(errors.join(), /has not confirmed the revalidation of sale.*has not confirmed the revalidation of stock/);
   assert.ok(await connected.functions.get("key"));
   outage.mend();
   await eventually(async () => !(await connected.functions.get("key")), "the revalidation arrives");
@@ -197,6 +225,17 @@ test("data that an action loads after its own revalidation is stored", async (t)
   assert.equal(await action.get("hash", FETCH), null);
   await action.set("hash", DATA, FETCH);
   assert.deepEqual((await request().get("hash", FETCH))?.value, DATA);
+});
+
+test("a refresh that a revalidation overtakes is not stored, even if its request then misses the same data", async (t) => {
+  const { request } = application(t).start();
+  await request().set("hash", DATA, FETCH);
+  const action = request();
+  assert.ok(await action.get("hash", FETCH)); // Next.js finds it too old, and starts a refresh
+  await action.revalidateTag("sale");
+  assert.equal(await action.get("hash", FETCH), null);
+  await action.set("hash", DATA, FETCH);
+  assert.equal(await request().get("hash", FETCH), null);
 });
 
 test("deployments with the same BUILD_ID share no pages", async (t) => {
