@@ -40,11 +40,8 @@ export function createHandlers(cache, { name = "next", ttlMs = 30 * 86_400_000, 
   const outsideRender = AsyncLocalStorage.snapshot();
   /** A page can be rendered without the cache, so a failure is a miss. @type {Attempt} */
   const attempt = (call) => outsideRender(() => within("the cluster", call(), timeoutMs).catch((error) => void onError(error)));
-  /** A deferred one must not throw: that would fail a Server Action after it has made its changes. @type {Parts["revalidate"]} */
-  const revalidate = (tags, profile) => outsideRender(async () => {
-    const isConfirmed = await entries.revalidate(tags, profile);
-    if (!isConfirmed) onError(new Error(`the cluster has not confirmed the revalidation of ${tags.join(", ")}; this process keeps trying`));
-  });
+  /** @type {Parts["revalidate"]} */
+  const revalidate = (tags, profile) => outsideRender(() => entries.revalidate(tags, profile));
   /** @type {Parts} */
   const parts = { entries, attempt, onError, outsideRender, revalidate };
   return { CacheHandler: handlerClass(parts), useCacheHandler: useCacheHandler(parts) };

@@ -102,7 +102,7 @@ export class Entries {
   }
 
   /**
-   * False if the revalidation is deferred.
+   * Fails unless the cluster has the revalidation: until then the other servers go on serving the old entries.
    * @param {string[]} tags @param {{ expire?: number }} [profile] `expire`: for how many seconds stale entries may be served.
    */
   async revalidate(tags, profile) {
@@ -113,7 +113,7 @@ export class Entries {
       const tag = { token: randomUUID(), at, staleUntil: staleMs > 0 && canBeStale(name) ? at + staleMs : 0 };
       return [this.#cache.set(this.#tagKey(name), tag, { ttlMs: this.#ttlMs }), this.history.record(name, at)];
     }));
-    return !outcomes.includes("later");
+    if (outcomes.includes("later")) throw new Error(`the cluster has not confirmed the revalidation of ${tags.join(", ")}; this process keeps trying`);
   }
 
   /**

@@ -204,15 +204,13 @@ test("a revalidation with a profile does not bring back what the first release o
   assert.equal(await html("/c"), "new");
 });
 
-test("a deferred revalidation is reported without failing the request, and takes effect when the cluster is back", async (t) => {
+test("a deferred revalidation fails, and takes effect when the cluster is back", async (t) => {
   const app = application(t);
   const [connected, outage] = [app.start(), await unreachable(t)];
   await connected.functions.set("key", result());
-  const errors = [];
-  const { functions, request } = app.start({ ...outage, onError: (error) => errors.push(error.message) });
-  await functions.updateTags(["sale"]);
-  await request().revalidateTag("stock", { expire: 600 });
-  assert.match(errors.join(), /has not confirmed the revalidation of sale.*has not confirmed the revalidation of stock/);
+  const { functions, request } = app.start(outage);
+  await assert.rejects(functions.updateTags(["sale"]), /has not confirmed the revalidation of sale/);
+  await assert.rejects(request().revalidateTag("stock", { expire: 600 }), /has not confirmed the revalidation of stock/);
   assert.ok(await connected.functions.get("key"));
   outage.mend();
   await eventually(async () => !(await connected.functions.get("key")), "the revalidation arrives");
