@@ -225,7 +225,11 @@ impl NearCache {
             unheard: told,
         };
         let recovering = Arc::new(Recovering::with(fetching.clone(), newest));
-        let tasks = Mutex::new(vec![tokio::spawn(follower.run()), tokio::spawn(recovering.clone().run())]);
+        let tasks = Mutex::new(vec![
+            tokio::spawn(follower.run()),
+            tokio::spawn(recovering.clone().run()),
+            tokio::spawn(fetching.clone().probe()),
+        ]);
         let loading = Arc::new(Loading::new(recovering, events.clone()));
         Ok(NearCache {
             shared: Arc::new(Shared { fetching, loading, starts, events, syncing, tasks }),

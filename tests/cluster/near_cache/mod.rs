@@ -8,6 +8,7 @@ mod faults;
 mod loading;
 mod many;
 mod newest;
+mod outages;
 mod reads;
 mod starting;
 mod stores;

@@ -377,6 +377,11 @@ impl L1 {
         self.cursor(owner?)
     }
 
+    /// The shard that owns a slot, as far as is known.
+    pub(crate) fn owner_of(&self, slot: u16) -> Option<u32> {
+        self.stripe(slot).lock().slots[slot as usize / STRIPES].owner
+    }
+
     /// Whether every change of this key since then has been told by name.
     pub fn is_told_since(&self, key: &[u8], known: Position) -> bool {
         let (stripe, place) = self.place(key);

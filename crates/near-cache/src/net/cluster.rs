@@ -18,11 +18,12 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::redirect::Redirect;
-use slotcast_wire::slot::SLOTS;
+use slotcast_wire::slot::{SLOTS, slot_of};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::Error;
 use crate::net::connection::{Answer, Connection, Lost, request};
+use crate::net::gate::Gate;
 use crate::options::Options;
 
 /// Of the pauses between attempts: the first is up to this, each may be twice as long as the one before.
@@ -51,6 +52,8 @@ pub enum Kind {
 /// See the module's documentation.
 #[derive(Debug)]
 pub struct Cluster {
+    /// Fails the requests for shards that are down.
+    pub gate: Gate,
     options: Options,
     /// The node of each slot, as the cluster names it; an empty name: not known.
     slots: Mutex<Vec<Arc<str>>>,
@@ -91,14 +94,25 @@ impl Cluster {
     pub fn new(options: Options) -> Self {
         let slots = Mutex::new(vec![Arc::from(""); SLOTS]);
         let (nodes, refreshed, standalone) = Default::default();
-        Self { options, slots, nodes, refreshed, standalone }
+        Self { gate: Gate::new(options.timeout), options, slots, nodes, refreshed, standalone }
     }
 
     /// Brings a request to the node that serves `slot`. The time is when the attempt that was answered began.
     pub async fn request(&self, slot: u16, kind: Kind, words: &[&[u8]]) -> Outcome {
+        let ticket = self.gate.ticket(slot, || {
+            let key = words.iter().skip(1).copied().find(|word| slot_of(word) == slot);
+            request(&[b"GET", key.unwrap_or_default()])
+        });
+        let outcome = self.attempts(slot, kind, words).await;
+        ticket.end(&outcome);
+        outcome
+    }
+
+    async fn attempts(&self, slot: u16, kind: Kind, words: &[&[u8]]) -> Outcome {
         let deadline = Instant::now() + self.options.timeout;
         let (mut pause, mut redirects, mut node) = (FIRST_PAUSE, 0, self.node_of(slot));
         loop {
+            self.gate.admit(slot)?;
             let begun = Instant::now();
             let answer = match timeout_at(deadline, self.ask(&node, request(words))).await {
                 Ok(answer) => answer,
@@ -124,22 +138,37 @@ impl Cluster {
             sleep(pause_now).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
             // Where it isn't told, what is known is tried again.
-            let _ = self.refresh(deadline).await;
+            let _ = timeout_at(deadline, self.refresh(deadline)).await;
+            if Instant::now() >= deadline {
+                return Err(Error::Unserved(why));
+            }
             (node, redirects) = (self.node_of(slot), 0);
         }
     }
 
     /// Brings reads to the nodes that serve their slots, each node's in one go. `each` is called with a read's place among
     /// them and what became of it, once for each of them, as soon as its node has answered.
-    pub async fn read_all(&self, reads: &[(u16, Vec<u8>)], each: impl FnMut(usize, Outcome) + Send) {
+    pub async fn read_all(&self, reads: &[(u16, Vec<u8>)], mut each: impl FnMut(usize, Outcome) + Send) {
         let deadline = Instant::now() + self.options.timeout;
         let (mut pause, mut redirects) = (FIRST_PAUSE, 0);
-        let each = Mutex::new(each);
+        let mut tickets = Vec::with_capacity(reads.len());
+        for (slot, read) in reads {
+            tickets.push(Some(self.gate.ticket(*slot, || read.clone())));
+        }
+        let each = Mutex::new(|place: usize, outcome: Outcome| {
+            if let Some(ticket) = tickets[place].take() {
+                ticket.end(&outcome);
+            }
+            each(place, outcome);
+        });
         let mut left: Vec<usize> = (0..reads.len()).collect();
         while !left.is_empty() {
             let mut nodes: HashMap<Arc<str>, Vec<usize>> = HashMap::new();
             for place in left {
-                nodes.entry(self.node_of(reads[place].0)).or_default().push(place);
+                match self.gate.admit(reads[place].0) {
+                    Ok(()) => nodes.entry(self.node_of(reads[place].0)).or_default().push(place),
+                    Err(error) => each.lock()(place, Err(error)),
+                }
             }
             let asked = nodes.iter().map(|(node, places)| self.read_at(node, reads, places, deadline, &each));
             let unread: Vec<Unread> = join_all(asked).await.into_iter().flatten().collect();
@@ -155,7 +184,7 @@ impl Cluster {
             }
             sleep(pause_now).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
-            let _ = self.refresh(deadline).await; // or what is known is tried again
+            let _ = timeout_at(deadline, self.refresh(deadline)).await; // or what is known is tried again
             redirects = 0;
         }
     }
@@ -195,6 +224,15 @@ impl Cluster {
             }
         }
         left
+    }
+
+    /// Whether a slot's shard answers a read. That takes a connection of its own: a node holds a request for a shard without a leader,
+    /// and with it all that follow on the connection, also those for other shards.
+    pub async fn answers(&self, slot: u16, read: Vec<u8>) -> bool {
+        let node = self.node_of(slot);
+        let Ok(connection) = Connection::open(&self.options.way(&node)).await else { return false };
+        let answer = connection.ask(read).await.map_err(|lost| (lost, String::new()));
+        matches!(judge(answer, Kind::Read, &node), Next::Done(_) | Next::Fail(_))
     }
 
     /// Sends a request to one node.

@@ -1,10 +1,14 @@
 //! One connection to a node, shared by all who ask: requests go out as they come, replies are matched in order.
 //!
 //! A task owns the socket. How many requests may be under way is bounded by permits that travel with the requests; who
-//! finds none left waits. If the connection ends, every request learns whether it may have reached the node.
+//! finds none left waits. If the connection ends, every request learns whether it may have reached the node. A request whose
+//! future is dropped before its first byte is written is never sent.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -113,7 +117,29 @@ struct Link {
     socket: Socket,
     queue: mpsc::Receiver<Asked>,
     output: BytesMut,
-    waiting: VecDeque<(oneshot::Sender<Result<Answer, Lost>>, OwnedSemaphorePermit)>,
+    waiting: VecDeque<Waiting>,
+}
+
+/// A request that is in the output, or was written.
+struct Waiting {
+    length: usize,
+    reply: oneshot::Sender<Result<Answer, Lost>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// Takes the requests that nobody waits for out of the output, except one that is partly written; whether there were any.
+fn withdraw(output: &mut BytesMut, waiting: &mut VecDeque<Waiting>) -> bool {
+    let (before, mut end) = (waiting.len(), output.len());
+    for at in (0..before).rev() {
+        let Some(start) = end.checked_sub(waiting[at].length) else { break };
+        if waiting[at].reply.is_closed() {
+            output.copy_within(end.., start);
+            output.truncate(output.len() - (end - start));
+            waiting.remove(at);
+        }
+        end = start;
+    }
+    waiting.len() < before
 }
 
 impl Link {
@@ -124,17 +150,22 @@ impl Link {
         while let Ok(asked) = self.queue.try_recv() {
             let _ = asked.reply.send(Err(Lost::Unsent));
         }
-        self.waiting.drain(..).for_each(|(reply, _)| drop(reply.send(Err(Lost::Sent))));
+        self.waiting.drain(..).for_each(|waiting| drop(waiting.reply.send(Err(Lost::Sent))));
     }
 
     async fn serve(&mut self) -> std::io::Result<()> {
         let mut heard = Instant::now();
         loop {
             let Link { socket, queue, output, waiting } = self;
-            let has_room = output.len() < MAX_GATHERED;
+            let (has_room, is_idle) = (output.len() < MAX_GATHERED, waiting.is_empty());
+            // Checked at each poll: the socket may have taken nothing for seconds.
+            let exchange = poll_fn(|task| match withdraw(output, waiting) {
+                true => Poll::Ready(None),
+                false => pin!(socket.exchange(output)).poll(task).map(Some),
+            });
             tokio::select! {
-                exchanged = socket.exchange(output) => {
-                    let has_come = exchanged?;
+                exchanged = exchange => {
+                    let Some(has_come) = exchanged.transpose()? else { continue };
                     // Who takes of a long request only as it can isn't silent.
                     if has_come || !self.output.is_empty() {
                         heard = Instant::now();
@@ -145,12 +176,12 @@ impl Link {
                 }
                 asked = queue.recv(), if has_room => {
                     let Some(asked) = asked else { return Ok(()) };
-                    if waiting.is_empty() {
+                    if is_idle {
                         heard = Instant::now();
                     }
                     self.send(asked);
                 }
-                _ = sleep_until(heard + SILENCE), if !waiting.is_empty() => return Ok(()),
+                _ = sleep_until(heard + SILENCE), if !is_idle => return Ok(()),
             }
         }
     }
@@ -159,7 +190,7 @@ impl Link {
         let mut next = Some(first);
         while let Some(Asked { request, reply, permit }) = next {
             self.output.extend_from_slice(&request);
-            self.waiting.push_back((reply, permit));
+            self.waiting.push_back(Waiting { length: request.len(), reply, _permit: permit });
             next = if self.output.len() < MAX_GATHERED { self.queue.try_recv().ok() } else { None };
         }
     }
@@ -174,10 +205,45 @@ impl Link {
                 frame => Answer { frame, stamp: None },
             };
             let unasked = || std::io::Error::other("a reply to nothing");
-            let (reply, _) = self.waiting.pop_front().ok_or_else(unasked)?;
+            let Waiting { reply, .. } = self.waiting.pop_front().ok_or_else(unasked)?;
             // Whoever asked may have given up.
             let _ = reply.send(Ok(answer));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::options::Options;
+
+    #[tokio::test]
+    async fn a_request_that_is_dropped_before_it_is_written_is_never_sent() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let way = Options::new([address.clone()]).way(&address);
+        let greet = async {
+            let (mut node, _) = listener.accept().await.unwrap();
+            node.write_all(b"+OK\r\n+OK\r\n").await.unwrap();
+            node
+        };
+        let (connection, mut node) = tokio::join!(Connection::open(&way), greet);
+        let connection = connection.unwrap();
+        // More than the socket takes while the node reads nothing.
+        let _large = connection.send(vec![b'.'; 32 << 20]).await.unwrap();
+        assert!(timeout(Duration::from_millis(20), connection.ask(b"dropped".to_vec())).await.is_err());
+        let last = connection.send(b"last".to_vec()).await.unwrap();
+        let mut seen = Vec::new();
+        while !seen.ends_with(b"last") {
+            assert!(node.read_buf(&mut seen).await.unwrap() > 0);
+        }
+        assert!(seen.ends_with(b".last"));
+        node.write_all(b":1\r\n:2\r\n").await.unwrap();
+        assert_eq!(last.await.unwrap().unwrap().frame, Frame::Integer(2));
     }
 }

@@ -24,7 +24,8 @@ use crate::memory::l1::{Found, L1, Value};
 use crate::net::breaker::{Breaker, SOMEWHERE};
 use crate::net::cluster::{Cluster, Kind};
 use crate::net::connection::{Answer, request};
-use crate::policy::Policy;
+use crate::net::probe;
+use crate::policy::{Age, Policy};
 use crate::read::flights::{Flights, Join, Place};
 use crate::read::lease::Awaited;
 use crate::write::recovery::Recovery;
@@ -126,6 +127,24 @@ impl Fetching {
         self.l1.hit(key, self.coarse.at_most().unwrap_or_else(|| self.now()))
     }
 
+    /// Finds out when shards that do not answer are back, for ever.
+    pub(crate) async fn probe(self: Arc<Self>) {
+        probe::run(&self.cluster, self.l1.clone(), &self.breaker).await;
+    }
+
+    /// What an entry is good for. One that was loaded in an outage is as fresh as the start of its load, though no quorum confirms it.
+    pub(crate) fn age(&self, key: &[u8], found: &Found, policy: &Policy, now: Duration) -> Age {
+        let age = policy.age(found, self.max_staleness, now);
+        if age != Age::Gone {
+            return age;
+        }
+        let verified_at = self.recovery.lock().loaded_since(key);
+        match policy.age(&Found { verified_at, ..found.clone() }, self.max_staleness, now) {
+            Age::Fresh | Age::Due => Age::Unheard,
+            age => age,
+        }
+    }
+
     /// One key.
     pub async fn read(self: &Arc<Self>, key: &[u8]) -> Result<Read, Error> {
         match self.look(key) {
@@ -221,7 +240,7 @@ impl Fetching {
             Some(found) => (Missed::Unverified, Some(found)),
             None => (Missed::Absent, None),
         };
-        let may_be_served = |found: &Found| self.policy.age(found, self.max_staleness, now).is_stale();
+        let may_be_served = |found: &Found| self.age(key, found, &self.policy, now).is_stale();
         let fallback = found.filter(may_be_served);
         if let Some(found) = &fallback
             && !self.breaker.admits(self.shard_of(key), now)
@@ -334,8 +353,10 @@ impl Fetching {
         }
         let value = self.value(there.clone(), answer.stamp, asked);
         let expires_at = value.as_ref().and_then(|value| value.expires_at);
-        if let Some(value) = value {
-            self.l1.fill(key, value);
+        match value {
+            Some(value) => _ = self.l1.fill(key, value),
+            // What is here may be older than what this read returns.
+            None => self.l1.forget(key),
         }
         Ok(Fetched { found: found(there, expires_at), own: None })
     }

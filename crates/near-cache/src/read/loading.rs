@@ -29,7 +29,7 @@ use crate::policy::{Age, Policy};
 use crate::read::fetching::{Fetching, count};
 use crate::read::flights::{Flights, Lead, Place};
 use crate::read::lease::{Lease, Turn};
-use crate::write::recovering::{Begun, Recovering, Write};
+use crate::write::recovering::{Begun, Recovering, Sent, Write};
 
 /// A loader that takes longer is given up.
 const LONGEST_LOAD: Duration = Duration::from_secs(60);
@@ -186,11 +186,12 @@ impl Loading {
 
     /// What is here; that the cluster has no such key says nothing of the source.
     fn look(&self, key: &[u8], policy: &Policy, readable: Readable, now: Duration) -> Here {
-        let Fetching { l1, max_staleness, .. } = &*self.fetching;
+        let l1 = &self.fetching.l1;
         let Some(found) = l1.find(key, now) else {
             return Here { content: None, age: Age::Gone, vouched_for: false };
         };
-        let (age, vouched_for) = (policy.age(&found, *max_staleness, now), l1.is_vouched_for(&found, now));
+        let (age, vouched_for) =
+            (self.fetching.age(key, &found, policy, now), l1.is_vouched_for(&found, now));
         let content = found.content.filter(readable);
         let age = if content.is_none() { Age::Gone } else { age };
         Here { content, age, vouched_for }
@@ -280,6 +281,7 @@ impl Task {
             Err(loaded) => return lead.land(loaded),
         };
         let begun = self.begin(&key).await;
+        let since = self.loading.fetching.now();
         count(&self.loading.loads);
         let outcome = match timeout(LONGEST_LOAD, work).await {
             Ok(outcome) => outcome.and_then(|brought| self.load.outcome(brought)),
@@ -289,7 +291,7 @@ impl Task {
         match outcome {
             Ok(content) => {
                 lead.tell(Ok((content.clone(), From::Source)));
-                self.keep(&key, content, begun).await;
+                self.keep(&key, content, begun, since).await;
                 drop(lead); // who hears of it and reads the key is not to join this load
             }
             Err(error) => {
@@ -385,7 +387,7 @@ impl Task {
     }
 
     /// Brings a loaded value to the cluster, and keeps it here.
-    async fn keep(&self, key: &Bytes, content: Option<Content>, begun: Begun) {
+    async fn keep(&self, key: &Bytes, content: Option<Content>, begun: Begun, since: Duration) {
         let Task { loading, policy, load, .. } = self;
         let Said { ttl, is_made_up, .. } = *load.0.lock();
         let usual = if content.is_some() { policy.ttl } else { policy.absent_ttl };
@@ -396,8 +398,13 @@ impl Task {
         let content = Some(content.unwrap_or_else(|| Content::from(Bytes::new())));
         let lifetime = policy.lifetime(ttl, rand::rng().random());
         let begun = Begun { at: begun.at.filter(|_| !is_made_up), ..begun };
+        let Fetching { l1, recovery, .. } = &*loading.fetching;
+        recovery.lock().outdate_load(l1, key, since);
         // Who waits has the value; if it can't be kept, the next one loads it again.
         let kept = loading.recovering.bring(key, Write { content, lifetime, begun: Some(begun) }).await;
+        if kept == Ok(Sent::Later) {
+            recovery.lock().note_load(key, since);
+        }
         if let Err(error @ Error::Refused(_)) = kept {
             loading.events.reporter.report(Doing::Keeping, Some(key), error);
         }

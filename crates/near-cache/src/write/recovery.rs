@@ -61,6 +61,8 @@ pub struct Intent {
     /// So often the key has changed since, as far as is known: see the third rule. [`UNKNOWN`]: nobody can tell.
     pub changes: u32,
     is_loaded: bool,
+    /// When its load began, once a loaded value has to wait.
+    loaded_since: Option<Duration>,
     /// It has taken the place of another one: see the fifth rule.
     is_heir: bool,
     /// It competes by its time, `since`, under newest wins.
@@ -197,6 +199,7 @@ impl Recovery {
             expires_at,
             changes: 0,
             is_loaded: loaded_at.is_some(),
+            loaded_since: None,
             is_heir: replaced.is_some(),
             is_timed: false,
             may_arrive: true,
@@ -382,6 +385,26 @@ impl Recovery {
     pub fn waiting(&self, key: &[u8], now: Duration) -> Option<(Option<Content>, bool)> {
         let intent = self.intents.get(key).filter(|intent| intent.stage != Stage::First)?;
         Some((intent.content.clone().filter(|_| now < intent.expires_at), intent.changes > 0))
+    }
+
+    /// When the load began whose value waits for this key.
+    pub(crate) fn loaded_since(&self, key: &[u8]) -> Option<Duration> {
+        self.intents.get(key)?.loaded_since
+    }
+
+    /// The value of a load that began `since` has to wait.
+    pub(crate) fn note_load(&mut self, key: &[u8], since: Duration) {
+        if let Some(intent) = self.intents.get_mut(key).filter(|intent| intent.is_loaded) {
+            intent.loaded_since.get_or_insert(since);
+        }
+    }
+
+    /// A load that began `since` has ended: an earlier one's value makes room.
+    pub(crate) fn outdate_load(&mut self, l1: &L1, key: &Bytes, since: Duration) {
+        if self.loaded_since(key).is_some_and(|earlier| earlier < since) {
+            self.remove(key);
+            l1.forget(key);
+        }
     }
 
     /// Whether somebody has a newer value for a key than what is being loaded.
