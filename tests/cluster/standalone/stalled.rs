@@ -47,7 +47,9 @@ fn a_replica_that_halts_keeps_no_request_waiting() {
     // All but the first of them come after the halt, and before anybody has noticed it.
     Plain::at(&cluster, halts + 1).says("SET k poison; XADD stream 1-1 f v; LPUSH jobs job", "OK; 1-1; 1");
     assert_eq!([worker.next(), reader.next()], ["[jobs job]", "[[stream [[1-1 [f v]]]]]"]);
-    assert!(log_reader.0.next().is_none_or(|reply| reply.to_string() == "(nil)"));
+    // It ends without news, unless a mirror has taken the replica's place.
+    let news = log_reader.0.next().map(|reply| super::shown(&reply));
+    assert!(news.as_ref().is_none_or(|news| news == "(nil)" || news.contains("key jobs")), "{news:?}");
     [subscriber, tracker].into_iter().for_each(until_closed);
 }
 
