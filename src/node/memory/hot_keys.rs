@@ -15,6 +15,7 @@ use slotcast_base::id::{GroupId, NodeId};
 use slotcast_keyspace::memory::slot::Position;
 use slotcast_keyspace::reclaim::eviction::First;
 use slotcast_keyspace::reclaim::shared_uses::{merge, put};
+use slotcast_keyspace::reclaim::tokens::is_token;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::Lane;
 use slotcast_shard::Shard;
@@ -84,9 +85,10 @@ fn receive(server: &Server, mut message: &[u8]) -> Result<(), Malformed> {
 
 fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<(GroupId, u32), Sweeps>) {
     let live = server.context.config.live();
-    let goes_by_uses = policy(live.maxmemory_policy)
-        .is_some_and(|policy| !matches!(policy.first, First::Random | First::Soonest));
-    let Some(view) = server.context.view().filter(|_| goes_by_uses && server.limits_memory(&live)) else {
+    let Some(policy) = policy(live.maxmemory_policy) else { return };
+    // These policies look at no other key's uses.
+    let only_tokens = matches!(policy.first, First::Random | First::Soonest);
+    let Some(view) = server.context.view().filter(|_| server.limits_memory(&live)) else {
         return;
     };
     let shards = server.shards.load_full();
@@ -107,7 +109,7 @@ fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<(GroupId, u32), Sweeps
     }
     let budget = SWEPT_AT_ONCE / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
     for (((id, _), shard), sweeps) in databases.iter().zip(sweeps.values_mut()) {
-        let Some(message) = sweeps.step(shard, budget) else { continue };
+        let Some(message) = sweeps.step(shard, budget, only_tokens) else { continue };
         let replicas = view.topology.shards.get(id).into_iter().flat_map(|shard| shard.copies.keys());
         replicas.for_each(|node| tell(bus, &view, *node, (Lane::Messages, USES_SERVICE), message.clone()));
     }
@@ -115,13 +117,13 @@ fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<(GroupId, u32), Sweeps
 
 impl Sweeps {
     /// The uses of the next records, if there are any to tell of.
-    fn step(&mut self, shard: &Shard, mut budget: usize) -> Option<Bytes> {
+    fn step(&mut self, shard: &Shard, mut budget: usize, only_tokens: bool) -> Option<Bytes> {
         let (position, sends_all) = self.current.as_mut()?;
         let (mut message, now) = (Vec::new(), shard.stamp.now());
         put_u32(&mut message, shard.id.0 | shard.keyspace.number << SHARD_BITS);
         let empty = message.len();
         let is_over = shard.keyspace.sweep(position, &mut budget, |slot, record| {
-            if *sends_all || record.last_use().is_unshared() {
+            if (*sends_all || record.last_use().is_unshared()) && (!only_tokens || is_token(record, now)) {
                 put(slot, record, now, &mut message);
             }
         });

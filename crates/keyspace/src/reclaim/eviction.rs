@@ -15,6 +15,7 @@ use crate::memory::totals::Usage;
 use crate::reclaim::expiry::NAME_BYTES;
 use crate::reclaim::last_use::LONGEST_IDLE;
 use crate::reclaim::sample::{Place, Sampler};
+use crate::reclaim::tokens::is_token_in_use;
 use crate::reclaim::uses::{Counting, mixed};
 use crate::reclaim::write_behind::is_protected;
 
@@ -108,6 +109,7 @@ struct Candidate {
     score: u64,
     place: Place,
     version: u32,
+    is_token: bool,
 }
 
 /// Candidates, in no order; and whether they are all there are.
@@ -189,11 +191,16 @@ impl Choice<'_> {
                         score: score << TIE_BITS | lot >> (32 - TIE_BITS),
                         place,
                         version,
+                        is_token: is_token_in_use(record, self.now),
                     });
                 }
                 looks += 1;
                 candidates.len() >= size || looks >= MAX_LOOKS
             });
+        // Tokens in use are spared unless they are most of the keys: then they would crowd out all values.
+        if 2 * candidates.iter().filter(|candidate| candidate.is_token).count() <= candidates.len() {
+            candidates.retain(|candidate| !candidate.is_token);
+        }
         Sample { candidates, is_whole }
     }
 
@@ -270,6 +277,27 @@ mod tests {
             (order(frozen).len(), frozen.coldness(&mut Sampler::default(), 9, 0).groups.len()),
             (0, 0)
         );
+    }
+
+    #[test]
+    fn every_policy_spares_tokens_while_they_are_used_and_few() {
+        const YEAR: Millis = 365 * 86_400_000;
+        for first in
+            [First::LeastRecent, First::LeastFrequent, First::LeastUseful, First::Soonest, First::Random]
+        {
+            let keyspace = filled(Counting::Recency);
+            let put = |key: &str, value: &str, until| {
+                at(&keyspace, 1).put_bytes(key.as_bytes(), value.as_bytes(), Deadline::At(until));
+            };
+            let goes = |key: &str, now| order(choice(&keyspace, false, first, now)).contains(&key.to_owned());
+            put("token", "0123456789abcdef", YEAR);
+            put("session", "0123456789abcdef", 86_400_000);
+            put("text", "0123456789abcdeg", YEAR);
+            assert_eq!(["token", "session", "text"].map(|key| goes(key, 10_000)), [false, true, true]);
+            assert!(goes("token", 3_600_000), "idle for an hour");
+            (0..9).for_each(|n| put(&format!("tag:{n}"), "0123456789abcdef", YEAR));
+            assert!(goes("token", 10_000), "most keys are tokens");
+        }
     }
 
     #[test]

@@ -8,5 +8,6 @@ pub(crate) mod last_use;
 pub mod sample;
 pub mod shared_uses;
 mod sweep;
+pub mod tokens;
 pub mod uses;
 pub mod write_behind;
