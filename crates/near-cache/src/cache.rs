@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::events::{Events, Listener};
 use crate::failure::{Failures, Reporter};
 use crate::follow::follower::{Follower, MAX_UNHEARD, Starts};
+use crate::hits::reports::report_hits;
 use crate::identity::Identity;
 use crate::memory::coarse::CoarseClock;
 use crate::memory::content::{Content, Reason, Stored, is_readable};
@@ -146,7 +147,7 @@ struct Shared {
     starts: Arc<Starts>,
     events: Events,
     syncing: Option<Arc<Syncing>>,
-    /// What follows the streams, what writes what is left, and what serves the application's hooks.
+    /// What follows the streams, what writes what is left, what reports hits, and what serves the application's hooks.
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -229,6 +230,7 @@ impl NearCache {
             tokio::spawn(follower.run()),
             tokio::spawn(recovering.clone().run()),
             tokio::spawn(fetching.clone().probe()),
+            tokio::spawn(report_hits(fetching.clone())),
         ]);
         let loading = Arc::new(Loading::new(recovering, events.clone()));
         Ok(NearCache {

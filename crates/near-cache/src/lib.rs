@@ -43,6 +43,7 @@ pub mod error;
 pub mod events;
 pub mod failure;
 pub mod follow;
+mod hits;
 mod identity;
 mod memory;
 #[cfg(test)]

@@ -5,6 +5,7 @@
 mod absences;
 mod events;
 mod faults;
+mod hits;
 mod loading;
 mod many;
 mod newest;

@@ -200,9 +200,12 @@ impl L1 {
         {
             return None;
         }
-        entry.used = true;
+        let is_first = entry.note_use();
         let value = entry.content.as_ref().map(|content| content.bytes().clone());
         stripe.hits += 1;
+        if is_first {
+            stripe.note_first_hit(key);
+        }
         Some(value)
     }
 
@@ -221,14 +224,18 @@ impl L1 {
             self.let_go(&mut stripe, place, key);
             return None;
         }
-        entry.used = true;
-        Some(Found {
+        let is_first = entry.note_use();
+        let found = Found {
             content: entry.content.clone(),
             expires_at: (entry.expires_at != u64::MAX).then(|| Duration::from_micros(entry.expires_at)),
             taken_at: Duration::from_micros(entry.taken_at),
             spared_until: Duration::from_micros(entry.spared_until),
             verified_at: self.verified_at(entry.position.shard),
-        })
+        };
+        if is_first {
+            stripe.note_first_hit(key);
+        }
+        Some(found)
     }
 
     /// Whether a quorum has done so lately.
@@ -322,6 +329,7 @@ impl L1 {
                 taken_at: micros(taken_at),
                 spared_until: 0,
                 used: false,
+                hits: 0,
             };
             let weight = entry.weight();
             let replaced = stripe.insert(entry);

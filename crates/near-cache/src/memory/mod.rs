@@ -2,6 +2,7 @@
 
 pub(crate) mod coarse;
 pub mod content;
+pub(crate) mod first_hit;
 pub mod l1;
 mod stripe;
 pub mod told;

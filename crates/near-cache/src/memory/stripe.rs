@@ -13,6 +13,7 @@ use slotcast_wire::position::Position;
 use smallvec::SmallVec;
 
 use crate::memory::content::Content;
+use crate::memory::first_hit::{FirstHit, SHORT_KEY, is_token};
 
 /// What is known of a slot.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,8 +30,8 @@ pub struct Slot {
     pub contested: u64,
 }
 
-/// Most keys are no longer, and then lie in their entry: what a read costs is above all how many places in memory it looks at.
-const SHORT_KEY: usize = 24;
+/// First hits that a stripe holds until they are taken. A further entry is noted at a later hit.
+const MAX_FIRST_HITS: usize = 1024;
 const _: () = assert!(size_of::<Option<Entry>>() == 128);
 
 /// A cached value. It fills two lines of a processor's cache, and a read of one that fits needs no others but its slot's.
@@ -53,9 +54,19 @@ pub struct Entry {
     pub spared_until: u64,
     /// Used since the hand came by.
     pub used: bool,
+    /// 0 unless it is in the schedule of hit reports, which counts this down.
+    pub hits: u8,
 }
 
 impl Entry {
+    /// Notes a read. Returns whether that is a [first hit](Stripe::note_first_hit).
+    #[inline]
+    pub fn note_use(&mut self) -> bool {
+        let before = self.hits;
+        (self.used, self.hits) = (true, before.saturating_add(1));
+        before == 0
+    }
+
     /// Memory it takes, roughly. A value counts twice: what it means is kept beside its bytes.
     pub fn weight(&self) -> usize {
         const OVERHEAD: usize = size_of::<Option<Entry>>() + 16;
@@ -70,6 +81,9 @@ pub struct Stripe {
     pub slots: Vec<Slot>,
     /// Counted here, where the lock is held anyway: all threads would wait for one counter.
     pub hits: u64,
+    /// Changes heard of since they were last taken; a whole slot counts as one.
+    pub heard: u64,
+    first_hits: Vec<FirstHit>,
     hasher: foldhash::fast::RandomState,
     table: HashTable<u32>,
     entries: Vec<Option<Entry>>,
@@ -89,6 +103,26 @@ impl Stripe {
         let hash = self.hasher.hash_one(key);
         let at = *self.table.find(hash, |at| holds(&self.entries, *at, key))?;
         self.entries.get_mut(at as usize)?.as_mut()
+    }
+
+    /// Leaves a key for the hit reports, unless the cluster has no such key.
+    #[cold]
+    #[inline(never)]
+    pub fn note_first_hit(&mut self, key: &[u8]) {
+        let is_full = self.first_hits.len() >= MAX_FIRST_HITS;
+        let Some(entry) = self.find(key) else { return };
+        let Some(content) = &entry.content else { return };
+        if is_full {
+            entry.hits = 0;
+            return;
+        }
+        let hit = FirstHit { key: key.into(), taken_at: entry.taken_at, is_token: is_token(content.bytes()) };
+        self.first_hits.push(hit);
+    }
+
+    /// The first hits and the number of changes since the last call.
+    pub fn take_activity(&mut self) -> (Vec<FirstHit>, u64) {
+        (std::mem::take(&mut self.first_hits), std::mem::take(&mut self.heard))
     }
 
     /// Puts an entry in; gives the one that was in its place.
@@ -166,6 +200,7 @@ mod tests {
             taken_at: 0,
             spared_until: 0,
             used: false,
+            hits: 0,
         }
     }
 

@@ -137,6 +137,7 @@ impl L1 {
     fn invalidate(&self, shard: u32, key: &[u8], index: u64, again: bool) {
         let (stripe, place) = self.place(key);
         let mut stripe = stripe.lock();
+        stripe.heard += 1;
         let slot = &mut stripe.slots[place];
         if slot.owner != Some(shard) {
             return;
@@ -159,6 +160,7 @@ impl L1 {
     /// Rule 4, for a slot that stays where it is.
     fn raise(&self, slot: u16, to: Position) {
         let mut stripe = self.stripe(slot).lock();
+        stripe.heard += 1;
         let slot = &mut stripe.slots[slot as usize / STRIPES];
         if slot.owner == Some(to.shard) && self.lineage(to.shard) == Some(to.lineage) {
             slot.floor = slot.floor.max(to.index);

@@ -1,0 +1,4 @@
+//! Hit reports: the cluster learns which keys are read in this process, so that it evicts others.
+
+pub mod reports;
+mod schedule;
