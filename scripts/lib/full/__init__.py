@@ -7,6 +7,7 @@ from sections import Row, Setup
 from .expiry import expiry
 from .failover import failover
 from .misses import misses
+from .near import near
 from .resident import resident
 from .speed import evicting, zipf
 from .traces import Trace, read_trace
@@ -21,4 +22,5 @@ def full(setup: Setup, traces: Sequence[Trace] = ()) -> Iterator[Row]:
     yield from resident(setup)
     yield from expiry(setup)
     yield from misses(setup, traces)
+    yield from near(setup, traces)
     yield from failover(setup)
