@@ -125,22 +125,25 @@ export class NearCache extends EventEmitter {
     const follower = (this.#follower = new Follower(remote.client, link, audience, this.#tell, report));
     // A scope's token that was made up in an outage is nobody else's.
     const mayStore = (/** @type {string} */ key) => !this.#scopes?.has(key) && !recovery.waiting(key, performance.now());
-    this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, forget: this.#forget.bind(this), closed: this.#closing.signal, report });
+    /** @type {Writer["storeLoaded"]} */
+    const store = (...what) => this.#writer.storeLoaded(...what);
+    this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, store, forget: this.#forget.bind(this), closed: this.#closing.signal, report });
     this.#loads = new Loads(remote, follower, this.#options, {
       forget: (key) => this.#forget(key),
       loaded: (key, error) => this.#tell("loaded", String(this.#keyOf(key)), error),
       deferred: this.#deferred,
+      store,
       uncached: (error) => this.#reportRefusal(error, "a value was not cached"),
     });
     remote.logAt = (key) => follower.logAt(key);
     this.#hitReports = new HitReports(this.#l1, link, follower);
-    const newest = newestWins ? new Newest(remote.client, id) : undefined;
+    const newest = newestWins ? new Newest(id) : undefined;
     const written = (/** @type {string} */ key) => {
       this.#loads.leave(key);
       this.#deferred.drop(key);
       this.#forget(key);
     };
-    this.#writer = new Writer({ remote, follower, recovery, newest, defers: maxIntents > 0, closed: this.#closing.signal, written, report });
+    this.#writer = new Writer({ remote, follower, recovery, newest, options: this.#options, closed: this.#closing.signal, written, report });
     if (!given.positions && !given.onFirstSync && !given.onColdStart) return;
     this.#startup = new Startup(given, follower, report);
     this.#isStarting = true;
@@ -211,25 +214,17 @@ export class NearCache extends EventEmitter {
 
   /** @param {Key} given @param {any} value @param {() => Promise<unknown>} store @param {Lifetime} [lifetime] */
   async writeThrough(given, value, store, { ttlMs = this.#options.ttlMs } = {}) {
-    const [key, { client }] = [this.#idOf(given), this.#remote];
-    const text = this.#content.encode(value);
-    const asking = readAt(client, slotOf(key), ["call", "version", nameOf(key)]);
-    const known = await within("the cluster", asking, this.#options.softTimeoutMs).catch(() => undefined);
-    try {
-      await store();
-    } catch (error) {
-      // Nobody knows what the source has done.
-      await this.delete(given).catch((cause) => this.#report(cause, "a key was not removed after its source had failed"));
-      throw error;
-    }
-    /** @type {unknown} */
-    let kept = null;
-    const keep = async () => (kept = await client.call("set", nameOf(key), text, "PX", Math.ceil(ttlMs), "IFVERSION", known?.replies[0]));
-    const sent = known && (await this.#writer.write(key, keep).catch((error) => this.#reportRefusal(error, "a value was not cached")));
-    if (sent && (kept !== null || sent === "later")) return this.#checked(key, Promise.resolve(sent));
-    return this.delete(given).catch((cause) => {
-      throw new Error(`the source has the value of ${key}, the cluster perhaps an old one`, { cause });
+    const key = this.#idOf(given);
+    const sent = await this.#writer.writeThrough(key, this.#content.encode(value), Math.ceil(ttlMs), async () => {
+      try {
+        await store();
+      } catch (error) {
+        // Nobody knows what the source has done.
+        await this.delete(given).catch((cause) => this.#report(cause, "a key was not removed after its source had failed"));
+        throw error;
+      }
     });
+    return this.#checked(key, Promise.resolve(sent));
   }
 
   /** @param {string} name */
@@ -239,8 +234,9 @@ export class NearCache extends EventEmitter {
       options: this.#options,
       content: this.#content,
       closed: this.#closing.signal,
-      ask: (reply) => this.#remote.ask(reply),
-      write: (key, send) => this.#writer.writeOnce(this.#idOf(key), send),
+      remote: this.#remote,
+      writer: this.#writer,
+      idOf: (key) => this.#idOf(key),
       report: this.#report,
     });
   }

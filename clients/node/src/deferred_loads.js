@@ -25,7 +25,8 @@ const AT_ONCE = 256;
 /**
  * `mayStore`: whether other processes may get a key's loaded value. `forget`: what else this process knows of a key is older.
  * @typedef {{ remote: import("./remote.js").Remote, follower: import("./follower.js").Follower, closed: AbortSignal,
- *   mayStore(key: string): boolean, forget(key: string): void, report: import("./errors.js").Report }} Parts
+ *   mayStore(key: string): boolean, forget(key: string): void, report: import("./errors.js").Report,
+ *   store: import("./writer.js").Writer["storeLoaded"] }} Parts
  */
 
 export class DeferredLoads {
@@ -126,7 +127,7 @@ export class DeferredLoads {
     if (!log || follower.logAt(key) !== log || !mayStore(key)) return this.#end(key, load);
     if (log.verifiedAt < absent.at) return;
     const ttlMs = Math.max(Math.ceil(until - performance.now()), 1);
-    const stored = await remote.send(key, (client) => client.call("set", name, text, "PX", ttlMs, "IFVERSION", absent.version));
+    const stored = await this.#parts.store(key, absent.version, text, ttlMs);
     this.#end(key, load);
     if (stored) forget(key);
   }

@@ -38,6 +38,7 @@ export const MAX_LOADS = 16_384;
  * @property {(key: string) => void} forget Something newer than what it knows is in the cluster.
  * @property {(key: string, error: unknown) => void} loaded A loader has ended.
  * @property {import("./deferred_loads.js").DeferredLoads} deferred Keeps what is loaded without the cluster.
+ * @property {import("./writer.js").Writer["storeLoaded"]} store
  * @property {(error: unknown) => undefined} uncached The cluster has failed a load, which goes on without it.
  */
 
@@ -170,11 +171,7 @@ export class Loads {
   async #finish(key, { token, version, log, index }, text, ttlMs) {
     const isAlone = this.#crowds.get(slotOf(key)) === 1;
     /** @param {string} version */
-    const store = async (version) => {
-      const commands = [["set", nameOf(key), text, "PX", ttlMs, "IFVERSION", version], ...(isAlone ? [this.#removal(key, token)] : [])];
-      const [reply] = await this.#remote.send(key, (client) => transact(client, ...commands));
-      return reply !== null;
-    };
+    const store = (version) => this.#cache.store(key, version, text, ttlMs, ...(isAlone ? [this.#removal(key, token)] : []));
     try {
       if (!(await store(version)) && log) await this.#slotVersions.holding(() => this.#slotVersions.retry(key, { log, index, version }, store));
     } catch (error) {

@@ -3,6 +3,8 @@
 // Script, record and clock are those of crates/near-cache; docs/internals/near-cache.md defines them.
 import { hasHashTag, nameOf } from "./keys.js";
 
+/** @import { FencedWrite } from "./fence.js" */
+
 export const SCRIPT = `-- KEYS: a key, its record. ARGV: time, writer, number, version, time to live (0 removes the key), value.
 local clock = redis.call('time')
 local now = clock[1] * 1000 + math.floor(clock[2] / 1000)
@@ -62,14 +64,12 @@ export class Clock {
 }
 
 export class Newest {
-  #client;
   #writer;
   #clock = new Clock();
   #writes = 0;
 
-  /** @param {import("./position.js").Client} client @param {string} writer The cache's id. */
-  constructor(client, writer) {
-    this.#client = client;
+  /** @param {string} writer The cache's id. */
+  constructor(writer) {
     this.#writer = writer;
   }
 
@@ -82,28 +82,26 @@ export class Newest {
     return recordOf(key) === undefined ? undefined : { at: now, number: ++this.#writes };
   }
 
-  /** @param {string} key */
-  async readClock(key) {
-    await this.#run(key);
+  /** @param {FencedWrite} fenced @param {string} key */
+  async readClock(fenced, key) {
+    this.#hear(fenced, await fenced.read((client) => client.eval(SCRIPT, 2, nameOf(key), nameOf(recordOf(key) ?? key))));
   }
 
   /**
    * Writes `text` for `ttlMs`, or removes the key if it is null. `version`: what the key may be besides what the record says.
-   * @param {string} key @param {Stamp} stamp @param {{ text: string | null, ttlMs: number, version: string | Buffer }} write
+   * @param {FencedWrite} fenced @param {string} key @param {Stamp} stamp @param {{ text: string | null, ttlMs: number, version: string }} write
    */
-  async write(key, { at, number }, { text, ttlMs, version }) {
+  async write(fenced, key, { at, number }, { text, ttlMs, version }) {
     for (let attempt = 1; ; attempt++) {
-      const what = text === null ? [0, ""] : [ttlMs, text];
-      const { outcome, risen } = await this.#run(key, this.#clock.timeOf(at), this.#writer, number, version, ...what);
+      const words = [this.#clock.timeOf(at), this.#writer, number, version, ...(text === null ? [0, ""] : [ttlMs, text])];
+      const { outcome, risen } = this.#hear(fenced, await fenced.evaluate(SCRIPT, [nameOf(recordOf(key) ?? key)], words));
       if (outcome !== "older" || risen < 1 || attempt === MAX_ATTEMPTS) return outcome;
     }
   }
 
-  /** @param {string} key @param {(string | number | Buffer)[]} words */
-  async #run(key, ...words) {
-    const sent = performance.now();
-    const reply = await this.#client.eval(SCRIPT, 2, nameOf(key), nameOf(recordOf(key) ?? key), ...words);
+  /** @param {FencedWrite} fenced @param {unknown} reply */
+  #hear({ sentAt }, reply) {
     const [outcome, now] = /** @type {["written" | "older" | "removed" | "clock", number | string]} */ (reply);
-    return { outcome, risen: this.#clock.hear(Number(now), sent, performance.now()) };
+    return { outcome, risen: this.#clock.hear(Number(now), sentAt, performance.now()) };
   }
 }

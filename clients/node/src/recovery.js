@@ -7,19 +7,19 @@
 // and isn't the last value either. No clock of any machine takes part.
 //
 // The log also tells of this process's own earlier writes. Each that was acknowledged explains one change, unless a change was heard
-// of before the intent that may have been it.
+// of before the intent that may have been it. Each that was not answered explains one if the key holds the value of such a write.
 import { createHash } from "node:crypto";
 import { slotOf, slotsIn } from "./keys.js";
 
 /** An intent that is older is given up: so far back nodes remember changes by default. */
-const MAX_AGE_MS = 600_000;
+export const MAX_AGE_MS = 600_000;
 /** Texts of all intents; beyond it the oldest go. A key whose value is longer is to be removed instead. */
 const MAX_LENGTH = 64 << 20;
 /** Writes of a key with an unknown outcome that are recognized by their values. */
 const MAX_UNCERTAIN = 8;
 
 /** @param {string} text */
-const digest = (text) => createHash("sha256").update(text).digest("base64");
+export const digest = (text) => createHash("sha256").update(text).digest("base64");
 
 /**
  * This process's latest writes of a key, while a log was followed: so many were `acknowledged`, so many changes were `heard` of since the
@@ -103,14 +103,21 @@ export class Recovery {
     intent.own.acknowledged++;
   }
 
-  /** Nobody will say whether it has. A removal is not noted: it can't be told from another's. @param {Intent} intent */
-  uncertain({ own, text }) {
+  /** Nobody has said whether it has. A removal is not noted: it can't be told from another's. @param {Intent} intent */
+  uncertain({ own, text: intended }, text = intended) {
     if (text !== null) own.uncertain = [digest(text), ...own.uncertain].slice(0, MAX_UNCERTAIN);
   }
 
-  /** Whether a key holds what one of those writes would have left. @param {Intent} intent @param {string | null} text */
-  isOwn(intent, text) {
-    return text !== null && intent.own.uncertain.includes(digest(text));
+  /** Such a write has been answered after all. @param {Intent} intent @param {string | null} text */
+  answered({ own }, text) {
+    const at = text === null ? -1 : own.uncertain.indexOf(digest(text));
+    own.uncertain = own.uncertain.filter((_, n) => n !== at);
+  }
+
+  /** The digests of a key's values that were not answered, so that they may yet arrive. @param {string} key */
+  unanswered(key) {
+    const intent = this.#intents.get(key);
+    return (intent?.own ?? this.#own.get(key))?.uncertain ?? [];
   }
 
   /** @param {string} key @param {Intent} intent @param {string} why */
@@ -216,19 +223,19 @@ export class Recovery {
   }
 
   /**
-   * The same by the log alone. `yield`: one change is unexplained, and may be an own write whose outcome is unknown.
+   * The same by the log alone. `yield`: the unexplained changes may be own writes whose outcome is unknown.
    * @param {Intent} intent @param {import("./l1.js").Log | undefined | null} log @param {number} index
    * @returns {"delete" | "write" | "yield" | "wait"}
    */
   judgeChanges(intent, log, index) {
     const unexplained = intent.changes - explained(intent);
-    if (!log || intent.log !== log || unexplained > 1) return "delete";
+    if (!log || intent.log !== log || unexplained > Math.max(intent.own.uncertain.length, 1)) return "delete";
     if (log.index < index) return "wait";
     return unexplained > 0 ? "yield" : "write";
   }
 
   /** Whether the single unexplained change may be the one that made the key this intent's value. @param {Intent} intent */
   mayHaveArrived(intent) {
-    return explained(intent) === 0;
+    return explained(intent) === 0 && intent.changes === 1;
   }
 }

@@ -1,9 +1,7 @@
 // The way to the cluster for reads and writes: the client, how long a reply is waited for, and the names of leases.
-import { Breaker } from "./breaker.js";
-import { MisdirectedError, explain, isForbidden, isRefused } from "./errors.js";
+import { MisdirectedError, isForbidden } from "./errors.js";
 import { idInSlot, slotOf, tagOf } from "./keys.js";
 import { Transport } from "./transport.js";
-import { within } from "./within.js";
 
 /** @import { Client } from "./position.js" */
 
@@ -27,13 +25,10 @@ export class Remote {
   client;
   /** The `keyPrefix` of the application's client. @type {string | Buffer} */
   prefix;
-  /** Whether the cluster answers, for those who know no log of the shard. */
-  breaker;
   /** The log that reports a key's changes, if it is followed. @type {(key: string) => import("./l1.js").Log | undefined} */
   logAt = () => undefined;
   #transport;
   #isConfined;
-  #timeoutMs;
   #report;
 
   /** @param {Client} client @param {number} timeoutMs @param {import("./cache.js").Tell} tell @param {import("./errors.js").Report} report */
@@ -44,9 +39,7 @@ export class Remote {
     this.client = this.prefix ? duplicate(client, {}) : client;
     if (this.prefix) this.client.on("error", () => {}); // each command fails for itself
     this.#isConfined = Boolean(this.prefix);
-    this.breaker = new Breaker((isOpen) => tell("breaker", undefined, isOpen));
     this.#transport = new Transport(this.client, timeoutMs, (isOpen) => tell("breaker", undefined, isOpen));
-    this.#timeoutMs = timeoutMs;
     this.#report = report;
   }
 
@@ -64,24 +57,6 @@ export class Remote {
       if (error instanceof MisdirectedError) this.#report(error);
       throw error;
     });
-  }
-
-  /** Waits for a reply, and tells the breaker whether there was one. @template T @param {Promise<T>} reply */
-  async ask(reply, breaker = this.breaker) {
-    try {
-      const answer = await within("the cluster", reply, this.#timeoutMs);
-      breaker.answered();
-      return answer;
-    } catch (cause) {
-      const error = explain(cause, this.client);
-      if (error instanceof MisdirectedError) this.#report(error);
-      if (isRefused(error)) breaker.answered();
-      else {
-        breaker.failed(performance.now());
-        this.#transport.routes.refresh();
-      }
-      throw error;
-    }
   }
 
   /** The lease on loading a key, in its slot. It begins with the key if the user is confined to prefixes. @param {string} key */

@@ -10,6 +10,7 @@ import { transact } from "./position.js";
 import { within } from "./within.js";
 
 /** @import { Key, Lifetime, Loader, NearCache, Options, Store, WriteBehind as Interface } from "../index.js" */
+/** @import { Client } from "./position.js" */
 
 /** Queues of a name. Part of the keys' names, so never another number. */
 const QUEUES = 16;
@@ -41,12 +42,13 @@ export const SCRIPTS = {
 redis.call('set', KEYS[1], ARGV[2], 'px', ARGV[3])
 redis.call('hset', KEYS[2], ARGV[1], ARGV[2])
 return 1`,
-  /** KEYS: a queue's worker. ARGV: who wants to be that, its lease. */
+  /** KEYS: a queue's worker. ARGV: who wants to be that, its lease. Gives 0, or the lease's version if the user may read that. */
   take: `#!lua flags=allow-oom
 local worker = redis.call('get', KEYS[1])
 if worker and worker ~= ARGV[1] then return 0 end
 redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2])
-return 1`,
+local version = redis.pcall('version', KEYS[1])
+return version.err and '' or version`,
   /** KEYS: a queue. ARGV: how many bytes are enough, names. What waits under them, up to the one that would be too much. */
   values: `#!lua flags=no-writes,allow-oom
 local values, bytes = {}, 0
@@ -57,22 +59,24 @@ for n = 2, #ARGV do
   values[n - 1] = value
 end
 return values`,
-  /** KEYS: a queue, its worker. ARGV: who that should be, its lease, whether the source has what follows (1) or may: name, value ... */
+  /** KEYS: a queue, its worker. ARGV: who that should be, its lease, whether the source has what follows (1) or may, the lease's version: name, value ... */
   stored: `#!lua flags=allow-oom
 local is_ours = redis.call('get', KEYS[2]) == ARGV[1]
-for n = 4, #ARGV, 2 do
+local is_current = is_ours and (ARGV[4] == '' or redis.call('version', KEYS[2]) == ARGV[4])
+for n = 5, #ARGV, 2 do
   local waiting = redis.call('hget', KEYS[1], ARGV[n])
-  if is_ours and ARGV[3] == '1' and waiting == ARGV[n + 1] then redis.call('hdel', KEYS[1], ARGV[n]) end
-  local last = not is_ours and not waiting and redis.call('get', KEYS[1] .. ':' .. ARGV[n])
+  if is_current and ARGV[3] == '1' and waiting == ARGV[n + 1] then redis.call('hdel', KEYS[1], ARGV[n]) end
+  local last = not is_current and not waiting and redis.call('get', KEYS[1] .. ':' .. ARGV[n])
   if last then redis.call('hset', KEYS[1], ARGV[n], last) end
 end
 redis.call('set', KEYS[2], is_ours and ARGV[1] or 'nobody', 'px', ARGV[2])
-return is_ours and 1 or 0`,
+if not is_ours then return 0 end
+return ARGV[4] == '' and '' or redis.call('version', KEYS[2])`,
 };
 
-/** KEYS: a queue's worker. ARGV: who that should be. A script, since ioredis puts no `keyPrefix` before the key of a DELEX. */
+/** KEYS: a queue's worker. ARGV: a condition. A script, since ioredis puts no `keyPrefix` before the key of a DELEX. */
 const RELEASE = `#!lua flags=allow-oom
-return redis.call('delex', KEYS[1], 'IFEQ', ARGV[1])`;
+return redis.call('delex', KEYS[1], ARGV[1], ARGV[2])`;
 
 /**
  * What is left to be stored of a queue, and how much at once: less after each failure, so that what the source doesn't want
@@ -106,9 +110,9 @@ export class Round {
 }
 
 /**
- * What the cache lends: `ask` waits for a reply, `write` also sees to it that nothing older is read here, `closed` is when it ends.
- * @typedef {{ client: import("./position.js").Client, options: Required<Pick<Options, "ttlMs" | "absentTtlMs">>, content: import("./content.js").Content,
- *   ask<T>(reply: Promise<T>): Promise<T>, write(key: string, send: () => Promise<unknown>): Promise<unknown>, closed: AbortSignal,
+ * What the cache lends: `client` is the application's, `idOf` puts its `keyPrefix` before a key, `closed` is when the cache ends.
+ * @typedef {{ client: Client, options: Required<Pick<Options, "ttlMs" | "absentTtlMs" | "hardTimeoutMs">>, content: import("./content.js").Content,
+ *   remote: import("./remote.js").Remote, writer: import("./writer.js").Writer, idOf(key: Key): string, closed: AbortSignal,
  *   report: import("./errors.js").Report }} Lent
  */
 
@@ -137,10 +141,10 @@ export class WriteBehind {
 
   /** @param {Key} key @param {Loader<any, any>} load @param {Lifetime} [lifetime] */
   async getOrLoad(key, load, lifetime) {
-    const { ask, client, content } = this.#lent;
+    const { content } = this.#lent;
     const loadNewest = async () => {
       // Not from a replica, which may still have what the source had long ago.
-      const [text] = await ask(transact(client, ["hget", this.#queueOf(key), nameOf(idOf(key))]));
+      const [text] = await this.#send([this.#queueOf(key)], (client, [queue]) => transact(client, ["hget", queue, nameOf(idOf(key))]));
       return text === null ? load(key) : content.decode(idOf(key), text);
     };
     // No early refresh: it would end the value before SHORTEST_LIFE_MS, with what a worker that stood still has put in the source.
@@ -169,14 +173,31 @@ export class WriteBehind {
 
   /** @param {Key} key @param {string} text @param {number} ttlMs */
   async #put(key, text, ttlMs) {
-    const { client, write } = this.#lent;
+    const { writer, idOf: inCluster } = this.#lent;
     const [name, queue] = [this.key(key), this.#queueOf(key)];
     const lifetime = Math.ceil(Math.max(ttlMs, SHORTEST_LIFE_MS));
-    const send = () => client.eval(SCRIPTS.put, 2, name, queue, nameOf(idOf(key)), text, lifetime, MAX_WAITING);
-    const answer = await write(name, send).catch((error) => {
+    const words = [nameOf(idOf(key)), text, lifetime, MAX_WAITING];
+    const answer = await writer.evaluate(inCluster(name), SCRIPTS.put, [nameOf(inCluster(queue))], words).catch((error) => {
       throw error?.message?.startsWith("OOM write-behind") ? Object.assign(error, { code: "FULL" }) : error;
     });
-    if (!isYes(answer)) throw Object.assign(new Error(`${MAX_WAITING} keys of ${queue} wait for the source`), { code: "FULL" });
+    if (isNo(answer)) throw Object.assign(new Error(`${MAX_WAITING} keys of ${queue} wait for the source`), { code: "FULL" });
+  }
+
+  /**
+   * Sends a request that may be repeated. `ask` is given the names of `keys` for its client.
+   * @template T @param {string[]} keys @param {(client: Client, names: (string | Buffer)[]) => Promise<T>} ask
+   */
+  #send(keys, ask) {
+    const { client, remote, options, closed } = this.#lent;
+    // A worker still reports its last portion when the cache has closed its own connection.
+    if (closed.aborted && remote.prefix) return within("the cluster", ask(client, keys), options.hardTimeoutMs);
+    const ids = keys.map(this.#lent.idOf);
+    return remote.send(ids[0], (client) => ask(client, ids.map(nameOf)), { isRead: true });
+  }
+
+  /** @param {string} script @param {string[]} keys @param {(string | number | Buffer)[]} words @returns {Promise<any>} */
+  #evaluate(script, keys, ...words) {
+    return this.#send(keys, (client, names) => client.eval(script, names.length, ...names, ...words));
   }
 
   /** The queue that a key waits in. @param {Key} key */
@@ -191,15 +212,15 @@ export class WriteBehind {
 
   /** Stores what waits in a queue, unless another worker does. @param {string} queue @param {string} own @param {Store<any, any>} store */
   async #empty(queue, own, store) {
-    const { ask, client, closed } = this.#lent;
+    const { closed } = this.#lent;
     const worker = `${queue}worker`;
-    // A report that is late must not arrive when the same value waits again, so until then this worker leaves the queue alone.
-    const write = (/** @type {() => Promise<unknown>} */ send) => this.#lent.write(queue, send);
-    const round = new Round((await ask(client.hkeysBuffer(queue))).map(idOf), Math.random);
+    const round = new Round((await this.#send([queue], (client, [name]) => client.hkeysBuffer(name))).map(idOf), Math.random);
+    if (!round.left.length) return;
     let since = performance.now();
-    if (!round.left.length || !isYes(await write(() => client.eval(SCRIPTS.take, 1, worker, own, LEASE_MS)))) return;
+    let version = await this.#evaluate(SCRIPTS.take, [worker], own, LEASE_MS);
+    if (isNo(version)) return;
     for (let names = round.next(); names.length && !closed.aborted; names = round.next()) {
-      const values = /** @type {(string | null)[]} */ (await ask(client.eval(SCRIPTS.values, 1, queue, MAX_BYTES, ...names.map(nameOf))));
+      const values = /** @type {(string | null)[]} */ (await this.#evaluate(SCRIPTS.values, [queue], MAX_BYTES, ...names.map(nameOf)));
       round.left.push(...names.splice(Math.max(values.length, 1)));
       // What is gone, or what this version of the application can't read, is left to others.
       const tried = names.flatMap((id, n) => {
@@ -211,11 +232,12 @@ export class WriteBehind {
       const isStored = !tried.length || (await this.#hasTaken(store, new Map(tried.map(({ name, value }) => [name, value]))));
       round.tried(names, isStored);
       since = performance.now();
-      const report = [own, LEASE_MS, isStored ? 1 : 0, ...tried.flatMap(({ name, text }) => [name, text])];
-      if (!isYes(await write(() => client.eval(SCRIPTS.stored, 2, queue, worker, ...report)))) return;
+      const report = [own, LEASE_MS, isStored ? 1 : 0, version, ...tried.flatMap(({ name, text }) => [name, text])];
+      version = await this.#evaluate(SCRIPTS.stored, [queue, worker], ...report);
+      if (isNo(version)) return;
       if (!isStored) await sleep(PAUSE_MS, undefined, { signal: closed }).catch(() => {});
     }
-    await write(() => client.eval(RELEASE, 1, worker, own));
+    await this.#evaluate(RELEASE, [worker], ...(version ? ["IFVERSION", version] : ["IFEQ", own]));
   }
 
   /** Undefined: it is gone, or cannot be read. @param {string} id @param {string | null} text */
@@ -240,5 +262,5 @@ export class WriteBehind {
   }
 }
 
-/** Whether a script has answered 1, which is text for a client with `stringNumbers`. @param {unknown} answer */
-const isYes = (answer) => Number(answer) === 1;
+/** Whether a script has answered 0, which is text for a client with `stringNumbers`. @param {unknown} answer */
+const isNo = (answer) => String(answer) === "0";

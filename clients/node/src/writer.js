@@ -1,10 +1,14 @@
-// Sends writes. What can't be written is remembered (recovery.js) and written when the cluster is back.
+// Sends writes, in order per key (turns.js) and fenced (fence.js).
+// What can't be written is remembered (recovery.js) and written when the cluster is back.
 import { setTimeout as sleep } from "node:timers/promises";
-import { isRefused } from "./errors.js";
+import { MisdirectedError, isRefused } from "./errors.js";
+import { FencedWrite, versionOf } from "./fence.js";
 import { nameOf, slotOf } from "./keys.js";
-import { readAt, transact } from "./position.js";
+import { OwnWrites } from "./own_writes.js";
+import { readAt } from "./position.js";
+import { Turns } from "./turns.js";
+import { within } from "./within.js";
 
-/** @import { Breaker } from "./breaker.js" */
 /** @import { Intent, Recovery } from "./recovery.js" */
 /** @import { Newest, Stamp } from "./newest.js" */
 
@@ -15,31 +19,30 @@ const AT_ONCE = 64;
 /** @typedef {"recovered" | "overtaken" | "dropped"} How */
 
 /**
- * `written` sees to it that nothing older than a write is read in this process; `defers`: whether writes are remembered at all.
+ * `written` sees to it that nothing older than a write is read in this process.
  * @typedef {{ remote: import("./remote.js").Remote, follower: import("./follower.js").Follower, recovery: Recovery, newest?: Newest,
- *   defers: boolean, closed: AbortSignal, written(key: string): void, report: import("./errors.js").Report }} Parts
+ *   options: { maxIntents: number, softTimeoutMs: number, hardTimeoutMs: number },
+ *   closed: AbortSignal, written(key: string): void, report: import("./errors.js").Report }} Parts
  */
 
 export class Writer {
   #parts;
   #isReplaying = false;
-  /** Keys of writes that nobody waits for any more, but that the client may still send. @type {Map<string, Promise<unknown>>} */
-  #late = new Map();
+  #turns = new Turns();
+  #own;
 
   /** @param {Parts} parts */
   constructor(parts) {
     this.#parts = parts;
+    this.#own = new OwnWrites(parts.recovery);
   }
 
   /** @param {string} key @param {string} text @param {number} ttlMs */
   set(key, text, ttlMs) {
-    const { remote, newest } = this.#parts;
     // To the script, a time to live of 0 means a removal; SET refuses it.
-    const stamp = ttlMs > 0 ? newest?.stamp(key, performance.now()) : undefined;
+    const stamp = ttlMs > 0 ? this.#parts.newest?.stamp(key, performance.now()) : undefined;
     if (stamp) return this.#writeNewest(key, { text, ttlMs, stamp });
-    // With its option repeated a SET is never an early fill: recovery counts on every acknowledged write being in the log.
-    const lifetime = /** @type {["PX", number]} */ (["PX", ttlMs].concat("PX", ttlMs));
-    return this.write(key, () => remote.client.set(nameOf(key), text, ...lifetime), { text, ttlMs });
+    return this.#write(key, "replace", (intent) => this.#fenced(key, intent).set(text, ttlMs), { text, ttlMs });
   }
 
   /** Ends the key's lease too: nobody is to wait for a load that can't be kept. @param {string} key */
@@ -47,46 +50,96 @@ export class Writer {
     const { remote, newest } = this.#parts;
     const stamp = newest?.stamp(key, performance.now());
     if (stamp) return this.#writeNewest(key, { text: null, ttlMs: Infinity, stamp });
-    return this.write(key, () => remote.withLease(key, (lease) => remote.client.del(nameOf(key), nameOf(lease))));
+    return this.#write(key, "replace", (intent) => remote.withLease(key, (lease) => this.#fenced(key, intent).delete(nameOf(lease))));
+  }
+
+  /**
+   * Has `store` write to the source. Then it keeps the value if only this process's earlier writes have changed the key meanwhile, and
+   * otherwise removes the key.
+   * @param {string} key @param {string} text @param {number} ttlMs @param {() => Promise<unknown>} store
+   */
+  async writeThrough(key, text, ttlMs, store) {
+    const { remote, options, report } = this.#parts;
+    const begunAt = performance.now();
+    const asking = this.#turns.take(key, "wait", async () => {}).then(() => remote.send(key, (client) => versionOf(client, key), { isRead: true }));
+    const from = await within("the cluster", asking, options.softTimeoutMs).catch(() => undefined);
+    const isUnanswered = this.#own.unanswered(key);
+    await store();
+    let isKept = false;
+    const keep = async (/** @type {Intent} */ intent, /** @type {string} */ from) => {
+      const fenced = this.#fenced(key, intent, text);
+      isKept = (await fenced.setVersion(from, text, ttlMs)).isWritten;
+      if (isKept) return;
+      const there = await fenced.inspect();
+      if (!this.#own.isStep(key, from, there.version, begunAt) && !isUnanswered(there.text)) return;
+      isKept = (await fenced.setVersion(there.version, text, ttlMs)).isWritten;
+    };
+    const sent = from && (await this.#write(key, "keep", (intent) => keep(intent, from)).catch((error) => {
+      if (isRefused(error) && !(error instanceof MisdirectedError)) report(error, "a value was not cached");
+    }));
+    if (sent && (isKept || sent === "later")) return sent;
+    return this.delete(key).catch((cause) => {
+      throw new Error(`the source has the value of ${key}, the cluster perhaps an old one`, { cause });
+    });
+  }
+
+  /**
+   * Stores a loaded value if the key still has this version, and says whether it had. `also` is done in any case.
+   * @param {string} key @param {string} version @param {string} text @param {number} ttlMs @param {import("./fence.js").Words[]} also
+   */
+  async storeLoaded(key, version, text, ttlMs, ...also) {
+    const { remote, options } = this.#parts;
+    const fenced = new FencedWrite(remote, key, performance.now() + options.hardTimeoutMs, this.#own.loadObserver(key, text));
+    return (await fenced.setVersion(version, text, ttlMs, ...also)).isWritten;
+  }
+
+  /**
+   * Runs a script that writes a key, and is never deferred.
+   * @param {string} key @param {Parameters<FencedWrite["evaluate"]>} script
+   */
+  evaluate(key, ...script) {
+    const { remote, options, written } = this.#parts;
+    const fenced = new FencedWrite(remote, key, performance.now() + options.hardTimeoutMs);
+    return this.#turns.take(key, "script", () => fenced.evaluate(...script)).finally(() => written(key));
+  }
+
+  /** @param {string} key @param {Intent} intent @param {string | null} text What is written. */
+  #fenced(key, intent, text = intent.text) {
+    const { remote, options } = this.#parts;
+    const since = intent.isWaiting ? performance.now() : intent.since;
+    return new FencedWrite(remote, key, since + options.hardTimeoutMs, this.#own.observer(key, intent, text));
   }
 
   /** @param {string} key @param {{ text: string | null, ttlMs: number, stamp: Stamp }} later */
   #writeNewest(key, later) {
     const { remote } = this.#parts;
     const newest = /** @type {Newest} */ (this.#parts.newest);
-    // A first attempt replaces what other clients have written, which is right only while its caller waits. ioredis sends a command again
-    // after a reconnect and cannot cancel it, but reads a Buffer anew each time. To the script, any other word means `none`.
-    const version = Buffer.from("any");
     const send = async (/** @type {Intent} */ intent) => {
-      if (!newest.knowsClock || remote.client.status !== "ready") await newest.readClock(key);
-      if (intent.isWaiting) return null;
-      const outcome = await newest.write(key, later.stamp, { ...later, version });
-      if (later.text === null) remote.client.del(nameOf(remote.leaseOf(key))).catch(() => {}); // or it expires
-      return outcome === "older" ? null : outcome;
+      const fenced = this.#fenced(key, intent);
+      if (!newest.knowsClock || remote.client.status !== "ready") await newest.readClock(fenced, key);
+      await newest.write(fenced, key, later.stamp, { ...later, version: "any" });
+      if (later.text === null) remote.send(key, (client) => client.del(nameOf(remote.leaseOf(key)))).catch(() => {}); // or it expires
     };
-    return this.write(key, send, later).finally(() => version.fill("-"));
+    return this.#write(key, "replace", send, later);
   }
 
   /**
-   * Sends a write, whose reply is null if it has changed nothing. If that fails the key is written later: with a text, or without one it
-   * is removed. Reads from now on give this or something newer, also if it isn't known whether the write took place.
-   * @param {string} key @param {(intent: Intent) => Promise<unknown>} send
+   * Sends a write in its turn. If that fails the key is written later: with a text, or without one it is removed. Reads from now on
+   * give this or something newer, also if it isn't known whether the write took place.
+   * @param {string} key @param {"replace" | "keep"} kind @param {(intent: Intent) => Promise<unknown>} send
    * @param {{ text: string | null, ttlMs: number, stamp?: Stamp }} later @returns {Promise<"now" | "later">}
    */
-  async write(key, send, { text, ttlMs, stamp } = { text: null, ttlMs: Infinity }) {
-    const { remote, follower, recovery, defers, closed, written } = this.#parts;
+  async #write(key, kind, send, { text, ttlMs, stamp } = { text: null, ttlMs: Infinity }) {
+    const { remote, follower, recovery, options, closed, written } = this.#parts;
     const [now, slot] = [performance.now(), slotOf(key)];
     const log = follower.logAt(key, slot);
     // Without a log a deferred value could only be given up.
-    if (!log && text !== null && defers) follower.want(slot);
+    if (!log && text !== null && options.maxIntents > 0) follower.want(slot);
     const intent = Object.assign(recovery.intend(key, text, now + ttlMs, log, now), { stamp });
     try {
       if (intent.sent.isLate || (log && !log.breaker.admits(now))) throw new Error("the cluster doesn't answer");
-      const writing = send(intent);
-      // The client may still send what nobody waits for any more.
       intent.sent.count++;
-      this.#noteOutcome(intent, writing).then(() => intent.sent.count--);
-      await remote.ask(writing, log?.breaker);
+      await this.#turns.take(key, kind, () => send(intent)).finally(() => intent.sent.count--);
       recovery.end(key, intent);
       return "now";
     } catch (error) {
@@ -96,41 +149,6 @@ export class Writer {
       const isLater = !isFinal && recovery.wait(key, intent);
       this.#replay();
       if (isLater) return "later";
-      throw error;
-    } finally {
-      written(key);
-    }
-  }
-
-  /**
-   * Notes what becomes of a write that was just handed to the client, whether or not anybody still waits for it then.
-   * @param {Intent} intent @param {Promise<unknown>} writing Gives null if nothing was changed.
-   */
-  #noteOutcome(intent, writing) {
-    const { remote, recovery } = this.#parts;
-    const canLeave = remote.client.status === "ready" || remote.client.options.enableOfflineQueue;
-    return writing.then(
-      (reply) => reply !== null && recovery.acknowledged(intent),
-      (error) => canLeave && !isRefused(error) && recovery.uncertain(intent),
-    );
-  }
-
-  /**
-   * Sends a write that isn't tried again from here. Not behind one of the same key that may still arrive: that would be the last word.
-   * @param {string} key @param {() => Promise<unknown>} send
-   */
-  async writeOnce(key, send) {
-    const { remote, follower, written } = this.#parts;
-    if (this.#late.has(key)) throw new Error(`an earlier write of ${key} has not been answered yet`);
-    const breaker = follower.logAt(key)?.breaker ?? remote.breaker;
-    if (!breaker.admits(performance.now())) throw new Error("the cluster doesn't answer: nothing was written");
-    const writing = send();
-    try {
-      return await remote.ask(writing, breaker);
-    } catch (error) {
-      const late = Promise.allSettled([writing, this.#late.get(key)]);
-      this.#late.set(key, late);
-      late.then(() => this.#late.get(key) === late && this.#late.delete(key));
       throw error;
     } finally {
       written(key);
@@ -159,69 +177,66 @@ export class Writer {
   async #settle(key, intent) {
     const { remote, follower, recovery, written } = this.#parts;
     const now = performance.now();
-    const breaker = intent.log?.breaker ?? remote.breaker;
-    if (!breaker.admits(now)) return;
+    if (!remote.breakerOf(key).admits(now)) return;
     // What arrives after the version was read would be an own write that explains a change which the log has not told of yet.
     const isInFlight = intent.sent.count > 0;
-    const { history, index, replies } = await remote.ask(readAt(remote.client, slotOf(key), ["call", "version", nameOf(key)]), breaker);
+    const fenced = this.#fenced(key, intent);
+    const { history, index, replies } = await fenced.read((client) => readAt(client, slotOf(key), ["call", "version", nameOf(key)]));
     const [[version], log] = [replies, follower.logOf(history, key)];
-    const verdict = intent.stamp ? recovery.judgeChanges(intent, log, index) : recovery.judge(intent, log, index, now);
+    let verdict = intent.stamp ? recovery.judgeChanges(intent, log, index) : recovery.judge(intent, log, index, now);
+    if (intent.text !== null && now < intent.until && this.#own.isUnchanged(key, version)) verdict = "write";
+    if (isInFlight || verdict === "wait") return;
+    /** @type {How | undefined} */
+    let how;
+    if (verdict === "yield") {
+      const there = await fenced.inspect().catch((error) => (isRefused(error) ? { text: null, version } : Promise.reject(error)));
+      if (there.text !== null && there.version !== version) return;
+      if (this.#own.unanswered(key)(there.text)) verdict = "write";
+      else if (!intent.stamp && there.text === intent.text && recovery.mayHaveArrived(intent)) how = "overtaken";
+    }
     // Meanwhile something newer may have been written.
-    if (isInFlight || verdict === "wait" || !recovery.holds(key, intent)) return;
-    const decided = { verdict, version, breaker };
-    const how = await (intent.stamp ? this.#carryOutNewest(key, intent, decided) : this.#carryOut(key, intent, decided));
+    if (!recovery.holds(key, intent)) return;
+    how ??= await (intent.stamp ? this.#carryOutNewest(key, intent, { verdict, version }) : this.#carryOut(key, intent, { verdict, version }));
     if (!how) return; // changed after all: the log will say so
     recovery.end(key, intent, how);
     written(key);
   }
 
-  /** @typedef {{ verdict: "delete" | "write" | "yield", version: string, breaker: Breaker }} Decided */
+  /** @typedef {{ verdict: "delete" | "write" | "yield", version: string }} Decided */
 
   /**
-   * Does what was decided, and says what has become of the intent; undefined: nothing, since the key has another version by now. Each
-   * command asks for that itself: it may arrive when nobody waits for it any more.
+   * Does what was decided, and says what has become of the intent; undefined: nothing, since the key has another version by now.
    * @param {string} key @param {Intent} intent @param {Decided} decided @returns {Promise<How | undefined>}
    */
-  async #carryOut(key, intent, { verdict, version, breaker }) {
-    const { remote, recovery, report } = this.#parts;
-    const [name, { text, until }] = [nameOf(key), intent];
-    /** @param {(string | number | Buffer)[][]} what */
-    const ask = (...what) => remote.ask(transact(remote.client, ["exists", name], ...what), breaker);
+  async #carryOut(key, intent, { verdict, version }) {
+    const { text, until } = intent;
     /** @type {How} */
     let how = text === null ? "recovered" : "overtaken";
-    if (verdict === "yield") {
-      const [, there, present] = await ask(["get", name], ["call", "version", name]);
-      if (there === text && present === version && recovery.mayHaveArrived(intent)) return "overtaken";
-      if (recovery.isOwn(intent, there)) verdict = "write";
-    }
     if (verdict === "write") {
-      const set = ["set", name, text ?? "", "PX", timeLeft(until), "IFVERSION", version];
-      const writing = transact(remote.client, ["exists", name], set).then(([, reply]) => reply);
-      this.#noteOutcome(intent, writing);
-      const written = await remote.ask(writing, breaker).catch((error) => {
+      const outcome = await this.#fenced(key, intent).setVersion(version, text ?? "", timeLeft(until)).catch((error) => {
         if (!isRefused(error)) throw error;
-        report(error, "a deferred write was refused, so its key is removed");
+        this.#parts.report(error, "a deferred write was refused, so its key is removed");
       });
-      if (written !== undefined) return written === null ? undefined : "recovered";
+      if (outcome) return outcome.isWritten ? "recovered" : undefined;
       how = "dropped"; // what is there is older, and would stay
     }
-    const [, , isThere] = await ask(["call", "delex", name, "IFVERSION", version], ["exists", name]);
-    return Number(isThere) ? undefined : how;
+    const outcome = await this.#fenced(key, intent, null).deleteVersion(version);
+    return outcome.isWritten || outcome.version?.includes("absent") ? how : undefined;
   }
 
   /** The same where the script decides. @param {string} key @param {Intent} intent @param {Decided} decided @returns {Promise<How | undefined>} */
   async #carryOutNewest(key, intent, decided) {
-    const { remote, report } = this.#parts;
     const [newest, stamp] = /** @type {[Newest, Stamp]} */ ([this.#parts.newest, intent.stamp]);
     const text = performance.now() < intent.until ? intent.text : null;
     const write = { text, ttlMs: timeLeft(intent.until), version: decided.verdict === "write" ? decided.version : "none" };
+    const fenced = this.#fenced(key, intent, text);
     try {
-      await remote.ask(newest.readClock(key), decided.breaker);
-      const outcome = await remote.ask(newest.write(key, stamp, write), decided.breaker);
+      await newest.readClock(fenced, key);
+      const outcome = await newest.write(fenced, key, stamp, write);
       return outcome === "written" || (outcome === "removed" && intent.text === null) ? "recovered" : "overtaken";
     } catch (error) {
       if (!isRefused(error)) throw error;
-      report(error, "a deferred write was refused, so its key is removed");
+      this.#parts.report(error, "a deferred write was refused, so its key is removed");
       return (await this.#carryOut(key, intent, { ...decided, verdict: "delete" })) && "dropped";
     }
   }

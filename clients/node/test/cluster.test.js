@@ -269,7 +269,7 @@ test("when the write behind one that waits is refused, the old value goes too", 
   await cache.set("refused", "old");
   await warm(cache, "refused"); // so that the log of its shard is known
   await cluster.limit(1);
-  const restore = lose(client, "set");
+  const restore = lose(client, "call");
   const sent = cache.set("refused", "second");
   restore();
   await assert.rejects(cache.set("refused", "third"), /OOM/);
@@ -294,7 +294,7 @@ test("a removal that arrives when nobody waits for it any more leaves what is ne
     if (isRemoval) transaction.exec = () => (sent = released.then(() => exec.call(transaction)));
     return transaction;
   };
-  const restore = lose(client, "del");
+  const restore = lose(client, "call");
   assert.equal(await cache.delete("late"), "later");
   restore();
   await eventually(() => held.length, "the removal is on its way");

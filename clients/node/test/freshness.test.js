@@ -12,6 +12,9 @@ after(() => node.stop());
 
 const plain = (t, options) => clientAt(t, node.port, options);
 
+/** Stands for a transaction that has left the process, and whose answer tells nothing. */
+const LOST = [["ping"]];
+
 /** Has `edit` change the replies to each transaction of a client, and of those duplicated from it. */
 function editing(client, edit) {
   const { multi, duplicate } = client;
@@ -90,9 +93,14 @@ test("the only writer of a key keeps its last value, whatever became of those be
   // The first arrives, and its answer is lost.
   await become(cache, "alone", 3);
   let arrive;
-  client.set = (...words) => new Promise((resolve, reject) => (arrive = () => writer.set(...words).then(() => reject(new Error("lost")))));
+  const { multi } = client;
+  client.multi = (commands) => {
+    if (commands[0][0] === "set") arrive ??= () => writer.multi(commands).exec();
+    return multi.call(client, arrive ? LOST : commands);
+  };
   assert.deepEqual([await cache.set("alone", 4), await cache.set("alone", 5)], ["later", "later"]);
   await arrive();
+  client.multi = multi;
   await eventually(() => cache.stats().waiting === 0, "nothing is left");
   assert.equal(await writer.get("alone"), "5");
 });
@@ -125,11 +133,17 @@ test("another's removal is not taken for an own one that may have arrived", asyn
   const writer = plain(t);
   const { cache, client, cut, mend } = await behindLine(t, node.port);
   await become(cache, "removed", undefined);
-  await cut();
-  client.del = client.set = () => Promise.reject(new Error("lost"));
+  const { multi } = client;
+  let isLost = false;
+  client.multi = (commands) => {
+    isLost ||= commands.flat().includes("delex");
+    return multi.call(client, isLost ? LOST : commands);
+  };
   await cache.delete("removed");
+  await cut();
   await cache.set("removed", "old");
   await writer.del("removed");
+  client.multi = multi;
   mend();
   await eventually(() => cache.stats().waiting === 0, "nothing is left");
   assert.equal(await writer.get("removed"), null);

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::position::Position;
-use slotcast_wire::slot::slot_of;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -24,8 +23,7 @@ use crate::memory::coarse::CoarseClock;
 use crate::memory::content::{Content, Reason, Stored, is_readable};
 use crate::memory::l1::L1;
 use crate::net::breaker::Breaker;
-use crate::net::cluster::{Cluster, Kind};
-use crate::net::connection::Answer;
+use crate::net::cluster::{Cluster, Outcome};
 use crate::options::Options;
 use crate::policy::Policy;
 use crate::read::fetching::{Counts, Fetching, Missed, Read};
@@ -36,9 +34,12 @@ use crate::scope::Scope;
 use crate::start::builder::Builder;
 use crate::start::syncing::Syncing;
 use crate::write::batch::Batch;
+use crate::write::cancellation::{Cleanup, WriteGuard};
+use crate::write::fence::FencedWrite;
 use crate::write::newest::Newest;
 use crate::write::recovering::{Recovering, Sent, Write};
 use crate::write::recovery::{Ends, Recovery};
+use crate::write::turns::Class;
 use crate::write::write_behind::WriteBehind;
 
 const NOTHING_TO_KEEP: &str = "there is no prefix of which this user may read all keys, so none can be kept";
@@ -451,9 +452,10 @@ impl NearCache {
         let (key, store) = (Bytes::copy_from_slice(key.as_ref()), async {
             store.await.map_err(|reason| Error::unloaded(reason.into()))
         });
-        let Loading { recovering, flights, .. } = &*self.shared.loading;
-        let sent = recovering.write_through(&key, (content, lifetime), &self.policy, store).await;
-        flights.part(&key);
+        let guard = WriteGuard { loading: self.loading(), key: &key, cleanup: Cleanup::Remove };
+        let sent =
+            self.loading().recovering.write_through(&key, (content, lifetime), &self.policy, store).await;
+        guard.finish();
         sent
     }
 
@@ -470,9 +472,9 @@ impl NearCache {
     pub(crate) async fn bring(&self, key: &[u8], content: Option<Content>) -> Result<Sent, Error> {
         let lifetime = self.policy.lifetime(self.policy.ttl, rand::rng().random());
         let write = Write { content, lifetime, begun: None };
-        let Loading { recovering, flights, .. } = &*self.shared.loading;
-        let sent = recovering.bring(&Bytes::copy_from_slice(key), write).await;
-        flights.part(key);
+        let guard = WriteGuard { loading: self.loading(), key, cleanup: Cleanup::RemoveUnlessDeferred };
+        let sent = self.loading().recovering.bring(&Bytes::copy_from_slice(key), write).await;
+        guard.finish();
         sent
     }
 
@@ -496,15 +498,9 @@ impl NearCache {
         value: impl Into<Bytes>,
         ttl: Option<Duration>,
     ) -> Result<(), Error> {
-        let (key, value) = (key.as_ref(), value.into());
-        let ttl = ttl.map(|ttl| ttl.as_millis().max(1).to_string());
-        let mut words = vec![b"SET".as_slice(), key, &value];
-        if let Some(ttl) = &ttl {
-            words.extend([b"PX".as_slice(), ttl.as_bytes()]);
-        }
-        let (answer, asked) = self.write(key, &words).await?;
-        self.shared.fetching.wrote(key, Some(value.clone().into()), (&answer, asked));
-        Ok(())
+        let (fenced, content) =
+            (FencedWrite::new(self.fetching(), key.as_ref()), Content::from(value.into()));
+        self.write(fenced, Class::Set, Some(&content), fenced.set(content.bytes(), ttl)).await.map(drop)
     }
 
     /// Removes a key. Whether it was there. Once this returns, this cache knows that it is gone.
@@ -516,10 +512,12 @@ impl NearCache {
     /// # }
     /// ```
     pub async fn del(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
-        let key = key.as_ref();
-        let (answer, asked) = self.write(key, &[b"DEL", key]).await?;
-        self.shared.fetching.wrote(key, None, (&answer, asked));
-        Ok(matches!(answer.frame, Frame::Integer(1..)))
+        let fenced = FencedWrite::new(self.fetching(), key.as_ref());
+        Ok(matches!(self.write(fenced, Class::Del, None, fenced.del()).await?, Some(Frame::Integer(1..))))
+    }
+
+    pub(crate) fn loading(&self) -> &Loading {
+        &self.shared.loading
     }
 
     /// What is here, and the cluster.
@@ -533,17 +531,18 @@ impl NearCache {
     }
 
     /// A write that is repeated only if it has certainly done nothing.
-    pub(crate) async fn write(&self, key: &[u8], words: &[&[u8]]) -> Result<(Answer, Instant), Error> {
-        let unknown = Unknown { fetching: &self.shared.fetching, key };
-        let outcome = self.shared.fetching.cluster.request(slot_of(key), Kind::Write, words).await;
+    pub(crate) async fn write(
+        &self,
+        fenced: FencedWrite<'_>,
+        class: Class,
+        content: Option<&Content>,
+        send: impl Future<Output = Outcome>,
+    ) -> Result<Option<Frame>, Error> {
+        let guard = WriteGuard { loading: self.loading(), key: fenced.key, cleanup: Cleanup::Forget };
+        let outcome = self.loading().recovering.write_now(fenced, class, content, Box::pin(send)).await;
         if !matches!(outcome, Err(Error::Uncertain(_))) {
-            std::mem::forget(unknown);
+            guard.finish();
         }
-        if let Ok((_, asked)) = &outcome {
-            let Fetching { recovery, origin, .. } = &*self.shared.fetching;
-            recovery.lock().supersede(key, asked.saturating_duration_since(*origin));
-        }
-        self.shared.loading.flights.part(key);
         outcome
     }
 
@@ -641,16 +640,4 @@ fn from((value, missed): Read) -> (Option<Bytes>, Source) {
         Some(Missed::Away) => Source::Stale,
     };
     (value, source)
-}
-
-/// A write whose outcome is unknown, also because the caller has stopped to wait: what is here may be overtaken.
-struct Unknown<'a> {
-    fetching: &'a Fetching,
-    key: &'a [u8],
-}
-
-impl Drop for Unknown<'_> {
-    fn drop(&mut self) {
-        self.fetching.doubt(self.key);
-    }
 }

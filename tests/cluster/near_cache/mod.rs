@@ -6,6 +6,7 @@ mod absences;
 mod events;
 mod faults;
 mod hits;
+mod late_writes;
 mod loading;
 mod many;
 mod newest;

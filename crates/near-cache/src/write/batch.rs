@@ -1,18 +1,17 @@
 //! Batches: the writes and removals of one request, which leave together at its end.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, hash_map};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::stream::{self, StreamExt};
+use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 
 use crate::cache::NearCache;
 use crate::error::Error;
-use crate::failure::Doing;
 use crate::memory::content::{Content, Stored};
 use crate::scope::Scope;
+use crate::write::cancellation::{AT_ONCE, remove_in_background};
 use crate::write::recovering::Sent;
 
 /// Keys in one batch; a further one is refused.
@@ -95,50 +94,48 @@ impl Batch {
 
     /// Sends what was added, pipelined to all nodes at once, and empties the batch. It is not atomic: each write is done,
     /// deferred or refused by itself. Returns one of the errors if there are any, else [`Sent::Later`] if any write was deferred.
+    ///
+    /// If the future is dropped, the writes under way are deferred, and the keys of the others are removed in the background.
     pub async fn send(&self) -> Result<Sent, Error> {
-        let unsent = std::mem::take(&mut *self.0.unsent.lock());
-        let mut all = Sent::Now;
-        for (_, sent) in unsent.send().await {
-            if sent? == Sent::Later {
-                all = Sent::Later;
-            }
-        }
-        Ok(all)
+        let writes = std::mem::take(&mut *self.0.unsent.lock()).writes;
+        let senders = writes.len().min(AT_ONCE);
+        let left = Left(Mutex::new(writes.into_iter()));
+        join_all((0..senders).map(|_| left.send())).await.into_iter().reduce(worse).unwrap_or(Ok(Sent::Now))
     }
 }
 
-/// Writes of a batch that are under way at once. Each is remembered meanwhile, and more would push other deferred writes out.
-const AT_ONCE: usize = 512;
+fn worse(one: Result<Sent, Error>, other: Result<Sent, Error>) -> Result<Sent, Error> {
+    Ok(if [one?, other?].contains(&Sent::Later) { Sent::Later } else { Sent::Now })
+}
 
-impl Unsent {
-    async fn send(self) -> Vec<(Bytes, Result<Sent, Error>)> {
-        let writes = self.writes.into_iter().map(|(key, (cache, content))| async move {
-            let sent = cache.bring(&key, content).await;
-            (key, sent)
-        });
-        stream::iter(Vec::from_iter(writes)).buffer_unordered(AT_ONCE).collect().await
+/// The writes that have not begun. Dropping them removes their keys.
+struct Left(Mutex<hash_map::IntoIter<Bytes, (NearCache, Option<Content>)>>);
+
+impl Left {
+    /// Sends one after the other. Each begins in the poll that takes it, so a cancellation finds it either here or under way.
+    async fn send(&self) -> Result<Sent, Error> {
+        let mut all = Ok(Sent::Now);
+        loop {
+            let Some((key, (cache, content))) = self.0.lock().next() else { return all };
+            all = worse(all, cache.bring(&key, content).await);
+        }
+    }
+}
+
+impl Drop for Left {
+    fn drop(&mut self) {
+        // A scope may belong to another cache than the batch.
+        let mut left: Vec<_> = self.0.get_mut().map(|(key, (cache, _))| (key, cache)).collect();
+        while let Some((_, cache)) = left.first().cloned() {
+            let own = left.extract_if(.., |(_, other)| std::ptr::eq(other.loading(), cache.loading()));
+            remove_in_background(cache.loading(), own.map(|(key, _)| key), cache.clone());
+        }
     }
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let mut unsent = std::mem::take(self.unsent.get_mut());
-        if unsent.writes.is_empty() {
-            return;
-        }
-        unsent.writes.values_mut().for_each(|(_, content)| *content = None);
-        let reporter = self.cache.reporter().clone();
-        let Ok(runtime) = Handle::try_current() else {
-            let error = Error::Unserved("a batch was dropped outside of a runtime".into());
-            return reporter.report(Doing::Writing, None, error);
-        };
-        runtime.spawn(async move {
-            for (key, sent) in unsent.send().await {
-                if let Err(error) = sent {
-                    reporter.report(Doing::Writing, Some(&key), error);
-                }
-            }
-        });
+        drop(Left(Mutex::new(std::mem::take(self.unsent.get_mut()).writes.into_iter())));
     }
 }
 

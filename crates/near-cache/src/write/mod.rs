@@ -1,7 +1,10 @@
 //! Writes that arrive later: at the cluster with their batch or after an outage, at the application's source behind the cache.
 
 pub mod batch;
+pub mod cancellation;
+pub mod fence;
 pub mod newest;
 pub mod recovering;
 pub mod recovery;
+pub mod turns;
 pub mod write_behind;

@@ -14,6 +14,7 @@ use crate::memory::content::Content;
 use crate::net::cluster::Kind;
 use crate::net::connection::Answer;
 use crate::read::fetching::Fetching;
+use crate::write::fence::FencedWrite;
 use crate::write::recovery::Attempt;
 
 const SCRIPT: &[u8] = include_bytes!("newest.lua");
@@ -96,7 +97,7 @@ impl Newest {
 
     /// Reads the clock of a key's shard.
     pub async fn listen(&self, fetching: &Fetching, key: &Bytes) -> Result<(), Error> {
-        self.run(fetching, key, Kind::Read, &[]).await.map(drop)
+        self.run(fetching, key, &[]).await.map(drop)
     }
 
     /// Sends a write, and makes the cache read its outcome from now on.
@@ -127,7 +128,7 @@ impl Newest {
         let value = content.map_or(&[][..], |content| content.bytes());
         let arguments = [&time, self.writer.as_bytes(), &number, version, &ttl_text, value];
         let asked = tokio::time::Instant::now();
-        let (is_written, mut answer) = self.run(fetching, key, Kind::Write, &arguments).await?;
+        let (is_written, mut answer) = self.run(fetching, key, &arguments).await?;
         // Only a value is kept: a deferred removal may have taken the place, and the number, of a value that has arrived.
         let is_kept = is_written && content.is_some();
         // The stamp has the shorter life of key and record. With none left, it only keeps older replies out.
@@ -141,13 +142,16 @@ impl Newest {
         &self,
         fetching: &Fetching,
         key: &Bytes,
-        kind: Kind,
         arguments: &[&[u8]],
     ) -> Result<(bool, Answer), Error> {
         let record = record_of(key).ok_or_else(|| Error::Refused("the key can have no record".into()))?;
-        let words = [&[b"EVAL", SCRIPT, b"2", key, &record][..], arguments].concat();
-        let outcome = fetching.cluster.request(slot_of(key), kind, &words).await;
-        let (answer, asked) = fetching.noted(fetching.shard_of(key), outcome)?;
+        let (answer, asked) = if arguments.is_empty() {
+            let words: [&[u8]; 5] = [b"EVAL", SCRIPT, b"2", key, &record];
+            let outcome = fetching.cluster.request(slot_of(key), Kind::Read, &words).await;
+            fetching.noted(fetching.shard_of(key), outcome)?
+        } else {
+            FencedWrite::new(fetching, key).evaluate(SCRIPT, &record, arguments).await?
+        };
         if let Frame::Array(reply) = &answer.frame
             && let [outcome, Frame::Integer(now)] = reply.as_slice()
         {

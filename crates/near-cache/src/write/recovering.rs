@@ -9,17 +9,19 @@ use slotcast_wire::frame::Frame;
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::Error;
 use crate::failure::Doing;
 use crate::memory::content::Content;
-use crate::net::cluster::{Kind, jittered};
+use crate::net::cluster::{Kind, Outcome, jittered};
 use crate::net::connection::Answer;
 use crate::policy::Policy;
 use crate::read::fetching::Fetching;
+use crate::write::fence::{FencedWrite, too_late};
 use crate::write::newest::{Newest, Over, Timed, record_of};
-use crate::write::recovery::{Attempt, Intent};
+use crate::write::recovery::{Attempt, Intent, digest};
+use crate::write::turns::{Class, Ticket, Turn, Turns};
 
 /// Intents written at once.
 const AT_ONCE: usize = 64;
@@ -94,6 +96,7 @@ impl Drop for Trying<'_> {
 pub struct Recovering {
     /// What is here, the cluster, and what is to be recovered.
     pub fetching: Arc<Fetching>,
+    pub(crate) turns: Arc<Turns>,
     left: Notify,
     /// None: writes that cross remove the key.
     newest: Option<Newest>,
@@ -106,11 +109,22 @@ impl Recovering {
     }
 
     pub(crate) fn with(fetching: Arc<Fetching>, newest: Option<Newest>) -> Self {
-        Self { fetching, left: Notify::new(), newest }
+        Self { fetching, turns: Arc::default(), left: Notify::new(), newest }
     }
 
     /// Writes, now or later.
     pub async fn bring(&self, key: &Bytes, write: Write) -> Result<Sent, Error> {
+        // A loaded value is conditional anyway, and stands in for no other write.
+        let ticket = write.begun.is_none().then(|| self.turns.ticket(key, Class::Deferrable));
+        self.bring_in_turn(key, write, ticket).await
+    }
+
+    pub(crate) async fn bring_in_turn(
+        &self,
+        key: &Bytes,
+        write: Write,
+        mut ticket: Option<Ticket>,
+    ) -> Result<Sent, Error> {
         let Write { content, lifetime, begun } = write;
         // A loaded value is as old as the source's answer, whenever it is written.
         let newest = self.newest.as_ref().filter(|_| begun.is_none() && record_of(key).is_some());
@@ -122,18 +136,20 @@ impl Recovering {
             trying.amend(|intent| intent.is_timed = true);
         }
         let version = begun.as_ref().and_then(|begun| begun.version.as_ref());
-        let is_later = begun.is_some() && version.is_none();
         let waits =
             trying.number.is_some() && !self.fetching.breaker.admits(self.fetching.shard_of(key), now);
         let content = content.as_ref();
-        let outcome = match newest {
-            _ if is_later || waits => Err(Error::Unserved("the cluster doesn't answer".into())),
-            Some(newest) => {
-                newest
-                    .write(&self.fetching, Timed { key, content, lifetime, made: now, over: Over::Anything })
-                    .await
+        let outcome = match (ticket.as_mut(), version, content) {
+            (Some(ticket), ..) => {
+                ticket.supersede(trying.number.map(|_| Turn::Deferred));
+                let write = Timed { key, content, lifetime, made: now, over: Over::Anything };
+                if waits { Err(unanswered()) } else { self.attempt(ticket, newest, write).await }
             }
-            None => self.write(key, content, lifetime, version).await,
+            (None, Some(version), Some(content)) if !waits => {
+                self.write(key, content, lifetime, version).await
+            }
+            (None, Some(version), None) if !waits => self.remove(key, version, Attempt::Written).await,
+            _ => Err(unanswered()),
         };
         // A conditional write is repeated like a read, so that its error says nothing of whether it has arrived.
         if version.is_none() && outcome.as_ref().is_err_and(Error::is_certain) {
@@ -157,6 +173,73 @@ impl Recovering {
         }
     }
 
+    /// The first attempt of a `put` or `remove`.
+    async fn attempt(
+        &self,
+        ticket: &mut Ticket,
+        newest: Option<&Newest>,
+        write: Timed<'_>,
+    ) -> Result<Attempt, Error> {
+        let Timed { key, content, lifetime, .. } = write;
+        let fenced = FencedWrite::new(&self.fetching, key);
+        match timeout_at(fenced.until, ticket.turn()).await {
+            Ok(Turn::Running) => {}
+            Ok(Turn::Overwritten) => return Ok(Attempt::Written),
+            _ => return Err(unanswered()),
+        }
+        let written = |answer| self.wrote(key, content, &answer);
+        let outcome = match (newest, content) {
+            (Some(newest), _) => newest.write(&self.fetching, write).await,
+            (None, Some(content)) => fenced.set(content.bytes(), Some(lifetime)).await.map(written),
+            (None, None) => fenced.del().await.map(written),
+        };
+        match outcome {
+            Ok(_) => ticket.supersede(Some(Turn::Overwritten)),
+            Err(Error::Refused(_)) => ticket.supersede(None),
+            Err(_) => {}
+        }
+        outcome
+    }
+
+    /// A write that is never deferred, in its turn. Gives its reply; none: a later write has taken its place.
+    pub(crate) async fn write_now(
+        &self,
+        fenced: FencedWrite<'_>,
+        class: Class,
+        content: Option<&Content>,
+        send: impl Future<Output = Outcome>,
+    ) -> Result<Option<Frame>, Error> {
+        let Fetching { l1, recovery, .. } = &*self.fetching;
+        let (key, made) = (Bytes::copy_from_slice(fenced.key), self.fetching.now());
+        let mut ticket = self.turns.ticket(&key, class);
+        let sent = content.filter(|_| class == Class::Set).map(|content| digest(content.bytes()));
+        if let Some(sent) = sent {
+            recovery.lock().begin_set(l1, &key, sent);
+        }
+        let outcome = match timeout_at(fenced.until, ticket.turn()).await {
+            Ok(Turn::Running) => send.await.map(Some),
+            Ok(Turn::Overwritten) => Ok(None),
+            _ => Err(too_late()),
+        };
+        if let Ok(Some(answer)) = &outcome {
+            recovery.lock().supersede(&key, made);
+            self.wrote(&key, content, answer);
+            ticket.supersede(Some(Turn::Overwritten));
+        }
+        if let Some(sent) = sent.filter(|_| !matches!(outcome, Err(Error::Uncertain(_)))) {
+            recovery.lock().end_set(&key, sent);
+        }
+        Ok(outcome?.map(|(answer, _)| answer.frame))
+    }
+
+    /// Defers the removal of a key at once, unless a write of it is remembered and it `replaces` none.
+    /// False: nothing can be remembered.
+    pub(crate) fn defer_removal(&self, key: &Bytes, replaces: bool) -> bool {
+        let now = self.fetching.now();
+        let is_held = !replaces && self.fetching.recovery.lock().holds(key);
+        is_held || self.intend(key, &None, now, None, now).is_some_and(|trying| trying.number.is_some())
+    }
+
     /// Has a value stored in the application's source, and keeps it if nobody has changed the key meanwhile. Else it goes.
     pub async fn write_through(
         &self,
@@ -165,15 +248,20 @@ impl Recovering {
         policy: &Policy,
         store: impl Future<Output = Result<(), Error>>,
     ) -> Result<Sent, Error> {
-        let version = self.fetching.in_time(self.fetching.shard_of(key), policy, self.version(key)).await;
-        // Whatever ends this early, also that the caller has stopped to wait: the source may have the value.
+        // Whatever ends this early, also that the caller has stopped to wait: the source may have the value. From here on this
+        // process's loaded and deferred values stay out of the way too.
         let now = self.fetching.now();
         let mut removal = self.intend(key, &None, now + lifetime, None, now);
+        let asked = async {
+            self.turns.ticket(key, Class::Barrier).turn().await;
+            self.version(key).await
+        };
+        let version = self.fetching.in_time(self.fetching.shard_of(key), policy, asked).await;
         let stored = store.await;
-        if let (Ok(()), Some(Ok((version, _)))) = (&stored, version)
-            && let Ok(Attempt::Written) = self.write(key, Some(&content), lifetime, Some(&version)).await
+        if let (Ok(()), Some(Ok((version, _))), Some(removal)) = (&stored, version, &mut removal)
+            && let Ok(Attempt::Written) = self.keep(removal, &content, lifetime, &version).await
         {
-            removal.iter_mut().for_each(|removal| removal.attempt = Attempt::Written);
+            removal.attempt = Attempt::Written;
             return Ok(Sent::Now);
         }
         let removed = self.bring(key, Write { content: None, lifetime, begun: None }).await;
@@ -184,6 +272,27 @@ impl Recovering {
             }
             other => other,
         })
+    }
+
+    /// Writes what the source has stored, over this version or over an unanswered write of this process that has followed it.
+    async fn keep(
+        &self,
+        removal: &Trying<'_>,
+        content: &Content,
+        lifetime: Duration,
+        version: &Bytes,
+    ) -> Result<Attempt, Error> {
+        let key = removal.key;
+        removal.amend(|intent| intent.note_sent(content.bytes()));
+        if self.write(key, content, lifetime, version).await? == Attempt::Written {
+            return Ok(Attempt::Written);
+        }
+        let (version, _) = self.version(key).await?;
+        let mut is_own = false;
+        if let Frame::Bulk(there) = self.ask(key, &[b"GET", key]).await?.frame {
+            removal.amend(|intent| is_own = intent.has_replaced(&there));
+        }
+        if is_own { self.write(key, content, lifetime, &version).await } else { Ok(Attempt::Overtaken) }
     }
 
     /// Takes note of a write before it is tried; none: of a loaded value, when something newer waits to be written.
@@ -213,27 +322,29 @@ impl Recovering {
     async fn write(
         &self,
         key: &Bytes,
-        content: Option<&Content>,
+        content: &Content,
         lifetime: Duration,
-        version: Option<&Bytes>,
+        version: &Bytes,
     ) -> Result<Attempt, Error> {
         let lifetime = lifetime.as_millis().max(1).to_string();
-        let mut words: Vec<&[u8]> = match content {
-            Some(content) => vec![b"SET", key, content.bytes(), b"PX", lifetime.as_bytes()],
-            None => vec![b"DEL", key],
-        };
-        if let Some(version) = version {
-            words.extend([b"IFVERSION".as_slice(), version]);
-        }
+        let words: [&[u8]; 7] =
+            [b"SET", key, content.bytes(), b"PX", lifetime.as_bytes(), b"IFVERSION", version];
         // Done twice, it does nothing the second time.
-        let kind = if version.is_some() { Kind::Read } else { Kind::Write };
-        let outcome = self.fetching.cluster.request(slot_of(key), kind, &words).await;
-        let (answer, asked) = self.fetching.noted(self.fetching.shard_of(key), outcome)?;
-        if answer.frame == Frame::Null {
-            return Ok(Attempt::Overtaken);
+        let outcome = self.fetching.cluster.request(slot_of(key), Kind::Read, &words).await;
+        let answer = self.fetching.noted(self.fetching.shard_of(key), outcome)?;
+        Ok(if answer.0.frame == Frame::Null {
+            Attempt::Overtaken
+        } else {
+            self.wrote(key, Some(content), &answer)
+        })
+    }
+
+    fn wrote(&self, key: &[u8], content: Option<&Content>, (answer, asked): &(Answer, Instant)) -> Attempt {
+        self.fetching.wrote(key, content.cloned(), (answer, *asked));
+        if let Some((at, _)) = answer.stamp {
+            self.fetching.recovery.lock().acknowledged(key, content, at);
         }
-        self.fetching.wrote(key, content.cloned(), (&answer, asked));
-        Ok(Attempt::Written)
+        Attempt::Written
     }
 
     /// A key's version, and as of when.
@@ -294,10 +405,16 @@ impl Recovering {
             return Ok(Attempt::Failed);
         };
         let lifetime = intent.expires_at.saturating_sub(now);
+        let echo = self.echo(key, &intent, &version).await?;
+        if echo.as_ref().is_some_and(|there| recovery.lock().is_later_set(key, there)) {
+            return Ok(Attempt::Overtaken);
+        }
+        let is_unchanged =
+            intent.changes == 0 || echo.as_ref().is_some_and(|there| intent.has_replaced(there));
         let outcome = match (self.newest.as_ref().filter(|_| intent.is_timed), &intent.content) {
             (Some(newest), content) => {
                 let content = content.as_ref().filter(|_| !lifetime.is_zero());
-                let over = if intent.changes == 0 { Over::Version(&version) } else { Over::Nothing };
+                let over = if is_unchanged { Over::Version(&version) } else { Over::Nothing };
                 let write = Timed { key, content, lifetime, made: intent.since, over };
                 async {
                     newest.listen(&self.fetching, key).await?;
@@ -307,16 +424,17 @@ impl Recovering {
             }
             (None, None) => return self.remove(key, &version, Attempt::Written).await,
             (None, Some(content)) => {
-                match self.echo(key, &intent, &version).await? {
-                    Some(there) if there == *content.bytes() => return Ok(Attempt::Overtaken),
-                    Some(there) if intent.has_replaced(&there) => {}
-                    _ if intent.changes == 0 => {}
+                match echo {
+                    Some(there) if there == *content.bytes() => {
+                        return Ok(if intent.may_arrive { Attempt::Written } else { Attempt::Overtaken });
+                    }
+                    _ if is_unchanged => {}
                     _ => return self.remove(key, &version, Attempt::Overtaken).await,
                 }
                 if let Some(intent) = recovery.lock().intent(key, number) {
                     intent.may_arrive = true;
                 }
-                let written = self.write(key, Some(content), lifetime, Some(&version)).await;
+                let written = self.write(key, content, lifetime, &version).await;
                 // Changed after all: the stream will say so, or it was another key of the slot.
                 written.map(|attempt| if attempt == Attempt::Written { attempt } else { Attempt::Failed })
             }
@@ -330,21 +448,33 @@ impl Recovering {
 
     /// The key's value at this version, if it has changed and this process's own attempts may have done that.
     async fn echo(&self, key: &Bytes, intent: &Intent, version: &Bytes) -> Result<Option<Vec<u8>>, Error> {
-        if intent.changes == 0 || !intent.may_be_echoes() {
+        if intent.content.is_none() || intent.changes == 0 || !intent.may_be_echoes() {
             return Ok(None);
         }
-        let Frame::Bulk(there) = self.ask(key, &[b"GET", key]).await?.frame else { return Ok(None) };
+        let there = match self.ask(key, &[b"GET", key]).await {
+            Ok(Answer { frame: Frame::Bulk(there), .. }) => there,
+            Ok(_) | Err(Error::Refused(_)) => return Ok(None),
+            Err(error) => return Err(error),
+        };
         Ok((self.version(key).await?.0 == *version).then_some(there))
     }
 
     /// Removes a key that still has this version, which settles an intent as `done`. It fails if somebody has written the key
     /// since, perhaps this process.
     async fn remove(&self, key: &Bytes, version: &Bytes, done: Attempt) -> Result<Attempt, Error> {
-        let removed = self.ask(key, &[b"DELEX", key, b"IFVERSION", version]).await?;
+        let asked = Instant::now();
+        let mut answer = self.ask(key, &[b"DELEX", key, b"IFVERSION", version]).await?;
         self.fetching.doubt(key);
-        let is_gone = removed.frame == Frame::Integer(1)
-            || self.ask(key, &[b"EXISTS", key]).await?.frame == Frame::Integer(0);
-        Ok(if is_gone { done } else { Attempt::Failed })
+        if answer.frame != Frame::Integer(1) {
+            answer = self.ask(key, &[b"EXISTS", key]).await?;
+            if answer.frame != Frame::Integer(0) {
+                return Ok(Attempt::Failed);
+            }
+        }
+        // So the next write knows of this removal before the stream tells of it. With no time to live, nothing is kept.
+        answer.stamp = answer.stamp.map(|(position, _)| (position, 0));
+        self.wrote(key, None, &(answer, asked));
+        Ok(done)
     }
 
     /// A request that may be repeated.
@@ -352,4 +482,8 @@ impl Recovering {
         let outcome = self.fetching.cluster.request(slot_of(key), Kind::Read, words).await;
         Ok(self.fetching.noted(self.fetching.shard_of(key), outcome)?.0)
     }
+}
+
+fn unanswered() -> Error {
+    Error::Unserved("the cluster doesn't answer".into())
 }

@@ -103,6 +103,11 @@ impl Intent {
         self.earlier.contains(&digest(value))
     }
 
+    /// This value is sent on its behalf.
+    pub(crate) fn note_sent(&mut self, value: &[u8]) {
+        self.earlier.push(digest(value));
+    }
+
     /// What an intent that takes its place must reckon with. No removal: it can't be told from another's.
     fn unanswered(mut self) -> Vec<u64> {
         let own = self.content.filter(|_| self.may_arrive);
@@ -111,7 +116,15 @@ impl Intent {
     }
 }
 
-fn digest(value: &[u8]) -> u64 {
+/// Unanswered writes of a key that are no intents, and came after its intent if it has one.
+#[derive(Debug, Default)]
+struct Sets {
+    digests: Vec<u64>,
+    /// None of them can be a change up to this index.
+    after: u64,
+}
+
+pub(crate) fn digest(value: &[u8]) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
@@ -144,7 +157,9 @@ pub struct Ends {
 pub struct Recovery {
     bounds: Bounds,
     intents: HashMap<Bytes, Intent, foldhash::fast::RandomState>,
-    /// Their keys, by number.
+    /// Values of `set` that are under way or were never answered, of as many keys as there may be intents.
+    sets: HashMap<Bytes, Sets, foldhash::fast::RandomState>,
+    /// The intents' keys, by number.
     order: BTreeMap<u64, Bytes>,
     /// Of their values.
     bytes: usize,
@@ -194,16 +209,19 @@ impl Recovery {
         // A key whose value there is no room for is to be removed instead: what waited for it until now is older.
         let content = content.filter(|_| !is_too_large);
         let replaced = self.remove(key);
+        let is_heir = replaced.is_some();
+        let mut earlier = replaced.map(Intent::unanswered).unwrap_or_default();
+        earlier.extend(self.sets.remove(key).unwrap_or_default().digests);
         let intent = Intent {
             content,
             expires_at,
             changes: 0,
             is_loaded: loaded_at.is_some(),
             loaded_since: None,
-            is_heir: replaced.is_some(),
+            is_heir,
             is_timed: false,
             may_arrive: true,
-            earlier: replaced.map(Intent::unanswered).unwrap_or_default(),
+            earlier,
             known,
             since: now,
             number: 0,
@@ -221,6 +239,50 @@ impl Recovery {
     /// An intent, unless another has taken its place.
     pub(crate) fn intent(&mut self, key: &Bytes, number: u64) -> Option<&mut Intent> {
         self.intents.get_mut(key).filter(|intent| intent.number == number)
+    }
+
+    /// A value with this digest is about to be sent, and will not be deferred.
+    pub(crate) fn begin_set(&mut self, l1: &L1, key: &Bytes, digest: u64) {
+        let Some(here) = l1.position_of(key).filter(|_| self.bounds.max_intents > 0 && l1.covers(key)) else {
+            return;
+        };
+        if self.sets.len() >= self.bounds.max_intents {
+            self.sets.clear(); // which costs removals at worst
+        }
+        let sets = self.sets.entry(key.clone()).or_default();
+        sets.digests.truncate(MAX_EARLIER - 1);
+        sets.digests.insert(0, digest);
+        sets.after = here.index.max(l1.changed(key));
+    }
+
+    /// Its outcome is known.
+    pub(crate) fn end_set(&mut self, key: &[u8], digest: u64) {
+        let Some(sets) = self.sets.get_mut(key) else { return };
+        if let Some(at) = sets.digests.iter().position(|sent| *sent == digest) {
+            sets.digests.remove(at);
+        }
+        if sets.digests.is_empty() {
+            self.sets.remove(key);
+        }
+    }
+
+    /// Whether an unanswered `set` of this value came after the key's intent.
+    pub(crate) fn is_later_set(&self, key: &[u8], value: &[u8]) -> bool {
+        self.sets.get(key).is_some_and(|sets| sets.digests.contains(&digest(value)))
+    }
+
+    /// The cluster has acknowledged a write of this process. A write whose caller still waits comes after it.
+    pub(crate) fn acknowledged(&mut self, key: &[u8], value: Option<&Content>, at: Position) {
+        let Some(intent) = self.intents.get_mut(key) else { return };
+        let is_ahead = (at.shard, at.lineage) == (intent.known.shard, intent.known.lineage)
+            && at.index >= intent.known.index;
+        if is_ahead && intent.stage == Stage::First && !intent.is_loaded {
+            (intent.known, intent.changes) = (at, 0);
+            if let Some(value) = value.filter(|_| !intent.earlier.is_empty()) {
+                let answered = digest(value.bytes());
+                intent.earlier.retain(|sent| *sent != answered);
+            }
+        }
     }
 
     /// The shard's log has gone back: nobody can tell what has changed since its intents were made.
@@ -256,11 +318,17 @@ impl Recovery {
     /// To be called with each push that the cache has taken in, before an intent is made or judged.
     pub fn heard(&mut self, push: &Push) {
         let Push::Keys { to, keys, .. } = push else { return };
-        if self.is_empty() {
+        if self.is_empty() && self.sets.is_empty() {
             return;
         }
         for (key, index) in keys {
-            let Some(intent) = self.intents.get_mut(&key[..]) else { continue };
+            let Some(intent) = self.intents.get_mut(&key[..]) else {
+                // It has arrived, or is fenced for good.
+                if self.sets.get(&key[..]).is_some_and(|sets| sets.after < *index) {
+                    self.sets.remove(&key[..]);
+                }
+                continue;
+            };
             let known = &mut intent.known;
             if (known.shard, known.lineage) != (to.shard, to.lineage) || known.index >= *index {
                 continue;

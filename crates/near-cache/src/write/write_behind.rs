@@ -12,6 +12,9 @@
 //! one. It finds out when it reports: then the last values go back into the queue, and all leave it alone until nobody can be
 //! at it any more. The cluster still has them unless the worker was away for longer than they live, which is several leases.
 //!
+//! A report names the version that the worker's lease had when the portion began. So one that arrives late, or twice, takes
+//! nothing out of the queue, though the same value may wait there again.
+//!
 //! Workers go on when memory is full: only what they bring to the source makes room in the queues.
 //!
 //! The keys' names say in which of the queues they are; for that they lie in a few slots. A value that is no longer in the
@@ -36,6 +39,8 @@ use crate::failure::Doing;
 use crate::memory::content::{Content, Reason, Stored};
 use crate::net::cluster::{Kind, jittered};
 use crate::read::loading::Load;
+use crate::write::fence::FencedWrite;
+use crate::write::turns::Class;
 
 /// Queues of a name. Part of the keys' names, so never another number.
 const QUEUES: u16 = 16;
@@ -66,13 +71,14 @@ redis.call('set', KEYS[1], ARGV[2], 'px', ARGV[3])
 redis.call('hset', KEYS[2], ARGV[1], ARGV[2])
 return 1";
 
-/// KEYS: a queue's worker. ARGV: who wants to be that, its lease.
+/// KEYS: a queue's worker. ARGV: who wants to be that, its lease. Gives 0, or the lease's version if the user may read that.
 const TAKE: &str = "\
 #!lua flags=allow-oom
 local worker = redis.call('get', KEYS[1])
 if worker and worker ~= ARGV[1] then return 0 end
 redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2])
-return 1";
+local version = redis.pcall('version', KEYS[1])
+return version.err and '' or version";
 
 /// KEYS: a queue. ARGV: how many bytes are enough, names. What waits under them, up to the one that would be too much.
 const VALUES: &str = "\
@@ -86,19 +92,21 @@ for n = 2, #ARGV do
 end
 return values";
 
-/// KEYS: a queue, its worker. ARGV: who that should be, its lease, whether the source has taken what follows (1) or may have:
-/// name, value, name, value ...
+/// KEYS: a queue, its worker. ARGV: who that should be, its lease, whether the source has taken what follows (1) or may have,
+/// the lease's version, then name, value, name, value ... It answers like `TAKE`.
 const STORED: &str = "\
 #!lua flags=allow-oom
 local is_ours = redis.call('get', KEYS[2]) == ARGV[1]
-for n = 4, #ARGV, 2 do
+local is_current = is_ours and (ARGV[4] == '' or redis.call('version', KEYS[2]) == ARGV[4])
+for n = 5, #ARGV, 2 do
   local waiting = redis.call('hget', KEYS[1], ARGV[n])
-  if is_ours and ARGV[3] == '1' and waiting == ARGV[n + 1] then redis.call('hdel', KEYS[1], ARGV[n]) end
-  local last = not is_ours and not waiting and redis.call('get', KEYS[1] .. ':' .. ARGV[n])
+  if is_current and ARGV[3] == '1' and waiting == ARGV[n + 1] then redis.call('hdel', KEYS[1], ARGV[n]) end
+  local last = not is_current and not waiting and redis.call('get', KEYS[1] .. ':' .. ARGV[n])
   if last then redis.call('hset', KEYS[1], ARGV[n], last) end
 end
 redis.call('set', KEYS[2], is_ours and ARGV[1] or 'nobody', 'px', ARGV[2])
-return is_ours and 1 or 0";
+if not is_ours then return 0 end
+return ARGV[4] == '' and '' or redis.call('version', KEYS[2])";
 
 /// See the module's documentation.
 ///
@@ -150,14 +158,16 @@ impl WriteBehind {
         let lifetime = self.cache.policy().lifetime(ttl, rand::rng().random()).max(SHORTEST_LIFE);
         let lifetime = lifetime.as_millis().to_string();
         let most = MAX_WAITING.to_string();
-        let script: [&[u8]; 5] = [b"EVAL", PUT.as_bytes(), b"2", &name, &queue];
-        let rest: [&[u8]; 4] = [key, content.bytes(), lifetime.as_bytes(), most.as_bytes()];
-        let (answer, asked) = self.cache.write(&name, &[&script[..], &rest[..]].concat()).await?;
-        if answer.frame != Frame::Integer(1) {
-            return Err(Error::Refused(format!("{MAX_WAITING} keys of this queue wait for the source")));
-        }
-        self.cache.fetching().wrote(&name, Some(content), (&answer, asked));
-        Ok(())
+        let arguments: [&[u8]; 4] = [key, content.bytes(), lifetime.as_bytes(), most.as_bytes()];
+        let fenced = FencedWrite::new(self.cache.fetching(), &name);
+        let send = async {
+            let (answer, asked) = fenced.evaluate(PUT.as_bytes(), &queue, &arguments).await?;
+            match answer.frame {
+                Frame::Integer(1) => Ok((answer, asked)),
+                _ => Err(Error::Refused(format!("{MAX_WAITING} keys of this queue wait for the source"))),
+            }
+        };
+        self.cache.write(fenced, Class::Behind, Some(&content), send).await.map(drop)
     }
 
     /// Like [`NearCache::get_or_load`], and what waits for the source is not loaded from there.
@@ -324,6 +334,8 @@ struct Held<'a> {
     worker: Bytes,
     /// What it says then.
     own: &'a str,
+    /// That key's version; empty if the user may not read it.
+    version: Bytes,
     /// It was so at this time.
     since: Instant,
 }
@@ -334,8 +346,8 @@ impl<'a> Held<'a> {
         let worker = Bytes::from([&queue, &b"worker"[..]].concat());
         let (since, lease) = (Instant::now(), LEASE.as_millis().to_string());
         let words: [&[u8]; 6] = [b"EVAL", TAKE.as_bytes(), b"1", &worker, own.as_bytes(), lease.as_bytes()];
-        let is_ours = behind.ask(&queue, &words).await? == Frame::Integer(1);
-        Ok(is_ours.then_some(Held { behind, queue, worker, own, since }))
+        let version = bulk(behind.ask(&queue, &words).await?);
+        Ok(version.map(|version| Held { behind, queue, worker, own, version, since }))
     }
 
     /// Whether nobody else can be at it before a portion is stored.
@@ -358,16 +370,19 @@ impl<'a> Held<'a> {
     async fn stored(&mut self, tried: &[(Bytes, Bytes)], is_stored: bool) -> Result<bool, Error> {
         let (since, lease) = (Instant::now(), LEASE.as_millis().to_string());
         let script = [b"EVAL", STORED.as_bytes(), b"2", &self.queue, &self.worker, self.own.as_bytes()];
-        let about = [lease.as_bytes(), if is_stored { b"1" } else { b"0" }];
+        let about = [lease.as_bytes(), if is_stored { b"1" } else { b"0" }, &self.version];
         let tried = tried.iter().flat_map(|(name, value)| [&name[..], &value[..]]);
         let words: Vec<&[u8]> = script.into_iter().chain(about).chain(tried).collect();
-        let is_ours = self.behind.ask(&self.queue, &words).await? == Frame::Integer(1);
-        self.since = since;
-        Ok(is_ours)
+        let Some(version) = bulk(self.behind.ask(&self.queue, &words).await?) else { return Ok(false) };
+        (self.version, self.since) = (version, since);
+        Ok(true)
     }
 
     async fn end(self) -> Result<(), Error> {
-        let words: [&[u8]; 4] = [b"DELEX", &self.worker, b"IFEQ", self.own.as_bytes()];
+        let words: [&[u8]; 4] = match self.version.is_empty() {
+            true => [b"DELEX", &self.worker, b"IFEQ", self.own.as_bytes()],
+            false => [b"DELEX", &self.worker, b"IFVERSION", &self.version],
+        };
         self.behind.ask(&self.queue, &words).await.map(drop)
     }
 }

@@ -1,0 +1,195 @@
+// Writes that the network delivers late or the client sends twice, and own writes that might pass for another's. Against one node.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { connect, createServer } from "node:net";
+import { after, before, test } from "node:test";
+import { FENCE } from "../src/fence.js";
+import { eventually, startNode } from "./cluster.js";
+import { become, behindLine, cacheOver, clientAt, heldLoader } from "./setup.js";
+
+/** For those who wait for a write to fail. */
+const HASTY = { hardTimeoutMs: 1_000 };
+
+let node;
+before(async () => (node = await startNode()));
+after(() => node.stop());
+
+const plain = (t, options) => clientAt(t, node.port, options);
+const settled = (cache) => eventually(() => cache.stats().waiting === 0, "nothing is left");
+
+/**
+ * A cache behind a relay. `hold(pattern)` keeps back the next request that matches, and cuts the cache off until `mend`. It gives a
+ * function that delivers the request. `deafen` stops the invalidation log until then.
+ */
+async function behindRelay(t, options, clientOptions) {
+  const [nears, fars] = [new Set(), new Set()];
+  let [wanted, isCut, isDeaf, unheard] = [undefined, false, false, false];
+  const cut = () => {
+    isCut = true;
+    for (const near of nears) near.destroy();
+  };
+  const server = createServer({ noDelay: true }, (near) => {
+    if (isCut) return near.destroy();
+    const far = connect({ port: node.port, host: "127.0.0.1", noDelay: true });
+    nears.add(near.on("error", () => {}));
+    fars.add(far.on("error", () => {}).on("data", (bytes) => near.write(bytes)));
+    near.on("data", (bytes) => {
+      if (isDeaf && bytes.includes("xrange")) return void (unheard = true);
+      if (!wanted?.pattern.test(bytes)) return void far.write(bytes);
+      wanted.resolve(async () => {
+        let replies = "";
+        far.on("data", (more) => (replies += more)).write(Buffer.concat([bytes, Buffer.from("ECHO delivered\r\n")]));
+        await eventually(() => replies.includes("delivered"), "the request is answered");
+      });
+      wanted = undefined;
+      cut();
+    });
+  });
+  t.after(() => {
+    server.close();
+    for (const socket of [...nears, ...fars]) socket.destroy();
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const client = clientAt(t, server.address().port, { maxRetriesPerRequest: null, ...clientOptions });
+  const cache = cacheOver(t, client, options);
+  await become(cache, "unused", undefined);
+  const mend = () => {
+    isCut = isDeaf = false;
+    return eventually(() => cache.get(`${Math.random()}`).then(() => true, () => false), "the cache is back");
+  };
+  const deafen = () => {
+    isDeaf = true;
+    return eventually(() => unheard, "the log is not read any more");
+  };
+  return { cache, cut, mend, deafen, hold: (pattern) => new Promise((resolve) => (wanted = { pattern, resolve })) };
+}
+
+/** Runs the cases of a test at once. */
+const each = (cases, play) => Promise.all(Object.entries(cases).map(([key, one]) => play(key, one)));
+
+test("the fence is that of the cache for Rust", () => {
+  assert.equal(FENCE, readFileSync(new URL("../../../crates/near-cache/src/write/fence.lua", import.meta.url), "utf8"));
+});
+
+test("a write behind that failed without a connection is not sent when there is one", async (t) => {
+  const { cache, client, cut, mend } = await behindLine(t, node.port, HASTY, { maxRetriesPerRequest: null });
+  const other = cacheOver(t, plain(t)).writeBehind("offline");
+  await cut();
+  await assert.rejects(cache.writeBehind("offline").set("k", "failed"));
+  await other.set("k", "latest");
+  mend();
+  assert.equal(await client.get(other.key("k")), '"latest"');
+});
+
+test("a write behind that arrives late, or twice, leaves a newer one", (t) => each({ late: false, twice: true }, async (name, isTwice) => {
+  const [{ cache, hold, mend }, direct] = [await behindRelay(t, isTwice ? {} : HASTY), plain(t)];
+  const other = cacheOver(t, direct).writeBehind(name);
+  const [held, failing] = [hold(/older/), assert.rejects(cache.writeBehind(name).set("k", "older"))];
+  const deliver = await held;
+  await (isTwice ? deliver() : failing);
+  await other.set("k", "newer");
+  await Promise.all([isTwice ? mend() : deliver(), failing]);
+  assert.deepEqual([await direct.get(other.key("k")), await direct.hget(other.key("k").slice(0, -2), "k")], ['"newer"', '"newer"']);
+}));
+
+test("so does a deferred set or delete, also with newest wins or without scripts", async (t) => {
+  const direct = plain(t);
+  await direct.acl("SETUSER", "simple", "on", ">secret", "~simple*", "~unused*", "~0*", "+@all", "-@scripting");
+  const [set, remove] = [(cache, key) => cache.set(key, "older"), (cache, key) => cache.delete(key)];
+  const cases = { set: [set], remove: [remove], newest: [set, { newestWins: true }], simple: [set, {}, { username: "simple", password: "secret" }] };
+  await each(cases, async (key, [write, options, login]) => {
+    const { cache, hold } = await behindRelay(t, { ...HASTY, ...options }, login);
+    const [deliver, sent] = await Promise.all([hold(/"older"|\ndel\r/), write(cache, key)]);
+    await direct.set(key, "newer");
+    await deliver();
+    assert.deepEqual([key, sent, await direct.get(key)], [key, "later", "newer"]);
+  });
+});
+
+test("a write whose connection breaks before it has arrived is repeated while its caller waits", async (t) => {
+  const { cache, hold, mend } = await behindRelay(t);
+  const behind = cache.writeBehind("repeated");
+  await Promise.all([hold(/"value"/).then(mend), behind.set("k", "value")]);
+  assert.equal(await plain(t).get(behind.key("k")), '"value"');
+});
+
+test("a worker's late report leaves the same value in the queue when it waits again", async (t) => {
+  const [{ cache, hold, mend }, other] = [await behindRelay(t), cacheOver(t, plain(t)).writeBehind("switch")];
+  const [held, stored] = [hold(/is_ours/), []];
+  await other.set("k", "on");
+  cache.writeBehind("switch").run(async (portion) => {
+    stored.push(portion.get("k"));
+    if (stored.length !== 2) return;
+    await other.set("k", "on");
+    await (await held)();
+  });
+  await held;
+  await other.set("k", "off");
+  await mend();
+  await eventually(() => stored.length > 2, "the last value is stored");
+  assert.deepEqual(stored.slice(0, 3), ["on", "off", "on"]);
+});
+
+test("one process's writes of a key keep their order, and a key that changes all the time can be written", async (t) => {
+  const [direct, client] = [plain(t), plain(t)];
+  const cache = cacheOver(t, client);
+  await Promise.all(Array.from({ length: 1_000 }, (_, n) => (n % 2 ? cache.set("busy", n) : cache.delete("busy"))));
+  assert.equal(await direct.get("busy"), "999");
+  const behind = cache.writeBehind("busy");
+  const { sendCommand } = client;
+  client.sendCommand = (command, ...rest) => {
+    if (["multi", "eval"].includes(command.name)) client.mset("busy", 0, behind.key("k"), 0);
+    return sendCommand.call(client, command, ...rest);
+  };
+  assert.deepEqual([await cache.set("busy", 1), await direct.get("busy")], ["now", "1"]);
+  assert.deepEqual([await cache.delete("busy"), await direct.get("busy")], ["now", null]);
+  await behind.set("k", 2);
+  assert.equal(await direct.get(behind.key("k")), "2");
+});
+
+test("a user who may not read versions or the clock still writes", async (t) => {
+  await plain(t).acl("SETUSER", "blind", "on", ">secret", "~*", "+@all", "-version", "-time");
+  const cache = cacheOver(t, plain(t, { username: "blind", password: "secret" }));
+  assert.deepEqual([await cache.set("blind", 1), await cache.get("blind"), await cache.delete("blind")], ["now", 1, "now"]);
+  const [behind, direct] = [cache.writeBehind("blind"), plain(t)];
+  await behind.set("k", 1);
+  behind.run(async () => {});
+  await eventually(async () => (await direct.keys("{blind:*")).length === 1, "queue and lease are gone");
+});
+
+test("a deferred write is kept after an own write that the log has not told of", (t) => {
+  const unanswered = (write) => async ({ cache, hold }, key) => Promise.all([hold(/"first"/).then((deliver) => deliver()), write(cache, key)]);
+  const load = (cache, key) => cache.getOrLoad(key, async () => "first");
+  const cases = {
+    loaded: ({ cache }, key) => load(cache, key),
+    "loaded, unanswered": unanswered(load),
+    "set, unanswered": unanswered((cache, key) => cache.set(key, "first")),
+    "through, unanswered": unanswered((cache, key) => cache.writeThrough(key, "first", async () => {})),
+  };
+  return each(cases, async (key, first) => {
+    const relay = await behindRelay(t, HASTY);
+    await relay.deafen();
+    await first(relay, key);
+    relay.cut();
+    assert.equal(await relay.cache.set(key, "second"), "later");
+    await relay.mend();
+    await settled(relay.cache);
+    assert.equal(await plain(t).get(key), '"second"', key);
+  });
+});
+
+test("a write-through is kept when an earlier own write lands meanwhile", async (t) => {
+  const [{ cache, hold, mend }, direct] = [await behindRelay(t, HASTY), plain(t)];
+  const loader = heldLoader("loaded");
+  const loading = cache.getOrLoad("through", loader.load);
+  await eventually(() => loader.calls, "it is being loaded");
+  await cache.writeThrough("through", 1, () => Promise.all([loader.release(), loading]));
+  assert.equal(await direct.get("through"), "1");
+  await Promise.all([cache.set("through", 2), cache.writeThrough("through", 3, async () => {})]);
+  assert.equal(await direct.get("through"), "3");
+  const [deliver] = await Promise.all([hold(/"first"/), cache.set("through", "first")]);
+  await mend();
+  await cache.writeThrough("through", 4, deliver);
+  assert.equal(await direct.get("through"), "4");
+});
