@@ -39,6 +39,7 @@ use crate::write::fence::FencedWrite;
 use crate::write::newest::Newest;
 use crate::write::recovering::{Recovering, Sent, Write};
 use crate::write::recovery::{Ends, Recovery};
+use crate::write::tokens::Tokens;
 use crate::write::turns::Class;
 use crate::write::write_behind::WriteBehind;
 
@@ -145,6 +146,7 @@ pub(crate) struct Setup {
 struct Shared {
     fetching: Arc<Fetching>,
     loading: Arc<Loading>,
+    tokens: Arc<Tokens>,
     starts: Arc<Starts>,
     events: Events,
     syncing: Option<Arc<Syncing>>,
@@ -213,7 +215,7 @@ impl NearCache {
             unheard,
             counts: Counts::default(),
         });
-        let policy = Arc::new(options.policy.clone());
+        let (policy, max_deferred) = (Arc::new(options.policy.clone()), options.recovery.max_intents);
         let follower = Follower {
             l1,
             recovery,
@@ -234,10 +236,10 @@ impl NearCache {
             tokio::spawn(report_hits(fetching.clone())),
         ]);
         let loading = Arc::new(Loading::new(recovering, events.clone()));
-        Ok(NearCache {
-            shared: Arc::new(Shared { fetching, loading, starts, events, syncing, tasks }),
-            policy,
-        })
+        let tokens = Arc::new(Tokens::new(loading.clone(), events.reporter.clone(), max_deferred));
+        tasks.lock().push(tokio::spawn(tokens.clone().run()));
+        let shared = Arc::new(Shared { fetching, loading, tokens, starts, events, syncing, tasks });
+        Ok(NearCache { shared, policy })
     }
 
     /// Runs a task for as long as the cache lives.
@@ -452,11 +454,14 @@ impl NearCache {
         let (key, store) = (Bytes::copy_from_slice(key.as_ref()), async {
             store.await.map_err(|reason| Error::unloaded(reason.into()))
         });
+        let check = self.tokens().check(&key);
         let guard = WriteGuard { loading: self.loading(), key: &key, cleanup: Cleanup::Remove };
         let sent =
             self.loading().recovering.write_through(&key, (content, lifetime), &self.policy, store).await;
         guard.finish();
-        sent
+        let Some(check) = check else { return sent };
+        let checked = Box::pin(check.run()).await;
+        if sent? == Sent::Now { checked } else { checked.and(Ok(Sent::Later)) }
     }
 
     /// Write-behind, for keys of their own: the cluster has a value at once, the application's source gets it later.
@@ -470,6 +475,11 @@ impl NearCache {
     }
 
     pub(crate) async fn bring(&self, key: &[u8], content: Option<Content>) -> Result<Sent, Error> {
+        let (sent, checked) = self.tokens().beside(key, Box::pin(self.bring_as_named(key, content))).await?;
+        Ok(if sent == Sent::Now { checked } else { sent })
+    }
+
+    async fn bring_as_named(&self, key: &[u8], content: Option<Content>) -> Result<Sent, Error> {
         let lifetime = self.policy.lifetime(self.policy.ttl, rand::rng().random());
         let write = Write { content, lifetime, begun: None };
         let guard = WriteGuard { loading: self.loading(), key, cleanup: Cleanup::RemoveUnlessDeferred };
@@ -500,7 +510,8 @@ impl NearCache {
     ) -> Result<(), Error> {
         let (fenced, content) =
             (FencedWrite::new(self.fetching(), key.as_ref()), Content::from(value.into()));
-        self.write(fenced, Class::Set, Some(&content), fenced.set(content.bytes(), ttl)).await.map(drop)
+        let write = self.write(fenced, Class::Set, Some(&content), fenced.set(content.bytes(), ttl));
+        self.tokens().beside(fenced.key, write).await.map(drop)
     }
 
     /// Removes a key. Whether it was there. Once this returns, this cache knows that it is gone.
@@ -513,7 +524,8 @@ impl NearCache {
     /// ```
     pub async fn del(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let fenced = FencedWrite::new(self.fetching(), key.as_ref());
-        Ok(matches!(self.write(fenced, Class::Del, None, fenced.del()).await?, Some(Frame::Integer(1..))))
+        let write = self.write(fenced, Class::Del, None, fenced.del());
+        Ok(matches!(self.tokens().beside(fenced.key, write).await?.0, Some(Frame::Integer(1..))))
     }
 
     pub(crate) fn loading(&self) -> &Loading {
@@ -563,6 +575,10 @@ impl NearCache {
     /// What fails in the background from now on.
     pub fn failures(&self) -> Failures {
         self.reporter().listen()
+    }
+
+    pub(crate) fn tokens(&self) -> &Tokens {
+        &self.shared.tokens
     }
 
     pub(crate) fn reporter(&self) -> &Reporter {

@@ -57,8 +57,10 @@ impl Scope {
             Ok::<_, Infallible>(Some(word()))
         };
         let word = self.cache.get_or_load(&self.name, new).await?;
+        let word = word.as_ref().map_or(&[][..], |word| word.as_bytes());
+        self.cache.tokens().note(word, &self.name);
         // Behind the key: it stays in its slot if that hangs on a hash tag, and within what a user may use.
-        Ok([key.as_ref(), b"@", word.as_ref().map_or(b"", |word| word.as_bytes())].concat().into())
+        Ok([key.as_ref(), b"@", word].concat().into())
     }
 
     /// The present name of a key that also goes with each of these tags. All who use the key must name the same, in any order.

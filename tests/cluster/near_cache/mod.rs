@@ -14,6 +14,7 @@ mod outages;
 mod reads;
 mod starting;
 mod stores;
+mod tokens;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -126,6 +126,8 @@ impl Drop for Left {
     fn drop(&mut self) {
         // A scope may belong to another cache than the batch.
         let mut left: Vec<_> = self.0.get_mut().map(|(key, (cache, _))| (key, cache)).collect();
+        // A check that is dropped runs in the background.
+        left.iter().for_each(|(key, cache)| drop(cache.tokens().check(key)));
         while let Some((_, cache)) = left.first().cloned() {
             let own = left.extract_if(.., |(_, other)| std::ptr::eq(other.loading(), cache.loading()));
             remove_in_background(cache.loading(), own.map(|(key, _)| key), cache.clone());

@@ -6,5 +6,6 @@ pub mod fence;
 pub mod newest;
 pub mod recovering;
 pub mod recovery;
+pub mod tokens;
 pub mod turns;
 pub mod write_behind;
