@@ -100,6 +100,16 @@ fn writes_of_every_kind_outlive_a_kill() {
 }
 
 #[test]
+fn a_version_that_has_outlasted_a_neighbour_holds_in_a_replay() {
+    let dir = folder("aof-vacancy");
+    let node = start(&dir, &["--appendfsync", "always"]);
+    let mut client = node.connect();
+    let set = format!("SET k v IFVERSION {}", client.ask("VERSION k").trim_matches('"'));
+    write(&mut client, &["DEL {k}other", &set]);
+    assert_eq!(killed(node, &dir).connect().ask("GET k"), "\"v\"");
+}
+
+#[test]
 fn connections_that_are_ready_together_share_a_write() {
     for fsync in ["everysec", "always"] {
         let dir = folder(&format!("aof-shared-{fsync}"));

@@ -6,6 +6,7 @@ use slotcast_keyspace::locked::Locked;
 use slotcast_wire::args::Args;
 
 use crate::spec::{Command, Flags};
+use crate::vacancy;
 
 /// Notes a write that was just executed, with the seed that it began with. A worker that polls an empty queue costs no disk.
 pub(crate) fn note_write(
@@ -28,5 +29,12 @@ pub(crate) fn note_write(
     }
     // Most commands draw nothing, and a seed takes ten bytes.
     let seed = if selected.seed() == seed { 0 } else { seed };
-    note(&Entry::Request { now: selected.now(), seed, databases: numbers, words: args.iter().collect() });
+    // Its condition has held, perhaps by removals that a replay from a snapshot does not know.
+    let mut version = vacancy::version_position(args).map(|at| (at, args.at(at).to_vec()));
+    version.iter_mut().for_each(|(_, version)| vacancy::confirm(version));
+    let words = args.iter().enumerate().map(|(nth, word)| match &version {
+        Some((at, version)) if *at == nth => &version[..],
+        _ => word,
+    });
+    note(&Entry::Request { now: selected.now(), seed, databases: numbers, words: words.collect() });
 }

@@ -14,6 +14,7 @@ use crate::error::{CommandError, Outcome};
 use crate::keys::sort_options::SortOptions;
 use crate::known::since;
 use crate::string::comparison::Comparison;
+use crate::vacancy;
 
 /// A command that only looks.
 pub type ReadFn = for<'a> fn(&Locked<'_>, Args<'a>, &mut Reply<'_>) -> Outcome;
@@ -429,6 +430,9 @@ impl Command {
     /// Since which version nodes know such a request: SET has got further options.
     #[cold]
     pub fn version_of(&self, args: Args<'_>) -> u16 {
+        if vacancy::version_position(args).is_some_and(|at| vacancy::is_confirmed(args.at(at))) {
+            return vacancy::SINCE;
+        }
         let compares = || args.from(3).iter().any(|word| Comparison::named(word).is_some());
         if self.name == "set" && compares() { 2 } else { self.version }
     }

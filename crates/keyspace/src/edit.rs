@@ -16,6 +16,7 @@ use crate::memory::slot::Slot;
 use crate::memory::totals::Usage;
 use crate::reclaim::expiry::ELEMENTS_AT_ONCE;
 use crate::reclaim::uses::{Counting, Past};
+use crate::removals::Removal;
 use crate::snapshot::ahead::Touch;
 use crate::types::value::{Typed, Value, ValueRef};
 
@@ -143,10 +144,10 @@ impl Locked<'_> {
 
     /// The same, but for the event; returns what the change was.
     pub(super) fn take_out(&mut self, key: &[u8], change: Change) -> Option<(Record, Change)> {
-        let hash = self.keyspace().hash(key);
+        let (hash, execution) = (self.keyspace().hash(key), self.execution);
         let (keyspace, now, by_wish) = (self.keyspace(), self.now(), self.rules > FIRST);
         let (slot_number, slot) = self.slot_mut(key, Touch::Replace)?;
-        let before = slot.table_memory();
+        let (before, absent_before) = (slot.table_memory(), slot.versions().1);
         let record = slot.remove(hash, key, |key| keyspace.hash(key));
         match &record {
             // That a command wants it gone counts though it isn't there: who is loading it for a cache must not bring back
@@ -155,6 +156,11 @@ impl Locked<'_> {
             None => {}
             Some(record) if by_wish && change == Change::Expired => slot.count_expiry(record),
             Some(_) => slot.count_removal(),
+        }
+        let step = (absent_before, slot.versions().1);
+        let version = if step.0 == step.1 { record.as_ref().map(Record::version) } else { Some(step.1) };
+        if let Some(version) = version {
+            keyspace.removals.note(Removal { place: (slot_number, hash as u32), version, step }, execution);
         }
         let Some(record) = record else {
             if change == Change::Removed {

@@ -26,6 +26,7 @@ pub mod memory;
 pub mod overlay;
 pub mod rdb;
 pub mod reclaim;
+mod removals;
 pub mod reservation;
 pub mod reserved;
 pub mod scan;
@@ -60,6 +61,7 @@ use crate::memory::slot::Slot;
 use crate::memory::totals::{Totals, Usage};
 use crate::reclaim::deadlines::Deadlines;
 use crate::reclaim::uses::Uses;
+use crate::removals::Removals;
 use crate::reserved::Reserved;
 use crate::snapshot::watchers::Watchers;
 use crate::version_alias::Aliases;
@@ -87,6 +89,7 @@ pub struct Keyspace {
     /// Which records expire soon.
     pub deadlines: Deadlines,
     absences: Absences,
+    removals: Removals,
     /// The leader's versions of keys, for the entry that is being applied.
     pub aliases: Aliases,
     /// By how many runs the tables have grown and shrunk so far; see `sample`.
@@ -170,6 +173,7 @@ impl Keyspace {
             uses: Uses::default(),
             deadlines: Deadlines::default(),
             absences: Absences::default(),
+            removals: Removals::default(),
             aliases: Aliases::default(),
             resized: AtomicU64::new(0),
             cuts: AtomicU32::new(0),
@@ -244,6 +248,8 @@ impl Keyspace {
             std::mem::swap(here, there);
             self.occupancy.set(number, !here.is_empty());
             other.occupancy.set(number, !there.is_empty());
+            self.removals.forget();
+            other.removals.forget();
             self.absences.note_swap(number, here, |key| self.hash(key));
             other.absences.note_swap(number, there, |key| other.hash(key));
             let number = number as usize % SLOTS;

@@ -405,7 +405,10 @@ impl<'k> Locked<'k> {
         let lineage = lineage.unwrap_or_else(|| self.keyspace.lineage.load(Ordering::Acquire));
         match self.stamp(key) {
             KeyVersion::Present(version) => format!("{lineage}-{version}"),
-            KeyVersion::Absent(version) => format!("{lineage}-absent-{version}"),
+            KeyVersion::Absent(version) => {
+                self.keyspace.removals.expect_questions();
+                format!("{lineage}-absent-{version}")
+            }
         }
     }
 

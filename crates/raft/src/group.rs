@@ -90,6 +90,11 @@ impl Group {
         self.0.propose(proposal, term, done);
     }
 
+    /// The same for an entry that no later one may overtake: it is refused where another would wait.
+    pub fn propose_at_once(&self, term: u64, proposal: Proposal, done: Done) {
+        self.0.propose_until(Instant::now(), proposal, Some(term), done);
+    }
+
     /// Nothing should be proposed before this, or a follower that is sent a snapshot would never catch up.
     pub fn throttled_until(&self) -> Option<Instant> {
         self.0.throttle.until()

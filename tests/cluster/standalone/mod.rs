@@ -15,6 +15,7 @@ mod scripts;
 mod shards;
 mod stalled;
 mod together;
+mod versions;
 mod watching;
 
 use slotcast_testkit::client::{Client, connect};

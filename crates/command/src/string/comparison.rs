@@ -4,11 +4,12 @@
 //! connection; a version can be kept, passed on, and used by another connection after a failover. So a cache may load a
 //! value, however long that takes, and be sure that it overwrites nothing newer.
 
-use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::locked::{Execution, Locked};
 use twox_hash::XxHash3_64;
 
 use crate::argument::is_word;
 use crate::error::CommandError;
+use crate::vacancy;
 
 /// See the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl Comparison {
     /// Whether a key passes; `with`: what the request names.
     pub fn is_met(self, keys: &Locked<'_>, key: &[u8], with: &[u8]) -> Result<bool, CommandError> {
         if self == Comparison::SameVersion {
-            return Ok(keys.version(key).as_bytes() == with);
+            return Ok(has_version(keys, key, with));
         }
         match keys.string(key)? {
             Some(value) => self.admits(value, with),
@@ -67,6 +68,16 @@ impl Comparison {
             _ => Ok(digest_of(value).as_bytes().eq_ignore_ascii_case(with) != self.admits_absence()),
         }
     }
+}
+
+fn has_version(keys: &Locked<'_>, key: &[u8], wanted: &[u8]) -> bool {
+    let version = keys.version(key);
+    if vacancy::is_confirmed(wanted) {
+        // The two differ behind a lost entry, where the version is the leader's.
+        return vacancy::is_absent(version.as_bytes()) || keys.is_absent(key);
+    }
+    version.as_bytes() == wanted
+        || keys.execution == Execution::Alone && keys.is_absent(key) && keys.is_untouched_since(key, wanted)
 }
 
 /// A value's digest: XXH3 with 64 bits.

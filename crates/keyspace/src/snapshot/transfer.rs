@@ -45,6 +45,7 @@ impl Keyspace {
         for number in slots {
             let mut slot = self.lock(number);
             self.absences.lose_track(number);
+            self.removals.forget();
             let table = Usage::of_bytes(-(slot.table_memory() as i64));
             self.totals.add(slot.iter_fetching().fold(table, |gone, record| gone - record.usage()));
             let (versions, table) = (slot.versions(), slot.clear());

@@ -10,3 +10,4 @@ mod preamble;
 pub mod proposal;
 pub mod proposer;
 pub mod selection;
+pub mod vacancies;

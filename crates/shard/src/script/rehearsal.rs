@@ -16,6 +16,7 @@ use slotcast_base::time::Millis;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
+use slotcast_command::vacancy;
 use slotcast_keyspace::locked::{Execution, Lookups, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
@@ -37,6 +38,7 @@ use crate::log::piece::{Piece, PieceStep, Waiting};
 use crate::log::proposal::{self, DATABASE_BIT, UNIT_HEAD, Unit, Units};
 use crate::log::proposer::{ENTRY_BYTES, Head, Proposer, Rehearse};
 use crate::log::selection::{Selection, Sorted};
+use crate::log::vacancies::{Candidate, WriteSet};
 use crate::migration::ownership;
 use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job, Performed};
@@ -93,6 +95,10 @@ impl Rehearse for Shard {
 
     fn preamble(&self, has_ownership: bool, keys: &ComparedKeys, time: LogTime) -> Vec<u8> {
         self.write_preamble(has_ownership, keys, time)
+    }
+
+    fn confirm(&self, candidates: &[Candidate], entry: &mut [u8]) -> bool {
+        self.confirm_untouched(candidates, entry)
     }
 
     fn selections(self: Arc<Self>) -> Vec<Selection> {
@@ -162,6 +168,7 @@ struct Rehearsal {
     units: Vec<u8>,
     last_piece: usize,
     count: u64,
+    writes: WriteSet,
     /// When it has taken long enough.
     patience: Patience,
     /// Whether further scripts can run.
@@ -188,6 +195,7 @@ impl Rehearsal {
             units,
             last_piece: 0,
             count: 1,
+            writes: WriteSet::default(),
             patience,
             is_open: true,
             is_true: true,
@@ -249,6 +257,7 @@ impl Rehearsal {
     /// Takes back what the entry has of a piece, and answers that.
     fn leave_out(&mut self, piece: Piece, before: (usize, u64), answer: PieceReply) -> Option<Piece> {
         self.units.truncate(self.last_piece);
+        self.writes = WriteSet::default();
         (self.last_piece, self.count) = before;
         piece.reply.send(answer);
         None
@@ -262,7 +271,13 @@ impl Rehearsal {
     /// Takes a piece's next unit.
     fn unit(&mut self, logged: &mut Units<'_>) {
         let Some((bytes, (_, selection), unit)) = logged.next_whole() else { return };
+        let start = self.units.len();
         self.units.extend_from_slice(bytes);
+        // Before the overlay follows it, so that scripts see what apply will do.
+        let has_confirmed = self.head.rules >= vacancy::SINCE
+            && self.writes.confirm_last(&self.draft.shard, &mut self.units, start);
+        let confirmed = if has_confirmed { self.units[start..].to_vec() } else { Vec::new() };
+        let unit = Units::of(&confirmed).next_whole().map_or(unit, |(.., confirmed)| confirmed);
         self.count += 1;
         let seed = self.head.seed.wrapping_add(self.count);
         if self.is_open && !unit.is_ok_and(|unit| self.follow(&unit, selection, seed).is_some()) {

@@ -69,7 +69,7 @@ impl Proposer {
             proposal::put(&Unit::Fence, &mut bytes);
             steps.push(PieceStep::Logged);
         }
-        self.propose_with((None, None), (vec![Piece::of(reply, steps)], bytes), time, false);
+        self.propose_with((None, None), (vec![Piece::of(reply, steps)], bytes, None), time, false);
     }
 
     /// Scripts and long pieces share no entry with fills, and would never get their turn if those went on.
@@ -115,6 +115,6 @@ impl Proposer {
         pieces.extend(append(&mut queue.waiting, fitting, &mut bytes));
         drop(queue);
         let bytes = self.with_preamble(bytes, time);
-        self.propose_with((batch, None), (pieces, bytes), time, for_part);
+        self.propose_with((batch, None), (pieces, bytes, None), time, for_part);
     }
 }

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use slotcast_base::codec::put_bytes;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Alarm;
+use slotcast_command::vacancy;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_raft::group::Group;
@@ -47,6 +48,7 @@ use crate::log::parts::{self, PART_BYTES};
 use crate::log::piece::{Piece, PieceStep, Pieces, Waiting};
 use crate::log::proposal;
 use crate::log::selection::Selection;
+use crate::log::vacancies::{Candidate, UnderWay, WriteSet};
 use crate::migration::ownership::Progress;
 use crate::stamp::Stamper;
 
@@ -86,6 +88,9 @@ pub trait Rehearse: Send + Sync {
     /// The preamble of an entry with this time.
     fn preamble(&self, has_ownership: bool, keys: &ComparedKeys, time: LogTime) -> Vec<u8>;
 
+    /// Confirms the versions of absent keys that are untouched, in an entry's bytes. Whether there were any.
+    fn confirm(&self, candidates: &[Candidate], entry: &mut [u8]) -> bool;
+
     /// The databases that have been used.
     fn selections(self: Arc<Self>) -> Vec<Selection>;
 }
@@ -101,6 +106,7 @@ pub struct Proposer {
     /// Says which version all nodes know.
     view: Arc<ArcSwap<View>>,
     queue: Mutex<Queue>,
+    under_way: Mutex<UnderWay>,
     /// Wakes its task.
     news: Arc<Notify>,
     /// Its shard.
@@ -128,7 +134,11 @@ struct Long {
     piece: Piece,
     parts: VecDeque<Vec<u8>>,
     compared: ComparedKeys,
+    writes: WriteSet,
 }
+
+/// An entry's pieces and bytes. A part brings what it writes, which its bytes do not tell.
+type Formed = (Vec<Piece>, Vec<u8>, Option<WriteSet>);
 
 impl Queue {
     /// When the next entry may leave; `None`: when one is back.
@@ -191,6 +201,7 @@ impl Proposer {
             pending_writes: Arc::default(),
             view,
             queue,
+            under_way: Mutex::default(),
             news: news.clone(),
             rehearser: OnceLock::new(),
         });
@@ -284,8 +295,9 @@ impl Proposer {
         }
         let parts = parts::cut(self.version(), &units);
         let compared = ComparedKeys::of(&units);
+        let writes = WriteSet::of_parts(&units, parts.back().map_or(0, Vec::len));
         drop(units);
-        self.queue.lock().long.push_back(Long { piece, parts, compared });
+        self.queue.lock().long.push_back(Long { piece, parts, compared, writes });
     }
 
     /// Has a history begin, if the present one is outdated and still there when it comes to it.
@@ -340,7 +352,7 @@ impl Proposer {
             None => {
                 let (pieces, bytes) = self.gather(&mut queue.waiting, least, time);
                 drop(queue);
-                self.propose(pieces, self.with_preamble(bytes, time), time, part_fits);
+                self.propose((pieces, self.with_preamble(bytes, time), None), time, part_fits);
             }
         }
         self.queue.lock().due(now)
@@ -382,7 +394,8 @@ impl Proposer {
                 put_bytes(&mut part, &preamble);
             }
         }
-        self.propose(Vec::from_iter(ended.map(|long| long.piece)), part, time, true);
+        let (pieces, writes) = ended.map(|long| (vec![long.piece], long.writes)).unwrap_or_default();
+        self.propose((pieces, part, Some(writes)), time, true);
     }
 
     /// The preamble of the next entry, if it needs one.
@@ -428,7 +441,9 @@ impl Proposer {
         queue.has_scripts = queue.waiting.iter().any(|(piece, _)| piece.is_scripted());
         drop(queue);
         match entry {
-            Some((pieces, bytes)) => self.propose(pieces, self.with_preamble(bytes, time), time, for_part),
+            Some((pieces, bytes)) => {
+                self.propose((pieces, self.with_preamble(bytes, time), None), time, for_part)
+            }
             None => self.note_return(time, taken, for_part),
         }
     }
@@ -442,19 +457,35 @@ impl Proposer {
         queue.pace.returns(pieces, waiting, Instant::now());
     }
 
-    fn propose(self: &Arc<Self>, pieces: Vec<Piece>, bytes: Vec<u8>, time: LogTime, for_part: bool) {
+    /// Confirms the [vacancies](crate::log::vacancies) of an entry that may be bound to a term. If it had any: the term in which they hold.
+    fn confirm_vacancies(&self, entry: &mut [u8], writes: &mut WriteSet, bound: Option<u64>) -> Option<u64> {
+        let (term, is_ready) = self.group.led_term().filter(|_| self.version() >= vacancy::SINCE)?;
+        if !is_ready || bound.is_some_and(|bound| bound != term) {
+            return None;
+        }
+        let candidates = self.under_way.lock().unopposed(writes);
+        self.shard()?.confirm(&candidates, entry).then_some(term)
+    }
+
+    fn propose(self: &Arc<Self>, formed: Formed, time: LogTime, for_part: bool) {
         let term = self.queue.lock().fence.term().filter(|_| self.has_fences());
-        self.propose_with((None, term), (pieces, bytes), time, for_part);
+        self.propose_with((None, term), formed, time, for_part);
     }
 
     fn propose_with(
         self: &Arc<Self>,
         (fills, term): (Option<Batch>, Option<u64>),
-        (pieces, bytes): (Vec<Piece>, Vec<u8>),
+        (pieces, mut bytes, writes): Formed,
         time: LogTime,
         for_part: bool,
     ) {
         let (batch, pledge) = fills.map(|batch| (batch.id, batch.pledge)).unzip();
+        let mut writes = writes.or_else(|| WriteSet::if_comparing(&bytes));
+        let bound = pledge.as_ref().map(|pledge| pledge.term()).or(term);
+        let confirmed_in =
+            writes.as_mut().and_then(|writes| self.confirm_vacancies(&mut bytes, writes, bound));
+        let bytes = Bytes::from(bytes);
+        let number = self.under_way.lock().add(bytes.clone(), writes);
         let more_follows = pieces.is_empty() || self.history.outdated().is_some();
         // A batch of fills and the condition of scripts are pieces too, but the next entry would wait for their writers in vain.
         let writers = pieces.iter().filter(|piece| !piece.reply.is_closed()).count();
@@ -462,6 +493,7 @@ impl Proposer {
         let local: Local = pieces.clone();
         let this = self.clone();
         let done = move |outcome| {
+            this.under_way.lock().remove(number);
             if let Some(batch) = batch {
                 this.fills
                     .settle(batch, if let Outcome::Applied { index } = outcome { Some(index) } else { None });
@@ -481,10 +513,11 @@ impl Proposer {
             this.note_return(time, writers, for_part);
             this.news.notify_one();
         };
-        let proposal = Proposal { bytes: Bytes::from(bytes), local: Some(local) };
-        match pledge {
-            Some(pledge) => self.group.propose_pledged(pledge, proposal, Box::new(done)),
-            None => self.group.propose_in(term, proposal, Box::new(done)),
+        let proposal = Proposal { bytes, local: Some(local) };
+        match (pledge, confirmed_in) {
+            (Some(pledge), _) => self.group.propose_pledged(pledge, proposal, Box::new(done)),
+            (None, Some(term)) => self.group.propose_at_once(term, proposal, Box::new(done)),
+            (None, None) => self.group.propose_in(term, proposal, Box::new(done)),
         }
     }
 

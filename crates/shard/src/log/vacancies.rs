@@ -1,0 +1,233 @@
+//! A leader [confirms](slotcast_command::vacancy) the `IFVERSION` of an absent key that nobody has touched, whatever its neighbours did.
+//!
+//! Its keyspace answers for what is applied. For the entries under way, and the earlier units of the same entry, it goes by the keys
+//! that their requests name. The caller sees to it that no other entry comes in between.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use foldhash::HashSet;
+use slotcast_command::needs::named_keys;
+use slotcast_command::vacancy;
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_wire::request::Request;
+use slotcast_wire::slot::slot_of;
+
+use crate::Shard;
+use crate::fills::pending_writes::KeyHash;
+use crate::log::compared::ComparedKeys;
+use crate::log::parts::PART_BYTES;
+use crate::log::proposal::{Unit, Units, decode};
+use crate::log::selection::Sorted;
+use crate::unit::parse_logged;
+
+/// Units that write more keys count for every key.
+const MAX_KEYS: usize = 1 << 16;
+
+/// A request that compares an absent key's version, and is the first of its units to write that key.
+pub struct Candidate {
+    database: u32,
+    key: Box<[u8]>,
+    /// Where the version stands in the bytes.
+    version: Range<usize>,
+}
+
+/// What some units may write.
+#[derive(Default)]
+pub(crate) struct WriteSet {
+    keys: HashSet<KeyHash>,
+    has_every_key: bool,
+    candidates: Vec<Candidate>,
+    /// Behind a condition, scripts have seen what each request does. That must stay as it is.
+    is_rehearsed: bool,
+    /// So many bytes have been read.
+    read: usize,
+}
+
+impl WriteSet {
+    /// Of a whole entry, if it compares versions.
+    pub fn if_comparing(entry: &[u8]) -> Option<Self> {
+        decode(entry).ok()?.3.take_preamble().map(|_| Self::of_entry(entry))
+    }
+
+    fn of_entry(entry: &[u8]) -> Self {
+        let Ok((.., mut units)) = decode(entry) else {
+            return Self { has_every_key: true, ..Self::default() };
+        };
+        units.take_preamble();
+        let mut set = Self { read: entry.len() - units.rest().len(), ..Self::default() };
+        set.read_on(entry);
+        set
+    }
+
+    /// Of units that go in parts. Only a version in the last part, which has this length, can still be confirmed when that leaves.
+    pub fn of_parts(units: &[u8], last_len: usize) -> Self {
+        let mut set = Self::default();
+        set.read_on(units);
+        let last_start = units.len().saturating_sub(1) / PART_BYTES * PART_BYTES;
+        set.candidates.retain(|candidate| candidate.version.start >= last_start);
+        for Candidate { version, .. } in &mut set.candidates {
+            *version = version.start + last_len - units.len()..version.end + last_len - units.len();
+        }
+        set
+    }
+
+    /// For a rehearsal, with nothing under way: confirms in the last of its units, which begins at `start`. Whether it has.
+    pub fn confirm_last(&mut self, shard: &Shard, units: &mut [u8], start: usize) -> bool {
+        if ComparedKeys::of(&units[start..]).is_empty() {
+            return false;
+        }
+        self.read_on(units);
+        self.candidates.retain(|candidate| candidate.version.start >= start);
+        shard.confirm_untouched(&self.candidates, units)
+    }
+
+    fn read_on(&mut self, bytes: &[u8]) {
+        self.has_every_key = self.has_every_key || self.add_units(bytes).is_none();
+        self.read = bytes.len();
+    }
+
+    /// `None`: it has come to one that may write any key.
+    fn add_units(&mut self, bytes: &[u8]) -> Option<()> {
+        let (mut units, parsed) = (Units::of(bytes.get(self.read..)?), &mut Request::default());
+        while let Some((_, (_, selection), unit)) = units.next_whole() {
+            match unit.ok()? {
+                Unit::Request(request) => self.add(bytes, (Some(selection.database), request), parsed)?,
+                Unit::Transaction { requests, .. } => {
+                    for (database, request) in Sorted::of(selection, &[], &requests).ok()?.requests {
+                        self.add(bytes, (Some(database), request), parsed)?;
+                    }
+                }
+                Unit::Effects(effects) => {
+                    for (_, request) in Sorted::of(selection, &[], &effects.requests().ok()?).ok()?.requests {
+                        self.add(bytes, (None, request), parsed)?;
+                    }
+                }
+                Unit::Follows { .. } | Unit::Unchanged { .. } => self.is_rehearsed = true,
+                // They leave an absent key as it is.
+                Unit::Expire(_) | Unit::Evict(_) | Unit::EvictUnchanged(_) | Unit::EvictUpTo(_) => {}
+                Unit::Tag(_) | Unit::Answer(_) => {}
+                _ => return None,
+            }
+        }
+        Some(())
+    }
+
+    /// Adds a request that lies within `bytes`. Without a database it is no candidate.
+    fn add(
+        &mut self,
+        bytes: &[u8],
+        (database, request): (Option<u32>, &[u8]),
+        parsed: &mut Request,
+    ) -> Option<()> {
+        let command = parse_logged(request, parsed)?;
+        let args = parsed.args(request);
+        if !command.may_change(args) && !command.runs_scripts() {
+            return Some(());
+        }
+        if let Some(database) = database.filter(|_| !self.is_rehearsed)
+            && let Some(version) = vacancy::version_position(args).map(|at| args.at(at))
+            && vacancy::is_absent(version)
+            && !self.has(args.at(1))
+        {
+            let start = version.as_ptr().addr().checked_sub(bytes.as_ptr().addr())?;
+            self.candidates.push(Candidate {
+                database,
+                key: args.at(1).into(),
+                version: start..start + version.len(),
+            });
+        }
+        self.keys.extend(named_keys(command, args)?.map(KeyHash::of));
+        (self.keys.len() <= MAX_KEYS).then_some(())
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        self.has_every_key || self.keys.contains(&KeyHash::of(key))
+    }
+}
+
+/// The entries that are proposed and have no outcome yet; the proposer's pace bounds them. Each is read once, if a candidate follows it.
+#[derive(Default)]
+pub(crate) struct UnderWay {
+    entries: BTreeMap<u64, (Bytes, Option<WriteSet>)>,
+    last: u64,
+}
+
+impl UnderWay {
+    /// Gives the number by which the entry is to be removed.
+    pub fn add(&mut self, entry: Bytes, writes: Option<WriteSet>) -> u64 {
+        self.last += 1;
+        self.entries.insert(self.last, (entry, writes));
+        self.last
+    }
+
+    pub fn remove(&mut self, number: u64) {
+        self.entries.remove(&number);
+    }
+
+    /// Takes the next entry's candidates whose keys none of them writes. To be asked before the keyspace is, since apply goes on.
+    pub fn unopposed(&mut self, next: &mut WriteSet) -> Vec<Candidate> {
+        let mut candidates = std::mem::take(&mut next.candidates);
+        for (entry, writes) in self.entries.values_mut() {
+            candidates.retain(|it| !writes.get_or_insert_with(|| WriteSet::of_entry(entry)).has(&it.key));
+        }
+        candidates
+    }
+}
+
+impl Shard {
+    /// Confirms those whose keys no applied entry has touched. Whether there were any.
+    pub(crate) fn confirm_untouched(&self, candidates: &[Candidate], bytes: &mut [u8]) -> bool {
+        let mut has_confirmed = false;
+        for Candidate { database, key, version } in candidates {
+            let keys =
+                Locked::new(self.keyspace.database(*database), &Needs::Slot(slot_of(key)), 0, 0, &Nobody);
+            if let Some(version) =
+                bytes.get_mut(version.clone()).filter(|it| keys.is_untouched_since(key, it))
+            {
+                vacancy::confirm(version);
+                has_confirmed = true;
+            }
+        }
+        has_confirmed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::log_clock::LogTime;
+    use slotcast_base::version::NEWEST;
+    use slotcast_wire::args::OwnedArgs;
+
+    use super::*;
+    use crate::log::proposal::{begin, put_request};
+
+    fn entry(lines: &[&str]) -> Vec<u8> {
+        let mut entry = Vec::new();
+        begin(NEWEST, LogTime(1), 1, &mut entry);
+        lines
+            .iter()
+            .for_each(|line| put_request(OwnedArgs::from_iter(line.split(' ')).encoded(), &mut entry));
+        entry
+    }
+
+    #[test]
+    fn a_write_of_the_key_that_is_not_applied_yet_opposes() {
+        const FILL: &str = "set k v px 9 ifversion 1-absent-2";
+        for (ahead, expected) in
+            [("del {k}other", 1), ("get k", 1), ("del {k}other k", 0), ("flushall", 0), ("eval return 0", 0)]
+        {
+            let mut under_way = UnderWay::default();
+            let count = |under_way: &mut UnderWay, lines: &[&str]| {
+                under_way.unopposed(&mut WriteSet::of_entry(&entry(lines))).len()
+            };
+            assert_eq!(count(&mut under_way, &[ahead, FILL]), expected, "{ahead}");
+            let number = under_way.add(entry(&[ahead]).into(), None);
+            assert_eq!(count(&mut under_way, &[FILL]), expected, "{ahead}");
+            under_way.remove(number);
+            assert_eq!(count(&mut under_way, &[FILL, ahead, FILL]), 1, "{ahead}");
+        }
+    }
+}
