@@ -9,6 +9,7 @@ mod hits;
 mod late_writes;
 mod loading;
 mod many;
+mod neighbours;
 mod newest;
 mod outages;
 mod reads;

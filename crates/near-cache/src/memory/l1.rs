@@ -6,10 +6,10 @@
 //! 1. **Serve** an entry only if its shard still owns the slot, its lineage is the shard's, its index isn't below the
 //!    slot's floor, its time hasn't come, and the stream was vouched for no longer than `max_staleness` ago. In the last
 //!    case the entry is kept and the read bypasses it.
-//! 2. **Fill** only with what is as new as the newest change known of the *slot*, never over a newer entry, nor after one
+//! 2. **Fill** only with what is as new as the newest change known of the key, never over a newer entry, nor after one
 //!    that was here and is gone (its time had come, or there was no room). So a value that was read before a change and
 //!    arrives behind its invalidation is not taken, even from a follower that lags.
-//! 3. **Invalidate**: first the slot's newest change is raised, then the key's entry is dropped if it is older. One's own
+//! 3. **Invalidate**: first the key's newest change is raised, then its entry is dropped if it is older. One's own
 //!    write is an entry at the write's index: its echo from the stream drops nothing. But a log entry holds many writes,
 //!    and another's may be behind ours in the same: a key that one log entry has changed more than once is *contested*
 //!    there (the stream names it twice), and one's own writes of that index are not kept.
@@ -289,8 +289,7 @@ impl L1 {
         let mut stripe = stripe.lock();
         let stamp = value.stamp;
         if self.is_current(stripe.slots[place], stamp) {
-            let slot = &mut stripe.slots[place];
-            slot.changed = slot.changed.max(stamp.index);
+            stripe.note_change(place, key, stamp.index, false);
         }
         // A newer value stays: it was read behind this write, or another of one's own.
         if stripe.find(key).is_some_and(|entry| !is_newer(entry, stamp)) {
@@ -313,11 +312,11 @@ impl L1 {
         written: bool,
     ) -> bool {
         let Value { content, stamp, expires_at, taken_at } = value;
-        let slot = stripe.slots[place];
+        let (slot, marks) = (stripe.slots[place], stripe.marks(place, key));
         let refused = !self.covers(key)
             || !self.is_current(slot, stamp)
-            || (stamp.index < slot.changed && self.keeps(Rule::Changed))
-            || (written && stamp.index <= slot.contested && self.keeps(Rule::Contested))
+            || (stamp.index < marks.changed && self.keeps(Rule::Changed))
+            || (written && stamp.index <= marks.contested && self.keeps(Rule::Contested))
             || (stripe.find(key).is_some_and(|entry| is_newer(entry, stamp)) && self.keeps(Rule::Newer));
         if !refused {
             let entry = Entry {
@@ -355,15 +354,15 @@ impl L1 {
     /// Removes a key's entry for another reason than a change.
     fn let_go(&self, stripe: &mut Stripe, place: usize, key: &[u8]) {
         if let Some(removed) = stripe.remove(key) {
-            self.remember(&mut stripe.slots[place], removed.position);
+            self.remember(stripe, place, &removed);
             self.account(None, Some(removed));
         }
     }
 
     /// Somebody may have seen an entry of this index that is no longer here: what is older comes too late.
-    fn remember(&self, slot: &mut Slot, seen: Position) {
-        if self.is_current(*slot, seen) {
-            slot.changed = slot.changed.max(seen.index);
+    fn remember(&self, stripe: &mut Stripe, place: usize, seen: &Entry) {
+        if self.is_current(stripe.slots[place], seen.position) {
+            stripe.note_change(place, &seen.key, seen.position.index, false);
         }
     }
 
@@ -442,7 +441,7 @@ impl L1 {
             let mut stripe = self.stripes[victim].lock();
             let evicted = stripe.evict(dead, |key| slot_of(key) as usize / STRIPES);
             if let Some(evicted) = evicted {
-                self.remember(&mut stripe.slots[slot_of(&evicted.key) as usize / STRIPES], evicted.position);
+                self.remember(&mut stripe, slot_of(&evicted.key) as usize / STRIPES, &evicted);
                 self.counters.evicted.fetch_add(1, Ordering::Relaxed);
                 self.account(None, Some(evicted));
             }
@@ -616,6 +615,14 @@ mod tests {
         assert!(fill(&l1, "a", 104), "a read at this index was behind all of it");
         l1.take(&named(100, 104, &[("a", 104), ("a", 104)]), None).unwrap();
         assert!(hit(&l1, "a"));
+    }
+
+    #[test]
+    fn a_busy_neighbour_keeps_nothing_out() {
+        let l1 = cache();
+        l1.take(&named(100, 105, &[("{a}busy", 105), ("{a}busy", 105)]), None).unwrap();
+        l1.written(b"{a}own", value("mine", at(104)));
+        assert!(fill(&l1, "{a}read", 101) && hit(&l1, "{a}own") && !fill(&l1, "{a}busy", 104));
     }
 
     #[test]

@@ -4,5 +4,7 @@ pub(crate) mod coarse;
 pub mod content;
 pub(crate) mod first_hit;
 pub mod l1;
+mod pin;
+mod recent;
 mod stripe;
 pub mod told;

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use crate::memory::content::Content;
 use crate::memory::first_hit::{FirstHit, SHORT_KEY, is_token};
+use crate::memory::recent::{Marks, Recent};
 
 /// What is known of a slot.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,7 +25,7 @@ pub struct Slot {
     pub epoch: u64,
     /// Entries below this index are dead.
     pub floor: u64,
-    /// The newest change of any of its keys: a value read before it isn't taken.
+    /// The newest change of any of its keys.
     pub changed: u64,
     /// One's own writes up to this index may have been overtaken within their own log entry.
     pub contested: u64,
@@ -79,6 +80,8 @@ impl Entry {
 pub struct Stripe {
     /// By the slot's number divided by the number of stripes.
     pub slots: Vec<Slot>,
+    /// Which of their keys have changed.
+    pub recent: Recent,
     /// Counted here, where the lock is held anyway: all threads would wait for one counter.
     pub hits: u64,
     /// Changes heard of since they were last taken; a whole slot counts as one.
@@ -95,6 +98,23 @@ impl Stripe {
     /// So many slots nothing is known of.
     pub fn new(slots: usize) -> Self {
         Self { slots: vec![Slot::default(); slots], ..Self::default() }
+    }
+
+    /// Takes note that a key has changed at this index; if `is_contested`, more than once.
+    pub fn note_change(&mut self, place: usize, key: &[u8], index: u64, is_contested: bool) {
+        let slot = &mut self.slots[place];
+        slot.changed = slot.changed.max(index);
+        if is_contested {
+            slot.contested = slot.contested.max(index);
+        }
+        self.recent.note(place, key, index, is_contested);
+    }
+
+    /// The part of its slot's changes that may concern a key.
+    pub fn marks(&self, place: usize, key: &[u8]) -> Marks {
+        let slot = &self.slots[place];
+        let own = self.recent.marks(self.recent.id(place, key), slot.floor);
+        Marks { changed: own.changed.min(slot.changed), contested: own.contested.min(slot.contested) }
     }
 
     /// The entry of a key.

@@ -142,10 +142,7 @@ impl L1 {
         if slot.owner != Some(shard) {
             return;
         }
-        slot.changed = slot.changed.max(index);
-        if again {
-            slot.contested = slot.contested.max(index);
-        }
+        stripe.note_change(place, key, index, again);
         let stale = |entry: &Entry| match again && entry.written && self.keeps(Rule::Contested) {
             true => entry.position.index <= index,
             false => entry.position.index < index,
@@ -184,9 +181,11 @@ impl L1 {
         let mut listed = [false; SLOTS];
         each_slot(slots, |slot| listed[slot as usize] = true);
         for (number, stripe) in self.stripes().enumerate() {
-            for (place, slot) in stripe.lock().slots.iter_mut().enumerate() {
+            let (mut stripe, mut renumbered) = (stripe.lock(), Vec::new());
+            for (place, slot) in stripe.slots.iter_mut().enumerate() {
                 let owned = slot.owner == Some(to.shard);
                 if owned && floored {
+                    renumbered.extend(known.is_none().then_some(place));
                     slot.floor = raised(slot.floor);
                     slot.changed = raised(slot.changed);
                     slot.contested = raised(slot.contested);
@@ -197,12 +196,16 @@ impl L1 {
                 }
                 match (listed[place * STRIPES + number], owned) {
                     (true, true) => slot.epoch = epoch,
-                    (true, false) => *slot = anew,
+                    (true, false) => {
+                        *slot = anew;
+                        renumbered.push(place);
+                    }
                     (false, true) => *slot = Slot { epoch, ..Slot::default() },
                     (false, false) if is_replaced => slot.epoch = slot.epoch.min(epoch),
                     (false, false) => {}
                 }
             }
+            stripe.recent.reset(&renumbered);
         }
     }
 

@@ -9,7 +9,7 @@
 //! - **A value older than the bound.** A flight may be long under way, through a failover; one that began longer ago than
 //!   `max_staleness` isn't joined any more.
 //! - **What was loaded before a change that the cache has heard of.** Who comes says which is the newest change it knows of
-//!   the key's slot; a flight that began with another isn't joined.
+//!   the key; a flight of another history, or from before that index, isn't joined.
 //!
 //! Only misses come here, so one lock over the table is not in anybody's way.
 
@@ -41,7 +41,9 @@ struct Table<T> {
 struct Flight<T> {
     number: u64,
     begun: Duration,
-    changed: u64,
+    history: u64,
+    /// What it brings has every change up to this.
+    index: u64,
     outcome: watch::Receiver<Option<T>>,
 }
 
@@ -75,17 +77,29 @@ impl<T: Clone> Flights<T> {
         Self { joinable_for, table: Arc::new(Mutex::new(table)) }
     }
 
-    /// Finds a place for somebody who wants a key at this time (since an origin of the caller's choice) and knows of this
-    /// change of its slot.
-    pub fn place(&self, key: &[u8], now: Duration, changed: u64) -> Place<T> {
-        self.place_since(key, now, changed, now.saturating_sub(self.joinable_for))
+    /// Finds a place for somebody who wants a key at this time (since an origin of the caller's choice) and knows it in this
+    /// history.
+    pub fn place(&self, key: &[u8], now: Duration, history: u64) -> Place<T> {
+        self.place_since(key, now, history, now.saturating_sub(self.joinable_for))
     }
 
     /// The same, for somebody who joins only what began at `earliest` or later.
-    pub fn place_since(&self, key: &[u8], now: Duration, changed: u64, earliest: Duration) -> Place<T> {
+    pub fn place_since(&self, key: &[u8], now: Duration, history: u64, earliest: Duration) -> Place<T> {
+        self.place_after(key, now, (history, 0), earliest)
+    }
+
+    /// The same, for somebody who knows of a change at this index.
+    pub(crate) fn place_after(
+        &self,
+        key: &[u8],
+        now: Duration,
+        (history, index): (u64, u64),
+        earliest: Duration,
+    ) -> Place<T> {
         let mut table = self.table.lock();
         let known = table.flights.get(key);
-        let is_recent = |known: &&Flight<T>| known.changed == changed && known.begun >= earliest;
+        let is_recent =
+            |known: &&Flight<T>| known.history == history && known.index >= index && known.begun >= earliest;
         if let Some(flight) = known.filter(is_recent) {
             return Place::Join(Join(flight.outcome.clone()));
         }
@@ -94,9 +108,17 @@ impl<T: Clone> Flights<T> {
         if known.is_some() || table.flights.len() < MAX_FLIGHTS {
             table.last += 1;
             number = table.last;
-            table.flights.insert(key.clone(), Flight { number, begun: now, changed, outcome });
+            table.flights.insert(key.clone(), Flight { number, begun: now, history, index, outcome });
         }
         Place::Lead(Lead { table: self.table.clone(), key, number, outcome: sender })
+    }
+
+    /// The end of a flight that has told its outcome and is storing it, if a change at this index may be the echo of that.
+    pub(crate) fn storing(&self, key: &[u8], index: u64) -> Option<impl Future<Output = ()> + use<T>> {
+        let table = self.table.lock();
+        let flight = table.flights.get(key).filter(|it| it.index < index && it.outcome.borrow().is_some())?;
+        let mut outcome = flight.outcome.clone();
+        Some(async move { while outcome.changed().await.is_ok() {} })
     }
 
     /// Who comes from now on doesn't join what is under way for this key.
@@ -121,6 +143,14 @@ impl<T> Lead<T> {
     /// All who wait get this, and those too who come until this is dropped.
     pub fn tell(&self, outcome: T) {
         self.outcome.send_replace(Some(outcome));
+    }
+
+    /// What it brings has every change up to this index.
+    pub(crate) fn includes(&self, index: u64) {
+        let mut table = self.table.lock();
+        if let Some(flight) = table.flights.get_mut(&self.key).filter(|flight| flight.number == self.number) {
+            flight.index = index;
+        }
     }
 
     /// Waits like the others.

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::invalidation::Push;
 use slotcast_wire::slot::slot_of;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -24,7 +25,7 @@ const SUFFIX: &[u8] = b":lease";
 /// Who would not hear that the key has changed asks again so soon.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Keys whose changes somebody waits for. One key may have several loads: a change of its slot begins another.
+/// Keys whose changes somebody waits for. One key may have several loads: a change of it begins another.
 #[derive(Debug, Default)]
 pub struct Awaited(Mutex<HashMap<Bytes, Vec<Arc<Notify>>>>);
 
@@ -54,7 +55,7 @@ impl Awaited {
 /// Who is to load.
 #[derive(Debug)]
 pub enum Turn {
-    /// This process. Dropped or not, the lease has to be [given back](Lease::end).
+    /// This process.
     Ours,
     /// Another one, and something has changed now, or its time is over.
     Theirs,
@@ -62,18 +63,26 @@ pub enum Turn {
     Unknown,
 }
 
-/// A key that is to be loaded.
+/// A key that is to be loaded. Dropped before it has [ended](Lease::end), it gives the lease back in the background.
 #[derive(Debug)]
 pub struct Lease {
     name: Bytes,
     key: Bytes,
     length: Duration,
+    /// The lease's value: after its time it may be another's.
+    token: String,
+    /// Where it may be ours.
+    held_in: Option<Arc<Cluster>>,
     awaited: Arc<Awaited>,
     changed: Arc<Notify>,
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
+        if let (Some(cluster), Ok(runtime)) = (self.held_in.take(), Handle::try_current()) {
+            let (name, token) = (self.name.clone(), self.token.clone());
+            runtime.spawn(async move { give_back(&cluster, &name, &token).await });
+        }
         let mut awaited = self.awaited.0.lock();
         for key in [&self.name, &self.key] {
             let Some(waiting) = awaited.get_mut(key) else { continue };
@@ -92,26 +101,39 @@ impl Lease {
         for key in [&name, key] {
             awaited.0.lock().entry(key.clone()).or_default().push(changed.clone());
         }
-        Lease { name, key: key.clone(), length, awaited: awaited.clone(), changed }
+        let token = format!("{:x}", rand::random::<u128>());
+        Lease { name, key: key.clone(), length, token, held_in: None, awaited: awaited.clone(), changed }
     }
 
     /// Takes the lease, or waits until there is something new. `is_heard`: a stream tells of the key's changes.
-    pub async fn turn(&self, cluster: &Cluster, is_heard: bool) -> Turn {
+    pub async fn turn(&mut self, cluster: &Arc<Cluster>, is_heard: bool) -> Turn {
         let length = self.length.as_millis().max(1).to_string();
-        let words = [b"SET".as_slice(), &self.name, b"", b"NX", b"PX", length.as_bytes()];
+        let words = [b"SET".as_slice(), &self.name, self.token.as_bytes(), b"NX", b"PX", length.as_bytes()];
+        self.held_in = Some(cluster.clone());
         match cluster.request(slot_of(&self.name), Kind::Write, &words).await {
             Ok((answer, _)) if answer.frame == Frame::Null => {
+                self.held_in = None;
                 let patience = if is_heard { self.length } else { self.length.min(POLL) };
                 let _ = timeout(patience, self.changed.notified()).await; // or its holder is gone
                 Turn::Theirs
             }
             Ok(_) => Turn::Ours,
-            Err(_) => Turn::Unknown,
+            Err(error) => {
+                self.held_in.take_if(|_| error.is_certain());
+                Turn::Unknown
+            }
         }
     }
 
     /// Gives it back. If that fails its time ends it.
-    pub async fn end(self, cluster: &Cluster) {
-        let _ = cluster.request(slot_of(&self.name), Kind::Write, &[b"DEL", &self.name]).await;
+    pub async fn end(mut self) {
+        if let Some(cluster) = &self.held_in {
+            give_back(cluster, &self.name, &self.token).await;
+        }
+        self.held_in = None;
     }
+}
+
+async fn give_back(cluster: &Cluster, name: &[u8], token: &str) {
+    let _ = cluster.request(slot_of(name), Kind::Write, &[b"DELEX", name, b"IFEQ", token.as_bytes()]).await;
 }

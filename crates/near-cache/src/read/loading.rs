@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::RngExt;
+use slotcast_wire::position::Position;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -29,6 +30,7 @@ use crate::policy::{Age, Policy};
 use crate::read::fetching::{Fetching, count};
 use crate::read::flights::{Flights, Lead, Place};
 use crate::read::lease::{Lease, Turn};
+use crate::read::slot_versions::SlotVersions;
 use crate::write::recovering::{Begun, Recovering, Sent, Write};
 
 /// A loader that takes longer is given up.
@@ -140,6 +142,7 @@ pub struct Loading {
     /// For loads that may still begin.
     room: Arc<Semaphore>,
     events: Events,
+    slot_versions: SlotVersions,
 }
 
 /// What is here of a key.
@@ -181,7 +184,15 @@ impl Loading {
         // What began before a change is found out by the change.
         let fetching = recovering.fetching.clone();
         let (flights, room) = (Flights::new(LONGEST_LOAD), Arc::new(Semaphore::new(MAX_LOADS)));
-        Self { fetching, recovering, flights, loads: AtomicU64::new(0), room, events }
+        Self {
+            fetching,
+            recovering,
+            flights,
+            loads: AtomicU64::new(0),
+            room,
+            events,
+            slot_versions: SlotVersions::default(),
+        }
     }
 
     /// What is here; that the cluster has no such key says nothing of the source.
@@ -201,11 +212,9 @@ impl Loading {
     fn place(&self, key: &[u8], now: Duration) -> Place<Loaded> {
         let Fetching { l1, max_staleness, .. } = &*self.fetching;
         // With the lineage, so that a load from before the stream began is not taken for one of index 0.
-        let changed = l1.changed(key) ^ l1.position_of(key).map_or(0, |at| at.lineage);
-        match self.fetching.is_heard(key, now) {
-            true => self.flights.place(key, now, changed),
-            false => self.flights.place_since(key, now, changed, now.saturating_sub(*max_staleness)),
-        }
+        let changed = (l1.position_of(key).map_or(0, |at| at.lineage), l1.changed_key(key));
+        let oldest = if self.fetching.is_heard(key, now) { LONGEST_LOAD } else { *max_staleness };
+        self.flights.place_after(key, now, changed, now.saturating_sub(oldest))
     }
 
     /// A key's value: from here, the cluster or the loader. `work` is called only if this is who loads.
@@ -216,14 +225,22 @@ impl Loading {
         readable: Readable,
         work: impl FnOnce(Load) -> Work,
     ) -> Loaded {
-        let Fetching { counts, breaker, .. } = &*self.fetching;
-        let now = self.fetching.now();
-        let here = self.look(key, policy, readable, now);
+        let Fetching { counts, breaker, l1, .. } = &*self.fetching;
+        let mut now = self.fetching.now();
+        let mut here = self.look(key, policy, readable, now);
+        // The stream may report a load's own write before the reply does.
+        if here.age == Age::Gone
+            && let Some(stored) = self.flights.storing(key, l1.changed_key(key))
+        {
+            let _ = timeout(policy.soft_timeout.min(policy.hard_timeout), stored).await;
+            now = self.fetching.now();
+            here = self.look(key, policy, readable, now);
+        }
         if here.age == Age::Fresh {
             count(&counts.hits);
             return here.loaded(From::Here);
         }
-        let shard = self.fetching.shard_of(key);
+        let (shard, pin) = (self.fetching.shard_of(key), l1.pin(key));
         let asks = breaker.admits(shard, now);
         if here.age == Age::Tried || (here.age == Age::Unheard && !asks) {
             count(&counts.stale);
@@ -245,7 +262,7 @@ impl Loading {
                 let task = Task { loading, policy, load, here, readable, shard, asks };
                 tokio::spawn(async move {
                     task.run(lead, work).await;
-                    drop(room);
+                    drop((room, pin));
                 });
                 join
             }
@@ -276,12 +293,16 @@ impl Loading {
 impl Task {
     async fn run(mut self, lead: Lead<Loaded>, work: Work) {
         let key = lead.key().clone();
-        let lease = match self.turn(&key).await {
-            Ok(lease) => lease,
-            Err(loaded) => return lead.land(loaded),
-        };
+        let (lease, found) = self.turn(&key).await;
+        if let Some(found) = found {
+            lead.land(found);
+            return self.give_back(lease).await;
+        }
+        // The loader will see whatever is heard of before it begins.
+        lead.includes(u64::MAX);
         let begun = self.begin(&key).await;
         let since = self.loading.fetching.now();
+        lead.includes(begun.at.map_or(0, |at| at.index));
         count(&self.loading.loads);
         let outcome = match timeout(LONGEST_LOAD, work).await {
             Ok(outcome) => outcome.and_then(|brought| self.load.outcome(brought)),
@@ -301,45 +322,45 @@ impl Task {
             }
         }
         self.loading.events.tell(|| Event::Loaded { key, is_refresh, error });
+        self.give_back(lease).await;
+    }
+
+    async fn give_back(&self, lease: Option<Lease>) {
         if let Some(lease) = lease {
-            lease.end(&self.loading.fetching.cluster).await;
+            self.loading.slot_versions.calm(&self.loading.fetching).await;
+            lease.end().await;
         }
     }
 
-    /// Waits until it is this process's turn to load the key, if the policy wants turns. An error: what there is already.
-    async fn turn(&mut self, key: &Bytes) -> Result<Option<Lease>, Loaded> {
+    /// Waits until it is this process's turn to load the key, if the policy wants turns. Also gives what there is already.
+    async fn turn(&mut self, key: &Bytes) -> (Option<Lease>, Option<Loaded>) {
         let fetching = self.loading.fetching.clone();
         let found = self.without_source(key).await;
         // What is due has been seen here; each process has it renewed when it comes to that.
         let takes_turns = !self.policy.lease.is_zero() && self.asks && self.here.age != Age::Due;
         if found.is_some() || !takes_turns {
-            return found.map_or(Ok(None), Err);
+            return (None, found);
         }
-        let lease = Lease::on(key, self.policy.lease, &fetching.awaited);
+        let mut lease = Lease::on(key, self.policy.lease, &fetching.awaited);
         self.here.vouched_for = false;
         while !fetching.breaker.is_open(self.shard) {
             let turn = lease.turn(&fetching.cluster, fetching.is_heard(key, fetching.now())).await;
             // Whoever had it before may have brought the value.
             let found = self.without_source(key).await;
-            match (turn, found) {
-                (Turn::Ours, None) => return Ok(Some(lease)),
-                (Turn::Ours, Some(found)) => {
-                    lease.end(&fetching.cluster).await;
-                    return Err(found);
-                }
-                (_, Some(found)) => return Err(found),
-                (Turn::Theirs, None) => {}
-                (Turn::Unknown, None) => break,
+            if found.is_some() || !matches!(turn, Turn::Theirs) {
+                return (Some(lease), found);
             }
         }
-        Ok(None)
+        (None, None)
     }
 
     /// What the cluster has, if it is fresh. What is past its time is remembered. If the cluster doesn't answer, what is
     /// here will do while its own time lasts.
     async fn without_source(&mut self, key: &Bytes) -> Option<Loaded> {
         if self.here.vouched_for {
-            return None;
+            // Another load may have ended since the caller looked.
+            let here = self.loading.look(key, &self.policy, self.readable, self.loading.fetching.now());
+            return (here.age == Age::Fresh).then(|| here.loaded(From::Cluster));
         }
         let fetching = self.loading.fetching.clone();
         let fetched = match self.asks {
@@ -370,7 +391,6 @@ impl Task {
     /// What is known of the key before it is loaded.
     async fn begin(&self, key: &Bytes) -> Begun {
         let Loading { fetching, recovering, .. } = &*self.loading;
-        let at = fetching.l1.position_of(key);
         let has_answered = self.here.vouched_for || !fetching.breaker.is_open(self.shard);
         let asked = async {
             let version = recovering.version(key).await;
@@ -383,6 +403,13 @@ impl Task {
             true => self.in_time(asked).await,
             false => None,
         };
+        // The stream may lag behind what this process has written, and behind that reply.
+        let stamp = version.as_ref().and_then(|(_, stamp)| *stamp);
+        let at = fetching.l1.position_of(key).map(|at| {
+            let stamp = stamp.filter(|stamp| (stamp.shard, stamp.lineage) == (at.shard, at.lineage));
+            let index = at.index.max(fetching.l1.changed_key(key)).max(stamp.map_or(0, |stamp| stamp.index));
+            Position { index, ..at }
+        });
         Begun { version: version.map(|(version, _)| version), at }
     }
 
@@ -401,7 +428,8 @@ impl Task {
         let Fetching { l1, recovery, .. } = &*loading.fetching;
         recovery.lock().outdate_load(l1, key, since);
         // Who waits has the value; if it can't be kept, the next one loads it again.
-        let kept = loading.recovering.bring(key, Write { content, lifetime, begun: Some(begun) }).await;
+        let write = Write { content, lifetime, begun: Some(begun) };
+        let kept = loading.slot_versions.bring(&loading.recovering, key, write).await;
         if kept == Ok(Sent::Later) {
             recovery.lock().note_load(key, since);
         }

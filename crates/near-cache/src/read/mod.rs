@@ -4,3 +4,4 @@ pub(crate) mod fetching;
 pub(crate) mod flights;
 pub(crate) mod lease;
 pub mod loading;
+mod slot_versions;

@@ -187,8 +187,8 @@ impl Recovery {
     }
 
     /// Takes note of what a key is to be, before anybody tries to write it: so no change is missed that comes after. Gives
-    /// the intent's number; none: it can't be remembered. A value that was loaded is as of when the load began: if anything
-    /// of its slot has changed since, it isn't remembered. Nor is a key that the stream doesn't tell of.
+    /// the intent's number; none: it can't be remembered. A value that was loaded is as of when the load began: if its
+    /// key has changed since, it isn't remembered. Nor is a key that the stream doesn't tell of.
     pub fn intend(
         &mut self,
         l1: &L1,
@@ -202,7 +202,7 @@ impl Recovery {
         let known = loaded_at.unwrap_or(Position { index: here.index.max(l1.changed(key)), ..here });
         let is_too_large =
             content.as_ref().is_some_and(|content| content.bytes().len() > self.bounds.max_bytes);
-        let is_known = l1.is_told_since(key, known) && l1.changed(key) <= known.index;
+        let is_known = l1.is_told_since(key, known) && l1.changed_key(key) <= known.index;
         if loaded_at.is_some() && (is_too_large || !is_known) {
             return None;
         }
