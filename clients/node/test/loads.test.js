@@ -42,6 +42,16 @@ test("a load gives way to a delete of its own key only", async (t) => {
   assert.deepEqual(await other.mget(NUMBERS.map((n) => `{shop}:${n}`)), NUMBERS.map((n) => (n % 4 ? `${n}` : null)));
 });
 
+test("neighbours that are deleted and expire all the time void no load", async (t) => {
+  const { cache, other } = await start(t);
+  let isLoading = true;
+  const churn = async () => {
+    for (let n = 0; isLoading; n++) await Promise.all([other.set(`{shop}:brief:${n}`, "", "PX", 1), other.del("{shop}:gone")]);
+  };
+  const loading = loadsOf((n, load) => cache.getOrLoad(`{shop}:${n}`, load)).finally(() => (isLoading = false));
+  assert.equal((await Promise.all([loading, churn()]))[0], NUMBERS.length);
+});
+
 test("a neighbour's change keeps no value out of the L1, and a forgotten change of the key still does", () => {
   const [l1, log] = [new L1({ maxEntries: 9, maxBytes: 9_999, maxStalenessMs: 9, staleForMs: 0 }), new Log("1:1", 0, 0)];
   const keeps = (key) => l1.keep(key, { value: 1, bytes: 1, log, index: 5, askedAt: 1, ttl: 9 }, 1);
