@@ -716,7 +716,8 @@ mod tests {
         for n in 0..200 {
             l1.fill(format!("{{b}}{n}").as_bytes(), value("v", at(110)));
         }
-        assert!(!fill(&l1, "b", 109), "some had to go");
+        let is_taken = |n| l1.fill(format!("{{b}}{n}").as_bytes(), value("v", at(109)));
+        assert!(l1.entries() < 200 && !(0..200).any(is_taken), "some had to go");
     }
 
     #[test]
