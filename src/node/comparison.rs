@@ -20,7 +20,7 @@ use slotcast_raft::group::Group;
 use slotcast_raft::state::Member;
 use slotcast_shard::Shard;
 use slotcast_shard::apply::samples::{PERIOD, Subject};
-use slotcast_topology::health::Difference;
+use slotcast_topology::health::report::Difference;
 use tokio::time::sleep_until;
 
 use crate::node::hosted::Hosted;

@@ -12,7 +12,7 @@ use slotcast_raft::halt::Halt;
 use slotcast_raft::machine::Machine;
 use slotcast_raft::state::{GroupError, GroupOptions, Member};
 use slotcast_topology::change::Change;
-use slotcast_topology::health::Position;
+use slotcast_topology::health::report::Position;
 use slotcast_topology::{Shard, Topology};
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use slotcast_base::id::{GroupId, MemberId};
 use slotcast_raft::group::Group;
 use slotcast_topology::Topology;
-use slotcast_topology::health::{Difference, Position, Standing};
+use slotcast_topology::health::report::{Difference, Position, Standing};
 use tokio::time::Instant;
 
 use crate::meta::identity::NodeIdentity;

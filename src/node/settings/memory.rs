@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_config::{Config, machine};
-use slotcast_topology::health::Report;
+use slotcast_topology::health::report::Report;
 use slotcast_topology::health::settings::size;
 use slotcast_topology::memory_settings::{Limit, MemorySettings, in_force, inherit};
 use slotcast_topology::view::View;

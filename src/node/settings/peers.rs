@@ -9,7 +9,7 @@ use futures::future::join_all;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_session::context::Context;
-use slotcast_topology::health::Report;
+use slotcast_topology::health::report::Report;
 use slotcast_topology::view::View;
 use tokio::runtime::Handle;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_command::error::CommandError;
 use slotcast_topology::Topology;
-use slotcast_topology::health::{Known, Report};
+use slotcast_topology::health::report::{Known, Report};
 
 /// By what the nodes say of themselves. `leaving`: nodes that the same request removes.
 pub fn check(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use slotcast_base::id::NodeId;
 use slotcast_command::error::CommandError;
 use slotcast_topology::Topology;
-use slotcast_topology::health::{Known, Position, Report};
+use slotcast_topology::health::report::{Known, Position, Report};
 use slotcast_topology::skips::Skip;
 
 /// By what the nodes say of themselves.

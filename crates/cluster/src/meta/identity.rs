@@ -23,7 +23,7 @@ use slotcast_raft::wal::disk::{Disk, SHORTAGE_PAUSE};
 use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
-use slotcast_topology::health::{Difference, Position};
+use slotcast_topology::health::report::{Difference, Position};
 use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};

@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use slotcast_base::id::NodeId;
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
-use slotcast_topology::health::Known;
 use slotcast_topology::health::placement::sizes;
+use slotcast_topology::health::report::Known;
 
 /// Asks every node of a topology for its report; `None`: this node is stopping.
 pub type AskNodes =

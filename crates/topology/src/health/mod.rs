@@ -2,18 +2,19 @@
 //! themselves in, sentences out.
 
 pub mod placement;
+pub mod report;
 pub mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::version::FIRST;
 use slotcast_wire::slot::SLOTS;
 
 use crate::Shard;
-use crate::copies::{CopyState, Led};
+use crate::copies::CopyState;
+use crate::health::report::{Known, Report, Standing};
 use crate::view::View;
 
 /// The fewest voters that bear the loss of one.
@@ -27,86 +28,6 @@ const NEARLY_FULL_PERCENT: u64 = 95;
 
 /// The way back from the loss of a majority.
 const RECOVER: &str = "CLUSTER RECOVER FORCE goes on with what is left, and says what may be missing";
-
-/// What a node says of itself.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Report {
-    /// Its machine's clock (Unix milliseconds).
-    pub clock: u64,
-    /// Which slotcast it runs.
-    pub software: String,
-    /// Why its disk takes nothing.
-    pub disk_trouble: Option<String>,
-    /// Bytes free on its disk, and how many it may need soon; none: it keeps nothing there.
-    pub disk: Option<(u64, u64)>,
-    /// Bytes of its fullest copy of a shard, and how many that may take; none: no limit, or keys go when it is reached.
-    pub memory: Option<(u64, u64)>,
-    /// The shards it leads.
-    pub led: BTreeMap<GroupId, Led>,
-    /// Since version 5: what only it knows of its part in the cluster.
-    pub standing: Option<Standing>,
-    /// Since version 6: what it runs with.
-    pub settings: Option<settings::Settings>,
-    /// Its `durability`.
-    pub durability: Option<String>,
-    /// Since version 6: its `maxmemory`; 0: it has none.
-    pub maxmemory: u64,
-    /// Since version 6: whether its policy lets it evict at least half of its keys.
-    pub evicts: bool,
-    /// Since version 6: what the keys of each of its replicas take.
-    pub replica_bytes: BTreeMap<GroupId, u64>,
-    /// Since version 6: how many of their slots the shards that it leads refuse.
-    pub refused_slots: BTreeMap<GroupId, usize>,
-    /// Since version 6: the nodes that it does not reach.
-    pub unreached: BTreeSet<NodeId>,
-}
-
-/// A node's part in its cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Standing {
-    /// Whether it has heard a leader of the metadata group lately.
-    pub is_governed: bool,
-    /// What is wrong there, in sentences that go on from its name.
-    pub troubles: Vec<String>,
-    /// The same of what can wait.
-    pub remarks: Vec<String>,
-    /// How far its replicas have come, those that run and those that have panicked.
-    pub positions: BTreeMap<GroupId, Position>,
-    /// The voters of the groups that it leads, the metadata group too; none while a change of them is not committed.
-    pub voters: BTreeMap<GroupId, BTreeSet<MemberId>>,
-}
-
-/// Where a replica stands in its shard's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Position {
-    /// It runs, and applies nothing beyond this entry unless a leader says so.
-    Reached(u64),
-    /// It has stopped at the entry with this index and checksum.
-    Panicked(u64, u32),
-}
-
-/// What has come of a replica here that differed from another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Difference {
-    /// No majority of the others agrees, so it goes on.
-    Undecided,
-    /// It was stopped, to be rebuilt.
-    Outvoted,
-}
-
-/// What is known of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::large_enum_variant, reason = "one for each node, and most say something")]
-pub enum Known {
-    /// What it says, and by how many milliseconds its clock is ahead of this node's for certain.
-    Says(Report, i64),
-    /// It answers, but not this question: it is of the first version, starting or overloaded.
-    Reticent,
-    /// It has not answered for so long.
-    Silent(Duration),
-}
 
 /// How a cluster is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -569,6 +490,7 @@ fn megabytes(bytes: u64) -> String {
 mod tests {
     use super::*;
     use crate::change::Change;
+    use crate::copies::Led;
     use crate::{Node, Topology};
 
     fn id(n: u8) -> NodeId {

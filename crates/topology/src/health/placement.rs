@@ -9,7 +9,8 @@ use slotcast_base::id::{GroupId, MemberId, NodeId};
 
 use crate::Topology;
 use crate::capacity::{Limit, Sizes, Wait};
-use crate::health::{Case, Known, State};
+use crate::health::report::Known;
+use crate::health::{Case, State};
 use crate::memory_settings::{MemorySettings, inherit};
 use crate::planning::Forecast;
 
