@@ -257,6 +257,12 @@ impl Ring {
         Extent { lineage, floor, head, bytes }
     }
 
+    /// The head, or the entry that is being applied if that has changed something already.
+    pub fn last_noted(&self) -> u64 {
+        let state = self.state.lock();
+        state.head.max(state.open.last())
+    }
+
     /// The floor that it would have with a limit of so many bytes.
     pub fn floor_within(&self, limit: usize) -> u64 {
         let state = self.state.lock();

@@ -23,6 +23,21 @@ pub(crate) fn reads_logs(queued: &Queued) -> bool {
     queued.requests.iter().any(|args| entry_of(args.as_args()).is_ok_and(reads_log))
 }
 
+/// Whether a transaction reads nothing of its keys but their versions. The position in front of those is taken after them, not before:
+/// near caches check the log up to there and then write with IFVERSION, which would pass over a later change that the version includes.
+/// A version that is too old only makes that write fail.
+pub(crate) fn reads_only_versions(queued: &Queued) -> bool {
+    let mut entries = queued.requests.iter().filter_map(|args| entry_of(args.as_args()).ok());
+    entries.all(|entry| entry.session.is_some() || entry.name == "version")
+}
+
+/// Moves a pinned position behind all that its transaction has read.
+pub(super) fn pin_behind(pinned: &mut PinnedLog) {
+    if let (Ok(ring), Some((_, index))) = (&pinned.ring, &mut pinned.before) {
+        *index = ring.last_noted();
+    }
+}
+
 impl Dispatch<'_> {
     /// Asks for the mirrors that a session command of the standalone port needs; what it has to wait for.
     pub(super) fn want_logs(&self, entry: &Entry, args: Args<'_>) -> Option<Step> {

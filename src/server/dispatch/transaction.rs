@@ -30,7 +30,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::asker;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::logs::reads_logs;
+use crate::server::dispatch::logs::{pin_behind, reads_logs, reads_only_versions};
 use crate::server::dispatch::scripts::{Scripted, Unfinished};
 use crate::server::dispatch::step::{Obstacle, Plan, Position, Refusal, Step, Task};
 use crate::server::recorder::{Ended, Sharers};
@@ -145,6 +145,9 @@ impl<'a> Dispatch<'a> {
         }
         self.out.extend_from_slice(&stamp.unwrap_or_default());
         self.session.pinned_log = pinned_log.filter(|_| ends.is_some());
+        if let Some(pinned) = self.session.pinned_log.as_mut().filter(|_| reads_only_versions(queued)) {
+            pin_behind(pinned);
+        }
         self.put_together(queued, (&bytes, ends.as_deref()), &stopwatch.stop().unwrap_or_default());
         Err(Step::Done)
     }

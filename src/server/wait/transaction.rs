@@ -18,7 +18,7 @@ use slotcast_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::server::connection::Connection;
-use crate::server::dispatch::logs::reads_logs;
+use crate::server::dispatch::logs::{reads_logs, reads_only_versions};
 use crate::server::dispatch::piece::propose;
 use crate::server::dispatch::standalone::{FRESH, NO_REPLICA};
 use crate::server::dispatch::step::Plan;
@@ -81,7 +81,7 @@ impl Connection {
             .filter(|_| self.session.port.standalone);
         if let Some(shard) = shard.as_ref().filter(|shard| span.is_some() || shard.outbound.is_relayed) {
             if ends.is_some() && reads_logs(queued) {
-                self.session.pinned_log = Some(Box::new(Box::pin(self.log_at(shard.id, span)).await));
+                self.session.pinned_log = Some(Box::new(Box::pin(self.log_at(shard.id, span, queued)).await));
             }
             if let Some(Span { lineage, first, .. }) = span.filter(|_| self.session.stamped) {
                 write_stamp(&mut self.output, Position { shard: shard.id.0, lineage, index: first }, -1);
@@ -100,7 +100,7 @@ impl Connection {
 
     /// The invalidation log for a transaction that has executed on its leader. Clients take what it reads there as proof that they
     /// have missed nothing.
-    async fn log_at(&mut self, shard: GroupId, span: Option<Span>) -> PinnedLog {
+    async fn log_at(&mut self, shard: GroupId, span: Option<Span>, queued: &Queued) -> PinnedLog {
         let has_mirrors =
             self.server.context.view().is_some_and(|view| view.topology.version >= POSITIONS_SINCE);
         let Some(Span { lineage, first, last }) = span.filter(|_| has_mirrors) else {
@@ -108,7 +108,8 @@ impl Connection {
         };
         let has_it = |ring: &Ring| ring.lineage() == lineage && ring.extent().head >= last;
         let ring = await_log(&self.server, shard, Instant::now() + FRESH, has_it).await;
-        PinnedLog { shard, ring: ring.ok_or(LOG_BEHIND), before: Some((lineage, first)) }
+        let index = if reads_only_versions(queued) { last } else { first };
+        PinnedLog { shard, ring: ring.ok_or(LOG_BEHIND), before: Some((lineage, index)) }
     }
 
     /// The answer to a piece of one step, if it comes in time.

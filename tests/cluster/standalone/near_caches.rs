@@ -201,6 +201,13 @@ async fn a_cache_reads_through_until_all_nodes_are_upgraded() {
     }
 }
 
+/// The indexes of the entries that have changed a key with the tag `{a}`.
+fn changes_of(cluster: &Cluster, key: &str) -> Vec<u64> {
+    let log =
+        Plain::at(cluster, leader(cluster, "a")).ask(&format!("XRANGE __inval__:{{a}} - + PREFIX {key}"));
+    log.split(['[', ' ']).filter_map(|id| id.strip_suffix("-0")?.parse().ok()).collect()
+}
+
 /// The index in the first `position` of a reply.
 fn index_in(reply: &str) -> u64 {
     let position = reply.split("position ").nth(1).and_then(|rest| rest.split(']').next()).expect(reply);
@@ -255,13 +262,36 @@ fn a_position_in_front_of_a_read_is_never_newer_than_the_value() {
         while reads.is_empty() || !writing.is_finished() {
             reads.push(reader.ask(&format!("MULTI; XINFO STREAM __inval__:{{a}}; GET {key}; EXEC")));
         }
-        let log = Plain::at(&cluster, source).ask(&format!("XRANGE __inval__:{{a}} - + PREFIX {key}"));
-        let changes =
-            Vec::from_iter(log.split(['[', ' ']).filter_map(|id| id.strip_suffix("-0")?.parse::<u64>().ok()));
+        let changes = changes_of(&cluster, key);
         assert_eq!(changes.len(), 301);
         for read in reads {
             let value: usize = read.trim_end_matches(']').rsplit(' ').next().unwrap().parse().unwrap();
             assert!(value >= changes.partition_point(|index| *index <= index_in(&read)), "{read}");
+        }
+    }
+}
+
+/// The deferred writes of the Node library count on it, in every release.
+#[test]
+fn a_position_in_front_of_a_version_is_never_older_than_that() {
+    let cluster = start("pinned-versions", &["--cluster-copies", "1", "--io-threads-always-active", "yes"]);
+    let source = leader(&cluster, "a");
+    let version_in = |reply: &str| reply.trim_end_matches(']').rsplit(' ').next().unwrap().to_owned();
+    for (node, key) in [(source, "{a}here"), (source + 1, "{a}relayed")] {
+        let (mut writer, mut reader) = (Plain::at(&cluster, source), Plain::at(&cluster, node));
+        let mut write = move |_| version_in(&writer.ask(&format!("MULTI; INCR {key}; VERSION {key}; EXEC")));
+        let (mut versions, mut reads) = (vec![write(0)], Vec::new());
+        let writing = std::thread::spawn(move || Vec::from_iter((0..300).map(write)));
+        while reads.is_empty() || !writing.is_finished() {
+            reads.push(reader.ask(&format!("MULTI; XINFO STREAM __inval__:{{a}}; VERSION {key}; EXEC")));
+        }
+        versions.extend(writing.join().unwrap());
+        let changes = changes_of(&cluster, key);
+        assert_eq!(changes.len(), versions.len());
+        for read in reads {
+            let found = version_in(&read);
+            let made_at = changes[versions.iter().position(|version| *version == found).expect(&read)];
+            assert!(made_at <= index_in(&read), "{key} got this version at {made_at}: {read}");
         }
     }
 }

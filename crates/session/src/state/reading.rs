@@ -19,7 +19,7 @@ pub struct PinnedLog {
     pub shard: GroupId,
     /// It has all that the data requests have seen.
     pub ring: Result<Arc<Ring>, CommandError>,
-    /// For the requests in front of those: the lineage and index before they executed.
+    /// The lineage and index that the requests in front of those report.
     pub before: Option<(u64, u64)>,
 }
 
