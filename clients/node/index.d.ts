@@ -167,7 +167,7 @@ export interface WriteBehind<T, K extends Key = string> {
   getOrLoad(key: K, load: Loader<T, K>, lifetime?: Lifetime): Promise<T | null | undefined>;
 
   /** The key's name in the cluster, without the client's `keyPrefix`. */
-  key(key: K): K extends string ? string : Key;
+  key(key: K): K extends string ? string : Key | K; // `any` if `K` is
 
   /**
    * Has `store` bring what waits to the source, until the cache is closed. Run it in one process or in several. What fails is tried
@@ -178,7 +178,7 @@ export interface WriteBehind<T, K extends Key = string> {
 }
 
 /**
- * Below, read `K["key"]` as `Key`, and never pass that `K` yourself.
+ * Below, read `K["key"]` as `Key` and `D["this"]` as `never`, and never pass those type arguments yourself.
  *
  * Those methods were released with `string` keys and then with `Key`, and programs derive types from both: by `Parameters`, in a mock,
  * as a callback. Only `any` suits them all. TypeScript derives from the constraint of `K` in the last overload, but checks a call
@@ -266,9 +266,7 @@ export class NearCache extends EventEmitter<Events> {
   writeThrough<K extends Derived = Called>(key: K["key"], value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
 
   /** Keys of their own that the source gets later. The name is part of theirs. */
-  writeBehind<T = any, K extends Key = string>(name: string): WriteBehind<T, K>;
-  /** No call gets here: this is what `ReturnType` sees. See {@link Derived}. */
-  writeBehind<T = any, K extends Key = string>(name: string): Key extends K ? { key(key: any): any } & WriteBehind<T, any> : WriteBehind<T, K>;
+  writeBehind<T = any, K extends Key = string, D extends Derived = Called>(name: string): WriteBehind<T, K | D["this"]>;
 
   /** Keys that can be dropped together. The name is a key of its own, and holds a token. The names are those of the cache for Rust. */
   scope<K extends Derived = Called>(name: K["key"]): Scope;

@@ -46,6 +46,7 @@ export async function callbacks() {
   keys.map(cache.get<User>, cache);
   timed(cache.getOrLoad)(bytes, findUser);
   timed(cache.set)(bytes, 1);
+  is<WriteBehind<User, Key>>(timed(cache.writeBehind)<User, Key>("users"));
   cache.getOrLoad.call(cache, bytes, findUser);
   cache.on("changed", (key, raw) => raw?.toString("hex") ?? key).on("changed", (_: string, raw?: Buffer) => raw);
   cache.on("error", (error) => error.message).emit("changed", "a", bytes);

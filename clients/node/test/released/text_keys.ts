@@ -62,6 +62,8 @@ export async function callbacks() {
   is<Scope[]>(keys.map(cache.scope, cache));
   is<string>(keys.map(cache.writeBehind, cache)[0].key("a"));
   is<User | null | undefined>(await timed(cache.get)<User>("a"));
+  is<WriteBehind<User>>(timed(cache.writeBehind)<User>("users"));
+  (cache.getOrLoad<User>).bind(cache)("a", findUser);
   timed(cache.getOrLoad)("a", findUser);
   cache.getOrLoad.call(cache, "a", findUser);
   cache.read.bind(cache, "a")(findUser);
@@ -120,6 +122,7 @@ export function mocks(queue: WriteBehind<any>) {
   });
   is<WriteBehind<User>>({ ...queue, key: (key) => key, getOrLoad: (key, load) => load(key) });
   is<Scope>({ ...scope, tagged(key, tags) { return this.key(key + tags.join()); } });
+  is<NearCache["get"]>(async (key) => (null! as Record<string, any>)[key]);
   const { getOrLoad, set } = cache;
   getOrLoad("a", findUser).then((user) => set("a", user?.name));
   cache.getOrLoad.bind(cache)<User>("a", (key) => findUser(key));
