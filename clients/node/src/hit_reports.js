@@ -4,6 +4,7 @@
 // leaders, and no request of the application waits behind them.
 import { HitSchedule } from "./hit_schedule.js";
 import { nameOf, slotOf } from "./keys.js";
+import { withoutResending } from "./request.js";
 
 /** @import { Redis } from "ioredis" */
 
@@ -76,7 +77,7 @@ export class HitReports {
 
   /** One pipeline for each node. @param {string} command @param {string[]} keys @param {number} now */
   #send(command, keys, now) {
-    /** @type {Map<string, unknown[][]>} */
+    /** @type {Map<string, [string, string | Buffer][]>} */
     const batches = new Map();
     for (const key of keys) {
       const slot = slotOf(key);
@@ -91,9 +92,13 @@ export class HitReports {
     }
   }
 
-  /** @param {Redis} node @param {unknown[][]} commands */
+  /** @param {Redis} node @param {[string, string | Buffer][]} commands */
   async #ask(node, commands) {
-    const replies = await node.pipeline(commands).exec();
-    if (replies?.every(([error]) => REFUSAL.test(error?.message ?? ""))) this.#refusedUntil = performance.now() + REFUSED_MS;
+    // Sent again, a report for a shard that is down would block each new connection, and so the logs of all shards.
+    const client = withoutResending(node);
+    node.stream.cork();
+    const errors = commands.map((words) => client.call(...words).then(() => "", (error) => error.message));
+    node.stream.uncork();
+    if ((await Promise.all(errors)).every((error) => REFUSAL.test(error))) this.#refusedUntil = performance.now() + REFUSED_MS;
   }
 }

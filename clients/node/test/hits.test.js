@@ -1,5 +1,7 @@
 // Hit reports: what is read only in this process stays in a full cluster.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect as connectTo, createServer } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Cluster } from "ioredis";
@@ -87,4 +89,30 @@ test("hits in an outage are not sent later, and reports go on after it", async (
   mend();
   await eventually(async () => (await cache.get("after")) && (await uses("after")) > before.after + 1, "hits are reported again");
   assert.equal(await uses("during"), before.during);
+});
+
+test("a report that was lost with its connection is not sent on the next", async (t) => {
+  const { port, admin } = await single(t);
+  let reports = 0;
+  const proxy = createServer((near) => {
+    const far = connectTo(port, "127.0.0.1");
+    near.on("data", (bytes) => bytes.includes("touch") && ++reports === 1 && near.destroy());
+    for (const [from, to] of [[near, far], [far, near]]) from.on("error", () => {}).on("close", () => to.destroy()).pipe(to);
+  });
+  t.after(() => void proxy.close());
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const cache = cacheOver(t, clientAt(t, proxy.address().port));
+  const changed = heard(cache, "changed");
+  // One hit makes one report, which a busy machine may drop.
+  let key = 0;
+  await eventually(async () => {
+    await admin.set(`key:${++key}`, 1);
+    await become(cache, `key:${key}`, 1);
+    await sleep(250); // timers fire in order, so a round has passed
+    await admin.ping();
+    return reports > 0;
+  }, "a hit is reported");
+  await admin.set("later", 1);
+  await eventually(() => changed.includes("later"), "the log is followed again");
+  assert.ok(reports <= key, `${reports} reports of ${key} hits`);
 });
