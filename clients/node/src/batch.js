@@ -1,4 +1,5 @@
 // The writes and removals of one request, held back to leave together at its end.
+import { gather } from "./gather.js";
 import { idOf, nameOf } from "./keys.js";
 
 /** @import { Batch as Interface, Key, Lifetime, NearCache, Sent } from "../index.js" */
@@ -14,7 +15,9 @@ const AT_ONCE = 1_000;
  */
 export async function forAll(items, act) {
   const outcomes = [];
-  for (let from = 0; from < items.length; from += AT_ONCE) outcomes.push(...(await Promise.allSettled(items.slice(from, from + AT_ONCE).map(act))));
+  for (let from = 0; from < items.length; from += AT_ONCE) {
+    outcomes.push(...(await Promise.allSettled(gather(() => items.slice(from, from + AT_ONCE).map(act)))));
+  }
   return outcomes.map((outcome) => {
     if (outcome.status === "rejected") throw outcome.reason;
     return outcome.value;

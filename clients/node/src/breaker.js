@@ -56,6 +56,11 @@ export class Breaker {
     this.failed(now);
   }
 
+  /** The wait so far does not count as silence. @param {number} now */
+  excuse(now) {
+    this.#answeredAt = now;
+  }
+
   /** @param {number} now */
   goDown(now) {
     this.isDown = true;

@@ -58,13 +58,13 @@ export async function readAt(client, slot, ...commands) {
  */
 export function describe(reply) {
   if (reply === null) return { history: NO_LOG, index: 0, floor: 0 };
-  const { position, lineage, slots, "last-generated-id": last, "max-deleted-entry-id": floor } = fields(reply);
-  const history = position ? position.slice(0, position.lastIndexOf(":")) : `${UNNAMED}${BigInt(lineage)}`;
-  return { history, index: indexOf(last), floor: indexOf(floor), slots };
+  const [position, last, floor] = [field(reply, "position"), field(reply, "last-generated-id"), field(reply, "max-deleted-entry-id")];
+  const history = position ? position.slice(0, position.lastIndexOf(":")) : `${UNNAMED}${BigInt(field(reply, "lineage"))}`;
+  return { history, index: indexOf(last), floor: indexOf(floor), slots: field(reply, "slots") };
 }
 
-/** A reply of names and values, which ioredis gives as a list or as an object. @param {any} reply */
-function fields(reply) {
-  if (!Array.isArray(reply)) return reply;
-  return Object.fromEntries(Array.from({ length: reply.length / 2 }, (_, n) => [reply[2 * n], reply[2 * n + 1]]));
+/** From a reply of names and values, which ioredis gives as a list or as an object. @param {any} reply @param {string} name */
+function field(reply, name) {
+  if (!Array.isArray(reply)) return reply[name];
+  for (let at = 0; at < reply.length; at += 2) if (reply[at] === name) return reply[at + 1];
 }

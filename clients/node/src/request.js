@@ -3,6 +3,7 @@
 // ioredis keeps a command until it is answered: in an offline queue, for the next connection, or for another node. Each of these paths
 // ends in the command's `toWritable`, so that is where a cancelled command is stopped. `sweep` then frees its memory.
 // This file and routes.js hold all that the transport knows of the internals of ioredis 5.4 to 6.
+import { hold } from "./gather.js";
 
 /** @import { Socket } from "node:net" */
 /** @import { Client } from "./position.js" */
@@ -101,6 +102,7 @@ function toWritable(socket) {
   }
   if (!this.inTransaction && this.name !== "asking") {
     request.written = { socket, at: performance.now(), bytesRead: socket.bytesRead };
+    hold(socket);
     unit.attempts++;
     if (unit.attempts === 1) noteRedirect(this, unit);
   }
@@ -116,6 +118,9 @@ function noteRedirect(command, unit) {
     command.reject(error);
   };
 }
+
+/** The command whose reply comes next on a node's connection, and how much has been read there. @param {any} node */
+export const progressOf = (node) => ({ owed: node?.commandQueue?.peekFront(), bytesRead: node?.stream?.bytesRead });
 
 /** Whether a node still owes replies that nobody waits for. @param {any} node */
 export const holdsCancelled = (node) => node.commandQueue.toArray().some((/** @type {any} */ { command }) => command[UNIT]?.request.reason);

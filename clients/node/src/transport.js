@@ -8,7 +8,7 @@ import { Breaker } from "./breaker.js";
 import { Detour } from "./detour.js";
 import { explain, isRefused } from "./errors.js";
 import { nameOf, slotOf } from "./keys.js";
-import { Request, sweep } from "./request.js";
+import { Request, progressOf, sweep } from "./request.js";
 import { IMPATIENT, Routes } from "./routes.js";
 import { within } from "./within.js";
 
@@ -20,6 +20,8 @@ const DOWN_SHARE = 0.9;
 const MIN_DOWN_MS = 1_000;
 /** When a request has waited so long, the slot map is reloaded: its shard may have another leader. */
 const SLOW_MS = 1_000;
+/** Requests that wait are looked at so often. A look that is as late again shows that the process stood still. */
+const LOOK_MS = 500;
 /** Requests that are cancelled within this time share one sweep. */
 const SWEEP_MS = 50;
 /** How long a probe waits, which is longer than a node holds a request by default; and the pause after it. */
@@ -46,7 +48,7 @@ export class Transport {
   #detour;
   #timeoutMs;
   #downMs;
-  /** Requests that a caller waits for, the oldest first. @type {Map<Request, { breaker: Breaker, askedAt: number }>} */
+  /** Requests that a caller waits for, the oldest first. @type {Map<Request, { key: string, breaker: Breaker, askedAt: number }>} */
   #waiting = new Map();
   /** Of each shard that is down, the key last asked for, and the probe's connection. @type {Map<Breaker, { key: string, connection?: Redis }>} */
   #probes = new Map();
@@ -58,6 +60,8 @@ export class Transport {
   #sweep;
   /** @type {LRUCache<string | number, Breaker>} */
   #breakers;
+  /** How far the connection of each shard that was waited for had got at the last look. @type {Map<Breaker, ReturnType<typeof progressOf>>} */
+  #progress = new Map();
   #isClosed = false;
   #isAborted = false;
 
@@ -93,7 +97,7 @@ export class Transport {
     /** @type {(reason: Error) => void} */
     let fail;
     const request = new Request(options, (reason) => fail(reason));
-    this.#waiting.set(request, { breaker, askedAt });
+    this.#waiting.set(request, { key, breaker, askedAt });
     this.#watchSlow();
     try {
       /** @type {Promise<T>} */
@@ -134,10 +138,7 @@ export class Transport {
   /** @param {string} key @param {Breaker} breaker @param {Request} request @param {number} askedAt */
   #failed(key, breaker, { written }, askedAt) {
     const now = performance.now();
-    this.#sweep ??= setTimeout(() => {
-      this.#sweep = undefined;
-      for (const client of new Set([this.#client, this.#detour.current.client])) sweep(client);
-    }, SWEEP_MS).unref();
+    this.#sweepSoon();
     if (this.#isClosed) return;
     this.routes.refresh();
     const wasDown = breaker.isDown;
@@ -152,15 +153,40 @@ export class Transport {
     this.#probe(key, breaker);
   }
 
-  #watchSlow() {
+  #sweepSoon() {
+    if (this.#sweep) return;
+    this.#sweep = setTimeout(() => {
+      this.#sweep = undefined;
+      for (const client of new Set([this.#client, this.#detour.current.client])) sweep(client);
+    }, SWEEP_MS).unref();
+  }
+
+  #watchSlow(wasLate = false) {
     if (this.#watch || this.#isClosed) return;
+    const lateAt = performance.now() + 2 * LOOK_MS;
     this.#watch = setTimeout(() => {
       this.#watch = undefined;
+      const isLate = performance.now() >= lateAt;
+      // Not twice in a row: a process that is overloaded by an outage must still find that out.
+      this.#excuse(isLate && !wasLate);
       const [oldest] = this.#waiting.values();
       if (!oldest) return;
       if (performance.now() - oldest.askedAt >= SLOW_MS) this.routes.refresh();
-      this.#watchSlow();
-    }, SLOW_MS / 2).unref();
+      this.#watchSlow(isLate);
+    }, LOOK_MS).unref();
+  }
+
+  /** A shard is not silent while this process stands still, or while one long reply is arriving. @param {boolean} stoodStill */
+  #excuse(stoodStill) {
+    const last = this.#progress;
+    this.#progress = new Map();
+    for (const { key, breaker } of this.#waiting.values()) {
+      if (this.#progress.has(breaker)) continue;
+      const [before, now] = [last.get(breaker), progressOf(this.#nodeOf(key))];
+      this.#progress.set(breaker, now);
+      const isArriving = now.owed && now.owed === before?.owed && now.bytesRead !== before?.bytesRead;
+      if (isArriving || stoodStill) breaker.excuse(performance.now());
+    }
   }
 
   /** @param {string} key */

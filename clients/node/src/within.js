@@ -9,6 +9,11 @@ export function within(who, promise, ms) {
   return new Promise((resolve, reject) => {
     const late = () => reject(new Error(`${who} has not answered within ${ms} ms`));
     const timer = setTimeout(() => setImmediate(late), ms); // if this process was busy, the answer may be here already
-    promise.then(resolve, reject).finally(() => clearTimeout(timer));
+    /** @param {(outcome: any) => void} settle */
+    const ending = (settle) => (/** @type {unknown} */ outcome) => {
+      clearTimeout(timer);
+      settle(outcome);
+    };
+    promise.then(ending(resolve), ending(reject));
   });
 }

@@ -78,6 +78,30 @@ describe("one node", { concurrency: true }, () => {
     });
   }
 
+  test("writeThrough, a scope and a worker outlast an outage", async (t) => {
+    const { cache, line, mend } = await behindLine(t, node.port, { ...SHORT, ...FOLLOWS_ALL });
+    const [other, scope, behind, source] = [clientAt(t, node.port), cache.scope("lasting"), cache.writeBehind("lasting"), new Map()];
+    await other.set("through", '"old"');
+    await become(cache, "through", "old");
+    const before = await scope.key("a");
+    await eventually(() => behind.set("queued", 1).then(() => true, () => false), "it is queued");
+    line.freeze();
+    behind.run(async (portion) => portion.forEach((value, key) => source.set(key, value)));
+    await eventually(() => isDown(cache, "lasting:a"), "reads fail at once");
+    assert.equal(await atOnce(cache.writeThrough("through", "new", async () => source.set("through", "new"))), "later");
+    assert.equal(await cache.get("through"), undefined);
+    assert.equal(await atOnce(scope.clear()), "later");
+    assert.notEqual(await scope.key("a"), before);
+    mend();
+    await eventually(() => source.has("queued") && cache.stats().waiting === 0, "all is written");
+    assert.deepEqual([source.get("through"), await other.get("through")], ["new", null]);
+    const elsewhere = cacheOver(t, other).scope("lasting");
+    await eventually(async () => (await elsewhere.key("a")) === (await scope.key("a")), "both have one token");
+    assert.notEqual(await scope.key("a"), before);
+  });
+});
+
+describe("connections", { concurrency: true }, () => {
   test("requests go around a connection that cancelled ones block", async (t) => {
     const { cache, client, line } = await behindLine(t, node.port, SHORT);
     await become(cache, "around", undefined);
@@ -117,9 +141,11 @@ describe("one node", { concurrency: true }, () => {
     const run = promisify(execFile)(process.execPath, ["--input-type=module", "-e", program], { cwd: new URL("..", import.meta.url), timeout: 30_000 });
     await assert.doesNotReject(run);
   });
+});
 
+describe("values", { concurrency: true }, () => {
   test("a short outage opens the breaker and fails no read", async (t) => {
-    const { cache, cut, mend } = await behindLine(t, node.port, { maxStalenessMs: 300, staleForMs: 60_000, softTimeoutMs: 20 }, { maxRetriesPerRequest: null });
+    const { cache, cut, mend } = await behindLine(t, node.port, { maxStalenessMs: 300, staleForMs: 60_000, softTimeoutMs: 20, hardTimeoutMs: 30_000 }, { maxRetriesPerRequest: null });
     await cache.set("short", 1);
     await become(cache, "short", 1);
     await cut();
