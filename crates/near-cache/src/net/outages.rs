@@ -11,10 +11,13 @@ use tokio::time::Instant;
 
 /// No shard is down within the time of an ordinary failover.
 const MIN_SILENCE: Duration = Duration::from_secs(1);
+/// A request that outlasts its timeout by this much was not polled: the process stood still, or its future lay idle.
+const OVERDUE: Duration = Duration::from_millis(250);
 
 /// What is known of each shard that was asked.
 #[derive(Debug)]
 pub struct Outages {
+    timeout: Duration,
     max_silence: Duration,
     shards: HashMap<u32, Shard, foldhash::fast::RandomState>,
     /// No node has answered when all were last asked.
@@ -34,7 +37,7 @@ impl Outages {
     /// `timeout`: how long one request is tried. It gives up a little earlier if its next pause would outlast that.
     pub fn new(timeout: Duration) -> Self {
         let max_silence = (timeout - timeout / 10).max(MIN_SILENCE);
-        Self { max_silence, shards: HashMap::default(), is_cut_off: false }
+        Self { timeout, max_silence, shards: HashMap::default(), is_cut_off: false }
     }
 
     /// While no node answers, the shards need not be found down one after the other.
@@ -51,6 +54,8 @@ impl Outages {
 
     /// A request has ended without an answer. The last one says where to probe: an earlier one's slot may have moved.
     pub fn unanswered(&mut self, shard: u32, probe: Probe, asked: Instant, now: Instant) {
+        let is_overdue = now.saturating_duration_since(asked).saturating_sub(self.timeout) > OVERDUE;
+        let asked = if is_overdue { now } else { asked };
         let since = match self.shards.get(&shard) {
             Some(Shard::Answered(at)) => asked.max(*at),
             Some(Shard::Suspect { since, .. }) => *since,
@@ -79,6 +84,16 @@ impl Outages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn time_in_which_the_process_stood_still_is_no_silence() {
+        let (mut outages, start) = (Outages::new(Duration::from_secs(5)), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        outages.unanswered(1, Probe::default(), at(0), at(30));
+        assert!(!outages.is_down(1));
+        outages.still_silent(1, at(35));
+        assert!(outages.is_down(1));
+    }
 
     #[test]
     fn a_shard_is_down_after_unbroken_silence_and_the_others_only_if_no_node_answers() {

@@ -59,11 +59,30 @@ async fn is_silent(cluster: &Cluster, breaker: &Breaker, shard: u32) -> bool {
     let outages = &cluster.gate.outages;
     let probe = outages.lock().suspects().find(|(id, _)| *id == shard).map(|(_, probe)| probe.clone());
     let Some((slot, read)) = probe else { return false };
-    if timeout(PATIENCE, cluster.answers(slot, read)).await != Ok(true) {
+    if timeout(PATIENCE, cluster.answers(slot, without_value(read))).await != Ok(true) {
         outages.lock().still_silent(shard, Instant::now());
         return true;
     }
     outages.lock().answered(shard, Instant::now());
     breaker.answered(shard);
     false
+}
+
+/// Turns a GET into a PTTL. A value that takes longer than [`PATIENCE`] to arrive would keep its shard down.
+fn without_value(read: Vec<u8>) -> Vec<u8> {
+    match read.strip_prefix(b"*2\r\n$3\r\nGET\r\n") {
+        Some(key) => [b"*2\r\n$4\r\nPTTL\r\n".as_slice(), key].concat(),
+        None => read,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_value;
+    use crate::net::connection::request;
+
+    #[test]
+    fn a_probe_fetches_no_value() {
+        assert_eq!(without_value(request(&["GET", "large"])), request(&["PTTL", "large"]));
+    }
 }
