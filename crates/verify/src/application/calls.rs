@@ -15,7 +15,7 @@ pub enum Port {
     Sentinel,
 }
 
-/// How a cache is made. Its timeouts are the defaults.
+/// How a cache is made. Its requests have the default timeout.
 #[derive(Clone)]
 pub struct Settings {
     pub port: Port,
