@@ -424,6 +424,13 @@ fn who_is_cut_off_clears_no_scope_for_the_others() {
         (0..3).for_each(|n| cluster.signal(n, "CONT"));
         in_step(&near).await;
         in_step(&other).await;
+        // Its stream may be back while its breaker is still open, and until that closes it invents words.
+        let answered = async {
+            while near.get("{unknown}absent").await.is_err() {
+                sleep(ms(10)).await;
+            }
+        };
+        timeout(LIMIT, answered).await.expect("the shard answers again");
         sleep(ms(300)).await;
         let fresh = cache(options).await;
         for cache in [&near, &other, &fresh] {
