@@ -72,7 +72,8 @@ impl Comparison {
 
 fn has_version(keys: &Locked<'_>, key: &[u8], wanted: &[u8]) -> bool {
     let version = keys.version(key);
-    if vacancy::is_confirmed(wanted) {
+    // An older leader logs whatever a client names, and older replicas take this for a version that no key has.
+    if keys.rules >= vacancy::SINCE && vacancy::is_confirmed(wanted) {
         // The two differ behind a lost entry, where the version is the leader's.
         return vacancy::is_absent(version.as_bytes()) || keys.is_absent(key);
     }

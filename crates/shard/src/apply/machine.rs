@@ -744,6 +744,15 @@ mod tests {
     }
 
     #[test]
+    fn a_confirmed_version_holds_in_no_entry_that_old_nodes_apply() {
+        for (rules, expected) in [(2, None), (5, None), (6, Some("v"))] {
+            let (mut machine, shard, _) = machine();
+            apply_by(rules, &mut machine, 1, &["set", "k", "v", "ifversion", "0-vacant-0"]);
+            assert_eq!(text(&shard, "k").as_deref(), expected, "version {rules}");
+        }
+    }
+
+    #[test]
     fn an_eviction_spares_a_key_that_was_written_since_it_was_chosen() {
         let (mut machine, shard, _) = machine();
         let chosen = [&b"cold"[..], b"rewritten"].map(|key| {
