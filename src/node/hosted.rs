@@ -109,7 +109,12 @@ impl Hosted {
         loop {
             let groups = opened.borrow_and_update().clone();
             let attached = |(id, group): (&GroupId, &Group)| {
-                Some((*id, self.attached(*id, group, &view, &config.live())?))
+                let shard = self.attached(*id, group, &view, &config.live())?;
+                // At that port followers answer VERSION, unknown to their leader.
+                if config.startup.serves_standalone() {
+                    shard.keyspace.databases().for_each(|keyspace| keyspace.removals.start());
+                }
+                Some((*id, shard))
             };
             self.publish(groups.iter().filter_map(attached).collect());
             self.groups.store(groups.clone());

@@ -18,6 +18,9 @@ impl Keyspace {
             keyspace.number = number;
             (keyspace.scripts, keyspace.libraries) = (self.scripts.clone(), self.libraries.clone());
             (keyspace.lineage, keyspace.journal) = (self.lineage.clone(), self.journal.clone());
+            if self.removals.is_on() {
+                keyspace.removals.start();
+            }
             let first = first_version(number);
             keyspace.slots.iter().for_each(|slot| slot.slot.lock().set_versions((first, first)));
             keyspace

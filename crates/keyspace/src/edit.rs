@@ -144,7 +144,7 @@ impl Locked<'_> {
 
     /// The same, but for the event; returns what the change was.
     pub(super) fn take_out(&mut self, key: &[u8], change: Change) -> Option<(Record, Change)> {
-        let (hash, execution) = (self.keyspace().hash(key), self.execution);
+        let hash = self.keyspace().hash(key);
         let (keyspace, now, by_wish) = (self.keyspace(), self.now(), self.rules > FIRST);
         let (slot_number, slot) = self.slot_mut(key, Touch::Replace)?;
         let (before, absent_before) = (slot.table_memory(), slot.versions().1);
@@ -160,7 +160,7 @@ impl Locked<'_> {
         let step = (absent_before, slot.versions().1);
         let version = if step.0 == step.1 { record.as_ref().map(Record::version) } else { Some(step.1) };
         if let Some(version) = version {
-            keyspace.removals.note(Removal { place: (slot_number, hash as u32), version, step }, execution);
+            keyspace.removals.note(Removal { place: (slot_number, hash as u32), version, step });
         }
         let Some(record) = record else {
             if change == Change::Removed {

@@ -26,7 +26,7 @@ pub mod memory;
 pub mod overlay;
 pub mod rdb;
 pub mod reclaim;
-mod removals;
+pub mod removals;
 pub mod reservation;
 pub mod reserved;
 pub mod scan;
@@ -89,7 +89,8 @@ pub struct Keyspace {
     /// Which records expire soon.
     pub deadlines: Deadlines,
     absences: Absences,
-    removals: Removals,
+    /// Which keys were removed lately.
+    pub removals: Removals,
     /// The leader's versions of keys, for the entry that is being applied.
     pub aliases: Aliases,
     /// By how many runs the tables have grown and shrunk so far; see `sample`.

@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use foldhash::HashMap;
 use parking_lot::Mutex;
 
-use crate::locked::{Execution, Locked};
+use crate::locked::Locked;
 
 /// Removals that a database remembers, in about 3 MB with the index.
 const MAX_REMOVALS: usize = 50_000;
-/// The same until a client uses versions here. It may have got its first ones from another replica.
+/// The same from [`Removals::start`] until a client uses versions here.
 const MAX_UNASKED: usize = 4096;
 
 /// A key's slot and a part of its hash. Keys that share both count as one, which can only fail a comparison.
@@ -32,7 +32,7 @@ pub(crate) struct Removal {
 
 /// Those of one database. Each call is made under the lock of the slot that it concerns.
 #[derive(Default)]
-pub(crate) struct Removals {
+pub struct Removals {
     is_on: AtomicBool,
     is_asked: AtomicBool,
     recent: Mutex<Recent>,
@@ -49,14 +49,26 @@ struct Recent {
 }
 
 impl Removals {
-    /// The threads of a single node would contend for the queue, so it begins only when a client asks for a version.
+    /// Starts to remember before a client asks here, since it may get its first versions from another replica.
+    pub fn start(&self) {
+        self.is_on.store(true, Relaxed);
+    }
+
     #[inline]
-    pub fn note(&self, removal: Removal, execution: Execution) {
-        if !self.is_on.load(Relaxed) {
-            if execution != Execution::Replicated {
-                return;
-            }
-            self.is_on.store(true, Relaxed);
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Relaxed)
+    }
+
+    /// The bytes of the queue and, roughly, of its index.
+    pub fn memory(&self) -> usize {
+        let Recent { queue, keys, spans, .. } = &*self.recent.lock();
+        queue.capacity() * size_of::<Removal>() + table_memory(keys) + table_memory(spans)
+    }
+
+    #[inline]
+    pub(crate) fn note(&self, removal: Removal) {
+        if !self.is_on() {
+            return;
         }
         let mut recent = self.recent.lock();
         if recent.queue.len() >= if self.is_asked.load(Relaxed) { MAX_REMOVALS } else { MAX_UNASKED } {
@@ -66,13 +78,13 @@ impl Removals {
     }
 
     /// A client uses the version of an absent key.
-    pub fn expect_questions(&self) {
-        self.is_on.store(true, Relaxed);
+    pub(crate) fn expect_questions(&self) {
+        self.start();
         self.is_asked.store(true, Relaxed);
     }
 
     /// A slot has got a history that this database has not seen.
-    pub fn forget(&self) {
+    pub(crate) fn forget(&self) {
         let mut recent = self.recent.lock();
         if !recent.queue.is_empty() {
             *recent = Recent::default();
@@ -86,6 +98,11 @@ impl Removals {
         recent.spans.get(&place.0).is_some_and(|&(from, to)| to == now && (from..=to).contains(&seen))
             && recent.keys.get(&place).is_none_or(|version| *version <= seen)
     }
+}
+
+/// Seven of eight buckets can be used, and each has a control byte.
+fn table_memory<K, V>(map: &HashMap<K, V>) -> usize {
+    map.capacity() * 8 / 7 * (size_of::<(K, V)>() + 1)
 }
 
 impl Recent {

@@ -1,6 +1,18 @@
 //! IFVERSION of a key that does not exist, at the leader and at a follower.
 
 use super::{Plain, leader, start};
+use crate::nodes::{Cluster, ask};
+
+#[test]
+fn without_that_port_removals_take_memory_only_once_versions_are_used() {
+    let cluster = Cluster::start("removals", &["--cluster-shards", "1", "--durability", "memory"]);
+    for (read, is_free) in [("GET", true), ("VERSION", false)] {
+        cluster.ask(&[read, "k"]);
+        assert_eq!(cluster.ask(&["DEL", "k"]), ":0");
+        let info = ask(cluster.ports[leader(&cluster, "k")], &["INFO", "memory"]).unwrap();
+        assert_eq!(info.contains("mem_recent_removals:0"), is_free, "{read}: {info}");
+    }
+}
 
 #[test]
 fn an_absent_keys_version_holds_until_the_key_itself_is_touched() {
