@@ -23,7 +23,7 @@ async function loadsOf(read, meanwhile = (n) => sleep(20 + n)) {
     await meanwhile(n);
     return n;
   };
-  for (const _ of [1, 2]) assert.deepEqual(await Promise.all(NUMBERS.map((n) => read(n, () => load(n)))), NUMBERS);
+  for (let round = 0; round < 2; round++) assert.deepEqual(await Promise.all(NUMBERS.map((n) => read(n, () => load(n)))), NUMBERS);
   return loads;
 }
 
