@@ -248,3 +248,37 @@ fn writes_of_a_busy_key_all_succeed_and_keep_each_caches_order() {
         assert_ne!(cluster.ask(&["SET", "k", "loaded", "IFVERSION", &version]), "+OK");
     });
 }
+
+#[test]
+fn a_slow_put_does_not_land_over_a_later_one_that_was_deferred() {
+    play(async {
+        let cluster = Cluster::start("near-slow", &[]);
+        let near = cache(patient(&cluster)).await;
+        let mut slow = Box::pin(near.put("{k}", "first".to_owned()));
+        assert!(futures::poll!(&mut slow).is_pending());
+        // Each is deferred. When the others have been replayed, the first has had its chance.
+        for key in ["{k}", "{k}1", "{k}2"] {
+            assert!(futures::poll!(Box::pin(near.put(key, "last".to_owned()))).is_pending());
+            until("it is replayed", async || key == "{k}" || cluster.ask(&["GET", key]) == "last").await;
+        }
+        slow.await.unwrap();
+        settled(&near).await;
+        assert_eq!(cluster.ask(&["GET", "{k}"]), "last");
+    });
+}
+
+#[test]
+fn a_deferred_removal_of_an_absent_key_counts_even_if_its_version_is_refused() {
+    play(async {
+        let cluster = Cluster::start("near-vacant", &[]);
+        let (relay, through) = Relay::to(&cluster).await;
+        let near = cache(through).await;
+        let held = relay.hold(|request| request.contains("DELEX"));
+        assert!(futures::poll!(Box::pin(near.remove("k"))).is_pending());
+        held.await.unwrap();
+        cluster.ask(&["DEL", "k"]);
+        let version = cluster.ask(&["VERSION", "k"]);
+        settled(&near).await;
+        assert_ne!(cluster.ask(&["SET", "k", "loaded", "IFVERSION", &version]), "+OK");
+    });
+}

@@ -391,6 +391,10 @@ impl Recovering {
 
     async fn settle(&self, key: &Bytes, number: u64) -> Result<Attempt, Error> {
         let Fetching { l1, recovery, .. } = &*self.fetching;
+        // An earlier write that still runs would take this one for a conflict, and go over it.
+        if self.turns.is_busy(key) {
+            return Ok(Attempt::Failed);
+        }
         let (version, at) = match self.version(key).await {
             Ok((version, Some(at))) => (version, at),
             // One that knows no versions will, when all its nodes are new.
@@ -466,8 +470,12 @@ impl Recovering {
         let mut answer = self.ask(key, &[b"DELEX", key, b"IFVERSION", version]).await?;
         self.fetching.doubt(key);
         if answer.frame != Frame::Integer(1) {
-            answer = self.ask(key, &[b"EXISTS", key]).await?;
-            if answer.frame != Frame::Integer(0) {
+            // Removes the key only if it is absent, which stops the writes and loads that saw it so.
+            answer = match self.ask(key, &[b"SET", key, b"", b"PXAT", b"1", b"NX"]).await {
+                Err(Error::Refused(_)) => self.ask(key, &[b"EXISTS", key]).await?,
+                answer => answer?,
+            };
+            if matches!(answer.frame, Frame::Null | Frame::Integer(1)) {
                 return Ok(Attempt::Failed);
             }
         }

@@ -65,6 +65,11 @@ impl Line {
 }
 
 impl Turns {
+    /// Whether a write of the key is running.
+    pub fn is_busy(&self, key: &[u8]) -> bool {
+        self.0.lock().get(key).is_some_and(|line| line.is_busy)
+    }
+
     /// A place behind the key's other writes.
     pub fn ticket(self: &Arc<Self>, key: &Bytes, class: Class) -> Ticket {
         let (sender, turn) = watch::channel(Turn::Reserved);
