@@ -9,10 +9,12 @@
 import { randomBytes } from "node:crypto";
 import { EventEmitter } from "node:events";
 import { hostname } from "node:os";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { LRUCache } from "lru-cache";
 import { Batch, forAll, together } from "./batch.js";
 import { Content, UndecodableError } from "./content.js";
 import { DeferredLoads } from "./deferred_loads.js";
+import { Drain } from "./drain.js";
 import { MisdirectedError, isRefused, reporter } from "./errors.js";
 import { Flights } from "./flights.js";
 import { Follower } from "./follower.js";
@@ -93,6 +95,7 @@ export class NearCache extends EventEmitter {
   #deferred;
   #recovery;
   #writer;
+  #drain;
   #startup;
   #isStarting = false;
   #closing = new AbortController();
@@ -144,6 +147,7 @@ export class NearCache extends EventEmitter {
       this.#forget(key);
     };
     this.#writer = new Writer({ remote, follower, recovery, newest, options: this.#options, closed: this.#closing.signal, written, report });
+    this.#drain = new Drain(client, () => (remote.client.status === "reconnecting" ? [] : [...this.#writer.underWay.values()]));
     if (!given.positions && !given.onFirstSync && !given.onColdStart) return;
     this.#startup = new Startup(given, follower, report);
     this.#isStarting = true;
@@ -263,7 +267,7 @@ export class NearCache extends EventEmitter {
     this.#closing.abort();
     this.#hitReports.close();
     this.#follower.close();
-    this.#remote.close();
+    this.#drain.close(() => this.#remote.close());
     this.#startup?.close();
   }
 
@@ -372,6 +376,9 @@ export class NearCache extends EventEmitter {
     let isLoading = false;
     let isAway = isUnwritten || (!last && load !== undefined && !breaker.admits(now));
     try {
+      // A write takes several requests, so the connection alone would not keep a read behind it. A turn later it has voided older fetches.
+      const writing = !last && !isAway && !breaker.isOpen && this.#writer.underWay.get(key);
+      if (writing) await within("the cluster", writing, this.#options.softTimeoutMs).then(nextTurn, () => {});
       const isPatient = !last && !(load && breaker.isOpen);
       const fetched = isAway ? undefined : await this.#fetch(key, content, breaker, isPatient).catch((error) => {
         if (load && error instanceof UndecodableError) return; // what is loaded takes its place

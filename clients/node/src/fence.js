@@ -1,6 +1,7 @@
 // Fences a write that has left the process: it names the version that its key had during the call, so it cannot land over a later write.
 //
 // The rules and the script are those of crates/near-cache; docs/internals/near-cache.md explains them.
+// Transactions are avoided: a node commits those of one connection one by one, and plain writes together.
 import { setTimeout as sleep } from "node:timers/promises";
 import { MisdirectedError, isForbidden, isRefused } from "./errors.js";
 import { nameOf, slotOf } from "./keys.js";
@@ -26,7 +27,7 @@ end
 
 /** For a contended key. ARGV of the first: the value, and its time to live. */
 const SET = `${FENCE}return redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2])`;
-const DEL = `#!lua flags=allow-oom\n${FENCE}return redis.call('del', unpack(KEYS))`;
+const DEL = `#!lua flags=allow-oom\n${FENCE}return redis.call('del', KEYS[1])`;
 
 /** After so many conflicts the key is contended, and a write also passes until a deadline: otherwise it might never win. */
 const MAX_CONFLICTS = 3;
@@ -72,13 +73,27 @@ export class FencedWrite {
     return this.#replace((from) => this.setVersion(from, text, ttlMs), [SET, [], [text, ttlMs]], unfenced);
   }
 
-  /** Removes the key and its lease. @param {string | Buffer} lease */
-  delete(lease) {
-    return this.#replace((from) => this.deleteVersion(from, ["del", lease]), [DEL, [lease], []], (client) => client.del(this.#name, lease));
+  /** Removes the key and its lease. */
+  async delete() {
+    /** @param {Client} client */
+    const endLease = (client) => this.#remote.withLease(this.#key, (lease) => client.del(nameOf(lease))).catch(() => {}); // or it expires
+    /** @param {string} from */
+    const conditional = (from) => this.#writeRepeatable(async (client) => (await Promise.all([this.#remove(client, from), endLease(client)]))[0])
+      // The script needs neither free memory nor the right to these commands.
+      .catch((error) => (isRefused(error) ? { isWritten: false } : Promise.reject(error)));
+    await this.#replace(conditional, [DEL, [], []], (client) => Promise.all([client.del(this.#name), endLease(client)]));
   }
 
-  /** Sets the key only if it has this version. @param {string} from @param {string} text @param {number} ttlMs @param {Words[]} also */
-  setVersion(from, text, ttlMs, ...also) {
+  /** Sets the key only if it has this version. @param {string} from @param {string} text @param {number} ttlMs */
+  setVersion(from, text, ttlMs) {
+    return this.#writeRepeatable(async (client) => {
+      const reply = await client.call("set", this.#name, text, "PX", ttlMs, "IFVERSION", from);
+      return { isWritten: reply !== null, from };
+    });
+  }
+
+  /** The same in a transaction with `also`, which is done in any case. @param {string} from @param {string} text @param {number} ttlMs @param {Words[]} also */
+  setTogether(from, text, ttlMs, also) {
     const set = ["set", this.#name, text, "PX", ttlMs, "IFVERSION", from];
     return this.#writeRepeatable(async (client) => {
       const [reply, version] = await transact(client, set, ["call", "version", this.#name], ...also);
@@ -86,14 +101,25 @@ export class FencedWrite {
     });
   }
 
-  /** Removes it only then. `also` is done in any case. @param {string} from @param {Words[]} also */
-  deleteVersion(from, ...also) {
-    const [version, remove] = [["call", "version", this.#name], ["call", "delex", this.#name, "IFVERSION", from]];
-    return this.#writeRepeatable(async (client) => {
-      // For an absent key DELEX answers 0 whether or not it passes.
-      const [, before, , after, ...rest] = await transact(client, ["exists", this.#name], version, remove, version, ...also, version);
-      return { isWritten: before === from || before !== after, from, version: rest.at(-1) };
-    });
+  /** Removes the key unless it has got another value since this version, and says whether it is gone. @param {string} from */
+  async deleteVersion(from) {
+    const { isWritten } = await this.#writeRepeatable((client) => this.#remove(client, from).catch(async (error) => {
+      if (!isRefused(error) || !isAbsent(from)) throw error;
+      const version = ["call", "version", this.#name];
+      const [, before, , after] = await transact(client, ["exists", this.#name], version, ["call", "delex", this.#name, "IFVERSION", from], version);
+      return { isWritten: before !== after, from, version: after };
+    }));
+    return isWritten;
+  }
+
+  /**
+   * An absent key is removed too, which stops the writes and loads that saw it so. DELEX would answer 0 whether or not it passes, and
+   * might fail for a neighbour's removal.
+   * @param {Client} client @param {string} from @returns {Promise<Outcome>}
+   */
+  async #remove(client, from) {
+    const reply = await (isAbsent(from) ? client.set(this.#name, "", "PXAT", 1, "NX") : callOn(client, "delex", this.#key, "IFVERSION", from));
+    return { isWritten: reply === "OK" || Number(reply) === 1, from };
   }
 
   /** Runs a script that writes the key, and gives its reply. @param {string} script @param {Words} otherKeys @param {Words} words */
@@ -103,7 +129,7 @@ export class FencedWrite {
 
   /** @template T @param {(client: Client) => Promise<T>} ask */
   read(ask) {
-    return this.#send(ask, { isRead: true });
+    return this.#send(ask, true);
   }
 
   /** The key's value, and the version that has it. @returns {Promise<{ text: string | null, version: string }>} */
@@ -124,7 +150,7 @@ export class FencedWrite {
         if (conflicts === MAX_CONFLICTS - 1) return void (await this.#evaluate(...scripted, version, conflicts));
         const outcome = await conditional(version);
         if (outcome.isWritten) return;
-        version = outcome.version ?? "";
+        version = await this.#version();
       }
     } catch (error) {
       if (!isForbidden(error)) throw error;
@@ -181,25 +207,32 @@ export class FencedWrite {
   #write(ask) {
     /** @type {Promise<Outcome> | undefined} */
     let reply;
-    const wait = this.#send((client) => (reply = ask(client)), { once: true });
+    const wait = this.#send((client) => (reply = ask(client)), false);
     if (reply) this.#observe?.(reply, wait);
     return wait;
   }
 
-  /** @template T @param {(client: Client) => Promise<T>} ask @param {import("./transport.js").SendOptions} options */
-  async #send(ask, options) {
+  /** @template T @param {(client: Client) => Promise<T>} ask @param {boolean} isRead */
+  #send(ask, isRead) {
     this.sentAt = performance.now();
     const timeoutMs = Math.round(this.#until - this.sentAt);
-    if (timeoutMs <= 1) throw new UnsentError("the cluster has not answered within the time of a write");
-    return this.#remote.send(this.#key, ask, { ...options, timeoutMs });
+    if (timeoutMs <= 1) return Promise.reject(new UnsentError("the cluster has not answered within the time of a write"));
+    this.#remote.gather(this.#key);
+    return this.#remote.send(this.#key, ask, { isRead, once: !isRead, timeoutMs });
   }
 }
 
+/** @param {string} version */
+const isAbsent = (version) => version.includes("-absent-");
+
+/** @param {Client} client @param {string} key @returns {Promise<string>} */
+export const versionOf = (client, key) => callOn(client, "version", key);
+
 /**
- * ioredis finds no key in a command that it doesn't know, so it is told the slot. A transaction would do too, at several times the cost.
- * @param {Client} client @param {string} key @returns {Promise<string>}
+ * ioredis finds no key in a command that it doesn't know, so it is told the slot.
+ * @param {Client} client @param {string} name @param {string} key @param {Words} words
  */
-export function versionOf(client, key) {
+function callOn(client, name, key, ...words) {
   const sendCommand = (/** @type {any} */ command) => client.sendCommand(Object.assign(command, { slot: slotOf(key) }));
-  return /** @type {any} */ (client.call).call({ options: client.options, sendCommand }, "version", nameOf(key));
+  return /** @type {any} */ (client.call).call({ options: client.options, sendCommand }, name, nameOf(key), ...words);
 }

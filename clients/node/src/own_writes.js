@@ -16,6 +16,16 @@ const MAX_KEYS = 10_000;
  * @typedef {{ from?: string, to?: string, madeAt: number, isLate: boolean }} Step
  */
 
+/**
+ * Whether a write has certainly left this version. A slot numbers its changes, so the very next number can only be that write's.
+ * @param {Step} step @param {string} version
+ */
+function hasLeft({ from, to }, version) {
+  if (to || !from) return to === version;
+  const [before, after] = [from.split("-"), version.split("-")];
+  return before[0] === after[0] && Number(after.at(-1)) === Number(before.at(-1)) + 1;
+}
+
 export class OwnWrites {
   #recovery;
   /** @type {LRUCache<string, Step>} */
@@ -38,9 +48,14 @@ export class OwnWrites {
     });
   }
 
-  /** For the request that stores a loaded value, which is older than any write. @param {string} key @param {string} text @returns {Observer} */
-  loadObserver(key, text) {
+  /**
+   * For the request that stores a loaded value, which is older than any write.
+   * @param {string} key @param {string} text @param {import("./l1.js").Log | undefined} log @returns {Observer}
+   */
+  loadObserver(key, text, log) {
+    const own = this.#recovery.track(key, log);
     return this.#observer(key, -Infinity, {
+      written: () => this.#recovery.acknowledged({ own }),
       unanswered: () => this.#loaded.set(key, digest(text)),
       answered: () => this.#loaded.delete(key),
     });
@@ -49,7 +64,7 @@ export class OwnWrites {
   /** Whether nobody has changed the key since this process wrote it, before its deferred write. @param {string} key @param {string} version */
   isUnchanged(key, version) {
     const last = this.#last.peek(key);
-    return last?.to === version && !last.isLate;
+    return last !== undefined && hasLeft(last, version) && !last.isLate;
   }
 
   /**
@@ -58,7 +73,7 @@ export class OwnWrites {
    */
   isStep(key, from, to, before) {
     const last = this.#last.peek(key);
-    return last?.from === from && last.to === to && last.madeAt <= before;
+    return last?.from === from && hasLeft(last, to) && last.madeAt <= before;
   }
 
   /** Tests a text for being that of a write which is unanswered now. @param {string} key @returns {(text: string | null) => boolean} */
@@ -67,7 +82,7 @@ export class OwnWrites {
     return (text) => text !== null && digests.includes(digest(text));
   }
 
-  /** @param {string} key @param {number} madeAt @param {{ written?(): void, unanswered(): void, answered(): void }} on @returns {Observer} */
+  /** @param {string} key @param {number} madeAt @param {{ written(): void, unanswered(): void, answered(): void }} on @returns {Observer} */
   #observer(key, madeAt, on) {
     return (reply, wait) => {
       const isLate = this.#recovery.waiting(key, 0) !== undefined;
@@ -76,7 +91,7 @@ export class OwnWrites {
         isAnswered = true;
         if (isDoubted) on.answered();
         if (!isWritten || reply?.[0] === "older") return;
-        on.written?.();
+        on.written();
         this.#loaded.delete(key);
         this.#last.set(key, { from, to: version, madeAt, isLate });
       };

@@ -74,16 +74,12 @@ export class Recovery {
     const before = this.#intents.get(key);
     const sent = before?.sent.count ? before.sent : { count: 0, isLate: false };
     if (text && text.length > MAX_LENGTH) text = null;
-    const earlier = this.#own.get(key);
-    const own = earlier && earlier.log === log ? earlier : { log, slot: slotOf(key), acknowledged: 0, heard: 0, uncertain: [] };
+    const own = this.track(key, log);
     const known = { log, index: log?.index ?? 0, changes: log ? 0 : Infinity, own, heardBefore: own.heard };
     const intent = { text, until, since: now, ...known, isHeir: before !== undefined, isWaiting: false, sent };
     this.#remove(key);
     if (!this.#maxIntents) return intent;
     this.#intents.set(key, intent);
-    this.#own.delete(key);
-    if (log) this.#own.set(key, own);
-    if (this.#own.size > this.#maxIntents) this.#own.delete(this.#own.keys().next().value ?? key);
     this.#length += text?.length ?? 0;
     while (this.size > this.#maxIntents || this.#length > MAX_LENGTH) {
       const [[oldest, lost]] = this.#intents;
@@ -92,13 +88,23 @@ export class Recovery {
     return intent;
   }
 
+  /** Counts a key's changes from now on, before a write is sent. @param {string} key @param {import("./l1.js").Log | undefined} log @returns {Own} */
+  track(key, log) {
+    const earlier = this.#own.get(key);
+    const own = earlier && earlier.log === log ? earlier : { log, slot: slotOf(key), acknowledged: 0, heard: 0, uncertain: [] };
+    this.#own.delete(key);
+    if (log) this.#own.set(key, own);
+    if (this.#own.size > this.#maxIntents) this.#own.delete(this.#own.keys().next().value ?? key);
+    return own;
+  }
+
   /** @param {string} key */
   #remove(key) {
     this.#length -= this.#intents.get(key)?.text?.length ?? 0;
     this.#intents.delete(key);
   }
 
-  /** The cluster has made a write, perhaps when nobody waited for it any more. @param {Intent} intent */
+  /** The cluster has made a write, perhaps when nobody waited for it any more. @param {{ own: Own }} intent */
   acknowledged(intent) {
     intent.own.acknowledged++;
   }

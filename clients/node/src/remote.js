@@ -59,6 +59,14 @@ export class Remote {
     });
   }
 
+  /** What is sent to a key's node in this tick leaves in one system call. @param {string} key */
+  gather(key) {
+    const socket = ("nodes" in this.client ? this.#transport.routes.nodeOf(slotOf(key)) : this.client)?.stream;
+    if (!socket || socket.writableCorked) return;
+    socket.cork();
+    process.nextTick(() => socket.uncork());
+  }
+
   /** The lease on loading a key, in its slot. It begins with the key if the user is confined to prefixes. @param {string} key */
   leaseOf(key) {
     const slot = slotOf(key);

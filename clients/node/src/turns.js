@@ -1,7 +1,7 @@
 // Orders this process's writes of one key. A fenced write takes several requests, so the connection alone would not keep their order.
 //
 // One write of a key runs at a time. Of consecutive waiting writes of one kind only the last is sent, and the others share its outcome.
-// So a busy key costs few requests, and nothing waits for longer than its caller does.
+// So a busy key costs few requests.
 import { isRefused } from "./errors.js";
 
 /** @typedef {{ kind: string, run(): Promise<any>, resolve(outcome: any): void, reject(error: unknown): void }} Write */
@@ -9,16 +9,20 @@ import { isRefused } from "./errors.js";
 export class Turns {
   /** Of each key that is being written, the runs of writes that wait. @type {Map<string, Write[][]>} */
   #waiting = new Map();
+  /** And the last of its writes. @type {Map<string, Promise<unknown>>} */
+  last = new Map();
 
   /** @template T @param {string} key @param {string} kind @param {() => Promise<T>} run @returns {Promise<T>} */
   take(key, kind, run) {
-    return new Promise((resolve, reject) => {
+    const outcome = new Promise((resolve, reject) => {
       const [write, runs] = [{ kind, run, resolve, reject }, this.#waiting.get(key)];
       const last = runs?.at(-1);
       if (last?.[0].kind === kind) last.push(write);
       else if (runs) runs.push([write]);
       else this.#serve(key, [[write]]);
     });
+    if (this.#waiting.has(key)) this.last.set(key, outcome);
+    return outcome;
   }
 
   /** @param {string} key @param {Write[][]} runs */
@@ -35,5 +39,6 @@ export class Turns {
       }
     }
     this.#waiting.delete(key);
+    this.last.delete(key);
   }
 }

@@ -37,6 +37,11 @@ export class Writer {
     this.#own = new OwnWrites(parts.recovery);
   }
 
+  /** The last write of each key that is being written. */
+  get underWay() {
+    return this.#turns.last;
+  }
+
   /** @param {string} key @param {string} text @param {number} ttlMs */
   set(key, text, ttlMs) {
     // To the script, a time to live of 0 means a removal; SET refuses it.
@@ -47,10 +52,9 @@ export class Writer {
 
   /** Ends the key's lease too: nobody is to wait for a load that can't be kept. @param {string} key */
   delete(key) {
-    const { remote, newest } = this.#parts;
-    const stamp = newest?.stamp(key, performance.now());
+    const stamp = this.#parts.newest?.stamp(key, performance.now());
     if (stamp) return this.#writeNewest(key, { text: null, ttlMs: Infinity, stamp });
-    return this.#write(key, "replace", (intent) => remote.withLease(key, (lease) => this.#fenced(key, intent).delete(nameOf(lease))));
+    return this.#write(key, "replace", (intent) => this.#fenced(key, intent).delete());
   }
 
   /**
@@ -89,8 +93,8 @@ export class Writer {
    */
   async storeLoaded(key, version, text, ttlMs, ...also) {
     const { remote, options } = this.#parts;
-    const fenced = new FencedWrite(remote, key, performance.now() + options.hardTimeoutMs, this.#own.loadObserver(key, text));
-    return (await fenced.setVersion(version, text, ttlMs, ...also)).isWritten;
+    const fenced = new FencedWrite(remote, key, performance.now() + options.hardTimeoutMs, this.#own.loadObserver(key, text, remote.logAt(key)));
+    return (await fenced.setTogether(version, text, ttlMs, also)).isWritten;
   }
 
   /**
@@ -220,8 +224,7 @@ export class Writer {
       if (outcome) return outcome.isWritten ? "recovered" : undefined;
       how = "dropped"; // what is there is older, and would stay
     }
-    const outcome = await this.#fenced(key, intent, null).deleteVersion(version);
-    return outcome.isWritten || outcome.version?.includes("absent") ? how : undefined;
+    return (await this.#fenced(key, intent, null).deleteVersion(version)) ? how : undefined;
   }
 
   /** The same where the script decides. @param {string} key @param {Intent} intent @param {Decided} decided @returns {Promise<How | undefined>} */

@@ -12,8 +12,8 @@ after(() => node.stop());
 
 const plain = (t, options) => clientAt(t, node.port, options);
 
-/** Stands for a transaction that has left the process, and whose answer tells nothing. */
-const LOST = [["ping"]];
+/** For a request that has left the process, and whose answer is lost. */
+const lost = (client) => client.ping().then(() => Promise.reject(new Error("lost")));
 
 /** Has `edit` change the replies to each transaction of a client, and of those duplicated from it. */
 function editing(client, edit) {
@@ -93,14 +93,15 @@ test("the only writer of a key keeps its last value, whatever became of those be
   // The first arrives, and its answer is lost.
   await become(cache, "alone", 3);
   let arrive;
-  const { multi } = client;
-  client.multi = (commands) => {
-    if (commands[0][0] === "set") arrive ??= () => writer.multi(commands).exec();
-    return multi.call(client, arrive ? LOST : commands);
+  const { call } = client;
+  client.call = function (...words) {
+    if (words[0] !== "set") return call.apply(this, words);
+    arrive ??= () => writer.call(...words);
+    return lost(this);
   };
   assert.deepEqual([await cache.set("alone", 4), await cache.set("alone", 5)], ["later", "later"]);
   await arrive();
-  client.multi = multi;
+  client.call = call;
   await eventually(() => cache.stats().waiting === 0, "nothing is left");
   assert.equal(await writer.get("alone"), "5");
 });
@@ -112,17 +113,16 @@ test("and when the answer to its deferred write comes too late", async (t) => {
   await cut();
   for (const value of [1, 2]) assert.equal(await cache.set("slow", value), "later");
   // All replies stay in their order: the next transaction begins when the wait for this one has ended.
-  const { multi } = client;
+  const { call, multi } = client;
   let answer;
+  client.call = function (...words) {
+    const reply = call.apply(this, words);
+    if (answer || words[0] !== "set") return reply;
+    return Promise.all([reply, new Promise((resolve) => (answer = resolve))]).then(() => reply);
+  };
   client.multi = (commands) => {
-    const transaction = multi.call(client, commands);
-    const { exec } = transaction;
-    if (answer) answer();
-    else if (commands.some(([name]) => name === "set")) {
-      const late = new Promise((resolve) => (answer = resolve));
-      transaction.exec = () => Promise.all([exec.call(transaction), late]).then(([replies]) => replies);
-    }
-    return transaction;
+    answer?.();
+    return multi.call(client, commands);
   };
   mend();
   await eventually(() => cache.stats().waiting === 0, "nothing is left");
@@ -133,17 +133,14 @@ test("another's removal is not taken for an own one that may have arrived", asyn
   const writer = plain(t);
   const { cache, client, cut, mend } = await behindLine(t, node.port);
   await become(cache, "removed", undefined);
-  const { multi } = client;
-  let isLost = false;
-  client.multi = (commands) => {
-    isLost ||= commands.flat().includes("delex");
-    return multi.call(client, isLost ? LOST : commands);
+  client.set = function () {
+    return lost(this);
   };
-  await cache.delete("removed");
+  assert.equal(await cache.delete("removed"), "later");
   await cut();
   await cache.set("removed", "old");
   await writer.del("removed");
-  client.multi = multi;
+  delete client.set;
   mend();
   await eventually(() => cache.stats().waiting === 0, "nothing is left");
   assert.equal(await writer.get("removed"), null);

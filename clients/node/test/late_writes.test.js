@@ -139,7 +139,7 @@ test("one process's writes of a key keep their order, and a key that changes all
   const behind = cache.writeBehind("busy");
   const { sendCommand } = client;
   client.sendCommand = (command, ...rest) => {
-    if (["multi", "eval"].includes(command.name)) client.mset("busy", 0, behind.key("k"), 0);
+    if (["set", "delex", "eval"].includes(command.name)) client.mset("busy", 0, behind.key("k"), 0);
     return sendCommand.call(client, command, ...rest);
   };
   assert.deepEqual([await cache.set("busy", 1), await direct.get("busy")], ["now", "1"]);
@@ -163,6 +163,7 @@ test("a deferred write is kept after an own write that the log has not told of",
   const load = (cache, key) => cache.getOrLoad(key, async () => "first");
   const cases = {
     loaded: ({ cache }, key) => load(cache, key),
+    "loaded, then set": ({ cache }, key) => load(cache, key).then(() => cache.set(key, "between")),
     "loaded, unanswered": unanswered(load),
     "set, unanswered": unanswered((cache, key) => cache.set(key, "first")),
     "through, unanswered": unanswered((cache, key) => cache.writeThrough(key, "first", async () => {})),
@@ -192,4 +193,34 @@ test("a write-through is kept when an earlier own write lands meanwhile", async 
   await mend();
   await cache.writeThrough("through", 4, deliver);
   assert.equal(await direct.get("through"), "4");
+});
+
+test("a deferred removal of an absent key counts as a change even if its version is refused", async (t) => {
+  const { cache, client, cut, mend } = await behindLine(t, node.port, HASTY);
+  const [direct, { sendCommand }] = [plain(t), client];
+  let version;
+  await cut();
+  assert.equal(await cache.delete("vacant"), "later");
+  client.sendCommand = (command, ...rest) => {
+    if (["multi", "set"].includes(command.name)) [, version] = [client.del("vacant"), client.call("version", "vacant")];
+    return sendCommand.call(client, command, ...rest);
+  };
+  mend();
+  await settled(cache);
+  assert.equal(await direct.call("set", "vacant", "late", "IFVERSION", await version), null);
+});
+
+test("own loads and removals explain no change of another client's", (t) => {
+  const cases = { "own load": (cache, key) => cache.getOrLoad(key, async () => 1), "own removal": (cache, key) => cache.delete(key) };
+  return each(cases, async (key, first) => {
+    const [relay, direct] = [await behindRelay(t, HASTY), plain(t)];
+    await relay.deafen();
+    await first(relay.cache, key);
+    relay.cut();
+    assert.equal(await relay.cache.set(key, "older"), "later");
+    await direct.set(key, "newer");
+    await relay.mend();
+    await settled(relay.cache);
+    assert.equal(await direct.get(key), null, key);
+  });
 });
