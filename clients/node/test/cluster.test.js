@@ -285,20 +285,16 @@ test("a removal that arrives when nobody waits for it any more leaves what is ne
   await warm(cache, "late");
   const held = [];
   let sent;
-  const { multi } = client;
-  client.multi = (commands) => {
-    const transaction = multi.call(client, commands);
-    const { exec } = transaction;
-    const isRemoval = commands.some((words) => words.some((word) => /^del(ex)?$/.test(word)));
-    const released = isRemoval && new Promise((resolve) => held.push(resolve));
-    if (isRemoval) transaction.exec = () => (sent = released.then(() => exec.call(transaction)));
-    return transaction;
+  const { sendCommand } = client;
+  client.sendCommand = (command, ...rest) => {
+    const send = () => sendCommand.call(client, command, ...rest);
+    return command.name === "delex" ? (sent = new Promise((resolve) => held.push(resolve)).then(send)) : send();
   };
   const restore = lose(client, "call");
   assert.equal(await cache.delete("late"), "later");
   restore();
   await eventually(() => held.length, "the removal is on its way");
-  delete client.multi;
+  client.sendCommand = sendCommand;
   assert.equal(await cache.set("late", "new"), "now");
   for (const release of held) release();
   await sent;
