@@ -5,6 +5,7 @@ import { readFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { after, before, test } from "node:test";
 import { FENCE } from "../src/fence.js";
+import { within } from "../src/within.js";
 import { eventually, startNode } from "./cluster.js";
 import { become, behindLine, cacheOver, clientAt, heldLoader } from "./setup.js";
 
@@ -62,7 +63,8 @@ async function behindRelay(t, options, clientOptions) {
     isDeaf = true;
     return eventually(() => unheard, "the log is not read any more");
   };
-  return { cache, cut, mend, deafen, hold: (pattern) => new Promise((resolve) => (wanted = { pattern, resolve })) };
+  const hold = (pattern) => within(`the relay, which waits for ${pattern},`, new Promise((resolve) => (wanted = { pattern, resolve })), 30_000);
+  return { cache, cut, mend, deafen, hold };
 }
 
 /** Runs the cases of a test at once. */
