@@ -139,7 +139,7 @@ impl Observer for Observed {
 
 /// Bytes to which each invalidation log may grow now.
 pub fn window(live: &Live, rings: &Rings) -> usize {
-    let shared = || share::cap(live.window_memory(), rings.sizes().into_iter());
+    let shared = || share::cap(live.window_memory(), rings.sizes());
     live.invalidation_window_bytes.map_or_else(|| shared().max(MIN_WINDOW), |each| each as usize)
 }
 
