@@ -91,7 +91,7 @@ export class Recovery {
   /** Counts a key's changes from now on, before a write is sent. @param {string} key @param {import("./l1.js").Log | undefined} log @returns {Own} */
   track(key, log) {
     const earlier = this.#own.get(key);
-    const own = earlier && earlier.log === log ? earlier : { log, slot: slotOf(key), acknowledged: 0, heard: 0, uncertain: [] };
+    const own = earlier && earlier.log === log ? earlier : { log, slot: slotOf(key), acknowledged: 0, heard: 0, uncertain: this.unanswered(key) };
     this.#own.delete(key);
     if (log) this.#own.set(key, own);
     if (this.#own.size > this.#maxIntents) this.#own.delete(this.#own.keys().next().value ?? key);

@@ -172,6 +172,7 @@ test("a deferred write is kept after an own write that the log has not told of",
   };
   return each(cases, async (key, first) => {
     const relay = await behindRelay(t, HASTY);
+    await become(relay.cache, key, undefined); // so that its log is known
     await relay.deafen();
     await first(relay, key);
     relay.cut();
@@ -216,6 +217,7 @@ test("own loads and removals explain no change of another client's", (t) => {
   const cases = { "own load": (cache, key) => cache.getOrLoad(key, async () => 1), "own removal": (cache, key) => cache.delete(key) };
   return each(cases, async (key, first) => {
     const [relay, direct] = [await behindRelay(t, HASTY), plain(t)];
+    await become(relay.cache, key, undefined); // so that its log is known
     await relay.deafen();
     await first(relay.cache, key);
     relay.cut();

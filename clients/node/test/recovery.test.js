@@ -121,3 +121,10 @@ test("a write that is given up for room or age is reported", () => {
   recovery.due(600_001, 1);
   assert.deepEqual(reasons, ["too many writes wait for the cluster", "the cluster was away for too long"]);
 });
+
+test("an unanswered write from before its log was followed is still known", () => {
+  const recovery = new Recovery(10);
+  recovery.uncertain(recovery.intend("k", "first", Infinity, undefined, 0));
+  recovery.intend("k", "second", Infinity, { index: 0 }, 1);
+  assert.equal(recovery.unanswered("k").length, 1);
+});
