@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::near_cache::play;
 use crate::near_cache::reads::{cache, in_step, options};
-use crate::nodes::{Cluster, LIMIT};
+use crate::nodes::{Cluster, LIMIT, ask};
 
 const KEYS: usize = 20;
 
@@ -88,5 +88,21 @@ fn a_neighbour_begins_no_second_load_and_a_lease_is_its_holders() {
         assert!(cache.get_or_load("{a}broken", |_| panicking()).await.is_err());
         until_given_back(&plain, "{a}broken").await;
         assert_eq!(plain.get("{a}slow:lease").await.unwrap(), Some("theirs".into()));
+    });
+}
+
+#[test]
+fn a_reply_that_takes_longer_than_the_staleness_bound_costs_no_load() {
+    let cluster = Cluster::start("near-slow-reply", &[]);
+    play(async {
+        let policy = Policy { soft_timeout: LIMIT, hard_timeout: LIMIT, ..Policy::default() };
+        let near =
+            cache(Options { policy, max_staleness: Duration::from_millis(500), ..options(&cluster) }).await;
+        assert_eq!(cluster.ask(&["SET", "slow", "stored"]), "+OK");
+        for port in &cluster.ports {
+            ask(*port, &["CLIENT", "PAUSE", "800"]).unwrap();
+        }
+        let load = |_| async { Ok::<_, Infallible>(Some(String::from("loaded"))) };
+        assert_eq!(near.get_or_load("slow", load).await.unwrap().unwrap().as_str(), "stored");
     });
 }

@@ -317,6 +317,13 @@ impl Fetching {
         Ok(own.unwrap_or(found))
     }
 
+    /// The same, and what it is good for. The cluster's answer is current for who asked, however long it took.
+    pub(crate) async fn fetch_aged(&self, key: &Bytes, policy: &Policy) -> Result<(Age, Found), Error> {
+        let Fetched { found, own } = self.ask(key).await?;
+        let (found, bound) = own.map_or((found, Duration::MAX), |own| (own, self.max_staleness));
+        Ok((policy.age(&found, bound, self.now()), found))
+    }
+
     async fn ask(&self, key: &Bytes) -> Outcome {
         let words = [b"GET".as_slice(), key];
         let answer = self.cluster.request(slot_of(key), Kind::Read, &words).await;

@@ -364,13 +364,12 @@ impl Task {
         }
         let fetching = self.loading.fetching.clone();
         let fetched = match self.asks {
-            true => self.in_time(fetching.fetch(key)).await,
+            true => self.in_time(fetching.fetch_aged(key, &self.policy)).await,
             false => None,
         };
-        let Some(found) = fetched else {
+        let Some((age, found)) = fetched else {
             return (self.here.age == Age::Unheard).then(|| self.here.loaded(From::Stale));
         };
-        let age = self.policy.age(&found, fetching.max_staleness, fetching.now());
         let content = found.content.filter(self.readable);
         self.here.age = if content.is_some() { age } else { Age::Gone };
         self.here.content = content.clone();
