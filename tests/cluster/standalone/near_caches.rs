@@ -249,9 +249,21 @@ fn a_node_without_a_replica_has_the_log_and_the_stamps_of_the_leader() {
     }
 }
 
+/// A new shard may take writes before its lineage has begun, and the log does not reach back to those.
+fn with_begun_log(name: &str) -> Cluster {
+    let cluster = start(name, &["--cluster-copies", "1", "--io-threads-always-active", "yes"]);
+    cluster.eventually("the log reports changes", || {
+        let mut client = Plain::at(&cluster, leader(&cluster, "a"));
+        let has_lineage = !client.ask("XINFO STREAM __inval__:{a}").contains("lineage 0 ");
+        client.says("SET {a}first v", "OK");
+        has_lineage && !changes_of(&cluster, "{a}first").is_empty()
+    });
+    cluster
+}
+
 #[test]
 fn a_position_in_front_of_a_read_is_never_newer_than_the_value() {
-    let cluster = start("pinned", &["--cluster-copies", "1", "--io-threads-always-active", "yes"]);
+    let cluster = with_begun_log("pinned");
     let source = leader(&cluster, "a");
     for (node, key) in [(source, "{a}here"), (source + 1, "{a}relayed")] {
         let (mut writer, mut reader) = (Plain::at(&cluster, source), Plain::at(&cluster, node));
@@ -274,7 +286,7 @@ fn a_position_in_front_of_a_read_is_never_newer_than_the_value() {
 /// The deferred writes of the Node library count on it, in every release.
 #[test]
 fn a_position_in_front_of_a_version_is_never_older_than_that() {
-    let cluster = start("pinned-versions", &["--cluster-copies", "1", "--io-threads-always-active", "yes"]);
+    let cluster = with_begun_log("pinned-versions");
     let source = leader(&cluster, "a");
     let version_in = |reply: &str| reply.trim_end_matches(']').rsplit(' ').next().unwrap().to_owned();
     for (node, key) in [(source, "{a}here"), (source + 1, "{a}relayed")] {
