@@ -412,6 +412,23 @@ impl<'k> Locked<'k> {
         }
     }
 
+    /// Whether this replica knows that a key was neither written nor deleted since it was absent with this [version](Locked::version).
+    /// Replicas differ in what they know, so apply must not ask.
+    pub fn is_untouched_since(&self, key: &[u8], version: &[u8]) -> bool {
+        let keyspace = self.keyspace();
+        let prefix = format!("{}-absent-", keyspace.lineage.load(Ordering::Relaxed));
+        let number = version.strip_prefix(prefix.as_bytes()).and_then(|number| str::from_utf8(number).ok());
+        let (Some(Ok(seen)), Some(slot)) = (number.map(str::parse::<u32>), self.slot(key)) else {
+            return false;
+        };
+        let (hash, now) = (keyspace.hash(key), slot.versions().1);
+        // A record that was past its deadline then may still be there.
+        let written = slot.find(hash, key).map_or(0, |record| record.version());
+        written <= seen
+            && (seen == now.max(written)
+                || keyspace.removals.spare((self.number(key), hash as u32), seen, now))
+    }
+
     /// A use of records now.
     #[inline]
     pub(super) fn now_used(&self) -> Use<'k> {

@@ -11,8 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use foldhash::HashMap;
 use parking_lot::Mutex;
 
-use crate::locked::Locked;
-
 /// Removals that a database remembers, in about 3 MB with the index.
 const MAX_REMOVALS: usize = 50_000;
 /// The same from [`Removals::start`] until a client uses versions here.
@@ -92,7 +90,7 @@ impl Removals {
     }
 
     /// Whether only other keys were removed while the slot's absent keys went from version `seen` to `now`.
-    fn spare(&self, place: Place, seen: u32, now: u32) -> bool {
+    pub(crate) fn spare(&self, place: Place, seen: u32, now: u32) -> bool {
         let mut recent = self.recent.lock();
         recent.index();
         recent.spans.get(&place.0).is_some_and(|&(from, to)| to == now && (from..=to).contains(&seen))
@@ -135,25 +133,6 @@ impl Recent {
     }
 }
 
-impl Locked<'_> {
-    /// Whether this replica knows that a key was neither written nor deleted since it was absent with this [version](Locked::version).
-    /// Replicas differ in what they know, so apply must not ask.
-    pub fn is_untouched_since(&self, key: &[u8], version: &[u8]) -> bool {
-        let keyspace = self.keyspace();
-        let prefix = format!("{}-absent-", keyspace.lineage.load(Relaxed));
-        let number = version.strip_prefix(prefix.as_bytes()).and_then(|number| str::from_utf8(number).ok());
-        let (Some(Ok(seen)), Some(slot)) = (number.map(str::parse::<u32>), self.slot(key)) else {
-            return false;
-        };
-        let (hash, now) = (keyspace.hash(key), slot.versions().1);
-        // A record that was past its deadline then may still be there.
-        let written = slot.find(hash, key).map_or(0, |record| record.version());
-        written <= seen
-            && (seen == now.max(written)
-                || keyspace.removals.spare((self.number(key), hash as u32), seen, now))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use slotcast_wire::slot::slot_of;
@@ -161,7 +140,7 @@ mod tests {
     use super::*;
     use crate::Keyspace;
     use crate::effect::Nobody;
-    use crate::locked::{Deadline, Needs};
+    use crate::locked::{Deadline, Locked, Needs};
 
     /// Whether `k` is untouched by this, between removals of a neighbour.
     fn survives(happens: impl FnOnce(&mut Locked<'_>)) -> bool {
