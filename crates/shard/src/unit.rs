@@ -7,7 +7,6 @@ use slotcast_command::keys::scan::walked;
 use slotcast_command::needs::{needs, union_of};
 use slotcast_command::reply_limit::share_limit;
 use slotcast_command::spec::Command;
-use slotcast_command::table;
 use slotcast_keyspace::effect::{Audience, Nobody};
 use slotcast_keyspace::journal::unit::commit;
 use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
@@ -17,7 +16,6 @@ use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::write_stamp;
 use slotcast_wire::position::Position;
 use slotcast_wire::reply::Reply;
-use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 
 use crate::Shard;
 use crate::asker::{Asker, Held, Occasion};
@@ -330,12 +328,4 @@ pub(crate) fn needs_of_all(
         }
     });
     union_of(watched.chain(requests))
-}
-
-/// Parses a request's RESP bytes as they stand in an entry, and finds its row; `None`: a newer version wrote it.
-pub fn parse_logged(encoded: &[u8], request: &mut Request) -> Option<&'static Command> {
-    let Ok(Parsed::Request(_)) = RequestParser::default().parse(encoded, &Limits::TRUSTED, request) else {
-        return None;
-    };
-    table::row_of(request.args(encoded)).filter(|command| command.version <= understood())
 }

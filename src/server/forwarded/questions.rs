@@ -17,7 +17,7 @@ use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, Occasion};
 use slotcast_shard::forwarding::errand::{Errand, put_version};
 use slotcast_shard::forwarding::outcome::{Outcome, Told};
-use slotcast_shard::unit::parse_logged;
+use slotcast_shard::log::request::parse_logged;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::Request;
 use slotcast_wire::slot::slot_of;

@@ -15,7 +15,7 @@ use slotcast_shard::blocking::waiters::Waiter;
 use slotcast_shard::forwarding::errand::Errand;
 use slotcast_shard::forwarding::outcome::Outcome;
 use slotcast_shard::forwarding::queue_update::{QueueNews, QueueUpdate};
-use slotcast_shard::unit::parse_logged;
+use slotcast_shard::log::request::parse_logged;
 use slotcast_wire::request::Request;
 use tokio::time::{sleep, timeout};
 

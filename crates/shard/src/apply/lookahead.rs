@@ -14,8 +14,8 @@ use slotcast_wire::request::Request;
 use smallvec::SmallVec;
 
 use crate::log::proposal::{Unit, Units};
+use crate::log::request::parse_logged;
 use crate::log::selection::Selection;
-use crate::unit::parse_logged;
 
 /// Units parsed ahead.
 const AHEAD: usize = FETCHED_AT_ONCE;

@@ -28,11 +28,12 @@ use crate::log::parts::Unfinished;
 use crate::log::piece::Pieces;
 use crate::log::proposal::{self, Unit};
 use crate::log::proposer::refuse;
+use crate::log::request::parse_logged;
 use crate::log::selection::{Selection, Sorted};
 use crate::migration::departure::{Departure, SPANNED};
 use crate::migration::spanning::note_by_slot;
 use crate::stopwatch::Stopwatch;
-use crate::unit::{Resolved, parse_logged};
+use crate::unit::Resolved;
 
 /// Of the buffer for replies that nobody reads so much is kept.
 const KEEP_BYTES: usize = 1 << 20;

@@ -9,5 +9,6 @@ pub mod piece;
 mod preamble;
 pub mod proposal;
 pub mod proposer;
+pub mod request;
 pub mod selection;
 pub mod vacancies;

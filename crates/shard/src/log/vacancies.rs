@@ -5,23 +5,24 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::HashSet;
 use slotcast_command::needs::named_keys;
 use slotcast_command::vacancy;
+use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_wire::request::Request;
 use slotcast_wire::slot::slot_of;
 
-use crate::Shard;
 use crate::fills::pending_writes::KeyHash;
 use crate::log::compared::ComparedKeys;
 use crate::log::parts::PART_BYTES;
 use crate::log::proposal::{Unit, Units, decode};
+use crate::log::request::parse_logged;
 use crate::log::selection::Sorted;
-use crate::unit::parse_logged;
 
 /// Units that write more keys count for every key.
 const MAX_KEYS: usize = 1 << 16;
@@ -75,13 +76,13 @@ impl WriteSet {
     }
 
     /// For a rehearsal, with nothing under way: confirms in the last of its units, which begins at `start`. Whether it has.
-    pub fn confirm_last(&mut self, shard: &Shard, units: &mut [u8], start: usize) -> bool {
+    pub fn confirm_last(&mut self, keyspace: &Arc<Keyspace>, units: &mut [u8], start: usize) -> bool {
         if ComparedKeys::of(&units[start..]).is_empty() {
             return false;
         }
         self.read_on(units);
         self.candidates.retain(|candidate| candidate.version.start >= start);
-        shard.confirm_untouched(&self.candidates, units)
+        confirm_untouched(keyspace, &self.candidates, units)
     }
 
     fn read_on(&mut self, bytes: &[u8]) {
@@ -177,22 +178,21 @@ impl UnderWay {
     }
 }
 
-impl Shard {
-    /// Confirms those whose keys no applied entry has touched. Whether there were any.
-    pub(crate) fn confirm_untouched(&self, candidates: &[Candidate], bytes: &mut [u8]) -> bool {
-        let mut has_confirmed = false;
-        for Candidate { database, key, version } in candidates {
-            let keys =
-                Locked::new(self.keyspace.database(*database), &Needs::Slot(slot_of(key)), 0, 0, &Nobody);
-            if let Some(version) =
-                bytes.get_mut(version.clone()).filter(|it| keys.is_untouched_since(key, it))
-            {
-                vacancy::confirm(version);
-                has_confirmed = true;
-            }
+/// Confirms those whose keys no applied entry has touched. Whether there were any.
+pub(crate) fn confirm_untouched(
+    keyspace: &Arc<Keyspace>,
+    candidates: &[Candidate],
+    bytes: &mut [u8],
+) -> bool {
+    let mut has_confirmed = false;
+    for Candidate { database, key, version } in candidates {
+        let keys = Locked::new(keyspace.database(*database), &Needs::Slot(slot_of(key)), 0, 0, &Nobody);
+        if let Some(version) = bytes.get_mut(version.clone()).filter(|it| keys.is_untouched_since(key, it)) {
+            vacancy::confirm(version);
+            has_confirmed = true;
         }
-        has_confirmed
     }
+    has_confirmed
 }
 
 #[cfg(test)]

@@ -37,14 +37,15 @@ use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, Waiting};
 use crate::log::proposal::{self, DATABASE_BIT, UNIT_HEAD, Unit, Units};
 use crate::log::proposer::{ENTRY_BYTES, Head, Proposer, Rehearse};
+use crate::log::request::parse_logged;
 use crate::log::selection::{Selection, Sorted};
-use crate::log::vacancies::{Candidate, WriteSet};
+use crate::log::vacancies::{Candidate, WriteSet, confirm_untouched};
 use crate::migration::ownership;
 use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job, Performed};
 use crate::script::{ALLOWANCE, patience};
 use crate::stopwatch::Times;
-use crate::unit::{Resolved, parse_logged, seed_of};
+use crate::unit::{Resolved, seed_of};
 
 /// An overlay that has not been used for so long is freed, with the large values that it keeps.
 const SPARE_FOR: Millis = 1_000;
@@ -98,7 +99,7 @@ impl Rehearse for Shard {
     }
 
     fn confirm(&self, candidates: &[Candidate], entry: &mut [u8]) -> bool {
-        self.confirm_untouched(candidates, entry)
+        confirm_untouched(&self.keyspace, candidates, entry)
     }
 
     fn selections(self: Arc<Self>) -> Vec<Selection> {
@@ -275,7 +276,7 @@ impl Rehearsal {
         self.units.extend_from_slice(bytes);
         // Before the overlay follows it, so that scripts see what apply will do.
         let has_confirmed = self.head.rules >= vacancy::SINCE
-            && self.writes.confirm_last(&self.draft.shard, &mut self.units, start);
+            && self.writes.confirm_last(&self.draft.shard.keyspace, &mut self.units, start);
         let confirmed = if has_confirmed { self.units[start..].to_vec() } else { Vec::new() };
         let unit = Units::of(&confirmed).next_whole().map_or(unit, |(.., confirmed)| confirmed);
         self.count += 1;
