@@ -20,7 +20,7 @@ def program(library: str, name: str, tree: Path = ROOT) -> Sequence[object]:
         package = ROOT / "clients/node"
         if not (package / "node_modules").exists():
             subprocess.run(["npm", "ci", "--silent"], cwd=package, check=True)
-        other = [] if tree == ROOT else ["--library", tree / "clients/node"]
+        other = [] if tree == ROOT else ["--package", tree / "clients/node"]
         return ["node", package / f"bench/{name}.js", *other]
     target = TARGET if tree == ROOT else TARGET / "earlier" / tree.name
     build = ["cargo", "build", "--release", "--quiet", "--locked", "-p", "slotcast-near-cache", "--example", name]

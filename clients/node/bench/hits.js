@@ -1,6 +1,6 @@
 // The process's CPU time for each hit, with all that the cache does in the background, beside a plain LRU cache. For scripts/bench.
 //
-// `node hits.js --server 127.0.0.1:7001 --keys 10000 --seconds 3`. `--library DIR` measures another checkout's clients/node.
+// `node hits.js --server 127.0.0.1:7001 --keys 10000 --seconds 3`. `--package DIR` measures another checkout's clients/node.
 import { setImmediate } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
@@ -19,11 +19,11 @@ const { values: flags } = parseArgs({
     server: { type: "string", default: "127.0.0.1:7001" },
     keys: { type: "string", default: "10000" },
     seconds: { type: "string", default: "3" },
-    library: { type: "string" },
+    package: { type: "string" },
   },
 });
 /** @type {typeof import("../src/cache.js")} */
-const { NearCache } = await import(flags.library ? pathToFileURL(`${flags.library}/src/cache.js`).href : "../src/cache.js");
+const { NearCache } = await import(flags.package ? pathToFileURL(`${flags.package}/src/cache.js`).href : "../src/cache.js");
 const keys = Array.from({ length: Number(flags.keys) }, (_, n) => `product:${n}`);
 // The first ten keys are read as often as the next ninety, and so on; in the same order in every run.
 const trace = Array.from({ length: READS }, (_, n) => keys[Math.floor(keys.length ** ((n * GOLDEN_RATIO) % 1)) - 1]);

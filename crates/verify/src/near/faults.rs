@@ -77,7 +77,7 @@ pub struct Stage {
     /// The judge of reads, and the writers' lock.
     pub watch: Watch,
     /// The package of the near cache for Node.
-    pub library: PathBuf,
+    pub node_package: PathBuf,
     /// The judge of writes behind.
     pub source: Rc<RefCell<Source>>,
     /// For the faults' own requests and random choices.
@@ -95,7 +95,7 @@ impl Stage {
                 Kind::Grow => self.resize().await,
                 Kind::Outage => self.fill_without_source().await,
                 Kind::Late => {
-                    late::abandon_writes(&self.cluster.addresses(), &self.library, &self.source).await
+                    late::abandon_writes(&self.cluster.addresses(), &self.node_package, &self.source).await
                 }
             }
         };

@@ -87,7 +87,7 @@ pub async fn verify(
         spare,
         relays,
         watch,
-        library: library.into(),
+        node_package: library.into(),
         source: Rc::default(),
         client: client(u16::MAX.into()),
     };
@@ -134,7 +134,7 @@ async fn start_writing_behind(
     stage: &Stage,
     stop: &Stop,
 ) -> Result<(Vec<JoinHandle<()>>, JoinSet<String>), String> {
-    let Stage { relays, watch, source, library, .. } = stage;
+    let Stage { relays, watch, source, node_package, .. } = stage;
     let mut workers = JoinSet::new();
     let queues = caches::connect(&relays.routes, BOUNDS[0]).await?.write_behind(behind::QUEUES);
     workers.spawn_local(behind::work(queues.clone(), source.clone()));
@@ -143,7 +143,7 @@ async fn start_writing_behind(
     let mut writers = vec![spawn_local(write)];
     for number in CACHES..2 * CACHES {
         let (cache, child) =
-            NodeCache::start(number, library, &relays.routes, watch.clone(), source.clone())?;
+            NodeCache::start(number, node_package, &relays.routes, watch.clone(), source.clone())?;
         let cache = Rc::new(cache);
         workers.spawn_local(cache.clone().listen(child));
         let put = async move |key: &[u8], number| cache.put(key, number).await;
