@@ -160,7 +160,7 @@ export class NearCache extends EventEmitter {
 
   /** @param {Key} key */
   get(key) {
-    return this.read(key).then(valueOf);
+    return this.read === ownRead ? this.#readValue(key) : this.read(key).then(valueOf);
   }
 
   /** @param {Iterable<Key>} keys */
@@ -170,22 +170,14 @@ export class NearCache extends EventEmitter {
 
   /** @param {Key} key @param {Loader<any, any>} load @param {Policy} [policy] */
   getOrLoad(key, load, policy) {
-    return this.read(key, load, policy).then(valueOf);
+    return this.read === ownRead ? this.#readValue(key, load, policy) : this.read(key, load, policy).then(valueOf);
   }
 
   /** @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] @returns {Promise<any>} */
   async read(given, load, policy) {
     const key = this.#idOf(given);
     if (this.#isStarting) await this.#startup?.admit(this.#options.hardTimeoutMs);
-    const now = performance.now();
-    const unwritten = this.#recovery.waiting(key, now);
-    const isNewest = unwritten && unwritten.text !== null && !unwritten.isOvertaken;
-    if (unwritten && (isNewest || !load)) return this.#answer("stale", this.#contentOf(key).decode(key, unwritten.text));
-    const entry = unwritten ? undefined : this.#l1.find(key, now);
-    if (!entry || (entry.value === undefined && load)) return this.#miss(key, given, load, policy, unwritten !== undefined);
-    const refreshAt = policy?.refreshAt ?? this.#options.refreshAt;
-    if (load && refreshAt < 1) this.#refreshIfDue(entry, refreshAt, now, { key, given, load, policy });
-    return this.#answer("near", entry.value);
+    return this.#lookUp(key, given, load, policy);
   }
 
   /** @param {Key} key @param {any} value @param {Lifetime} [lifetime] */
@@ -286,7 +278,7 @@ export class NearCache extends EventEmitter {
     });
     const mark = (/** @type {Key} */ name) => {
       const key = this.#idOf(name);
-      this.#scopes?.set(key, true);
+      if (!this.#scopes?.get(key)) this.#scopes?.set(key, true);
       return key;
     };
     return { tokens, mark, scan: (start) => scan(this.#remote, start, this.#options.hardTimeoutMs) };
@@ -360,6 +352,30 @@ export class NearCache extends EventEmitter {
   #forget(key) {
     this.#l1.forget(key);
     this.#fetches.leave(key);
+  }
+
+  /** The value of `read`, with one promise for a hit. @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */
+  #readValue(given, load, policy) {
+    try {
+      const read = this.#isStarting ? this.read(given, load, policy) : this.#lookUp(this.#idOf(given), given, load, policy);
+      return "then" in read ? read.then(valueOf) : Promise.resolve(read.value);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /** Gives a promise only for a miss. @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */
+  #lookUp(key, given, load, policy) {
+    const now = performance.now();
+    const unwritten = this.#recovery.waiting(key, now);
+    const isNewest = unwritten && unwritten.text !== null && !unwritten.isOvertaken;
+    if (unwritten && (isNewest || !load)) return this.#answer("stale", this.#contentOf(key).decode(key, unwritten.text));
+    const entry = unwritten ? undefined : this.#l1.find(key, now);
+    if (!entry || (entry.value === undefined && load)) return this.#miss(key, given, load, policy, unwritten !== undefined);
+    const refreshAt = policy?.refreshAt ?? this.#options.refreshAt;
+    if (load && refreshAt < 1) this.#refreshIfDue(entry, refreshAt, now, { key, given, load, policy });
+    this.#counts.near++; // by name: the computed one in `#answer` is slow
+    return { value: entry.value, source: "near" };
   }
 
   /**
@@ -443,3 +459,6 @@ export class NearCache extends EventEmitter {
     this.#loads.join({ ...job, content: this.#contentOf(job.key), dueMs }).catch((error) => this.#report(error, "an early refresh has failed"));
   }
 }
+
+/** A `read` that a subclass or a spy has put in its place also gets the calls of `get` and `getOrLoad`. */
+const ownRead = NearCache.prototype.read;

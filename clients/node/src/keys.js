@@ -27,6 +27,7 @@ export const bytesOf = (key) => Buffer.from(key instanceof Uint8Array ? key : St
 
 /** Concatenates; text stays text. @param {Key[]} parts */
 export function join(...parts) {
+  if (parts.length === 2 && typeof parts[0] === "string" && typeof parts[1] === "string") return parts[0] + parts[1]; // as for most hits
   return parts.some((part) => part instanceof Uint8Array) ? Buffer.concat(parts.map(bytesOf)) : parts.join("");
 }
 

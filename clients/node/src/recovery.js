@@ -174,7 +174,7 @@ export class Recovery {
    * @param {string} key @param {number} now
    */
   waiting(key, now) {
-    const intent = this.#intents.get(key);
+    const intent = this.#intents.size ? this.#intents.get(key) : undefined; // every hit asks
     if (!intent?.isWaiting) return undefined;
     return { text: now < intent.until ? intent.text : null, isOvertaken: intent.changes > explained(intent) && intent.log !== undefined };
   }

@@ -48,7 +48,8 @@ export class Tokens {
 
   /** The application gets a name with this token. @param {string} token @param {string} scope */
   note(token, scope) {
-    if (token !== this.#lastNoted) this.#scopes.set((this.#lastNoted = token), scope);
+    if (token !== this.#lastNoted && this.#scopes.get(token) !== scope) this.#scopes.set(token, scope);
+    this.#lastNoted = token;
   }
 
   /**
