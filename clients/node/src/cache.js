@@ -174,10 +174,13 @@ export class NearCache extends EventEmitter {
   }
 
   /** @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] @returns {Promise<any>} */
-  async read(given, load, policy) {
-    const key = this.#idOf(given);
-    if (this.#isStarting) await this.#startup?.admit(this.#options.hardTimeoutMs);
-    return this.#lookUp(key, given, load, policy);
+  read(given, load, policy) {
+    try {
+      const key = this.#idOf(given);
+      return this.#isStarting ? this.#lookUpOnceStarted(key, given, load, policy) : Promise.resolve(this.#lookUp(key, given, load, policy));
+    } catch (error) {
+      return Promise.reject(error); // an async function would cost each hit more
+    }
   }
 
   /** @param {Key} key @param {any} value @param {Lifetime} [lifetime] */
@@ -362,6 +365,12 @@ export class NearCache extends EventEmitter {
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */
+  async #lookUpOnceStarted(key, given, load, policy) {
+    await this.#startup?.admit(this.#options.hardTimeoutMs);
+    return this.#lookUp(key, given, load, policy);
   }
 
   /** Gives a promise only for a miss. @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */

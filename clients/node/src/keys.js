@@ -31,6 +31,14 @@ export function join(...parts) {
   return parts.some((part) => part instanceof Uint8Array) ? Buffer.concat(parts.map(bytesOf)) : parts.join("");
 }
 
+/** Each key once, in the order of their bytes. @param {Key[]} keys @returns {Key[]} */
+export function distinctInOrder(keys) {
+  const ids = [...new Set(Array.from(keys).map(idOf))];
+  // Without surrogates, UTF-16 sorts as UTF-8 does.
+  if (!ids.some((id) => /[\ud800-\udfff]/.test(id))) return ids.sort();
+  return ids.map(nameOf).sort((one, other) => bytesOf(one).compare(bytesOf(other)));
+}
+
 /** @param {string} id */
 export const hasHashTag = (id) => /^[^{]*\{[^}]+\}/.test(id);
 

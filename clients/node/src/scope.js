@@ -2,7 +2,7 @@
 // carry the word in their names. Another word makes all of them others; what has the old names expires.
 import { randomBytes } from "node:crypto";
 import { isRefused } from "./errors.js";
-import { bytesOf, idOf, join, nameOf } from "./keys.js";
+import { distinctInOrder, join } from "./keys.js";
 
 /** @import { Key, NearCache, Options, Scope as Interface } from "../index.js" */
 
@@ -74,8 +74,7 @@ export class Scope {
   /** @param {Key} key @param {Key[]} tags @returns {Promise<any>} */
   async tagged(key, tags) {
     let name = await this.key(key);
-    const sorted = [...new Set(Array.from(tags, idOf))].map(nameOf).sort((one, other) => bytesOf(one).compare(bytesOf(other)));
-    for (const tag of sorted) name = await this.#tag(tag).key(name);
+    for (const tag of distinctInOrder(tags)) name = await this.#tag(tag).key(name);
     return name;
   }
 

@@ -1,7 +1,8 @@
-// `get` and `getOrLoad` take a short cut for hits, and still behave as `read` does.
+// The short cuts that hits take change no result.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Cluster } from "ioredis";
+import { distinctInOrder } from "../src/keys.js";
 import { cacheOver } from "./setup.js";
 
 const unconnected = (t) => cacheOver(t, new Cluster([], { lazyConnect: true }));
@@ -17,4 +18,9 @@ test("a replaced read gets the calls of get and getOrLoad", async (t) => {
 test("a key that has no text rejects, and does not throw", async (t) => {
   const cache = unconnected(t);
   for (const method of ["get", "getOrLoad", "read"]) await assert.rejects(cache[method](Object.create(null), load), TypeError);
+});
+
+test("tags are ordered by their bytes, with and without surrogates", () => {
+  assert.deepEqual(distinctInOrder(["\uffff", "é", Buffer.from("b"), "ab", "b", "a"]), ["a", "ab", "b", "é", "\uffff"]);
+  assert.deepEqual(distinctInOrder(["\u{10000}", "\uffff", Buffer.of(0x80)]), [Buffer.of(0x80), "\uffff", "\u{10000}"]);
 });
