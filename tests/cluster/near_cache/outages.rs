@@ -9,13 +9,14 @@ use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::error::Error;
 use slotcast_near_cache::loading::Load;
 use slotcast_near_cache::options::Options;
+use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::recovering::Sent;
 use tokio::time::sleep;
 
 use crate::near_cache::absences::{Lines, give_up, until};
 use crate::near_cache::reads::{cache, options};
 use crate::near_cache::{Line, play};
-use crate::nodes::{Cluster, NODES, ask, is_arranged};
+use crate::nodes::{Cluster, LIMIT, NODES, ask, is_arranged};
 
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// One in each shard.
@@ -110,5 +111,29 @@ fn when_the_only_leader_hangs_the_seeds_name_the_next() {
         cluster.signal(0, "STOP");
         serves(&near, "k").await;
         cluster.signal(0, "CONT");
+    });
+}
+
+#[test]
+fn a_slow_cluster_costs_no_load_without_the_lease_and_a_silent_one_fails_no_read() {
+    play(async {
+        let cluster = Cluster::start("near-slow-lease", &[]);
+        let (lines, options) = Lines::to(&cluster).await;
+        let policy = Policy { lease: LIMIT, hard_timeout: LIMIT, ..Policy::default() };
+        let slow = 3 * policy.soft_timeout;
+        let options = Options { policy, max_staleness: LIMIT, ..options };
+        let caches = join_all([options.clone(), options].map(cache)).await;
+        let load = |_: Load| async { Ok::<_, Infallible>(Some("v".to_owned())) };
+        let loads = async |key: &str| {
+            let reads = join_all(caches.iter().map(|near| near.read_or_load(key, load))).await;
+            reads.into_iter().map(Result::unwrap).filter(|(_, source)| *source == Source::Loader).count()
+        };
+        lines.set(Line::Silent).await;
+        let at_open_breaker = sleep(slow).then(|()| loads("{k}2"));
+        let mend = sleep(2 * slow).then(|()| lines.set(Line::Open));
+        assert_eq!(tokio::join!(loads("{k}1"), at_open_breaker, mend), (1, 1, ()));
+        lines.set(Line::Silent).await;
+        let near = caches[0].with(Policy { lease: LIMIT, ..Policy::default() });
+        assert_eq!(near.read_or_load("{k}3", load).await.unwrap().1, Source::Loader);
     });
 }

@@ -10,7 +10,7 @@
 //!
 //! Without the cluster values are loaded all the same, and brought there later ([`Recovery`](crate::write::recovery::Recovery)).
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -176,6 +176,8 @@ struct Task {
     shard: u32,
     /// It is worth asking.
     asks: bool,
+    /// It waits beyond `soft_timeout`, and despite an open breaker, because without the cluster it would load without its lease.
+    is_patient: bool,
 }
 
 impl Loading {
@@ -259,7 +261,7 @@ impl Loading {
                 load.0.lock().before = here.content.clone();
                 let work = work(load.clone());
                 let (loading, policy, here) = (self.clone(), policy.clone(), here.clone());
-                let task = Task { loading, policy, load, here, readable, shard, asks };
+                let task = Task { loading, policy, load, here, readable, shard, asks, is_patient: false };
                 tokio::spawn(async move {
                     task.run(lead, work).await;
                     drop((room, pin));
@@ -335,6 +337,7 @@ impl Task {
     /// Waits until it is this process's turn to load the key, if the policy wants turns. Also gives what there is already.
     async fn turn(&mut self, key: &Bytes) -> (Option<Lease>, Option<Loaded>) {
         let fetching = self.loading.fetching.clone();
+        self.decide_patience(key);
         let found = self.without_source(key).await;
         // What is due has been seen here; each process has it renewed when it comes to that.
         let takes_turns = !self.policy.lease.is_zero() && self.asks && self.here.age != Age::Due;
@@ -343,7 +346,7 @@ impl Task {
         }
         let mut lease = Lease::on(key, self.policy.lease, &fetching.awaited);
         self.here.vouched_for = false;
-        while !fetching.breaker.is_open(self.shard) {
+        while self.expects_answers() {
             let turn = lease.turn(&fetching.cluster, fetching.is_heard(key, fetching.now())).await;
             // Whoever had it before may have brought the value.
             let found = self.without_source(key).await;
@@ -352,6 +355,24 @@ impl Task {
             }
         }
         (None, None)
+    }
+
+    /// One slow reply opens the breaker, so that counts as an outage only if the shard's stream is silent too.
+    fn decide_patience(&mut self, key: &[u8]) {
+        let fetching = &self.loading.fetching;
+        if self.policy.lease.is_zero() || !matches!(self.here.age, Age::Gone | Age::Over) {
+            return;
+        }
+        let is_open = fetching.breaker.is_open(self.shard);
+        self.is_patient = !is_open || fetching.is_heard(key, fetching.now());
+        if self.is_patient && is_open {
+            // A read finds out whether the shard answers, before the lease is asked for.
+            (self.asks, self.here.vouched_for) = (true, false);
+        }
+    }
+
+    fn expects_answers(&self) -> bool {
+        self.is_patient || !self.loading.fetching.breaker.is_open(self.shard)
     }
 
     /// What the cluster has, if it is fresh. What is past its time is remembered. If the cluster doesn't answer, what is
@@ -368,6 +389,7 @@ impl Task {
             false => None,
         };
         let Some((age, found)) = fetched else {
+            self.is_patient = false;
             return (self.here.age == Age::Unheard).then(|| self.here.loaded(From::Stale));
         };
         let content = found.content.filter(self.readable);
@@ -380,17 +402,21 @@ impl Task {
     /// What the cluster answers before it is quicker to do without; if it doesn't, the breaker opens.
     async fn in_time<T>(&self, answer: impl Future<Output = Result<T, Error>>) -> Option<T> {
         let fetching = &self.loading.fetching;
-        let Ok(answer) = timeout(self.policy.soft_timeout, answer).await else {
-            fetching.breaker.failed(self.shard, fetching.now());
-            return None;
-        };
-        answer.ok()
+        let Policy { soft_timeout, hard_timeout, lease, .. } = self.policy;
+        let mut answer = pin!(answer);
+        if let Ok(answer) = timeout(soft_timeout, &mut answer).await {
+            return answer.ok();
+        }
+        fetching.breaker.failed(self.shard, fetching.now());
+        // In an outage, the loader has the other half of the caller's time.
+        let longer = lease.min(hard_timeout / 2).checked_sub(soft_timeout).filter(|_| self.is_patient)?;
+        timeout(longer, answer).await.ok()?.ok()
     }
 
     /// What is known of the key before it is loaded.
     async fn begin(&self, key: &Bytes) -> Begun {
         let Loading { fetching, recovering, .. } = &*self.loading;
-        let has_answered = self.here.vouched_for || !fetching.breaker.is_open(self.shard);
+        let has_answered = self.here.vouched_for || self.expects_answers();
         let asked = async {
             let version = recovering.version(key).await;
             if let Err(error @ Error::Refused(_)) = &version {

@@ -19,9 +19,6 @@ use crate::application::calls::{Call, Failed, LOADING, Notice, Observer, Reply, 
 
 /// Node's default. With Rust's, each process loads for itself.
 const LEASE: Duration = Duration::from_secs(5);
-/// A load that waits longer for the cluster goes on without it and its lease. With the default of 100 ms, the number of loads
-/// would depend on the machine's speed.
-const SOFT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A cache, and the tasks that end with it.
 pub struct RustCache {
@@ -36,7 +33,7 @@ impl RustCache {
             login: settings.user.map(|user| Login { user: user.into(), password: user.into() }),
             addresses: settings.routes.iter().map(|(node, at)| (node.to_string(), at.to_string())).collect(),
             max_staleness: settings.max_staleness,
-            policy: Policy { lease: LEASE, soft_timeout: SOFT_TIMEOUT, ..Policy::default() },
+            policy: Policy { lease: LEASE, ..Policy::default() },
             ..Options::new(settings.seeds.iter().map(ToString::to_string))
         };
         let cache = NearCache::connect(options).await.map_err(|error| error.to_string())?;
