@@ -60,6 +60,12 @@ pub fn cut(version: u16, units: &[u8]) -> VecDeque<Vec<u8>> {
     units.chunks(PART_BYTES).zip(offsets).map(part).collect()
 }
 
+/// The version by whose rules a part's entry executes, if it is a part that says so.
+pub(crate) fn rules(part: &[u8]) -> Option<u16> {
+    let mut rest = part.get(STAMP.end..).filter(|_| part[0] == PART_WITH_RULES)?;
+    take(&mut rest).ok().map(u16::from_le_bytes)
+}
+
 /// Sets a part's time and seed.
 pub fn stamp(part: &mut [u8], time: LogTime, seed: u64) {
     if let Some(place) = part.get_mut(STAMP) {

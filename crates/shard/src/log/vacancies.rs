@@ -19,7 +19,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::fills::pending_writes::KeyHash;
 use crate::log::compared::ComparedKeys;
-use crate::log::parts::PART_BYTES;
+use crate::log::parts::{self, PART_BYTES};
 use crate::log::proposal::{Unit, Units, decode};
 use crate::log::request::parse_logged;
 use crate::log::selection::Sorted;
@@ -178,6 +178,12 @@ impl UnderWay {
     }
 }
 
+/// Whether an entry or a part executes by rules that honour a confirmed version. The cluster's may have risen since it was formed.
+pub(crate) fn may_confirm(entry: &[u8]) -> bool {
+    let rules = parts::rules(entry).or_else(|| decode(entry).ok().map(|(rules, ..)| rules));
+    rules.is_some_and(|rules| rules >= vacancy::SINCE)
+}
+
 /// Confirms those whose keys no applied entry has touched. Whether there were any.
 pub(crate) fn confirm_untouched(
     keyspace: &Arc<Keyspace>,
@@ -211,6 +217,16 @@ mod tests {
             .iter()
             .for_each(|line| put_request(OwnedArgs::from_iter(line.split(' ')).encoded(), &mut entry));
         entry
+    }
+
+    #[test]
+    fn nothing_is_confirmed_in_what_was_formed_before_the_upgrade() {
+        for rules in parts::SINCE..=NEWEST {
+            let mut whole = Vec::new();
+            begin(rules, LogTime(1), 1, &mut whole);
+            let last_part = parts::cut(rules, &vec![6; PART_BYTES + 1]).pop_back().unwrap();
+            assert_eq!([may_confirm(&whole), may_confirm(&last_part)], [rules >= 6; 2], "{rules}");
+        }
     }
 
     #[test]

@@ -23,7 +23,6 @@ use parking_lot::Mutex;
 use slotcast_base::codec::put_bytes;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Alarm;
-use slotcast_command::vacancy;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_raft::group::Group;
@@ -48,7 +47,7 @@ use crate::log::parts::{self, PART_BYTES};
 use crate::log::piece::{Piece, PieceStep, Pieces, Waiting};
 use crate::log::proposal;
 use crate::log::selection::Selection;
-use crate::log::vacancies::{Candidate, UnderWay, WriteSet};
+use crate::log::vacancies::{Candidate, UnderWay, WriteSet, may_confirm};
 use crate::migration::ownership::Progress;
 use crate::stamp::Stamper;
 
@@ -459,7 +458,7 @@ impl Proposer {
 
     /// Confirms the [vacancies](crate::log::vacancies) of an entry that may be bound to a term. If it had any: the term in which they hold.
     fn confirm_vacancies(&self, entry: &mut [u8], writes: &mut WriteSet, bound: Option<u64>) -> Option<u64> {
-        let (term, is_ready) = self.group.led_term().filter(|_| self.version() >= vacancy::SINCE)?;
+        let (term, is_ready) = self.group.led_term().filter(|_| may_confirm(entry))?;
         if !is_ready || bound.is_some_and(|bound| bound != term) {
             return None;
         }
