@@ -23,7 +23,7 @@ use crate::memory::coarse::CoarseClock;
 use crate::memory::content::{Content, Reason, Stored, is_readable};
 use crate::memory::l1::L1;
 use crate::net::breaker::Breaker;
-use crate::net::cluster::{Cluster, Outcome};
+use crate::net::cluster::Cluster;
 use crate::options::Options;
 use crate::policy::Policy;
 use crate::read::fetching::{Counts, Fetching, Missed, Read};
@@ -36,6 +36,7 @@ use crate::start::syncing::Syncing;
 use crate::write::batch::Batch;
 use crate::write::cancellation::{Cleanup, WriteGuard};
 use crate::write::fence::FencedWrite;
+use crate::write::immediate::write_now;
 use crate::write::newest::Newest;
 use crate::write::recovering::{Recovering, Sent, Write};
 use crate::write::recovery::{Ends, Recovery};
@@ -510,7 +511,8 @@ impl NearCache {
     ) -> Result<(), Error> {
         let (fenced, content) =
             (FencedWrite::new(self.fetching(), key.as_ref()), Content::from(value.into()));
-        let write = self.write(fenced, Class::Set, Some(&content), fenced.set(content.bytes(), ttl));
+        let write =
+            write_now(self.loading(), fenced, Class::Set, Some(&content), fenced.set(content.bytes(), ttl));
         self.tokens().beside(fenced.key, write).await.map(drop)
     }
 
@@ -524,7 +526,7 @@ impl NearCache {
     /// ```
     pub async fn del(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let fenced = FencedWrite::new(self.fetching(), key.as_ref());
-        let write = self.write(fenced, Class::Del, None, fenced.del());
+        let write = write_now(self.loading(), fenced, Class::Del, None, fenced.del());
         Ok(matches!(self.tokens().beside(fenced.key, write).await?.0, Some(Frame::Integer(1..))))
     }
 
@@ -540,22 +542,6 @@ impl NearCache {
     /// Of this handle.
     pub(crate) fn policy(&self) -> &Policy {
         &self.policy
-    }
-
-    /// A write that is repeated only if it has certainly done nothing.
-    pub(crate) async fn write(
-        &self,
-        fenced: FencedWrite<'_>,
-        class: Class,
-        content: Option<&Content>,
-        send: impl Future<Output = Outcome>,
-    ) -> Result<Option<Frame>, Error> {
-        let guard = WriteGuard { loading: self.loading(), key: fenced.key, cleanup: Cleanup::Forget };
-        let outcome = self.loading().recovering.write_now(fenced, class, content, Box::pin(send)).await;
-        if !matches!(outcome, Err(Error::Uncertain(_))) {
-            guard.finish();
-        }
-        outcome
     }
 
     /// What happens from now on.

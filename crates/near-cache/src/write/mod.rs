@@ -3,6 +3,7 @@
 pub mod batch;
 pub mod cancellation;
 pub mod fence;
+pub mod immediate;
 pub mod newest;
 pub mod recovering;
 pub mod recovery;

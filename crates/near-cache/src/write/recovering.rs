@@ -14,13 +14,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::error::Error;
 use crate::failure::Doing;
 use crate::memory::content::Content;
-use crate::net::cluster::{Kind, Outcome, jittered};
+use crate::net::cluster::{Kind, jittered};
 use crate::net::connection::Answer;
 use crate::policy::Policy;
 use crate::read::fetching::Fetching;
-use crate::write::fence::{FencedWrite, too_late};
+use crate::write::fence::FencedWrite;
 use crate::write::newest::{Newest, Over, Timed, record_of};
-use crate::write::recovery::{Attempt, Intent, digest};
+use crate::write::recovery::{Attempt, Intent};
 use crate::write::turns::{Class, Ticket, Turn, Turns};
 
 /// Intents written at once.
@@ -201,37 +201,6 @@ impl Recovering {
         outcome
     }
 
-    /// A write that is never deferred, in its turn. Gives its reply; none: a later write has taken its place.
-    pub(crate) async fn write_now(
-        &self,
-        fenced: FencedWrite<'_>,
-        class: Class,
-        content: Option<&Content>,
-        send: impl Future<Output = Outcome>,
-    ) -> Result<Option<Frame>, Error> {
-        let Fetching { l1, recovery, .. } = &*self.fetching;
-        let (key, made) = (Bytes::copy_from_slice(fenced.key), self.fetching.now());
-        let mut ticket = self.turns.ticket(&key, class);
-        let sent = content.filter(|_| class == Class::Set).map(|content| digest(content.bytes()));
-        if let Some(sent) = sent {
-            recovery.lock().begin_set(l1, &key, sent);
-        }
-        let outcome = match timeout_at(fenced.until, ticket.turn()).await {
-            Ok(Turn::Running) => send.await.map(Some),
-            Ok(Turn::Overwritten) => Ok(None),
-            _ => Err(too_late()),
-        };
-        if let Ok(Some(answer)) = &outcome {
-            recovery.lock().supersede(&key, made);
-            self.wrote(&key, content, answer);
-            ticket.supersede(Some(Turn::Overwritten));
-        }
-        if let Some(sent) = sent.filter(|_| !matches!(outcome, Err(Error::Uncertain(_)))) {
-            recovery.lock().end_set(&key, sent);
-        }
-        Ok(outcome?.map(|(answer, _)| answer.frame))
-    }
-
     /// Defers the removal of a key at once, unless a write of it is remembered and it `replaces` none.
     /// False: nothing can be remembered.
     pub(crate) fn defer_removal(&self, key: &Bytes, replaces: bool) -> bool {
@@ -339,7 +308,12 @@ impl Recovering {
         })
     }
 
-    fn wrote(&self, key: &[u8], content: Option<&Content>, (answer, asked): &(Answer, Instant)) -> Attempt {
+    pub(super) fn wrote(
+        &self,
+        key: &[u8],
+        content: Option<&Content>,
+        (answer, asked): &(Answer, Instant),
+    ) -> Attempt {
         self.fetching.wrote(key, content.cloned(), (answer, *asked));
         if let Some((at, _)) = answer.stamp {
             self.fetching.recovery.lock().acknowledged(key, content, at);

@@ -40,6 +40,7 @@ use crate::memory::content::{Content, Reason, Stored};
 use crate::net::cluster::{Kind, jittered};
 use crate::read::loading::Load;
 use crate::write::fence::FencedWrite;
+use crate::write::immediate::write_now;
 use crate::write::turns::Class;
 
 /// Queues of a name. Part of the keys' names, so never another number.
@@ -167,7 +168,7 @@ impl WriteBehind {
                 _ => Err(Error::Refused(format!("{MAX_WAITING} keys of this queue wait for the source"))),
             }
         };
-        self.cache.write(fenced, Class::Behind, Some(&content), send).await.map(drop)
+        write_now(self.cache.loading(), fenced, Class::Behind, Some(&content), send).await.map(drop)
     }
 
     /// Like [`NearCache::get_or_load`], and what waits for the source is not loaded from there.

@@ -1,0 +1,50 @@
+//! Writes that are never deferred, and are repeated only if they have certainly done nothing: `set`, `del` and write-behind.
+
+use bytes::Bytes;
+use slotcast_wire::frame::Frame;
+use tokio::time::timeout_at;
+
+use crate::error::Error;
+use crate::memory::content::Content;
+use crate::net::cluster::Outcome;
+use crate::read::fetching::Fetching;
+use crate::read::loading::Loading;
+use crate::write::cancellation::{Cleanup, WriteGuard};
+use crate::write::fence::{FencedWrite, too_late};
+use crate::write::recovery::digest;
+use crate::write::turns::{Class, Turn};
+
+/// Writes in its turn. Gives the reply; none: a later write has taken its place.
+pub async fn write_now(
+    loading: &Loading,
+    fenced: FencedWrite<'_>,
+    class: Class,
+    content: Option<&Content>,
+    send: impl Future<Output = Outcome>,
+) -> Result<Option<Frame>, Error> {
+    let guard = WriteGuard { loading, key: fenced.key, cleanup: Cleanup::Forget };
+    let Fetching { l1, recovery, .. } = &*loading.fetching;
+    let (key, made) = (Bytes::copy_from_slice(fenced.key), loading.fetching.now());
+    let mut ticket = loading.recovering.turns.ticket(&key, class);
+    let sent = content.filter(|_| class == Class::Set).map(|content| digest(content.bytes()));
+    if let Some(sent) = sent {
+        recovery.lock().begin_set(l1, &key, sent);
+    }
+    let outcome = match timeout_at(fenced.until, ticket.turn()).await {
+        Ok(Turn::Running) => Box::pin(send).await.map(Some),
+        Ok(Turn::Overwritten) => Ok(None),
+        _ => Err(too_late()),
+    };
+    if let Ok(Some(answer)) = &outcome {
+        recovery.lock().supersede(&key, made);
+        loading.recovering.wrote(&key, content, answer);
+        ticket.supersede(Some(Turn::Overwritten));
+    }
+    if !matches!(outcome, Err(Error::Uncertain(_))) {
+        if let Some(sent) = sent {
+            recovery.lock().end_set(&key, sent);
+        }
+        guard.finish();
+    }
+    Ok(outcome?.map(|(answer, _)| answer.frame))
+}
