@@ -6,16 +6,24 @@ import { eventually, startLine } from "./cluster.js";
 /** For those who count reads: a slow machine is to send none past the cache. */
 export const PATIENT = { maxStalenessMs: 300_000, softTimeoutMs: 5_000, leaseMs: 30_000 };
 
+/** When one of a test's concurrent cases fails, the others run on, and a hook that they add then is never called. */
+function closeAfter(t, close) {
+  if (!t.signal?.aborted) return t.after(close);
+  close();
+  throw new Error("the test has ended");
+}
+
 export function during(t, client) {
-  t.after(() => client.disconnect());
-  return client.on("error", () => {}); // each command fails for itself
+  client.on("error", () => {}); // each command fails for itself
+  closeAfter(t, () => client.disconnect());
+  return client;
 }
 
 export const clientAt = (t, port, options) => during(t, new Redis(port, "127.0.0.1", { retryStrategy: () => 20, ...options }));
 
 export function cacheOver(t, client, options) {
   const cache = new NearCache(client, { ...PATIENT, ...options });
-  t.after(() => cache.close());
+  closeAfter(t, () => cache.close());
   return cache;
 }
 
