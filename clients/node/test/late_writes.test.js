@@ -67,8 +67,12 @@ async function behindRelay(t, options, clientOptions) {
   return { cache, cut, mend, deafen, hold };
 }
 
-/** Runs the cases of a test at once. */
-const each = (cases, play) => Promise.all(Object.entries(cases).map(([key, one]) => play(key, one)));
+/** Runs the cases of a test at once. All end before it does, so that it closes whatever they open. */
+async function each(cases, play) {
+  const playing = Object.entries(cases).map(([key, one]) => play(key, one));
+  await Promise.allSettled(playing);
+  await Promise.all(playing);
+}
 
 test("the fence is that of the cache for Rust", () => {
   assert.equal(FENCE, readFileSync(new URL("../../../crates/near-cache/src/write/fence.lua", import.meta.url), "utf8"));
@@ -226,5 +230,26 @@ test("own loads and removals explain no change of another client's", (t) => {
     await relay.mend();
     await settled(relay.cache);
     assert.equal(await direct.get(key), null, key);
+  });
+});
+
+// The log and the key look the same whoever has removed it, and after another's removal the value would be stale.
+test("a set behind an unanswered removal is kept only if a record shows the removal as its own", (t) => {
+  const cases = {
+    "removed late": { isOwn: true, expected: "loaded" },
+    "removed by another": { expected: "loaded" },
+    "newest, removed late": { newestWins: true, isOwn: true, expected: "second" },
+    "newest, removed by another": { newestWins: true, expected: "loaded" },
+  };
+  return each(cases, async (key, { newestWins = false, isOwn, expected }) => {
+    const [direct, { cache, hold, mend }] = [plain(t), await behindRelay(t, { ...HASTY, newestWins })];
+    await direct.set(key, '"first"');
+    await become(cache, key, "first");
+    const [deliver] = await Promise.all([hold(/\n(delex|any)\r/), cache.delete(key)]);
+    assert.equal(await cache.set(key, "second"), "later");
+    await (isOwn ? deliver() : direct.del(key));
+    await mend();
+    await settled(cache);
+    assert.equal(await cache.getOrLoad(key, async () => "loaded"), expected, key);
   });
 });

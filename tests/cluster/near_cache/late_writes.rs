@@ -282,3 +282,39 @@ fn a_deferred_removal_of_an_absent_key_counts_even_if_its_version_is_refused() {
         assert_ne!(cluster.ask(&["SET", "k", "loaded", "IFVERSION", &version]), "+OK");
     });
 }
+
+/// The stream and the key look the same whoever has removed it, and after another's removal the value would be stale.
+#[test]
+fn a_put_behind_an_unanswered_removal_is_kept_only_if_a_record_shows_the_removal_as_its_own() {
+    play(async {
+        let cluster = Cluster::start("near-removal", &[]);
+        let (relay, through) = Relay::to(&cluster).await;
+        let plain = cache(through.clone()).await;
+        let newest = NearCache::builder(through).newest_wins().connect().await.unwrap();
+        let cases = [
+            (&plain, true, None),
+            (&plain, false, None),
+            (&newest, true, Some("final")),
+            (&newest, false, None),
+        ];
+        for (n, (near, is_own, expected)) in cases.into_iter().enumerate() {
+            let key = format!("removed{n}");
+            in_step(near).await;
+            near.put(&key, "first".to_owned()).await.unwrap();
+            let removal = tokio::select! {
+                biased;
+                held = relay.hold(|request| request.contains("DELEX") || request.contains("\nany\r")) => held.unwrap(),
+                _ = near.remove(&key) => panic!("it was not held"),
+            };
+            let mut put = Box::pin(near.put(&key, "final".to_owned()));
+            assert!(futures::poll!(&mut put).is_pending());
+            match is_own {
+                true => removal.deliver().await,
+                false => assert_eq!(cluster.ask(&["DEL", &key]), ":1"),
+            }
+            drop(put);
+            settled(near).await;
+            assert_eq!(near.get(&key).await.unwrap(), expected.map(Into::into), "{key}");
+        }
+    });
+}
