@@ -15,7 +15,7 @@ use crate::memory::totals::Usage;
 use crate::reclaim::expiry::NAME_BYTES;
 use crate::reclaim::last_use::LONGEST_IDLE;
 use crate::reclaim::sample::{Place, Sampler};
-use crate::reclaim::tokens::is_token_in_use;
+use crate::reclaim::tokens::{Token, spare};
 use crate::reclaim::uses::{Counting, mixed};
 use crate::reclaim::write_behind::is_protected;
 
@@ -109,7 +109,7 @@ struct Candidate {
     score: u64,
     place: Place,
     version: u32,
-    is_token: bool,
+    token: Option<Token>,
 }
 
 /// Candidates, in no order; and whether they are all there are.
@@ -191,16 +191,13 @@ impl Choice<'_> {
                         score: score << TIE_BITS | lot >> (32 - TIE_BITS),
                         place,
                         version,
-                        is_token: is_token_in_use(record, self.now),
+                        token: Token::of(record, self.now),
                     });
                 }
                 looks += 1;
                 candidates.len() >= size || looks >= MAX_LOOKS
             });
-        // Tokens in use are spared unless they are most of the keys: then they would crowd out all values.
-        if 2 * candidates.iter().filter(|candidate| candidate.is_token).count() <= candidates.len() {
-            candidates.retain(|candidate| !candidate.is_token);
-        }
+        spare(&mut candidates, |candidate| candidate.token);
         Sample { candidates, is_whole }
     }
 
@@ -296,7 +293,8 @@ mod tests {
             assert_eq!(["token", "session", "text"].map(|key| goes(key, 10_000)), [false, true, true]);
             assert!(goes("token", 3_600_000), "idle for an hour");
             (0..9).for_each(|n| put(&format!("tag:{n}"), "0123456789abcdef", YEAR));
-            assert!(goes("token", 10_000), "most keys are tokens");
+            (0..9).for_each(|n| _ = at(&keyspace, 2).find(format!("tag:{n}").as_bytes()));
+            assert!(goes("token", 10_000), "most keys are busier tokens");
         }
     }
 
