@@ -113,8 +113,8 @@ export interface Stats {
  * `positions` or a start-up hook, all. When a listener is called the cache has taken it in.
  */
 export interface Events {
-  /** A key has changed, or was removed: any, also those that caches use beside values (`…:lease:…`). `bytes`: if it is no UTF-8. */
-  changed: [key: string, bytes?: Buffer];
+  /** A key has changed, or was removed: any, also those that caches use beside values (`…:lease:…`). `bytes`: a Buffer, if it is no UTF-8. */
+  changed: [key: string, bytes?: any];
   /** Any key in these slots may have changed: from a first to a last one each. So it is also told when a shard begins to be listened to. */
   dropped: [slots: [first: number, last: number][]];
   /** A shard doesn't answer, and is asked by one read at a time; or it answers again. `slot`: one of its slots, if that is known. */
@@ -178,30 +178,45 @@ export interface WriteBehind<T, K extends Key = string> {
 }
 
 /**
- * Below, read `KeyOr<K>` as `Key` and `D["more"]` as `never`, and never pass those type arguments yourself.
+ * Below, read `K["key"]` as `Key` and `D["this"]` as `never`, and never pass those type arguments yourself.
  *
- * Those methods were released with `string` keys and then with `Key`, and programs derive types from both: by `Parameters`, or as a
- * callback. Only `any` suits both. TypeScript derives from the constraint of `K` in the last overload, but checks a call against its
- * default, so a wrong key is still an error. In a mock `K` stays open, and the key narrows as a `Key` does.
+ * Those methods were released with `string` keys and then with `Key`, and programs derive types from both: by `Parameters`, in a mock,
+ * as a callback. Only `any` suits them all. TypeScript derives from the constraint of `K` in the last overload, but checks a call
+ * against its default, so a wrong key is still an error.
  */
-type KeyOr<K extends Derived> = Key | (K["more"] extends infer S extends string ? S : never);
-type Derived = { more: any };
-type Called = { more: never };
+type Derived = { key: any; this: any };
+type Called = { key: Key; this: never };
 
 /** A loader that may declare a narrower key, as a method may. */
 type AnyLoader<T, K> = { load(key: K): ReturnType<Loader<T>> }["load"];
+
+// No call matches these overloads. They type the keys of a mock that has no annotations, which gets the union of all overloads,
+// provided that their type parameters are the same.
+export interface Scope {
+  key<K extends Derived = Called>(this: K["this"], key: any): Promise<any>;
+  tagged<K extends Derived = Called>(this: K["this"], key: any, tags: any[]): Promise<any>;
+  removeByTag<K extends Derived = Called>(this: K["this"], tag: any): Promise<Sent>;
+}
+export interface NearCache {
+  getOrLoad<T = any, K extends Derived = Called>(this: K["this"], key: any, load: Loader<T>, policy?: Policy): Promise<T | null | undefined>;
+  read<T = any, K extends Derived = Called>(this: K["this"], key: any, load?: Loader<T>, policy?: Policy): Promise<Read<T>>;
+  set<K extends Derived = Called>(this: K["this"], key: any, value: any, lifetime?: Lifetime): Promise<Sent>;
+  delete<K extends Derived = Called>(this: K["this"], key: any): Promise<Sent>;
+  writeThrough<K extends Derived = Called>(this: K["this"], key: any, value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
+  scope<K extends Derived = Called>(this: K["this"], name: any): Scope;
+}
 
 /** Keys that can be dropped together, by one write. Ask for a key's name each time that it is used. */
 export interface Scope {
   /** A key's present name. */
   key<K extends Derived = Called>(key: string): Promise<string>;
-  key<K extends Derived = Called>(key: KeyOr<K>): Promise<KeyOr<K>>;
+  key<K extends Derived = Called>(key: K["key"]): Promise<K["key"]>;
 
   /** The same, of a key that also goes with each of these tags. All who use the key must name the same, in any order. */
-  tagged<K extends Derived = Called>(key: string, tags: KeyOr<K>[]): Promise<string>;
-  tagged<K extends Derived = Called>(key: KeyOr<K>, tags: KeyOr<K>[]): Promise<KeyOr<K>>;
+  tagged<K extends Derived = Called>(key: string, tags: K["key"][]): Promise<string>;
+  tagged<K extends Derived = Called>(key: K["key"], tags: K["key"][]): Promise<K["key"]>;
 
-  removeByTag<K extends Derived = Called>(tag: KeyOr<K>): Promise<Sent>;
+  removeByTag<K extends Derived = Called>(tag: K["key"]): Promise<Sent>;
 
   /** Drops all there is in it. */
   clear(): Promise<Sent>;
@@ -218,20 +233,20 @@ export class NearCache extends EventEmitter<Events> {
   /** Resolves when the start-up hook has ended and the changes since the positions were reported. Reads wait for that by themselves. */
   ready(): Promise<void>;
 
-  get<T = any, K extends Derived = Called>(key: KeyOr<K>): Promise<T | null | undefined>;
+  get<T = any, K extends Derived = Called>(key: K["key"]): Promise<T | null | undefined>;
 
   /** The values in the order of the keys. What is missing here is fetched from all nodes in parallel. */
   getMany<T = any>(keys: Iterable<Key>): Promise<(T | null | undefined)[]>;
 
   /** The value, or else what `load` brings, which is then kept in the cluster. One load at a time for a key, in all processes. */
   getOrLoad<T = any, K extends Derived = Called>(key: string, load: Loader<T>, policy?: Policy): Promise<T | null | undefined>;
-  getOrLoad<T = any, K extends Derived = Called>(key: KeyOr<K>, load: AnyLoader<T, KeyOr<K>>, policy?: Policy): Promise<T | null | undefined>;
+  getOrLoad<T = any, K extends Derived = Called>(key: K["key"], load: AnyLoader<T, K["key"]>, policy?: Policy): Promise<T | null | undefined>;
 
   /** Like the two above, and says where the value came from. */
   read<T = any, K extends Derived = Called>(key: string, load?: Loader<T>, policy?: Policy): Promise<Read<T>>;
-  read<T = any, K extends Derived = Called>(key: KeyOr<K>, load?: AnyLoader<T, KeyOr<K>>, policy?: Policy): Promise<Read<T>>;
+  read<T = any, K extends Derived = Called>(key: K["key"], load?: AnyLoader<T, K["key"]>, policy?: Policy): Promise<Read<T>>;
 
-  set<K extends Derived = Called>(key: KeyOr<K>, value: any, lifetime?: Lifetime): Promise<Sent>;
+  set<K extends Derived = Called>(key: K["key"], value: any, lifetime?: Lifetime): Promise<Sent>;
 
   /** Writes to all nodes in parallel, and ends like {@link Batch.commit}. */
   setMany(entries: Iterable<readonly [key: Key, value: any]>, lifetime?: Lifetime): Promise<Sent>;
@@ -242,19 +257,19 @@ export class NearCache extends EventEmitter<Events> {
   batch(): Batch;
 
   /** Also ends loads that are under way: what they bring isn't kept. */
-  delete<K extends Derived = Called>(key: KeyOr<K>): Promise<Sent>;
+  delete<K extends Derived = Called>(key: K["key"]): Promise<Sent>;
 
   /**
    * Has `store` bring the value to the source, then keeps it. If others change the key meanwhile, or `store` fails, the key is removed and
    * loaded anew: of two writers only the source knows who was the last.
    */
-  writeThrough<K extends Derived = Called>(key: KeyOr<K>, value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
+  writeThrough<K extends Derived = Called>(key: K["key"], value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
 
   /** Keys of their own that the source gets later. The name is part of theirs. */
-  writeBehind<T = any, K extends Key = string, D extends Derived = Called>(name: string): WriteBehind<T, K | D["more"]>;
+  writeBehind<T = any, K extends Key = string, D extends Derived = Called>(name: string): WriteBehind<T, K | D["this"]>;
 
   /** Keys that can be dropped together. The name is a key of its own, and holds a token. The names are those of the cache for Rust. */
-  scope<K extends Derived = Called>(name: KeyOr<K>): Scope;
+  scope<K extends Derived = Called>(name: K["key"]): Scope;
 
   /** How far the listeners have been told, as `shard:lineage:index`; none before the cache is ready. */
   positions(): string[];

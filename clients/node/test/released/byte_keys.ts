@@ -76,17 +76,6 @@ export function mocks() {
   });
 }
 
-export function narrowing(record: Record<string, any>) {
-  is<NearCache["get"]>(async (key) => record[key instanceof Uint8Array ? key.join() : key]);
-  is<Partial<NearCache>>({
-    get: (key) => cache.get(typeof key === "string" ? key.split(":").map((part) => part)[0] : key.map((byte) => byte)),
-    set: (key, value) => cache.set(key instanceof Uint8Array ? key : key.split(":").map((part) => part)[0], value),
-    delete: (key) => cache.delete(typeof key === "string" ? key : key.map((byte) => byte)),
-  });
-  cache.on("changed", (_, raw) => raw?.map((byte) => byte));
-  return (key: Parameters<typeof cache.getOrLoad<User>>[0]) => (typeof key === "string" ? key : key.map((byte) => byte));
-}
-
 export function mistakes() {
   // @ts-expect-error: the name of bytes may be bytes
   is<Promise<string>>(scope.key(bytes));

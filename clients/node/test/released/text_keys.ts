@@ -103,27 +103,26 @@ class FakeScope implements Scope {
   clear = async (): Promise<Sent> => "now";
 }
 
-// A key without an annotation is a `Key`, as byte_keys.ts needs.
 export function mocks(queue: WriteBehind<any>) {
   is<Scope>({
     key: async (key) => key,
-    tagged: async (key: string, tags: string[]) => key.toLowerCase() + tags.map((tag) => tag.toLowerCase()).join(),
-    removeByTag: async (tag: string) => (values.delete(tag) ? "now" : "later"),
+    tagged: async (key, tags) => key.toLowerCase() + tags.map((tag) => tag.toLowerCase()).join(),
+    removeByTag: async (tag) => (values.delete(tag) ? "now" : "later"),
     clear: async () => "now",
   });
   is<Partial<NearCache>>({
-    get: async (key: string) => values.get(key),
-    getOrLoad: async (key: string, load: Loader<any>) => values.get(key) ?? load(key),
-    read: async (key: string, load?: Loader<any>) => ({ value: await load?.(key.toLowerCase()), source: "loader" }),
-    set: async (key: string, value) => (values.set(key, value), "now"),
-    delete: async (key: string) => (key.startsWith("a") ? "now" : "later"),
+    get: async (key) => values.get(key),
+    getOrLoad: async (key, load) => values.get(key) ?? load(key),
+    read: async (key, load) => ({ value: await load?.(key.toLowerCase()), source: "loader" }),
+    set: async (key, value) => (values.set(key, value), "now"),
+    delete: async (key) => (key.startsWith("a") ? "now" : "later"),
     writeThrough: (key, value) => cache.set(key + ":a", value),
     writeBehind: () => queue,
-    scope: (name: string) => new FakeScope(name),
+    scope: (name) => new FakeScope(name),
   });
   is<WriteBehind<User>>({ ...queue, key: (key) => key, getOrLoad: (key, load) => load(key) });
   is<Scope>({ ...scope, tagged(key, tags) { return this.key(key + tags.join()); } });
-  is<NearCache["get"]>(async (key: string) => (null! as Record<string, any>)[key]);
+  is<NearCache["get"]>(async (key) => (null! as Record<string, any>)[key]);
   const { getOrLoad, set } = cache;
   getOrLoad("a", findUser).then((user) => set("a", user?.name));
   cache.getOrLoad.bind(cache)<User>("a", (key) => findUser(key));
@@ -137,6 +136,8 @@ export function mocks(queue: WriteBehind<any>) {
 
 export async function listeners() {
   cache.on("changed", (key) => is<string>(key)).on("changed", values.delete).on("changed", cache.delete);
+  cache.on("changed", (key: string, reason: string = "changed") => values.set(key, reason));
+  cache.once("changed", (...args) => is<string[]>(args));
   cache.off("loaded", (...[key]: Events["loaded"]) => is<string>(key)).emit("changed", "a");
   is<string>((await once(cache, "changed"))[0]);
 }
