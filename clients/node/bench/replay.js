@@ -1,16 +1,17 @@
 // Plays a trace through near caches and counts the loads from the source, for scripts/bench.
 //
 // `node replay.js --server 127.0.0.1:7001 --caches 3 --entries 1000 --value 4000`. Each line of the input has keys that are read
-// at once; the caches take the lines in turn.
+// at once; the caches take the lines in turn. `--cluster 0` is for a single node.
 import { text } from "node:stream/consumers";
 import { setImmediate } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { Cluster } from "ioredis";
+import { Cluster, Redis } from "ioredis";
 import { NearCache } from "../src/cache.js";
 
 const { values: flags } = parseArgs({
   options: {
     server: { type: "string", default: "127.0.0.1:7001" },
+    cluster: { type: "string", default: "1" },
     caches: { type: "string", default: "1" },
     entries: { type: "string", default: "10000" },
     value: { type: "string", default: "4000" },
@@ -18,7 +19,8 @@ const { values: flags } = parseArgs({
 });
 // Only eviction is to cause a load: no TTL, and no timeout on a busy machine.
 const options = { maxEntries: Number(flags.entries), ttlMs: 86_400_000, softTimeoutMs: 5_000, codec: { encode: String, decode: String } };
-const clients = Array.from({ length: Number(flags.caches) }, () => new Cluster([flags.server]));
+const connect = () => (Number(flags.cluster) ? new Cluster([flags.server]) : new Redis(flags.server));
+const clients = Array.from({ length: Number(flags.caches) }, connect);
 const caches = clients.map((client) => new NearCache(client, options));
 const value = "v".repeat(Number(flags.value));
 let loads = 0;

@@ -1,13 +1,14 @@
 """Whether near caches hide their hits from eviction: loads from the source with them in front, over those without."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from itertools import product
 
 from measure import Spread
 from near_programs import LIBRARIES, program, run
 from sections import Row, Setup
-from targets import Nodes, info, limited
+from targets import Nodes, Single, Target, info, limited
 
 from .cases import POLICIES, is_wanted
 from .misses import MAXMEMORY_MIB, VALUE
@@ -23,11 +24,11 @@ def touches(port: int) -> int:
     return int(info(port, "commandstats").get("cmdstat_touch", "calls=0").split(",")[0].removeprefix("calls="))
 
 
-def measured(case: str, trace: Trace, flags: list[str], library: str, caches: int, plain: Replayed) -> Row:
+def measured(case: str, trace: Trace, start: Callable[[ExitStack], Target], library: str, caches: int, plain: Replayed) -> Row:
     command, lines = program(library, "replay"), b"\n".join(map(b" ".join, batches_of(trace)))
     with ExitStack() as stack:
-        target = Nodes(stack, flags)
-        found = run(command, target.port, lines, caches=caches, entries=ENTRIES[caches], value=VALUE)
+        target = start(stack)
+        found = run(command, target.port, lines, caches=caches, entries=ENTRIES[caches], value=VALUE, cluster=int(target.clustered))
         found |= {"reported": sum(map(touches, target.ports)), "keys": target.keys()}
         notes = [] if target.counted("evicted_keys") else ["nothing was evicted: the trace has too few keys"]
     figures = {"with near caches": found, "without": {"loads": plain.misses, "keys": plain.keys}}
@@ -35,14 +36,16 @@ def measured(case: str, trace: Trace, flags: list[str], library: str, caches: in
 
 
 def near(setup: Setup, traces: Sequence[Trace]) -> Iterator[Row]:
-    for name, policy in POLICIES.items():
+    for (name, policy), is_single in product(POLICIES.items(), (False, True)):
+        family = "near-single" if is_single else "near"
         cases = [(case, library, caches) for library, caches in product(LIBRARIES, ENTRIES)
-                 if is_wanted(setup, case := f"near-{library}-{name}-{caches}")]
+                 if is_wanted(setup, case := f"{family}-{library}-{name}-{caches}")]
         if not cases:
             continue
         flags = limited(MAXMEMORY_MIB, policy)
+        start = partial(Single, kind=setup.kinds[0], flags=flags) if is_single else partial(Nodes, flags=flags)
         for trace in traces or [synthetic_trace()]:
             with ExitStack() as stack:
-                plain = replay(Nodes(stack, flags), trace, VALUE)
+                plain = replay(start(stack), trace, VALUE)
             for case, library, caches in cases:
-                yield measured(case, trace, flags, library, caches, plain)
+                yield measured(case, trace, start, library, caches, plain)
