@@ -11,16 +11,16 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 use std::process::ExitCode;
 
-use slotcast::client::target::{Credentials, Target};
-use slotcast::import::Import;
-use slotcast::import::source::Source;
-use slotcast::tools;
 use slotcast_config::Config;
 use slotcast_config::flags::{self, Invocation};
+use slotcast_tools::cli;
+use slotcast_tools::client::target::{Credentials, Target};
+use slotcast_tools::import::Import;
+use slotcast_tools::import::source::Source;
 
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    if let Some(code) = tools::run(&arguments) {
+    if let Some(code) = cli::run(&arguments) {
         return code;
     }
     match flags::parse(&arguments, &mut std::io::stdin()) {
@@ -34,7 +34,7 @@ fn main() -> ExitCode {
             Err(error) => ended(Err(error)),
         },
         Ok(Invocation::Checked(config)) => check(&config),
-        Ok(Invocation::Print(text)) if text.contains("Usage:") => print(&(text + &tools::summary())),
+        Ok(Invocation::Print(text)) if text.contains("Usage:") => print(&(text + &cli::summary())),
         Ok(Invocation::Print(text)) => print(&text),
         Err(error) => {
             eprintln!("slotcast: {error}");

@@ -15,13 +15,13 @@ const LOWER_FOLDERS: &[&str] = &[
     "crates/net/src/tls/",
     "crates/raft/src/wal/",
     "crates/session/src/pubsub/",
-    "src/client/",
-    "src/import/",
+    "crates/tools/src/client/",
+    "crates/tools/src/import/",
     "src/server/",
 ];
 
 /// The lowest of them, which the others may use.
-const CLIENT: &str = "src/client/";
+const CLIENT: &str = "crates/tools/src/client/";
 
 /// The only circles of imports. A table lists every command, and these commands look others up in it.
 const CIRCLES: &[&[&str]] = &[

@@ -21,11 +21,11 @@ use slotcast_keyspace::rdb::file::{LAST, RECORDS, put_database, put_head, put_re
 use slotcast_keyspace::rdb::payload::put_library;
 use slotcast_keyspace::snapshot::cut::Cut;
 use slotcast_keyspace::snapshot::hold::{SCRIPT_PATIENCE, hold_between_scripts};
+use slotcast_tools::import::load::Loader;
+use slotcast_tools::import::source::Source;
 use slotcast_wire::slot::SLOTS;
 use tracing::info;
 
-use crate::import::load::Loader;
-use crate::import::source::Source;
 use crate::node::journal::folder::Folder;
 
 /// Between two lines of the log about a file that is being read.

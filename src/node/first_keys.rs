@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
+use slotcast_tools::import::source::Source;
 use tracing::warn;
 
-use crate::import::source::Source;
 use crate::node::dump;
 use crate::node::journal::export;
 use crate::node::leftovers::{command_for, redis_log};

@@ -5,10 +5,10 @@
 use std::path::{Path, PathBuf, absolute};
 
 use slotcast_config::Config;
+use slotcast_tools::client::target::Address;
+use slotcast_tools::import::source::{entries, holds_append_only_files, sources_among};
 use tracing::warn;
 
-use crate::client::target::Address;
-use crate::import::source::{entries, holds_append_only_files, sources_among};
 use crate::node::dump;
 use crate::node::journal::folder::{Folder, Standing};
 

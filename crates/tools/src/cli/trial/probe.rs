@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use slotcast_wire::slot::slot_of;
 
+use crate::cli::trial::node::Node;
+use crate::cli::trial::plan::{HOST, Plan};
 use crate::client::connection::Connection;
 use crate::client::nodes::slot_map;
 use crate::client::reply::{bytes, elements, field, printable};
 use crate::client::target::{Address, Credentials, Target};
-use crate::tools::trial::node::Node;
-use crate::tools::trial::plan::{HOST, Plan};
 
 /// The longest wait for a node on this machine; one that hangs must not hold up the questions to the others.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,10 +1,10 @@
 //! `slotcast status URL`: the nodes, what each leads, and what CLUSTER HEALTH says.
 
+use crate::cli::output::say;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::is_no_cluster;
 use crate::client::reply::{bytes, elements, field, printable};
 use crate::client::target::Target;
-use crate::tools::output::say;
 
 /// The exit code if all slots are served, but something needs attention.
 pub const DEGRADED: u8 = 1;

@@ -18,11 +18,11 @@ use slotcast_keyspace::types::value::Value;
 use slotcast_wire::args::encode;
 use tracing::warn;
 
+use crate::cli::status::databases;
 use crate::client::connection::Connection;
 use crate::client::failure::Failure;
 use crate::client::reply::{bytes, elements, printable};
 use crate::import::progress;
-use crate::tools::status::databases;
 
 /// Keys that SCAN is asked for at a time.
 const PAGE: &[u8] = b"256";

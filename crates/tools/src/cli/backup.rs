@@ -7,6 +7,10 @@ use indicatif::HumanBytes;
 use slotcast_keyspace::rdb::dialect::Dialect;
 use tracing::warn;
 
+use crate::cli::archive::{Draft, USERS};
+use crate::cli::output::say;
+use crate::cli::sync::Answer;
+use crate::cli::{scan, sync, users};
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::Failure;
 use crate::client::nodes::{Nodes, RETRY_FOR};
@@ -14,10 +18,6 @@ use crate::client::reply::field;
 use crate::client::target::{Address, Target};
 use crate::import::checked::{Checked, libraries};
 use crate::import::progress;
-use crate::tools::archive::{Draft, USERS};
-use crate::tools::output::say;
-use crate::tools::sync::Answer;
-use crate::tools::{scan, sync, users};
 
 /// Does it, and prints what the folder holds.
 pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) -> Result<(), String> {

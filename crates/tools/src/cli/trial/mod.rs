@@ -12,12 +12,12 @@ use clap::ArgMatches;
 use nix::sys::signal::Signal;
 use tracing::warn;
 
+use crate::cli::output::say;
+use crate::cli::status::{DOWN, Health, members};
+use crate::cli::trial::node::{Node, known_ports};
+use crate::cli::trial::plan::{HOST, Plan};
+use crate::cli::trial::probe::Probe;
 use crate::client::reply::field;
-use crate::tools::output::say;
-use crate::tools::status::{DOWN, Health, members};
-use crate::tools::trial::node::{Node, known_ports};
-use crate::tools::trial::plan::{HOST, Plan};
-use crate::tools::trial::probe::Probe;
 
 const BASE_PORT: u16 = 7001;
 const NODES: u16 = 3;

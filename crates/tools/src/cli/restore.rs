@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use crate::cli::output::say;
+use crate::cli::users::Wanted;
+use crate::cli::{archive, users};
 use crate::client::nodes::Nodes;
 use crate::client::target::Target;
 use crate::import;
 use crate::import::tally::Tally;
-use crate::tools::output::say;
-use crate::tools::users::Wanted;
-use crate::tools::{archive, users};
 
 /// Does it, and prints what was restored and what was kept.
 pub fn run(folder: &Path, target: Target, replace: bool, wanted: Wanted) -> Result<(), String> {

@@ -23,8 +23,8 @@ use clap::ArgMatches;
 use clap_complete::Shell;
 use slotcast_config::flags;
 
-use crate::tools::arguments::{folder, subcommands, target};
-use crate::tools::output::say;
+use crate::cli::arguments::{folder, subcommands, target};
+use crate::cli::output::say;
 
 /// Runs the command that the arguments name (the program's name first). `None`: they are a node's.
 pub fn run(arguments: &[OsString]) -> Option<ExitCode> {

@@ -9,8 +9,8 @@ use clap_complete::Shell;
 use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_net::tls::Settings;
 
+use crate::cli::users::Wanted;
 use crate::client::target::{Credentials, Target};
-use crate::tools::users::Wanted;
 
 /// All of them.
 pub fn subcommands() -> Vec<Command> {

@@ -11,7 +11,7 @@ use std::path::{PathBuf, absolute};
 use clap::ArgMatches;
 use serde::{Deserialize, Serialize};
 
-use crate::tools::trial::node::Node;
+use crate::cli::trial::node::Node;
 
 /// Where all nodes listen.
 pub const HOST: &str = "127.0.0.1";

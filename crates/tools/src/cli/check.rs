@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::cli::output::say;
+use crate::cli::{archive, users};
 use crate::import::checked::{Checked, libraries};
-use crate::tools::output::say;
-use crate::tools::{archive, users};
 
 /// Does it, and prints what the backup holds.
 pub fn run(folder: &Path) -> Result<(), String> {
