@@ -18,6 +18,7 @@ impl Keyspace {
             keyspace.number = number;
             (keyspace.scripts, keyspace.libraries) = (self.scripts.clone(), self.libraries.clone());
             (keyspace.lineage, keyspace.journal) = (self.lineage.clone(), self.journal.clone());
+            keyspace.import = self.import.clone();
             if self.removals.is_on() {
                 keyspace.removals.start();
             }

@@ -20,6 +20,7 @@ pub mod databases;
 mod edit;
 pub mod effect;
 pub mod event;
+pub mod import;
 pub mod journal;
 pub mod locked;
 pub mod memory;
@@ -52,6 +53,7 @@ use smallvec::SmallVec;
 
 use crate::absence_table::Absences;
 use crate::databases::Databases;
+use crate::import::Import;
 use crate::journal::queue::Journal;
 use crate::memory::discard::discard;
 use crate::memory::hint::{Hint, runs};
@@ -113,6 +115,8 @@ pub struct Keyspace {
     pub lineage: Arc<AtomicU64>,
     /// Where a single node's writes go under `appendonly yes`.
     pub journal: Arc<Journal>,
+    /// Whether keys are coming from another server.
+    pub import: Arc<Import>,
     /// Which database it is.
     pub number: u32,
     databases: Databases<Keyspace>,
@@ -187,6 +191,7 @@ impl Keyspace {
             libraries: Arc::default(),
             lineage: Arc::default(),
             journal: Arc::default(),
+            import: Arc::default(),
             number: 0,
             databases: Databases::default(),
         }

@@ -1,0 +1,163 @@
+//! The state of a shard's import from another server: whether one is under way, and how far each source has come.
+//!
+//! It is replicated state, shared by all databases of the shard. It lives here because every write asks it under its slots' locks.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
+use slotcast_base::time::Millis;
+
+/// Where an import stands. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ImportState {
+    /// There has been none, or it was aborted.
+    #[default]
+    None = 0,
+    /// It takes batches, and other writes are refused.
+    Open = 1,
+    /// The keys may differ from the source's. It can only be aborted, and other writes are still refused.
+    Broken = 2,
+    /// The shard has kept the keys and takes writes again.
+    Ended = 3,
+}
+
+impl ImportState {
+    /// As replies spell it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Open => "open",
+            Self::Broken => "broken",
+            Self::Ended => "ended",
+        }
+    }
+
+    /// Whether the keys are the import's alone.
+    pub fn is_active(self) -> bool {
+        matches!(self, Self::Open | Self::Broken)
+    }
+}
+
+/// What the last batch of a source has said. Only the position decides anything.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceProgress {
+    /// Opaque to the server.
+    pub position: Vec<u8>,
+    /// The first copy is complete.
+    pub is_following: bool,
+    /// How much of the first copy has come, in the importer's unit.
+    pub done: u64,
+    /// Of how much; 0: unknown.
+    pub total: u64,
+    /// How far the importer was behind the source.
+    pub lag: Millis,
+    /// When the batch was applied, by the log's clock.
+    pub applied_at: Millis,
+}
+
+impl SourceProgress {
+    /// As requests and replies spell it.
+    pub fn phase(&self) -> &'static str {
+        if self.is_following { "following" } else { "copying" }
+    }
+}
+
+/// All that a shard knows of its import.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImportStatus {
+    /// Where it stands.
+    pub state: ImportState,
+    /// Fences off the tools of earlier imports.
+    pub id: String,
+    /// Why it is broken.
+    pub error: String,
+    /// By name.
+    pub sources: BTreeMap<Vec<u8>, SourceProgress>,
+    /// The names of the function libraries from before it began, which an abort keeps.
+    pub own_libraries: Vec<Vec<u8>>,
+}
+
+impl ImportStatus {
+    /// As snapshots and journals hold it; `None`: there is nothing to hold.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        let mut out = (self.state != ImportState::None).then(|| vec![self.state as u8])?;
+        put_short_bytes(&mut out, self.id.as_bytes());
+        put_short_bytes(&mut out, self.error.as_bytes());
+        put_short(&mut out, self.sources.len() as u64);
+        for (name, source) in &self.sources {
+            put_short_bytes(&mut out, name);
+            put_short_bytes(&mut out, &source.position);
+            let numbers =
+                [source.is_following.into(), source.done, source.total, source.lag, source.applied_at];
+            numbers.into_iter().for_each(|number| put_short(&mut out, number));
+        }
+        put_short(&mut out, self.own_libraries.len() as u64);
+        self.own_libraries.iter().for_each(|name| put_short_bytes(&mut out, name));
+        Some(out)
+    }
+
+    /// The reverse. No bytes stand for no import.
+    pub fn decode(mut bytes: &[u8]) -> Result<Self, Malformed> {
+        let from = &mut bytes;
+        let state = match take(from) {
+            Err(Malformed) => return Ok(Self::default()),
+            Ok([1]) => ImportState::Open,
+            Ok([2]) => ImportState::Broken,
+            Ok([3]) => ImportState::Ended,
+            Ok(_) => return Err(Malformed),
+        };
+        let mut text = || String::from_utf8(read_short_bytes(from)?.to_vec()).map_err(|_| Malformed);
+        let mut status = Self { state, id: text()?, error: text()?, ..Self::default() };
+        for _ in 0..read_short(from)? {
+            let name = read_short_bytes(from)?.to_vec();
+            let source = SourceProgress {
+                position: read_short_bytes(from)?.to_vec(),
+                is_following: read_short(from)? != 0,
+                done: read_short(from)?,
+                total: read_short(from)?,
+                lag: read_short(from)?,
+                applied_at: read_short(from)?,
+            };
+            status.sources.insert(name, source);
+        }
+        for _ in 0..read_short(from)? {
+            status.own_libraries.push(read_short_bytes(from)?.to_vec());
+        }
+        from.is_empty().then_some(status).ok_or(Malformed)
+    }
+}
+
+/// A shard's [`ImportStatus`], for any thread.
+#[derive(Default)]
+pub struct Import {
+    is_active: AtomicBool,
+    status: Mutex<ImportStatus>,
+    serial: Mutex<()>,
+}
+
+impl Import {
+    /// Whether one is open or broken. It changes only while all slots are locked, or by a snapshot.
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Acquire)
+    }
+
+    /// A copy. It waits for no batch.
+    pub fn status(&self) -> ImportStatus {
+        self.status.lock().clone()
+    }
+
+    /// Replaces the status.
+    pub fn set(&self, status: ImportStatus) {
+        let mut current = self.status.lock();
+        self.is_active.store(status.state.is_active(), Ordering::Release);
+        *current = status;
+    }
+
+    /// Held for all of an IMPORT request, and taken before any slot: on a single node two connections may send the same batch.
+    pub fn serialize(&self) -> MutexGuard<'_, ()> {
+        slotcast_event_loop::wait_for_lock(|| self.serial.lock())
+    }
+}
