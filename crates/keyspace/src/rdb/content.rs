@@ -4,10 +4,12 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use crate::rdb::dialect::Dialect;
 use crate::rdb::payload::dump_in;
 use crate::rdb::source::Source;
+use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::rdb::value::read_value;
 use crate::types::value::{Value, ValueRef};
@@ -19,6 +21,7 @@ const READ_BYTES: usize = 256 << 10;
 pub struct Place {
     pub(super) kind: u8,
     pub(super) version: u16,
+    pub(super) templates: Arc<Templates>,
     pub(super) bytes: Range<u64>,
     /// The elements of all parts but the last.
     pub(super) earlier: usize,
@@ -33,7 +36,7 @@ impl Place {
 
     /// All of the value at once.
     pub(super) fn whole(&self, file: &File) -> Result<Value, Unfit> {
-        read_value(self.kind, self.version, &mut Source::new(&mut self.open(file), u64::MAX))
+        read_value(self.kind, self.version, &self.templates, &mut Source::new(&mut self.open(file), u64::MAX))
     }
 }
 
@@ -108,6 +111,7 @@ impl Content<'_> {
             let read = read_value(
                 place.kind,
                 place.version,
+                &place.templates,
                 &mut Source::in_parts(&mut place.open(file), take_part),
             );
             read.map_err(|why| failure.unwrap_or_else(|| why.into()))?;

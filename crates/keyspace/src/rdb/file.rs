@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufReader, Read};
+use std::sync::Arc;
 
 use slotcast_base::time::Millis;
 use slotcast_base::version::NEWEST;
@@ -11,13 +12,15 @@ use crate::rdb::checksum::Summed;
 use crate::rdb::content::{Content, Place, elements};
 use crate::rdb::payload::{FUNCTIONS, VERSION, is_known, put_library};
 use crate::rdb::source::{Source, put_length, put_string, read_array, read_length, read_string};
+use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
-use crate::rdb::value::{VALKEY, kind, put_value, put_value_slice, read_value};
+use crate::rdb::value::{REDIS_8_10, VALKEY, kind, put_value, put_value_slice, read_value};
 use crate::reclaim::uses::Past;
 use crate::snapshot::item::Form;
 use crate::types::value::Value;
 
 // What an entry begins with that is no value's type.
+const TEMPLATE: u8 = 242;
 const KEY_REMARKS: u8 = 243;
 const SLOT_SIZES: u8 = 244;
 const MODULE: u8 = 247;
@@ -29,6 +32,13 @@ const DEADLINE: u8 = 252;
 const DEADLINE_SECONDS: u8 = 253;
 const DATABASE: u8 = 254;
 const END: u8 = 255;
+
+// Valkey's meanings of two of these.
+const INLINE_COMMAND: u8 = 242;
+const SLOT_IMPORT: u8 = 243;
+
+/// What a file begins with that Valkey has compressed as a whole. Large values could not be read from it a second time.
+const COMPRESSED: &[u8] = b"VCS";
 
 // The names of remarks: the release that has written a file, and since format 6 its format.
 const RELEASE: &str = "slotcast-ver";
@@ -76,6 +86,7 @@ pub enum Item {
 pub struct Reader<R> {
     from: Summed<BufReader<R>>,
     version: u16,
+    templates: Arc<Templates>,
     database: u64,
     skims: bool,
     is_before_format_6: bool,
@@ -89,11 +100,22 @@ impl<R: Read> Reader<R> {
         let version = head.strip_prefix(b"REDIS").or(head.strip_prefix(b"VALKEY"));
         let version = version.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
         match version {
+            None if head.starts_with(COMPRESSED) => Err(Unfit::new(
+                "Valkey has compressed it as a whole: run CONFIG SET rdbcompression yes there, then SAVE or \
+                 BGREWRITEAOF, and load the result",
+            )),
             None => Err(Unfit::new("it is no RDB file")),
-            Some(version) if !is_known(version) => {
+            Some(version) if !is_known(version, NEWEST) => {
                 Err(Unfit::new(format!("it is of version {version}, which isn't known here")))
             }
-            Some(version) => Ok(Self { from, version, database: 0, skims: false, is_before_format_6: false }),
+            Some(version) => Ok(Self {
+                from,
+                version,
+                templates: Arc::default(),
+                database: 0,
+                skims: false,
+                is_before_format_6: false,
+            }),
         }
     }
 
@@ -144,6 +166,19 @@ impl<R: Read> Reader<R> {
                         skip_module(from)?;
                     }
                 }
+                TEMPLATE if (REDIS_8_10..VALKEY).contains(&self.version) => {
+                    Arc::make_mut(&mut self.templates).read(from)?;
+                }
+                INLINE_COMMAND if self.version > VALKEY => {
+                    return Err(Unfit::new(
+                        "it has commands between its keys: load a file that SAVE has written",
+                    ));
+                }
+                SLOT_IMPORT => {
+                    return Err(Unfit::new(
+                        "Valkey wrote it during a slot migration: try again when that has ended",
+                    ));
+                }
                 END => return self.end(),
                 kind => {
                     let name = read_string(from)?;
@@ -159,15 +194,20 @@ impl<R: Read> Reader<R> {
 
     fn value(&mut self, kind: u8) -> Result<(Value, Option<Place>), Unfit> {
         let (version, start, mut earlier) = (self.version, self.position(), 0);
+        let templates = &self.templates;
         let count = &mut |part: Value| {
             earlier += elements(&part.as_ref());
             Ok(())
         };
         let value = match self.skims {
-            true => read_value(kind, version, &mut Source::in_parts(&mut self.from, count))?,
-            false => read_value(kind, version, &mut Source::new(&mut self.from, u64::MAX))?,
+            true => read_value(kind, version, templates, &mut Source::in_parts(&mut self.from, count))?,
+            false => read_value(kind, version, templates, &mut Source::new(&mut self.from, u64::MAX))?,
         };
-        Ok((value, (earlier > 0).then(|| Place { kind, version, bytes: start..self.position(), earlier })))
+        let bytes = start..self.position();
+        Ok((
+            value,
+            (earlier > 0).then(|| Place { kind, version, templates: templates.clone(), bytes, earlier }),
+        ))
     }
 
     /// Compares the checksum: there is none before version 5, and zero stands for none.

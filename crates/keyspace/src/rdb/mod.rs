@@ -1,6 +1,6 @@
 //! Keys and values as Redis writes them (RDB): what DUMP and RESTORE carry, and what `dump.rdb` consists of.
 //!
-//! Everything is read that Redis up to 8.8 and Valkey up to 9.1 write of our types, and what earlier ones wrote; written is one plain
+//! Everything is read that Redis up to 8.10 and Valkey up to 9.2 write of our types, and what earlier ones wrote; written is one plain
 //! form, which every Redis since 7.0 reads. So a value may come back in another encoding, never with other elements.
 //!
 //! A file may be damaged or made up: no length in it is believed before its bytes are there, and no room is taken
@@ -19,6 +19,7 @@ mod lzf;
 pub mod payload;
 mod source;
 mod stream;
+mod template;
 pub mod unfit;
 pub mod valkey;
 mod value;

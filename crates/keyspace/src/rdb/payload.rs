@@ -3,15 +3,16 @@
 use crate::rdb::checksum::checksum;
 use crate::rdb::dialect::Dialect;
 use crate::rdb::source::{Source, put_length, put_string, put_zeros, read_array, read_string};
+use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
-use crate::rdb::value::{REDIS_8_8, VALKEY, VALKEY_HASH, kind, put_valkey_fields, put_value, read_value};
+use crate::rdb::value::{
+    REDIS_8_8, REDIS_8_10, VALKEY, VALKEY_9_2, VALKEY_HASH, kind, put_valkey_fields, put_value, read_value,
+};
 use crate::types::hash::Hash;
 use crate::types::value::{Value, ValueRef};
 
 /// The version that is written: Redis 7.0's, which all later ones read.
 pub const VERSION: u16 = 10;
-/// The newest versions that are read: Redis's up to 8.8, Valkey's up to 9.1.
-const KNOWN: [std::ops::RangeInclusive<u16>; 2] = [1..=REDIS_8_8, 80..=80];
 
 /// What the text of a library of functions begins with, here as in a file.
 pub const FUNCTIONS: u8 = 245;
@@ -20,9 +21,14 @@ pub const FUNCTIONS: u8 = 245;
 /// restored on every copy at once; a larger value is refused.
 const MAX_UNPACKED: u64 = 1 << 30;
 
-/// Whether what has this version is read.
-pub fn is_known(version: u16) -> bool {
-    KNOWN.iter().any(|versions| versions.contains(&version))
+/// Whether what has this version is read under these [rules](slotcast_base::version).
+pub(super) fn is_known(version: u16, rules: u16) -> bool {
+    match version {
+        1..REDIS_8_8 | VALKEY => true,
+        REDIS_8_8 => rules >= 3,
+        REDIS_8_10 | VALKEY_9_2 => rules >= 6,
+        _ => false,
+    }
 }
 
 /// Why a payload is not restored.
@@ -106,7 +112,9 @@ fn opened(payload: &[u8], rules: u16) -> Result<(&[u8], u16), Refused> {
     let (summed, sum) = payload.split_last_chunk().ok_or(Refused::Foreign)?;
     let (value, version) = summed.split_last_chunk().ok_or(Refused::Foreign)?;
     let (sum, version) = (u64::from_le_bytes(*sum), u16::from_le_bytes(*version));
-    if !is_known(version) || (version == REDIS_8_8 && rules < 3) || sum != checksum(summed) {
+    // Zero stands for no checksum. Redis sends such payloads to its replicas.
+    let is_intact = || (sum == 0 && rules >= 6) || sum == checksum(summed);
+    if !is_known(version, rules) || !is_intact() {
         return Err(Refused::Foreign);
     }
     Ok((value, version))
@@ -116,7 +124,7 @@ fn opened(payload: &[u8], rules: u16) -> Result<(&[u8], u16), Refused> {
 fn read(mut from: &[u8], version: u16) -> Result<Value, Unfit> {
     let from = &mut Source::new(&mut from, MAX_UNPACKED);
     let [kind] = read_array(from)?;
-    match read_value(kind, version, from)? {
+    match read_value(kind, version, &Templates::default(), from)? {
         value if value.is_spent() => Err(Unfit::new("it is empty")),
         value => Ok(value),
     }
@@ -229,7 +237,7 @@ mod tests {
         }
 
         #[test]
-        fn nonsense_of_any_type_is_refused(kind in 0..30u8, bytes: Vec<u8>, version in prop_oneof![Just(REDIS_8_8), Just(80)]) {
+        fn nonsense_of_any_type_is_refused(kind in 0..34u8, bytes: Vec<u8>, version in prop_oneof![Just(REDIS_8_8), Just(REDIS_8_10), Just(VALKEY), Just(VALKEY_9_2)]) {
             let _ = read(&[&[kind], &bytes[..]].concat(), version);
         }
     }
@@ -267,10 +275,23 @@ mod tests {
     }
 
     #[test]
+    fn what_older_replicas_refuse_is_taken_only_by_the_rules_of_format_6() {
+        let unsummed = b"\x00\x01v\x0a\x00\0\0\0\0\0\0\0\0".to_vec();
+        let string = || b"\x00\x01v".to_vec();
+        for payload in [unsummed, sealed(string(), REDIS_8_10), sealed(string(), VALKEY_9_2)] {
+            assert_eq!(parts(&restore(&payload, 6).unwrap()), [(b"v".to_vec(), Vec::new())]);
+            assert_eq!(restore(&payload, 5).unwrap_err(), Refused::Foreign);
+        }
+        for version in [0, REDIS_8_10 + 1, VALKEY_9_2 + 1] {
+            assert_eq!(restore(&sealed(string(), version), NEWEST).unwrap_err(), Refused::Foreign);
+        }
+    }
+
+    #[test]
     fn a_payload_has_a_version_and_a_checksum() {
         // As redis-server 7.0 gives it.
         assert_eq!(dump(ValueRef::Bytes(b"10")), b"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb");
-        assert_eq!(restore(b"\x00\xc0\n\x0e\x00\0\0\0\0\0\0\0\0", NEWEST).unwrap_err(), Refused::Foreign);
+        assert_eq!(restore(b"\x00\xc0\n\x0e\x00\x01\0\0\0\0\0\0\0", NEWEST).unwrap_err(), Refused::Foreign);
         assert_eq!(restore(b"", NEWEST).unwrap_err(), Refused::Foreign);
         assert_eq!(read(b"\x01\0", VERSION).unwrap_err(), Unfit::new("it is empty"));
     }

@@ -9,6 +9,7 @@ use crate::rdb::source::{
     Source, put_length, put_string, read_array, read_bytes, read_length, read_string, read_string_value,
 };
 use crate::rdb::stream::{put_stream, put_stream_slice, read_stream};
+use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::types::collection::Collection;
 use crate::types::hash::{Hash, MAX_DEADLINE};
@@ -21,9 +22,18 @@ use crate::types::value::{Typed, Value, ValueRef};
 pub const VALKEY: u16 = 80;
 /// The version of Redis 8.8.
 pub const REDIS_8_8: u16 = 14;
+/// That of Redis 8.10.
+pub const REDIS_8_10: u16 = 15;
+/// That of Valkey 9.2.
+pub const VALKEY_9_2: u16 = 81;
 
 /// The value behind its type's number. `version`: of the format, since Redis and Valkey use some numbers for different things.
-pub fn read_value(kind: u8, version: u16, from: &mut Source<'_>) -> Result<Value, Unfit> {
+pub fn read_value(
+    kind: u8,
+    version: u16,
+    templates: &Templates,
+    from: &mut Source<'_>,
+) -> Result<Value, Unfit> {
     Ok(match kind {
         0 => Value::Bytes(read_string_value(from)?),
         1 => read_each(from, |from, list: &mut List| {
@@ -71,15 +81,19 @@ pub fn read_value(kind: u8, version: u16, from: &mut Source<'_>) -> Result<Value
             }
             dated_hash(&read_listpack(&read_string(from)?)?)?
         }
-        27 if version == REDIS_8_8 => read_stream(kind, from)?.into_value(),
-        28 if version == REDIS_8_8 => return Err(Unfit::new("it is an array, a type that slotcast lacks")),
-        6 | 7 => return Err(Unfit::new("it is of a module's type")),
-        _ => {
-            return Err(Unfit::new(format!(
-                "it is of type {kind} of version {version}, which isn't known here"
-            )));
-        }
+        27 if (REDIS_8_8..VALKEY).contains(&version) => read_stream(kind, from)?.into_value(),
+        29..=32 if (REDIS_8_10..VALKEY).contains(&version) => templates.read_hash(kind, from)?.into_value(),
+        _ => return Err(unsupported(kind, version)),
     })
+}
+
+fn unsupported(kind: u8, version: u16) -> Unfit {
+    match (kind, version) {
+        (6 | 7, _) => Unfit::new("it is of a module's type"),
+        (23, VALKEY_9_2..) => Unfit::new("it is a path hash, a type that slotcast lacks"),
+        (28, REDIS_8_8..VALKEY) => Unfit::new("it is an array, a type that slotcast lacks"),
+        _ => Unfit::new(format!("it is of type {kind} of version {version}, which isn't known here")),
+    }
 }
 
 /// A value of as many parts as the number in front of them says.
