@@ -1,0 +1,32 @@
+"""What a side holds, read by ordinary commands: a comparison that owes nothing to `--verify`."""
+
+from typing import Any
+
+from harness import Side
+
+READS = {"string": ["GET"], "list": ["LRANGE", 0, -1], "set": ["SMEMBERS"], "hash": ["HGETALL"],
+         "zset": ["ZRANGE", 0, -1, "WITHSCORES"], "stream": ["XRANGE", "-", "+"]}
+
+
+def contents(side: Side, db: int = 0) -> dict[str, tuple[str, Any, int]]:
+    """Type, value and deadline of each key. Keys must be text. Consumer groups and the deadlines of fields are not read."""
+
+    def call(*words: object) -> Any:
+        return side.call(*words, db=db) if db else side.call(*words)
+
+    found = {}
+    for key in call("KEYS", "*") if db else {key for master in side.masters() for key in master.call("KEYS", "*")}:
+        if (kind := call("TYPE", key)) == "none":
+            continue
+        value = call(READS[kind][0], key, *READS[kind][1:])
+        if kind in ("hash", "zset"):
+            value = dict(zip(value[::2], map(float if kind == "zset" else str, value[1::2])))
+        found[key] = (kind, sorted(value) if kind == "set" else value, call("PEXPIRETIME", key))
+    return found
+
+
+def assert_same(source: Side, target: Side, db: int = 0) -> None:
+    expected, found = contents(source, db), contents(target, db)
+    differing = sorted(key for key in expected | found if expected.get(key) != found.get(key))
+    shown = "".join(f"\n{key}: {expected.get(key)!s:.300} at the source, {found.get(key)!s:.300} at the target" for key in differing[:5])
+    assert not differing, f"{len(differing)} keys differ:{shown}"

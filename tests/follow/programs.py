@@ -1,0 +1,34 @@
+"""Where the servers' binaries are."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from clusters import ROOT
+from valkey import find_valkey
+
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+SLOTCAST = os.path.abspath(os.environ.get("SLOTCAST_BINARY", TARGET / "ci/slotcast"))
+REDIS_8 = TARGET / "redis8/bin/redis-server"
+INSTALL_S = 300
+
+
+class Skipped(Exception):
+    """This machine cannot run the test; the text says why."""
+
+
+def install() -> None:
+    """Before tests run side by side."""
+    find_valkey()
+    if not REDIS_8.exists() and shutil.which("micromamba"):
+        words = ["micromamba", "create", "-q", "-y", "-p", str(REDIS_8.parents[1]), "-c", "conda-forge", "redis-server=8.8"]
+        subprocess.run(words, check=False, timeout=INSTALL_S)
+
+
+def binary(kind: str) -> str:
+    """Of "slotcast", "redis7" (the system's redis-server), "redis8" or "valkey"."""
+    found = find_valkey() if kind == "valkey" else {"slotcast": SLOTCAST, "redis7": "redis-server", "redis8": REDIS_8}[kind]
+    if not found or not shutil.which(found):
+        raise Skipped(f"{kind} is not installed" + (", which takes micromamba" if kind == "redis8" else ""))
+    return str(found)
