@@ -3,4 +3,5 @@
 
 pub mod cli;
 pub mod client;
+pub mod follow;
 pub mod import;

@@ -1,0 +1,7 @@
+//! `slotcast follow`: copies a running Redis or Valkey, and then follows its writes.
+//!
+//! The tool keeps nothing that matters. Each shard of the target records, with every batch, how far it has come: see [`target`].
+
+mod leaders;
+pub mod shards;
+pub mod target;
