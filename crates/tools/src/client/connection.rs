@@ -18,9 +18,21 @@ use crate::client::target::{Address, Target};
 pub const PATIENCE: Duration = Duration::from_secs(20);
 const READ_BYTES: usize = 64 << 10;
 
-trait Stream: Read + Write + Send {}
+trait Stream: Read + Write + Send {
+    fn socket(&self) -> &TcpStream;
+}
 
-impl<T: Read + Write + Send> Stream for T {}
+impl Stream for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Stream for StreamOwned<ClientConnection, TcpStream> {
+    fn socket(&self) -> &TcpStream {
+        &self.sock
+    }
+}
 
 /// A connection that answers in order. As a [`Read`] it gives the bytes behind the last reply.
 pub struct Connection {
@@ -64,6 +76,11 @@ impl Connection {
             Err(error) if error.contains("without any password configured") => Ok(()),
             reply => reply.map(drop),
         }
+    }
+
+    /// Changes the longest wait for further bytes.
+    pub fn set_patience(&mut self, patience: Duration) -> Result<(), String> {
+        self.stream.socket().set_read_timeout(Some(patience)).map_err(explain)
     }
 
     /// Sends bytes as they are.

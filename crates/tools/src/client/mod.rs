@@ -7,5 +7,6 @@ pub mod failure;
 pub mod large;
 pub mod nodes;
 pub mod reply;
+pub mod sentinel;
 pub mod target;
 mod tls;

@@ -2,6 +2,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use redis_protocol::resp2::types::OwnedFrame;
@@ -10,6 +11,7 @@ use slotcast_wire::slot::SLOTS;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::Failure;
 use crate::client::reply::{bytes, elements, field, printable, setting};
+use crate::client::sentinel;
 use crate::client::target::{Address, Target};
 
 /// How long after its first failure something is tried again, for a failover or a move to end.
@@ -26,12 +28,7 @@ pub fn slot_map(reply: &OwnedFrame, asked: &Address) -> SlotMap {
         let [OwnedFrame::Integer(first), OwnedFrame::Integer(last), master, ..] = elements(range) else {
             return None;
         };
-        let [host, OwnedFrame::Integer(port), ..] = elements(master) else { return None };
-        let host = match bytes(host) {
-            b"" | b"?" => asked.host.clone(),
-            host => printable(host).into(),
-        };
-        let master = Address { host, port: u16::try_from(*port).ok()? };
+        let master = listed_node(master, asked)?;
         slots.get_mut(usize::try_from(*first).ok()?..=usize::try_from(*last).ok()?)?.fill(Some(master));
         Some(())
     };
@@ -40,21 +37,27 @@ pub fn slot_map(reply: &OwnedFrame, asked: &Address) -> SlotMap {
     slots
 }
 
+/// The masters and replicas in the same reply, once for each of their ranges.
+pub fn listed_nodes(reply: &OwnedFrame, asked: &Address) -> Vec<Address> {
+    elements(reply).iter().flat_map(elements).filter_map(|node| listed_node(node, asked)).collect()
+}
+
+fn listed_node(node: &OwnedFrame, asked: &Address) -> Option<Address> {
+    let [host, OwnedFrame::Integer(port), ..] = elements(node) else { return None };
+    let host = match bytes(host) {
+        b"" | b"?" => asked.host.clone(),
+        host => printable(host).into(),
+    };
+    Some(Address { host, port: u16::try_from(*port).ok()? })
+}
+
 /// Whether an error says that a server is not part of a cluster, or not at this port.
 pub fn is_no_cluster(error: &str) -> bool {
     error.contains("cluster support disabled")
 }
 
-/// The master that a Sentinel names, if it has just one.
-fn sentinel_master(node: &mut Connection) -> Option<Address> {
-    let reply = node.command(&["SENTINEL", "MASTERS"]).ok()?;
-    let [master] = elements(&reply) else { return None };
-    let value = |name: &[u8]| {
-        let pair = elements(master).chunks_exact(2).find(|pair| bytes(&pair[0]) == name)?;
-        Some(printable(bytes(&pair[1])))
-    };
-    Some(Address { host: value(b"ip")?.into(), port: value(b"port")?.parse().ok()? })
-}
+/// Finds the master of a server that is no cluster.
+pub type Finder = Arc<dyn Fn() -> Result<Address, String> + Send + Sync>;
 
 /// All nodes that a target leads to.
 pub struct Nodes {
@@ -69,6 +72,8 @@ pub struct Nodes {
     open: BTreeMap<Address, Connection>,
     patience: Duration,
     retry_for: Duration,
+    /// Asked instead of the seeds.
+    finder: Option<Finder>,
 }
 
 impl Nodes {
@@ -80,6 +85,29 @@ impl Nodes {
             nodes.seeds.extend(nodes.others());
         }
         Ok(nodes)
+    }
+
+    /// The one master that the finder names, now and after each failure.
+    pub fn found_by(target: Target, finder: Finder) -> Result<Self, String> {
+        Ok(Self {
+            entry: finder()?,
+            finder: Some(finder),
+            retry_for: RETRY_FOR,
+            ..Self::only(target, PATIENCE)
+        })
+    }
+
+    /// The same nodes without the connections, for another thread.
+    pub fn duplicate(&self) -> Self {
+        Self {
+            target: self.target.clone(),
+            seeds: self.seeds.clone(),
+            entry: self.entry.clone(),
+            slots: self.slots.clone(),
+            open: BTreeMap::new(),
+            finder: self.finder.clone(),
+            ..*self
+        }
     }
 
     /// The other nodes that are up. CLUSTER SLOTS names only masters, and a cluster with one shard has no second one.
@@ -105,6 +133,7 @@ impl Nodes {
             open: BTreeMap::new(),
             patience,
             retry_for: Duration::ZERO,
+            finder: None,
         }
     }
 
@@ -211,6 +240,10 @@ impl Nodes {
 
     /// Asks again who serves what: the one that was asked first, or another that was known.
     pub fn refresh(&mut self) -> Result<(), String> {
+        if let Some(finder) = &self.finder {
+            self.entry = finder()?;
+            return Ok(());
+        }
         let mut addresses = self.seeds.clone();
         addresses.extend(self.masters().into_iter().filter(|master| !self.seeds.contains(master)));
         let mut why = String::new();
@@ -237,7 +270,7 @@ impl Nodes {
             Ok(reply) => Ok((address.clone(), slot_map(&reply, address))),
             Err(error) if is_no_cluster(&error) => Ok((address.clone(), Vec::new())),
             Err(error) if error.contains("unknown command") => {
-                Ok((sentinel_master(node).ok_or(error)?, Vec::new()))
+                Ok((sentinel::only_master(node).ok_or(error)?, Vec::new()))
             }
             Err(error) => Err(error),
         }

@@ -71,6 +71,23 @@ pub fn field(reply: &OwnedFrame, name: &str) -> Option<String> {
     Some(printable(value.as_bytes()))
 }
 
+/// The same, if it is a number and not negative.
+pub fn number(reply: &OwnedFrame, name: &str) -> Option<u64> {
+    field(reply, name)?.parse().ok()
+}
+
+/// The lines of INFO whose names have this prefix: the rest of each name, and the value.
+pub fn lines(reply: &OwnedFrame, prefix: &str) -> Vec<(String, String)> {
+    let text = String::from_utf8_lossy(bytes(reply));
+    let found = text.lines().filter_map(|line| line.strip_prefix(prefix)?.split_once(':'));
+    found.map(|(name, value)| (printable(name.as_bytes()), printable(value.as_bytes()))).collect()
+}
+
+/// One part of a value such as `keys=3,expires=0`.
+pub fn part<T: std::str::FromStr>(value: &str, name: &str) -> Option<T> {
+    value.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))?.parse().ok()
+}
+
 /// The value in the reply to a CONFIG GET of one setting.
 pub fn setting<T: std::str::FromStr>(reply: &OwnedFrame) -> Option<T> {
     printable(bytes(elements(reply).get(1)?)).parse().ok()

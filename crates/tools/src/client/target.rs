@@ -66,7 +66,11 @@ impl Target {
         Self::parse(url, credentials)
     }
 
-    fn parse(url: &str, Credentials { mut user, mut password, tls }: Credentials) -> Result<Self, String> {
+    /// The same without `REDISCLI_AUTH`, for a second server, which must not get the password of the first.
+    pub fn parse(
+        url: &str,
+        Credentials { mut user, mut password, tls }: Credentials,
+    ) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("redis", url));
         let is_secure = match scheme.to_ascii_lowercase().as_str() {
             "redis" | "valkey" => false,

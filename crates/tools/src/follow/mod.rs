@@ -2,6 +2,9 @@
 //!
 //! The tool keeps nothing that matters. Each shard of the target records, with every batch, how far it has come: see [`target`].
 
+pub mod history;
 mod leaders;
+pub mod progress;
 pub mod shards;
+pub mod source;
 pub mod target;
