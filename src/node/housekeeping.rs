@@ -50,6 +50,7 @@ pub async fn keep(server: Arc<Server>) {
         note_listeners(&server);
         vouching.look(&server);
         stalls.look(&server);
+        server.context.imports(); // Begins to time a new one.
         note_leaderless(&server.context, begun - std::mem::replace(&mut looked, begun));
         server.close_largest_clients();
         if clients_seen.elapsed() >= CLIENT_INTERVAL {

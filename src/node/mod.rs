@@ -350,6 +350,7 @@ impl Rooms {
             tracked: self.invalidation.table().clone(),
             saves: Saves::new(clock.now()),
             rewrites: Saves::new(clock.now()),
+            import_watch: Default::default(),
             keyspaces: hosted.keyspaces.clone(),
             groups: hosted.groups.clone(),
             rings: self.rings.clone(),

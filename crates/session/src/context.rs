@@ -15,6 +15,7 @@ use slotcast_net::bus::roster::Roster;
 use slotcast_raft::group::Group;
 use slotcast_topology::PortKind;
 use slotcast_topology::gathering::Gathering;
+use slotcast_topology::health::import::Imports;
 use slotcast_topology::view::View;
 use slotcast_tracking::ring::Ring;
 use slotcast_tracking::rings::Rings;
@@ -25,6 +26,7 @@ use crate::pubsub::registry::Registry;
 use crate::sampling::Samples;
 use crate::sampling::large::{Keyspaces, Survey};
 use crate::shared::clients::{Client, Clients};
+use crate::shared::imports::ImportWatch;
 use crate::shared::outage::Outage;
 use crate::shared::proposed::{Proposed, Takeover};
 use crate::shared::saves::Saves;
@@ -58,6 +60,8 @@ pub struct Context {
     pub saves: Saves,
     /// Rewrites of a single node's append-only log.
     pub rewrites: Saves,
+    /// See [`Context::imports`].
+    pub import_watch: ImportWatch,
     /// The keyspaces of the shards with a copy here; in single-node mode one, of shard 1, with
     /// its databases.
     pub keyspaces: Arc<ArcSwap<BTreeMap<GroupId, Arc<Keyspace>>>>,
@@ -97,6 +101,26 @@ impl Context {
         let of_log =
             |view: Arc<View>| self.groups.load().get(&view.topology.slots.owner(slot)?)?.clock()?.now();
         self.view().and_then(of_log).map_or_else(|| self.clock.machine(), |time| time.millis())
+    }
+
+    /// The open and broken imports into the replicas here. One without a batch is timed from the first call that finds it.
+    pub fn imports(&self) -> Imports {
+        let (keyspaces, groups) = (self.keyspaces.load(), self.groups.load());
+        let active = keyspaces.iter().filter(|(_, keyspace)| keyspace.import.is_active());
+        let shards = active.map(|(shard, keyspace)| {
+            let time = groups.get(shard).and_then(|group| group.clock()?.now());
+            (
+                *shard,
+                keyspace.import.status(),
+                time.map_or_else(|| self.clock.machine(), |time| time.millis()),
+            )
+        });
+        self.import_watch.look(shards, self.clock.now())
+    }
+
+    /// Whether there is any.
+    pub fn is_importing(&self) -> bool {
+        self.keyspaces.load().values().any(|keyspace| keyspace.import.is_active())
     }
 
     /// Whether clients at this port are told that there is a cluster.

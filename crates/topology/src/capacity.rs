@@ -26,6 +26,8 @@ pub struct Sizes {
     pub unknown_nodes: BTreeSet<NodeId>,
     /// Shards that no leader has reported. Their replicas may still be loading, so they go to no node with a limit.
     pub unknown_shards: BTreeSet<GroupId>,
+    /// An import is filling the shards, which have to keep their slots until it ends.
+    pub is_importing: bool,
 }
 
 /// A node's `maxmemory`.

@@ -65,7 +65,8 @@ fn decide(
     if !shards.is_empty() {
         return Some(Change::Arrange(Arrangement { since, shards, now, ..Arrangement::default() }));
     }
-    let arrangement = if topology.migrations.open.is_empty() { case.divided() } else { None };
+    let may_move_slots = topology.migrations.open.is_empty() && !sizes.is_importing;
+    let arrangement = if may_move_slots { case.divided() } else { None };
     if let Some(arrangement) = arrangement {
         return Some(Change::Arrange(Arrangement { since, now, ..arrangement }));
     }
@@ -310,6 +311,9 @@ pub fn plan(topology: &Topology, silent: &BTreeSet<NodeId>, sizes: &Sizes) -> Ve
             Wait::Slots => "slots wait for room in other shards",
         };
         steps.extend(shards.iter().map(|shard| format!("shard {}: {what} (maxmemory)", shard.0)));
+    }
+    if sizes.is_importing && forecast.topology.slots != topology.slots {
+        steps.push("slots wait until the import has ended".to_owned());
     }
     steps
 }

@@ -92,7 +92,10 @@ pub async fn help_to_expire(server: Arc<Server>, behind: Arc<Notify>) {
         behind.notified().await;
         let mut has_more = true;
         while std::mem::take(&mut has_more) && !server.context.is_paused() {
-            for shard in server.shards.load_full().values().flat_map(Shard::databases) {
+            let shards = server.shards.load_full();
+            for shard in
+                shards.values().filter(|shard| !shard.keyspace.import.is_active()).flat_map(Shard::databases)
+            {
                 let due = lapsed(&shard.keyspace, shard.stamp.now(), 4 * EXPIRED_AT_ONCE);
                 shard.reclaim(&due.keys, &[]);
                 has_more |= due.has_more;
@@ -166,7 +169,8 @@ impl Reclaimer {
         let mut before = std::mem::take(&mut self.led);
         for shard in replicas.shards.values().flat_map(Shard::databases) {
             let database = (shard.id, shard.keyspace.number);
-            if !leads(shard) {
+            // During an import only the source removes keys: one that has expired here may have been renewed there.
+            if !leads(shard) || shard.keyspace.import.is_active() {
                 shard.keyspace.deadlines.stop();
                 continue;
             }

@@ -76,6 +76,9 @@ const STOPPING: &str = "this node is stopping";
 /// What a taker says to a giver whose log has lost a transfer.
 const FORGOTTEN: &str =
     "the source shard was recovered from a replica that had missed a part of this migration";
+/// Why a migration fails that was asked for just as an import began. Left open, it would hold up backups and the import's other shards.
+/// The planner asks again for its own when the import has ended.
+const IMPORTING: &str = "slots do not move during an import";
 
 /// Carries migrations out whose giver this node leads, and takes what others bring; for ever.
 pub async fn migrate(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
@@ -163,6 +166,9 @@ impl Giver<'_> {
         if migration.state == State::Cancelled {
             return self.end(&giver, migration, "").await;
         }
+        if giver.keyspace.import.is_active() {
+            return self.end(&giver, migration, IMPORTING).await;
+        }
         // The topology may lag behind: what the shard itself has given is another's.
         let slots = each(&migration.slots).filter(|slot| is_here(slot) && giver.ownership.serves(*slot));
         let slots: Slots = slots.collect();
@@ -171,6 +177,7 @@ impl Giver<'_> {
         }
         match self.bring(&giver, migration, slots.clone()).await {
             Err(why) if why == FORGOTTEN => self.start_over(&giver, migration, &slots).await?,
+            Err(why) if why == IMPORTING => self.end(&giver, migration, IMPORTING).await?,
             Err(why) => return Err(why),
             Ok(()) => (self.since, self.at_once) = (None, (self.at_once * 2).min(AT_ONCE)),
         }
@@ -482,6 +489,9 @@ impl Taker {
             if comes_again(&shard, id, &step) {
                 return Err(FORGOTTEN.into());
             }
+        }
+        if shard.keyspace.import.is_active() && !matches!(step, TransferStep::Refuse) {
+            return Err(IMPORTING.into());
         }
         if shard.due_shift().is_some() && !matches!(step, TransferStep::Refuse) {
             return Err(format!("the time of {} is about to be put right", shard.id));

@@ -138,7 +138,8 @@ impl Examiner {
             standing,
             durability: context.config.matching(&["durability"]).pop().map(|(_, setting)| setting),
             maxmemory: limit,
-            evicts: evicts(context),
+            evicts: evicts(context) && !context.is_importing(),
+            imports: context.imports(),
             replica_bytes,
             settings: Some(self.settings.make(context, &self.bus)),
         }

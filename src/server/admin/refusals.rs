@@ -78,12 +78,12 @@ impl Refusals {
     }
 }
 
-/// Whether the policy lets none of the node's keys go, so that writes are refused at `maxmemory`.
+/// Whether the policy, or an import, lets none of the node's keys go, so that writes are refused at `maxmemory`.
 pub fn evicts_nothing(context: &Context) -> bool {
     let Some(policy) = policy(context.config.live().maxmemory_policy) else { return true };
     let keyspaces = context.keyspaces.load();
     keyspaces
         .values()
         .flat_map(|first| first.databases())
-        .all(|keyspace| policy.allows(keyspace.usage()) == 0)
+        .all(|keyspace| keyspace.import.is_active() || policy.allows(keyspace.usage()) == 0)
 }

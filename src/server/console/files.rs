@@ -16,6 +16,7 @@ pub fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/console.js" => (SCRIPT, include_str!("page/console.js")),
         "/console/charts.js" => (SCRIPT, include_str!("page/charts.js")),
         "/console/cluster.js" => (SCRIPT, include_str!("page/cluster.js")),
+        "/console/import.js" => (SCRIPT, include_str!("page/import.js")),
         "/console/plot.js" => (SCRIPT, include_str!("page/plot.js")),
         "/console/tables.js" => (SCRIPT, include_str!("page/tables.js")),
         "/console/text.js" => (SCRIPT, include_str!("page/text.js")),

@@ -1,6 +1,7 @@
 //! How a single node is, in the form of CLUSTER HEALTH, which only a cluster has.
 
 use slotcast_session::context::Context;
+use slotcast_topology::health::import::Progress;
 use slotcast_topology::health::{Health, State};
 
 use crate::server::admin::refusals::evicts_nothing;
@@ -17,7 +18,13 @@ pub fn of_single_node(context: &Context) -> Health {
         ));
     }
     let is_full = live.maxmemory > 0 && context.used_memory() >= live.maxmemory / 100 * NEARLY_FULL_PERCENT;
-    if is_full && evicts_nothing(context) {
+    let import = Progress::of_all(context.imports().into_values());
+    if is_full && import.is_some() {
+        sentences.push(
+            "The keys take all or nearly all of maxmemory, and an import evicts none. Raise maxmemory."
+                .to_owned(),
+        );
+    } else if is_full && evicts_nothing(context) {
         sentences.push(
             "The keys take all or nearly all of maxmemory, where writes are refused. Raise maxmemory or set a \
              maxmemory-policy, with CONFIG SET."
@@ -33,5 +40,7 @@ pub fn of_single_node(context: &Context) -> Health {
                 .to_owned(),
         );
     }
-    Health { state: if sentences.is_empty() { State::Good } else { State::Degraded }, sentences }
+    let is_good = sentences.is_empty() && !import.as_ref().is_some_and(Progress::needs_operator);
+    sentences.extend(import.as_ref().map(Progress::sentence));
+    Health { state: if is_good { State::Good } else { State::Degraded }, sentences, import }
 }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_session::context::Context;
 use slotcast_topology::Shard;
+use slotcast_topology::health::import::Progress;
 use slotcast_topology::view::View;
 use slotcast_wire::slot::SLOTS;
 
@@ -41,6 +42,7 @@ pub async fn gather(server: &Server, viewer: &Viewer<'_>, span: Span) -> Value {
         "user": text(viewer.name),
         "clustered": view.is_some(),
         "health": { "state": health.state.word(), "sentences": health.sentences },
+        "import": health.import.as_ref().map(|progress| import(progress, viewer)),
         "nodes": nodes(context, view, &reports),
         "shards": view.map_or_else(|| only_shard(context.me), |view| shards(view, &reports)),
         "moves": view.map_or_else(Vec::new, moves),
@@ -51,6 +53,12 @@ pub async fn gather(server: &Server, viewer: &Viewer<'_>, span: Span) -> Value {
         "caches": caches.map(near_caches),
         "slowLog": slow_log,
     })
+}
+
+fn import(progress: &Progress, viewer: &Viewer<'_>) -> Value {
+    let Progress { phase, percent, lag, idle, error } = progress;
+    let error = viewer.sight.sees_all(b"").then(|| text(error.as_bytes()));
+    json!({ "phase": phase.word(), "copied": percent, "lag": lag, "idle": idle, "error": error })
 }
 
 fn address(context: &Context, view: Option<&View>, id: NodeId) -> String {

@@ -119,6 +119,11 @@ impl Connection {
         let (Some(changes), Some(mut routes)) = (&context.changes, self.server.routes.clone()) else {
             return Err(CommandError::text("ERR This node cannot change the cluster"));
         };
+        if matches!(change, Change::Migrate { .. }) && context.is_importing() {
+            return Err(CommandError::text(
+                "ERR Slots do not move during an import: finish or abort it first",
+            ));
+        }
         if let (Change::Skip(skip), Some(examiner), Some(view)) =
             (change, &self.server.examiner, context.view())
         {

@@ -185,7 +185,8 @@ impl<'a> Replicas<'a> {
 
     /// Whether a node may have any key that the policy lets go.
     pub fn can_evict(self, fill: Fill<'_>, policy: Policy) -> bool {
-        let here = self.shards.values().filter(|shard| fill.holds(shard.id));
+        let here =
+            self.shards.values().filter(|shard| fill.holds(shard.id) && !shard.keyspace.import.is_active());
         let reported = fill.peer.into_iter().flat_map(|peer| &peer.shards);
         // Shares are 0 between two leaders too, so they alone are no reason to refuse a write.
         let knows_none = || reported.clone().all(|(id, _)| self.sizes(*id).is_none());

@@ -108,7 +108,9 @@ impl Dispatch<'_> {
     }
 
     fn room_beside(&self, shard: &Shard, peers: &[Peer]) -> Result<u64, Shortage> {
-        let (budget, policy) = (&self.server.budget, policy(self.maxmemory_policy));
+        let budget = &self.server.budget;
+        // An import evicts nothing, so there is nothing to wait for.
+        let policy = policy(self.maxmemory_policy).filter(|_| !shard.keyspace.import.is_active());
         let replicas = Replicas { shards: self.shards, view: self.view.as_deref(), budget };
         let mut room = u64::MAX;
         for fill in replicas.fills(self.maxmemory, peers).filter(|fill| fill.holds(shard.id)) {

@@ -1,6 +1,6 @@
 // usage: node canned.mjs [PORT [CONSOLE]]
 // Serves the page's files from the source tree with made-up states, for work on its looks without a build: /good/, /failover/,
-// /moving/ and /single/. It prints their addresses. CONSOLE is the address of a real console without a password, whose node draws the
+// /moving/, /importing/ and /single/. It prints their addresses. CONSOLE is the address of a real console without a password, whose node draws the
 // charts; without it they stay empty.
 import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
@@ -29,7 +29,7 @@ function good() {
   const names = ["product:1042", "session:9f2c41d0", "<img src=x onerror=alert(1)>", `feed:${"long:".repeat(40)}`, "\\xff\\x00"];
   const slow = { at: at - 40, micros: 31_400, node: nodes[1].address, words: ["KEYS", "session:*"], withheld: false, client: "10.0.4.7:51022", name: "" };
   return {
-    at, user: "default", clustered: true, foreignHost: false, nodes, moves: [],
+    at, user: "default", clustered: true, foreignHost: false, nodes, moves: [], import: null,
     health: { state: "good", sentences: [] },
     shards: RANGES.map((range, shard) => ({ id: shard + 1, ranges: [range], replicas: nodes.map((node) => replica(shard, node)) })),
     keys: { cells: cells((share) => 900 + 200 * share + 1500 * share ** 90), top: [[7365, 1510], [866, 1203], [15495, 420]] },
@@ -51,6 +51,7 @@ const STATES = {
     return { ...state, health: { state: "down", sentences } };
   },
   moving: () => ({ ...good(), moves: [{ from: 1, to: 2, ranges: [[4000, 5999]], left: 1461 }] }),
+  importing: () => ({ ...good(), import: { phase: "copying", copied: 62, lag: null, idle: 40, error: "" } }),
   single() {
     const state = good();
     const shards = [{ id: 1, ranges: [[0, 16383]], replicas: state.shards[0].replicas.slice(0, 1) }];

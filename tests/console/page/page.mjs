@@ -1,5 +1,5 @@
 // usage: node page.mjs     (SLOTCAST_BINARY: the server; CHROMIUM: the browser, default `chromium` on PATH)
-// The console of three real nodes in a browser, behind a password: through a move of slots, a kill and a restart.
+// The console of three real nodes in a browser, behind a password: through an import, a move of slots, a kill and a restart.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { createSocket } from "node:dgram";
@@ -77,6 +77,22 @@ async function until(what, attempt) {
 function ok(what) {
   console.log(`ok - ${what}`);
   passed += 1;
+}
+
+async function showsImport(page) {
+  const toAllShards = (verb, ...words) => Promise.all(["0", "8000", "16383"].map((slot) => ask(0, "IMPORT", verb, slot, "test", ...words)));
+  const shows = (text, ...batch) => until(`the import shows ${text}`, async () => {
+    await toAllShards("APPLY", "source", "", "", ...batch);
+    return page.locator("#import", { hasText: text }).isVisible();
+  });
+  await until("an import is open", async () => (await toAllShards("BEGIN")).every((reply) => reply.endsWith("OK")));
+  await shows("40 %", "copying", "2", "5", "0");
+  assert.equal(await page.locator("#import .bar").evaluate((bar) => bar.style.getPropertyValue("--share")), "40%");
+  await shows("lag 12 ms", "following", "0", "0", "12");
+  await shows(MARKUP, "following", "0", "0", "0", `*3\r\n$6\r\nINCRBY\r\n$${MARKUP.length}\r\n${MARKUP}\r\n$1\r\nx\r\n`);
+  assert.equal(await page.locator("main img").count(), 0);
+  await until("it is aborted", async () => (await toAllShards("ABORT")) && page.locator("#import").isHidden());
+  ok("an import shows its progress, then its lag, and as text why it broke");
 }
 
 async function showsTraffic(page) {
@@ -182,6 +198,7 @@ try {
   await until("each shard has a leader", async () => (await page.locator(".node .leader").count()) === 3);
   for (const node of [0, 1, 2]) await page.locator(".node", { hasText: address(node) }).getByText(`zone west-${node}`).waitFor();
   ok("it shows a good cluster of three nodes, with their zones");
+  await showsImport(page);
   await showsTraffic(page);
   await followsCluster(page);
   await looksRight(page);

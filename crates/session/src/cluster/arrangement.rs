@@ -94,6 +94,11 @@ fn check_division(
             ));
         }
     }
+    if context.is_importing() {
+        return refuse(
+            "an import, which may yet bring keys to other databases than 0: finish it first".into(),
+        );
+    }
     let keyspaces = context.keyspaces.load();
     let mut databases = keyspaces.get(&only).into_iter().flat_map(|keyspace| keyspace.databases());
     match databases.find(|database| database.number > 0 && database.usage().keys > 0) {

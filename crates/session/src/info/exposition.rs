@@ -16,6 +16,7 @@ use slotcast_base::metrics::calls::Sums;
 use slotcast_command::spec::Flags;
 use slotcast_topology::PortKind;
 use slotcast_topology::copies::Led;
+use slotcast_topology::health::import::{Phase, Progress};
 use slotcast_topology::view::View;
 use tokio::time::Instant;
 
@@ -40,6 +41,7 @@ pub fn page(context: &Context) -> String {
     let mut families = node(&facts);
     families.extend(connections(&facts));
     families.extend(keys(&facts, log));
+    families.extend(import(facts.import.as_ref()));
     families.extend(cluster(context));
     let mut registry = Registry::with_prefix("slotcast");
     registry.register_collector(Box::new(Page { families, durations }));
@@ -131,6 +133,19 @@ fn keys(facts: &Facts, invalidation_log: f64) -> Vec<Family> {
         counter("early_fills", "SETs acknowledged before they were replicated.", facts.early_fills),
         gauge("tracked_keys", "Keys remembered for clients that cache.", facts.tracked_keys as f64),
         gauge("invalidation_log_bytes", "Memory of the changes that caches can be told later.", invalidation_log),
+    ]
+}
+
+#[rustfmt::skip]
+fn import(import: Option<&Progress>) -> Vec<Family> {
+    let is_in = |phase| f64::from(import.is_some_and(|import| import.phase == phase));
+    let states = Phase::ALL.map(|phase| (vec![("state", phase.word().to_owned())], is_in(phase)));
+    let figure = |of: fn(&Progress) -> Option<f64>| Vec::from_iter(import.and_then(of).map(|figure| (Vec::new(), figure)));
+    vec![
+        gauges("import_state", "1 for the state of an import into this node's replicas; all are 0 without one.", states.into()),
+        gauges("import_copied_ratio", "How much of its first copy has come.", figure(|import| Some(f64::from(import.percent?) / 100.0))),
+        gauges("import_lag_seconds", "How far it is behind its source after that.", figure(|import| Some(import.lag? as f64 / 1000.0))),
+        gauges("import_idle_seconds", "Since its last batch.", figure(|import| Some(import.idle as f64 / 1000.0))),
     ]
 }
 

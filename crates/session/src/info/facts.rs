@@ -9,6 +9,7 @@ use slotcast_config::setting::{Choice, Live};
 use slotcast_keyspace::journal::queue::Sizes;
 use slotcast_keyspace::memory::discard::{Discarded, discarded};
 use slotcast_topology::PortKind;
+use slotcast_topology::health::import::Progress;
 
 use crate::cluster::naming::Naming;
 use crate::context::Context;
@@ -68,6 +69,9 @@ pub struct Facts {
     pub replicas: Replicas,
     /// Of a replica: its master.
     pub followed: Option<Followed>,
+    /// Into the replicas here.
+    pub import: Option<Progress>,
+    pub has_no_replica: bool,
     pub connections: u64,
     pub rejected_connections: u64,
     pub commands: u64,
@@ -110,6 +114,8 @@ impl Facts {
             freed: discarded(),
             replicas: context.replicas_shown_at(kind),
             followed: context.followed(kind),
+            import: Progress::of_all(context.imports().into_values()),
+            has_no_replica: context.keyspaces.load().is_empty(),
             saves: context.saves.status().on_machine(&context.clock),
             rewrites: context.rewrites.status().on_machine(&context.clock),
             journal: context.journal().map(|journal| journal.sizes()),

@@ -18,6 +18,7 @@ pub const SECTIONS: &[(&str, Lines)] = &[
     ("Persistence", persistence),
     ("Stats", stats),
     ("Replication", replication),
+    ("Import", import),
     ("CPU", cpu),
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
@@ -204,6 +205,17 @@ fn replication(facts: &Facts) -> Vec<(String, String)> {
         "master_replid": facts.run_id,
         "master_repl_offset": facts.replicas.written,
     });
+    lines
+}
+
+/// The cause of a broken import names a key, which INFO never does.
+fn import(facts: &Facts) -> Vec<(String, String)> {
+    let Some(import) = &facts.import else {
+        return lines! { "import_state": if facts.has_no_replica { "unknown" } else { "none" } };
+    };
+    let mut lines = lines! { "import_state": import.phase.word(), "import_idle_ms": import.idle };
+    lines.extend(import.percent.into_iter().flat_map(|percent| lines! { "import_copied_percent": percent }));
+    lines.extend(import.lag.into_iter().flat_map(|lag| lines! { "import_lag_ms": lag }));
     lines
 }
 

@@ -4,6 +4,7 @@ pub(crate) mod client_line;
 pub mod clients;
 pub(crate) mod copies;
 pub mod holdings;
+pub mod imports;
 pub mod near_cache;
 pub mod outage;
 mod pause;

@@ -130,6 +130,7 @@ impl Runner {
             tracked: Arc::default(),
             saves: Saves::new(START),
             rewrites: Saves::new(START),
+            import_watch: Default::default(),
             keyspaces: Arc::new(ArcSwap::from_pointee(keyspaces)),
             groups: Arc::default(),
             gathering: Arc::default(),

@@ -54,6 +54,11 @@ impl ShardMachine {
             return entry.stop_at("an unknown step of a transfer of slots".into());
         };
         match step {
+            // These were proposed before the import began. Its positions hold only for the slots that the shard had then.
+            TransferStep::Freeze(_) if keyspace.import.is_active() => {}
+            TransferStep::Take { .. } | TransferStep::Adopt { .. } if keyspace.import.is_active() => {
+                self.shard.refuse_transfer(id);
+            }
             TransferStep::Freeze(slots) => {
                 let (is_frozen, staged) = ownership.freeze(id, &slots);
                 keyspace.vacate(staged.iter());
@@ -149,6 +154,7 @@ mod tests {
     use slotcast_base::time::{Clock, Millis};
     use slotcast_base::version::NEWEST;
     use slotcast_keyspace::effect::Nobody;
+    use slotcast_keyspace::import::{ImportState, ImportStatus};
     use slotcast_keyspace::snapshot::digest;
     use slotcast_raft::machine::Machine;
     use slotcast_wire::args::OwnedArgs;
@@ -227,6 +233,25 @@ mod tests {
         fn pull(&self) -> Result<Vec<u8>, &'static str> {
             self.shard.departure.lock().as_mut().unwrap().pull()
         }
+    }
+
+    #[test]
+    fn a_transfer_that_an_import_has_overtaken_moves_no_slot() {
+        let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
+        let _puller = giver.depart(false);
+        let pieces = giver.pull().unwrap();
+        for copy in [&giver, &taker] {
+            copy.shard
+                .keyspace
+                .import
+                .set(ImportStatus { state: ImportState::Open, ..ImportStatus::default() });
+        }
+        assert_eq!(
+            taker.step(&TransferStep::Take { number: 0, pieces: &pieces }),
+            TransferState::Ended(false)
+        );
+        giver.step(&TransferStep::Freeze([slot_of(b"a")].into_iter().collect()));
+        assert!(giver.shard.ownership.serves(slot_of(b"a")));
     }
 
     #[test]

@@ -118,9 +118,35 @@ fn single(node: &mut Connection) -> Result<u8, String> {
         ),
     ];
     let failures: Vec<_> = failures.iter().filter(|(name, _)| value(name) == "err").collect();
-    say(if failures.is_empty() { "health: good" } else { "health: degraded" });
+    let is_good = failures.is_empty() && !["stalled", "broken"].contains(&&*value("import_state"));
+    say(if is_good { "health: good" } else { "health: degraded" });
     failures.iter().for_each(|(_, sentence)| say(sentence));
-    Ok(if failures.is_empty() { 0 } else { DEGRADED })
+    import_sentence(|name| field(&report, name)).into_iter().for_each(say);
+    Ok(if is_good { 0 } else { DEGRADED })
+}
+
+/// From INFO's fields, since a single node has no CLUSTER HEALTH.
+fn import_sentence(value: impl Fn(&str) -> Option<String>) -> Option<String> {
+    const FINISH: &str = "Until slotcast follow --finish, writes are refused.";
+    const ABORT: &str = "give the import up with --abort.";
+    Some(match value("import_state")?.as_str() {
+        "copying" => {
+            let done = value("import_copied_percent").map(|percent| format!(": {percent} % are here"));
+            format!("An import is copying keys{}. {FINISH}", done.unwrap_or_default())
+        }
+        "following" => format!(
+            "An import is following its source with a lag of {} ms. {FINISH}",
+            value("import_lag_ms")?
+        ),
+        "stalled" => format!(
+            "An import has received nothing for {} s, and writes are refused. Run slotcast follow again, or {ABORT}",
+            value("import_idle_ms")?.parse::<u64>().ok()? / 1000
+        ),
+        "broken" => format!(
+            "An import is broken, and writes are refused. Run slotcast follow to see the cause, then {ABORT}"
+        ),
+        _ => return None,
+    })
 }
 
 /// Each database's number and keys, from INFO's lines such as `db0:keys=5,expires=0`.

@@ -1,6 +1,7 @@
 //! What is wrong with a cluster, in sentences that say what to do. Pure: what one node sees and what all nodes say of
 //! themselves in, sentences out.
 
+pub mod import;
 pub mod placement;
 pub mod report;
 pub mod settings;
@@ -14,7 +15,7 @@ use slotcast_wire::slot::SLOTS;
 
 use crate::Shard;
 use crate::copies::CopyState;
-use crate::health::report::{Known, Report, Standing};
+use crate::health::report::{Known, Report, Standing, import_of};
 use crate::view::View;
 
 /// The fewest voters that bear the loss of one.
@@ -59,6 +60,8 @@ pub struct Health {
     pub state: State,
     /// The worst first.
     pub sentences: Vec<String>,
+    /// The import that is open or broken.
+    pub import: Option<import::Progress>,
 }
 
 /// What is found of a cluster as one node sees it; `nodes`: all that it knows, itself among them.
@@ -73,6 +76,10 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     let nodes = &unasked.chain(nodes.clone()).collect();
     let case = Case { view, nodes };
     found.extend(case.shards());
+    let import = import_of(nodes);
+    if let Some(import) = &import {
+        found.push((if import.needs_operator() { State::Degraded } else { State::Good }, import.sentence()));
+    }
     found.extend(case.regions());
     found.extend(case.placement());
     found.extend(case.cut_off());
@@ -88,7 +95,7 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     found.extend(moves.map(|sentence| (State::Good, sentence)));
     found.sort_by_key(|(state, _)| std::cmp::Reverse(*state));
     let state = found.first().map(|(state, _)| *state).unwrap_or_default();
-    Health { state, sentences: found.into_iter().map(|(_, sentence)| sentence).collect() }
+    Health { state, sentences: found.into_iter().map(|(_, sentence)| sentence).collect(), import }
 }
 
 struct Case<'a> {
@@ -409,9 +416,10 @@ impl Case<'_> {
         if let Some((used, limit)) = report.memory
             && used.saturating_mul(100) >= limit.saturating_mul(NEARLY_FULL_PERCENT)
         {
+            let instead = if report.imports.is_empty() { ", or choose a maxmemory-policy" } else { "" };
             found.push(format!(
                 "The keys on {name} take {} of the {} that they may, and no key is evicted: writes will be refused. Raise \
-                 maxmemory, or choose a maxmemory-policy.",
+                 maxmemory{instead}.",
                 megabytes(used),
                 megabytes(limit)
             ));

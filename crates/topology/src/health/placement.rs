@@ -9,7 +9,7 @@ use slotcast_base::id::{GroupId, MemberId, NodeId};
 
 use crate::Topology;
 use crate::capacity::{Limit, Sizes, Wait};
-use crate::health::report::Known;
+use crate::health::report::{Known, import_of};
 use crate::health::{Case, State};
 use crate::memory_settings::{MemorySettings, inherit};
 use crate::planning::Forecast;
@@ -24,6 +24,7 @@ pub fn sizes(topology: &Topology, nodes: &BTreeMap<NodeId, Known>) -> Sizes {
     let mut sizes = Sizes {
         unknown_nodes: topology.nodes.keys().copied().collect(),
         unknown_shards: topology.shards.keys().copied().collect(),
+        is_importing: import_of(nodes).is_some(),
         ..Sizes::default()
     };
     let reports = nodes.iter().filter_map(|(id, known)| match known {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 
 use crate::copies::Led;
+use crate::health::import::{Imports, Progress};
 use crate::health::settings::Settings;
 
 /// What a node says of itself.
@@ -41,6 +42,9 @@ pub struct Report {
     pub refused_slots: BTreeMap<GroupId, usize>,
     /// Since version 6: the nodes that it does not reach.
     pub unreached: BTreeSet<NodeId>,
+    /// Since version 6: the imports into its replicas.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub imports: Imports,
 }
 
 /// A node's part in its cluster.
@@ -87,4 +91,17 @@ pub enum Known {
     Reticent,
     /// It has not answered for so long.
     Silent(Duration),
+}
+
+/// The cluster's import. Followers may lag, so they speak only for a shard whose leader has not answered.
+pub fn import_of(nodes: &BTreeMap<NodeId, Known>) -> Option<Progress> {
+    let reports = nodes.values().filter_map(|known| match known {
+        Known::Says(report, _) => Some(report),
+        _ => None,
+    });
+    let led: &BTreeSet<_> = &reports.clone().flat_map(|report| report.led.keys()).collect();
+    let imports = reports.flat_map(|report| {
+        report.imports.iter().filter(move |(shard, _)| report.led.contains_key(shard) || !led.contains(shard))
+    });
+    Progress::of_all(imports.map(|(_, progress)| progress.clone()))
 }

@@ -2,6 +2,7 @@
 
 import { drawCharts, lacksHistory, remember } from "./charts.js";
 import { drawCluster } from "./cluster.js";
+import { drawImport } from "./import.js";
 import { drawTables } from "./tables.js";
 import { clock, element, fill, find } from "./text.js";
 
@@ -35,6 +36,7 @@ function draw(state) {
   find("main").hidden = false;
   fill("#where", element("span", "", serving?.address ?? ""), element("span", "", `user ${state.user}`));
   drawCluster(state);
+  drawImport(state);
   drawCharts(state);
   drawTables(state);
 }

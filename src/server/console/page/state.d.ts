@@ -8,6 +8,8 @@ export interface State {
   /** Key names are withheld because of the host name in the page's address. */
   foreignHost: boolean;
   health: { state: "good" | "degraded" | "down"; sentences: string[] };
+  /** Null: none is open or broken. */
+  import: Import | null;
   nodes: Node[];
   shards: Shard[];
   moves: { from: number; to: number; ranges: Range[]; left: number }[];
@@ -19,6 +21,19 @@ export interface State {
   caches: { rows: Cache[]; count: number; unanswered: string[] } | null;
   /** Null: the user may not read it. */
   slowLog: Slow[] | null;
+}
+
+/** The worst figures of all shards. Times are in milliseconds. */
+export interface Import {
+  phase: "copying" | "following" | "stalled" | "broken";
+  /** Percent of the first copy. Null: its size is unknown. */
+  copied: number | null;
+  /** Null until the first copy is complete. */
+  lag: number | null;
+  /** Since the last batch. */
+  idle: number;
+  /** Why it is broken. Null: the user may not see all keys. */
+  error: string | null;
 }
 
 export interface Node {
