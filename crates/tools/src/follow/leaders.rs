@@ -20,9 +20,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The target's nodes. A clone opens its own connections.
 pub struct Leaders {
-    /// With the address of a node's `port`.
+    /// With the address of a node's `port`, if that was found.
     pub target: Target,
-    /// Who can be asked for leaders; those that have failed come last. Empty for a single node.
+    /// Who can be asked for leaders; those that have failed come last. Empty if only one address is known.
     members: Vec<Address>,
     by_slot: BTreeMap<u16, Address>,
     open: BTreeMap<Address, Connection>,
@@ -41,14 +41,10 @@ impl Leaders {
         let nodes = Nodes::ask(target)?;
         // Only the standalone port of a cluster's node denies being a cluster and still knows its health.
         let is_standalone = !nodes.is_cluster() && nodes.command(&["CLUSTER", "HEALTH"]).is_ok();
-        let entry = nodes.entry();
-        let address = match is_standalone {
-            true => cluster_port(&nodes).ok_or_else(|| {
-                format!("{entry} is a standalone-port, and its node's `port` cannot be found from there: name that port")
-            })?,
-            false => entry.clone(),
-        };
-        let listed = match is_standalone || nodes.is_cluster() {
+        // A standalone port forwards IMPORT too, but only while its own node lives.
+        let found = is_standalone.then(|| cluster_port(&nodes)).flatten();
+        let address = found.clone().unwrap_or_else(|| nodes.entry().clone());
+        let listed = match found.is_some() || nodes.is_cluster() {
             true => nodes.command_at(&address, &["CLUSTER", "NODES"])?,
             false => OwnedFrame::Null,
         };

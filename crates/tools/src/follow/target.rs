@@ -6,13 +6,15 @@ use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::client::failure::Failure;
-use crate::client::reply::{bytes, elements, printable};
+use crate::client::reply::{bytes, elements, printable, setting};
 use crate::client::target::Target;
 use crate::follow::leaders::Leaders;
 use crate::follow::shards::Shards;
 
 /// Bytes of a batch's requests in one argument: the lowest `proto-max-bulk-len`.
 const ARGUMENT_BYTES: usize = 1 << 20;
+/// A whole request may be 1 MiB longer than that setting. This is what the other arguments leave of it.
+const EXCESS_BYTES: usize = 1020 << 10;
 
 /// Why the target has not done something, with its own words.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,7 +170,7 @@ impl Importer {
         &self.shards
     }
 
-    /// The login, with the address of a node's `port`.
+    /// The login, with the address of a node's `port` if that was found.
     pub fn target(&self) -> &Target {
         &self.leaders.target
     }
@@ -223,6 +225,7 @@ impl Importer {
 
     /// Returns the source's position afterwards. If that is not the new one, somebody else has moved it.
     pub fn apply(&mut self, shard: usize, batch: &Batch<'_>) -> Result<Vec<u8>, ImportError> {
+        self.check_length(shard, batch.requests.len())?;
         let Progress { phase, done, total, lag_ms } = batch.progress;
         let phase = if phase == Phase::Copying { "copying" } else { "following" };
         let numbers = [done, total, lag_ms].map(|number| number.to_string());
@@ -230,6 +233,23 @@ impl Importer {
         words.extend(numbers.iter().map(String::as_bytes));
         words.extend(batch.requests.chunks(ARGUMENT_BYTES));
         Ok(bytes(&self.ask("APPLY", shard, &words)?).to_vec())
+    }
+
+    /// A node closes the connection of a request that is too long, which would look like a failover.
+    fn check_length(&mut self, shard: usize, length: usize) -> Result<(), ImportError> {
+        if length <= ARGUMENT_BYTES + EXCESS_BYTES {
+            return Ok(());
+        }
+        let request = OwnedArgs::from_iter(["CONFIG", "GET", "proto-max-bulk-len"]);
+        let reply = self.leaders.request(*self.shards.ranges(shard)[0].start(), request.encoded());
+        match reply.ok().and_then(|reply| setting::<usize>(&reply)) {
+            Some(limit) if length - EXCESS_BYTES > limit => Err(ImportError::Refused(format!(
+                "proto-max-bulk-len is {limit}, too little for a write that cannot be divided. Raise it to {}mb on all \
+                 nodes, and run this again",
+                length.div_ceil(1 << 20)
+            ))),
+            _ => Ok(()),
+        }
     }
 
     fn tell_all(&mut self, verb: &str, id: &str) -> Result<(), ImportError> {

@@ -9,6 +9,7 @@ mod aof;
 pub mod checked;
 pub mod load;
 pub mod progress;
+pub mod propagated;
 mod recount;
 mod round;
 mod sender;

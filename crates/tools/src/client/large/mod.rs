@@ -3,6 +3,7 @@
 //! The value grows under a temporary name and is renamed when it is complete, so no client sees a part of it. `staging` has each
 //! batch of commands applied exactly once; this file and `stream` choose the commands.
 
+pub mod sink;
 pub mod staging;
 mod stream;
 
@@ -13,6 +14,7 @@ use slotcast_keyspace::types::hash::Hash;
 use slotcast_keyspace::types::value::{Value, ValueRef};
 
 use crate::client::failure::Failure;
+use crate::client::large::sink::Sink;
 use crate::client::large::staging::{Destination, Outcome, Staging};
 use crate::client::nodes::Nodes;
 
@@ -34,7 +36,8 @@ pub fn send(nodes: &mut Nodes, to: Destination<'_>, content: &Content<'_>) -> Re
     outcome
 }
 
-fn fill(staging: &mut Staging<'_>, content: &Content<'_>) -> Result<(), Failure> {
+/// Builds the value in a temporary key.
+pub fn fill(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Failure> {
     let ValueRef::Collection(last) = &content.last else { return fill_string(staging, content) };
     let length_command = match &**last {
         Value::Bytes(_) => return fill_string(staging, content),
@@ -64,7 +67,7 @@ fn fill(staging: &mut Staging<'_>, content: &Content<'_>) -> Result<(), Failure>
 }
 
 /// The string has its whole length from the start. One that grew would keep spare memory, and stop at `proto-max-bulk-len`.
-fn fill_string(staging: &mut Staging<'_>, content: &Content<'_>) -> Result<(), Failure> {
+fn fill_string(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Failure> {
     staging.begin_with(&dump_zeros(content.elements()))?;
     let mut offset = 0;
     content.each(|part| {
@@ -79,7 +82,7 @@ fn fill_string(staging: &mut Staging<'_>, content: &Content<'_>) -> Result<(), F
     })
 }
 
-fn add_fields(staging: &mut Staging<'_>, hash: &Hash) -> Result<(), Failure> {
+fn add_fields(staging: &mut dyn Sink, hash: &Hash) -> Result<(), Failure> {
     add(staging, "HSET", hash.iter(0).map(|(field, value)| [field, value]))?;
     let mut deadlines =
         hash.iter(0).filter_map(|(field, _)| Some((field, hash.deadline(field)?.to_string())));
@@ -88,7 +91,7 @@ fn add_fields(staging: &mut Staging<'_>, hash: &Hash) -> Result<(), Failure> {
 
 /// Spreads elements over as many commands as it takes.
 fn add<T: AsRef<[u8]>, const N: usize>(
-    staging: &mut Staging<'_>,
+    staging: &mut dyn Sink,
     command: &str,
     elements: impl Iterator<Item = [T; N]>,
 ) -> Result<(), Failure> {

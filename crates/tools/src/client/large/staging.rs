@@ -12,6 +12,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::client::connection::Connection;
 use crate::client::failure::{Failure, first_error};
+use crate::client::large::sink::Sink;
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements};
 
@@ -105,7 +106,7 @@ pub(super) struct Staging<'a> {
 }
 
 /// A name in the slot of `name`.
-fn temporary_name(name: &[u8], role: &str) -> Vec<u8> {
+pub fn temporary_name(name: &[u8], role: &str) -> Vec<u8> {
     let suffix = format!(":slotcast-{role}:{:016x}:", checksum(name));
     let (stem, slot) = ([&name[..name.len().min(PREFIX_BYTES)], suffix.as_bytes()].concat(), slot_of(name));
     // A hash tag in the prefix is the name's own, and the first candidate fits.
@@ -127,40 +128,6 @@ impl<'a> Staging<'a> {
         let mut replies =
             self.nodes.at_slot(self.to.database, slot_of(&self.key), |node| request.ask(node))?;
         Ok(replies.pop().unwrap_or(OwnedFrame::Null))
-    }
-
-    /// Has a command applied to the temporary key, which stands between its name and these arguments.
-    pub fn push(&mut self, command: &str, arguments: &[&[u8]]) -> Result<(), Failure> {
-        let name = command.split(' ').map(str::as_bytes);
-        self.batch.add(&Vec::from_iter(name.chain([&self.key[..]]).chain(arguments.iter().copied())));
-        if self.batch.bytes.len() >= BATCH_BYTES || self.batch.count >= BATCH_COMMANDS {
-            self.flush()
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Creates the key from a payload.
-    pub fn begin_with(&mut self, payload: &[u8]) -> Result<(), Failure> {
-        self.batch.add(&[b"RESTORE", &self.key, b"0", payload]);
-        self.flush()
-    }
-
-    /// Creates the key as a hash with an extra field. Its own fields may expire at any time, which would fail a WATCH or remove
-    /// the key. The extra one is missing only after an eviction.
-    pub fn pin_hash(&mut self) -> Result<(), Failure> {
-        self.is_pinned = true;
-        self.push("HSET", &[self.token.clone().as_bytes(), b""])
-    }
-
-    /// Fails unless the key has so many elements.
-    pub fn expect_length(&mut self, command: &str, length: usize) -> Result<(), Failure> {
-        self.flush()?;
-        let expected = OwnedFrame::Integer(length as i64 + i64::from(self.is_pinned));
-        match self.ask(&[command.as_bytes(), &self.key.clone()])? == expected {
-            true => Ok(()),
-            false => Err(Failure::Lasting(format!("the server has not kept its {length} elements"))),
-        }
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
@@ -238,6 +205,39 @@ impl<'a> Staging<'a> {
             .is_ok_and(|count| count == OwnedFrame::Null || bytes(&count).starts_with(self.token.as_bytes()))
         {
             let _ = self.ask(&[b"DEL", &key, &counter]);
+        }
+    }
+}
+
+impl Sink for Staging<'_> {
+    fn push(&mut self, command: &str, arguments: &[&[u8]]) -> Result<(), Failure> {
+        let name = command.split(' ').map(str::as_bytes);
+        self.batch.add(&Vec::from_iter(name.chain([&self.key[..]]).chain(arguments.iter().copied())));
+        if self.batch.bytes.len() >= BATCH_BYTES || self.batch.count >= BATCH_COMMANDS {
+            self.flush()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn begin_with(&mut self, payload: &[u8]) -> Result<(), Failure> {
+        self.batch.add(&[b"RESTORE", &self.key, b"0", payload]);
+        self.flush()
+    }
+
+    /// Creates the key as a hash with an extra field. Its own fields may expire at any time, which would fail a WATCH or remove
+    /// the key. The extra one is missing only after an eviction.
+    fn pin_hash(&mut self) -> Result<(), Failure> {
+        self.is_pinned = true;
+        self.push("HSET", &[self.token.clone().as_bytes(), b""])
+    }
+
+    fn expect_length(&mut self, command: &str, length: usize) -> Result<(), Failure> {
+        self.flush()?;
+        let expected = OwnedFrame::Integer(length as i64 + i64::from(self.is_pinned));
+        match self.ask(&[command.as_bytes(), &self.key.clone()])? == expected {
+            true => Ok(()),
+            false => Err(Failure::Lasting(format!("the server has not kept its {length} elements"))),
         }
     }
 }

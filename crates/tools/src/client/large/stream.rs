@@ -12,7 +12,7 @@ use slotcast_keyspace::types::stream::{Marks, Stream};
 use slotcast_keyspace::types::value::{Typed, Value, ValueRef};
 
 use crate::client::failure::Failure;
-use crate::client::large::staging::Staging;
+use crate::client::large::sink::Sink;
 
 /// Memory of the groups in that RESTORE. Their payload is shorter, and so fits the lowest `proto-max-bulk-len`.
 const GROUP_BYTES: usize = 1000 << 10;
@@ -25,7 +25,7 @@ struct Claim<'a> {
 }
 
 /// `last`: the part with the marks and the groups.
-pub(super) fn fill(staging: &mut Staging<'_>, content: &Content<'_>, last: &Stream) -> Result<(), Failure> {
+pub(super) fn fill(staging: &mut dyn Sink, content: &Content<'_>, last: &Stream) -> Result<(), Failure> {
     let claims = begin(staging, last)?;
     let (mut claims, mut has_entries) = (claims.chunk_by(|one, other| one.id == other.id).peekable(), false);
     content.each(|part| {
@@ -53,7 +53,7 @@ pub(super) fn fill(staging: &mut Staging<'_>, content: &Content<'_>, last: &Stre
 }
 
 /// Creates the stream with its groups; returns what is left to claim, by id.
-fn begin<'a>(staging: &mut Staging<'_>, stream: &'a Stream) -> Result<Vec<Claim<'a>>, Failure> {
+fn begin<'a>(staging: &mut dyn Sink, stream: &'a Stream) -> Result<Vec<Claim<'a>>, Failure> {
     let (mut empty, mut large) = (Stream::default(), Vec::new());
     // Redis lets no group have read more entries than were added.
     empty.set_marks(Marks { added: stream.marks().added, ..Marks::default() });
@@ -75,13 +75,13 @@ fn begin<'a>(staging: &mut Staging<'_>, stream: &'a Stream) -> Result<Vec<Claim<
     Ok(claims)
 }
 
-fn create_group(staging: &mut Staging<'_>, name: &[u8], group: &Group) -> Result<(), Failure> {
+fn create_group(staging: &mut dyn Sink, name: &[u8], group: &Group) -> Result<(), Failure> {
     let (last, read) = (group.last.to_string(), group.read.map_or("-1".into(), |read| read.to_string()));
     staging.push("XGROUP CREATE", &[name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()])?;
     group.consumers().try_for_each(|(consumer, _)| staging.push("XGROUP CREATECONSUMER", &[name, consumer]))
 }
 
-fn claim(staging: &mut Staging<'_>, claims: &[Claim<'_>]) -> Result<(), Failure> {
+fn claim(staging: &mut dyn Sink, claims: &[Claim<'_>]) -> Result<(), Failure> {
     claims.iter().try_for_each(|Claim { id, group, pending: Pending { owner, delivered, times } }| {
         let options = format!("0 {id} TIME {delivered} RETRYCOUNT {times} FORCE JUSTID");
         let words = [*group, &owner[..]].into_iter().chain(options.split(' ').map(str::as_bytes));
@@ -90,7 +90,7 @@ fn claim(staging: &mut Staging<'_>, claims: &[Claim<'_>]) -> Result<(), Failure>
 }
 
 /// An entry can be pending after its removal, but XCLAIM takes only one that exists. So a placeholder is there for a moment.
-fn claim_removed(staging: &mut Staging<'_>, claims: &[Claim<'_>], has_entries: bool) -> Result<(), Failure> {
+fn claim_removed(staging: &mut dyn Sink, claims: &[Claim<'_>], has_entries: bool) -> Result<(), Failure> {
     let id = claims[0].id.to_string();
     staging.push("XADD", &[id.as_bytes(), b"", b""])?;
     claim(staging, claims)?;

@@ -25,9 +25,8 @@ use slotcast_wire::reply::{Proto, Reply};
 
 use crate::client::reply::printable;
 use crate::import::aof::clock::moment;
+use crate::import::propagated::{Equivalent, equivalent};
 
-/// Commands that may be logged and change no key.
-const WITHOUT_EFFECT: [&str; 4] = ["ping", "publish", "spublish", "replconf"];
 /// Errors that depend on the keys alone, and not on what this server supports.
 const AS_IN_REDIS: [&str; 4] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "ERR no such key"];
 /// Bytes of a command's name, and of its error, that a message quotes.
@@ -75,8 +74,6 @@ impl<'k> Replay<'k> {
     }
 
     fn run(&mut self, args: Args<'_>) -> Result<(), String> {
-        let exact = without_limit(args);
-        let args = exact.as_ref().map_or(args, OwnedArgs::as_args);
         let mut reply = Vec::new();
         let quoted = |bytes: &[u8]| printable(bytes[..bytes.len().min(QUOTED_BYTES)].trim_ascii());
         let executed = self.execute(args, &mut Reply::new(&mut reply, Proto::Resp2), false);
@@ -100,10 +97,17 @@ impl<'k> Replay<'k> {
             reply.ok();
             return Ok(());
         }
-        if WITHOUT_EFFECT.iter().any(|name| is_word(args.name(), name)) {
-            reply.integer(0);
-            return Ok(());
-        }
+        let equivalent = equivalent(args);
+        let args = match &equivalent {
+            Equivalent::Same => args,
+            // A script's own calls are not what Redis has made of them.
+            Equivalent::Other(_) if is_in_script => args,
+            Equivalent::Other(other) => other.as_args(),
+            Equivalent::Nothing => {
+                reply.integer(0);
+                return Ok(());
+            }
+        };
         let command = table::find(args.name()).ok_or("slotcast has no such command on keys")?;
         let command = command.for_args(args).map_err(|error| error.0)?;
         match command.name {
@@ -157,46 +161,5 @@ impl<'k> Replay<'k> {
             interpreter::run(Program { sha: &sha, text: &text, function: None }, &call, answer, reply);
         self.selected = selected;
         unsupported.and(ended)
-    }
-}
-
-/// Redis logs the `~` of XADD and XTRIM as `=` with the outcome, and ignores the LIMIT that it leaves behind it.
-fn without_limit(args: Args<'_>) -> Option<OwnedArgs> {
-    if !is_word(args.name(), "xadd") && !is_word(args.name(), "xtrim") {
-        return None;
-    }
-    let mut at = 2;
-    while !is_word(args.get(at)?, "limit") {
-        at += match args.at(at) {
-            word if is_word(word, "maxlen") || is_word(word, "minid") => {
-                2 + usize::from(matches!(args.get(at + 1)?, b"=" | b"~"))
-            }
-            word if word.first().is_some_and(u8::is_ascii_alphabetic) => 1,
-            _ => return None,
-        };
-    }
-    Some(
-        args.iter()
-            .enumerate()
-            .filter(|(place, _)| !(at..at + 2).contains(place))
-            .map(|(_, word)| word)
-            .collect(),
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_option_limit_is_left_out() {
-        let words = |line: &str| OwnedArgs::from_iter(line.split(' '));
-        let exact = |line| without_limit(words(line).as_args());
-        assert_eq!(
-            exact("XADD s NOMKSTREAM MAXLEN = 5 LIMIT 100 1-0 limit 2"),
-            Some(words("XADD s NOMKSTREAM MAXLEN = 5 1-0 limit 2"))
-        );
-        assert_eq!(exact("xtrim limit minid = 7-0 limit 9"), Some(words("xtrim limit minid = 7-0")));
-        assert_eq!((exact("XADD s 1-0 limit 2"), exact("XTRIM s MAXLEN")), (None, None));
     }
 }

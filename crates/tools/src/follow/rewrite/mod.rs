@@ -1,0 +1,232 @@
+//! From a source's keys ([`mod@file`]) and replicated commands ([`Rewriter`]) to the requests of the target's shards.
+//!
+//! Most commands go unchanged to the shard of their keys, which the command table names, so a new command needs nothing here.
+
+pub mod file;
+mod functions;
+pub mod requests;
+mod split;
+mod value;
+
+use std::ops::RangeInclusive;
+
+use slotcast_base::time::Millis;
+use slotcast_command::argument::is_word;
+use slotcast_command::keys::databases::named;
+use slotcast_command::needs::reaches_beyond;
+use slotcast_command::spec::{Beside, Command, Run};
+use slotcast_command::table;
+use slotcast_keyspace::rdb::payload::dump_libraries;
+use slotcast_wire::args::Args;
+use slotcast_wire::number::parse_i64;
+use slotcast_wire::slot::slot_of;
+
+use crate::client::reply::printable;
+use crate::follow::rewrite::functions::send_repeatable;
+use crate::follow::rewrite::requests::{Emit, Output};
+use crate::follow::rewrite::value::{Header, send_payload};
+use crate::follow::shards::{ALL_SLOTS, Shards};
+use crate::import::propagated::{Equivalent, equivalent};
+
+/// Bytes of a name that a message quotes.
+const QUOTED_BYTES: usize = 200;
+
+const ONE_SHARD: &str = "That needs a target with one shard: give the import up with --abort, send the target CLUSTER ARRANGE \
+                         SHARDS 1, and begin again";
+const UNSUPPORTED: &str =
+    "Give the import up with --abort, and begin again when the source's clients no longer send it";
+/// A moved key is a removal in one master's stream and a write in another's, in no known order.
+const RESHARDING: &str = "the source is resharding. Give the import up with --abort, and begin again when its slots have moved \
+                          (redis-cli --cluster check tells)";
+
+/// Rewrites what one master sends. It keeps nothing from one command to the next. An error names command, key and remedy.
+#[derive(Clone)]
+pub struct Rewriter {
+    shards: Shards,
+    /// Whether the master has each slot. `None`: it has all.
+    owned: Option<Vec<bool>>,
+}
+
+impl Rewriter {
+    /// For a master with these slots.
+    pub fn new(shards: Shards, slots: &[RangeInclusive<u16>]) -> Self {
+        let owned = Vec::from_iter(ALL_SLOTS.map(|slot| slots.iter().any(|range| range.contains(&slot))));
+        Self { shards, owned: Some(owned).filter(|owned| owned.contains(&false)) }
+    }
+
+    /// Takes any command of the stream but SELECT, MULTI and EXEC. Of one that it refuses it emits nothing.
+    pub fn command(&self, database: u64, args: Args<'_>, emit: Emit<'_>) -> Result<(), String> {
+        let equivalent = equivalent(args);
+        let args = match &equivalent {
+            Equivalent::Same => args,
+            Equivalent::Other(other) => other.as_args(),
+            Equivalent::Nothing => return Ok(()),
+        };
+        let (is, out) = (|name| is_word(args.name(), name), &mut Output::new(database, emit));
+        if is("cluster") && is_word(args.at(1), "flushslot") {
+            let slot = parse_i64(args.at(2));
+            return self.flush_slots("FLUSHSLOTS", |other| slot == Some(other.into()), out);
+        }
+        if is("restore-asking") || is("trimslots") || is("cluster") {
+            return Err(refusal(args, 1, RESHARDING));
+        }
+        if is("function") {
+            return self.to_all(out, |out| send_repeatable(args, out));
+        }
+        let unsupported = |why: &str| refusal(args, 1, &format!("{why}. {UNSUPPORTED}"));
+        let command = table::find(args.name()).ok_or_else(|| unsupported("slotcast has no such command"))?;
+        let command = command.for_args(args).map_err(|error| unsupported(&printable(error.0.as_bytes())))?;
+        match command.name {
+            "flushall" => self.flush("FLUSHALL", "FLUSHSLOTS", out),
+            "flushdb" if !self.has_database(database) => Ok(()),
+            "flushdb" => self.flush("FLUSHDB", "FLUSHDBSLOTS", out),
+            "swapdb" if self.shards.count() > 1 && (args.at(1) == b"0") == (args.at(2) == b"0") => Ok(()),
+            _ if command.runs_scripts() => Err(unsupported("it is a script in place of its effects")),
+            // Such as PFCOUNT, which has only cached its result.
+            _ if !command.may_change(args) => Ok(()),
+            _ => self.on_keys(command, args, out),
+        }
+    }
+
+    fn on_keys(&self, command: &Command, args: Args<'_>, out: &mut Output<'_>) -> Result<(), String> {
+        let keyless =
+            |_| refusal(args, 1, &format!("its keys cannot be told from its arguments. {UNSUPPORTED}"));
+        let positions = command.key_positions(args).map_err(keyless)?;
+        let first = positions.first().map_or(1, |at| *at as usize);
+        let needs_one_shard = |why: &str| refusal(args, first, &format!("{why}. {ONE_SHARD}"));
+        let mut keys = positions.iter().map(|at| args.at(*at as usize));
+        if !keys.clone().all(|key| self.owns_key(key)) {
+            return Err(refusal(args, first, RESHARDING));
+        }
+        let others = match command.run {
+            // A key may have the option's name.
+            Run::Across(beside @ Beside::Behind(_), _) => {
+                named(beside, args.from(positions.len() + 1), u32::MAX)
+            }
+            Run::Across(beside, _) => named(beside, args, u32::MAX),
+            _ => None,
+        };
+        let mut databases = others.into_iter().flatten().map(u64::from).chain([out.database]);
+        if let Some(database) = databases.find(|database| !self.has_database(*database)) {
+            return Err(needs_one_shard(&format!("it uses database {database}")));
+        }
+        if self.shards.count() > 1 && (positions.is_empty() || reaches_beyond(command, args)) {
+            return Err(needs_one_shard("it may use keys of any shard"));
+        }
+        out.shard = keys.next().map_or(0, |key| self.shards.of_key(key));
+        match keys.find(|key| self.shards.of_key(key) != out.shard) {
+            Some(other) => split::by_key(command.name, args, &self.shards, out).unwrap_or_else(|| {
+                Err(needs_one_shard(&format!("its key {} is in another shard", quoted(other))))
+            }),
+            None if split::is_long(args) => split::by_key(command.name, args, &self.shards, out)
+                .or_else(|| split::by_length(command.name, args, out))
+                .unwrap_or_else(|| out.send(args)),
+            None => out.send(args),
+        }
+    }
+
+    /// Removes what this master has brought, before another first copy. Libraries stay if other masters may have brought them.
+    pub fn clear(&self, emit: Emit<'_>) -> Result<(), String> {
+        let out = &mut Output::new(0, emit);
+        self.flush("FLUSHALL", "FLUSHSLOTS", out)?;
+        if self.owned.is_some() { Ok(()) } else { self.to_all(out, |out| out.send(["FUNCTION", "FLUSH"])) }
+    }
+
+    /// Gives all shards a library of functions, in place of one with its name.
+    pub fn library(&self, text: &[u8], emit: Emit<'_>) -> Result<(), String> {
+        self.send_library(text, &mut Output::new(0, emit))
+    }
+
+    /// Replaces a key with the value of a DUMP.
+    pub fn payload(
+        &self,
+        database: u64,
+        name: &[u8],
+        deadline: Option<Millis>,
+        dump: &[u8],
+        emit: Emit<'_>,
+    ) -> Result<(), String> {
+        let out = &mut Output::new(database, emit);
+        self.direct(database, name, out)?;
+        send_payload(Header::new(name, deadline), dump, out)
+    }
+
+    fn send_library(&self, text: &[u8], out: &mut Output<'_>) -> Result<(), String> {
+        let dump = dump_libraries([text].into_iter());
+        self.to_all(out, |out| out.send([b"FUNCTION", &b"RESTORE"[..], &dump, b"REPLACE"]))
+    }
+
+    /// Points `out` at the place of a key that is copied.
+    fn direct(&self, database: u64, key: &[u8], out: &mut Output<'_>) -> Result<(), String> {
+        if !self.has_database(database) {
+            return Err(format!("the key {} is in database {database}. {ONE_SHARD}", quoted(key)));
+        }
+        if !self.owns_key(key) {
+            return Err(format!(
+                "the key {} is on a master that does not serve its slot: {RESHARDING}",
+                quoted(key)
+            ));
+        }
+        (out.shard, out.database) = (self.shards.of_key(key), database);
+        Ok(())
+    }
+
+    fn has_database(&self, database: u64) -> bool {
+        database == 0 || self.shards.count() == 1
+    }
+
+    fn owns_key(&self, key: &[u8]) -> bool {
+        self.owned.as_ref().is_none_or(|owned| owned[usize::from(slot_of(key))])
+    }
+
+    /// For requests without keys, which the source may send with any database selected.
+    fn to_all(
+        &self,
+        out: &mut Output<'_>,
+        send: impl Fn(&mut Output<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        if !self.has_database(out.database) {
+            out.database = 0;
+        }
+        (0..self.shards.count()).try_for_each(|shard| {
+            out.shard = shard;
+            send(out)
+        })
+    }
+
+    /// A master of a cluster empties only its own slots.
+    fn flush(&self, whole: &str, by_slots: &str, out: &mut Output<'_>) -> Result<(), String> {
+        match self.owned {
+            None => self.to_all(out, |out| out.send([whole])),
+            Some(_) => self.flush_slots(by_slots, |_| true, out),
+        }
+    }
+
+    fn flush_slots(
+        &self,
+        name: &str,
+        is_meant: impl Fn(u16) -> bool,
+        out: &mut Output<'_>,
+    ) -> Result<(), String> {
+        let is_owned = |slot: u16| self.owned.as_ref().is_none_or(|owned| owned[usize::from(slot)]);
+        self.to_all(out, |out| {
+            let slots = self.shards.ranges(out.shard).iter().cloned().flatten();
+            let slots = Vec::from_iter(slots.filter(|slot| is_owned(*slot) && is_meant(*slot)));
+            let ends =
+                slots.chunk_by(|one, next| one + 1 == *next).flat_map(|run| [run[0], run[run.len() - 1]]);
+            let words =
+                Vec::from_iter([name.to_owned()].into_iter().chain(ends.map(|slot| slot.to_string())));
+            if slots.is_empty() { Ok(()) } else { out.send(words) }
+        })
+    }
+}
+
+/// Quotes the command's name and the argument at `key`, but no value.
+fn refusal(args: Args<'_>, key: usize, why: &str) -> String {
+    let command = format!("{} {}", quoted(args.name()).to_uppercase(), quoted(args.at(key)));
+    format!("the source's command {} cannot be applied: {why}", command.trim_end())
+}
+
+fn quoted(name: &[u8]) -> String {
+    name[..name.len().min(QUOTED_BYTES)].escape_ascii().to_string()
+}

@@ -1,0 +1,126 @@
+//! One command as several: because its keys are in different shards, or because it is too long for one batch.
+//!
+//! A source passes a conditional write on only if its condition held, so the parts have none. They depend on the command alone, as
+//! a restarted tool skips those that a shard has already.
+
+use slotcast_base::time::Millis;
+use slotcast_command::argument::is_word;
+use slotcast_keyspace::types::value::ValueRef;
+use slotcast_wire::args::Args;
+use slotcast_wire::number::parse_i64;
+
+use crate::follow::rewrite::requests::Output;
+use crate::follow::rewrite::value::{Header, WHOLE_BYTES, send_content, send_payload};
+use crate::follow::shards::Shards;
+
+/// A slice of a long command ends with the element that gives it so many bytes.
+const SLICE_BYTES: usize = 256 << 10;
+/// The most that the protocol adds to a word.
+const FRAMING_BYTES: usize = 16;
+
+/// Whether it should not go as one request.
+pub fn is_long(args: Args<'_>) -> bool {
+    encoded_bytes(args) > WHOLE_BYTES
+}
+
+fn encoded_bytes(args: Args<'_>) -> usize {
+    args.iter().map(|word| word.len() + FRAMING_BYTES).sum()
+}
+
+/// Sends requests for each key by itself. `None`: the keys of this command depend on each other, and nothing was sent.
+pub fn by_key(
+    name: &str,
+    args: Args<'_>,
+    shards: &Shards,
+    out: &mut Output<'_>,
+) -> Option<Result<(), String>> {
+    let mut send = |words: &[&[u8]]| {
+        out.shard = shards.of_key(words[1]);
+        out.send(words)
+    };
+    let (first, end) = match name {
+        "del" | "unlink" => return Some(args.from(1).iter().try_for_each(|key| send(&[b"DEL", key]))),
+        "smove" => {
+            let added = send(&[b"SADD", args.at(2), args.at(3)]);
+            return Some(added.and_then(|()| send(&[b"SREM", args.at(1), args.at(3)])));
+        }
+        "set" | "setnx" => (1, 3),
+        "mset" | "msetnx" => (1, args.len()),
+        "msetex" => (2, usize::try_from(number(args.at(1))?).ok()?.checked_mul(2)?.checked_add(2)?),
+        _ => return None,
+    };
+    let expiry = expiry(args.from(end)).filter(|_| end <= args.len() && (end - first).is_multiple_of(2))?;
+    Some((first..end).step_by(2).try_for_each(|at| {
+        let (key, value) = (args.at(at), args.at(at + 1));
+        out.shard = shards.of_key(key);
+        match expiry {
+            Expiry::New(deadline) => {
+                send_content(Header::new(key, deadline), &ValueRef::Bytes(value).into(), out)
+            }
+            // RENAME would lose the deadline, which is not known here.
+            Expiry::Kept => out.send([b"SET", key, value, b"KEEPTTL"]),
+        }
+    }))
+}
+
+#[derive(Clone, Copy)]
+enum Expiry {
+    New(Option<Millis>),
+    Kept,
+}
+
+/// Reads the options of SET or MSETEX. `None`: one of them is not expected from a source.
+fn expiry(options: Args<'_>) -> Option<Expiry> {
+    let (mut words, mut expiry) = (options.iter(), Expiry::New(None));
+    while let Some(word) = words.next() {
+        match &word.to_ascii_lowercase()[..] {
+            b"pxat" => expiry = Expiry::New(Some(number(words.next()?)?)),
+            b"exat" => expiry = Expiry::New(Some(number(words.next()?)?.checked_mul(1000)?)),
+            b"keepttl" => expiry = Expiry::Kept,
+            b"ifeq" | b"ifne" | b"ifdeq" | b"ifdne" => _ = words.next()?,
+            b"nx" | b"xx" | b"get" => {}
+            _ => return None,
+        }
+    }
+    Some(expiry)
+}
+
+fn number(word: &[u8]) -> Option<u64> {
+    u64::try_from(parse_i64(word)?).ok()
+}
+
+/// Sends a long command on one key in slices. `None`: it has none, and nothing was sent.
+pub fn by_length(name: &str, args: Args<'_>, out: &mut Output<'_>) -> Option<Result<(), String>> {
+    let is_option =
+        |word: &&[u8]| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|option| is_word(word, option));
+    Some(match name {
+        "restore" => {
+            let deadline = Some(number(args.at(2))?).filter(|deadline| *deadline > 0);
+            if deadline.is_some() && !args.from(4).iter().any(|word| is_word(word, "absttl")) {
+                return None;
+            }
+            send_payload(Header::new(args.at(1), deadline), args.at(3), out)
+        }
+        "lpush" | "rpush" | "lpushx" | "rpushx" | "sadd" | "srem" | "hdel" | "zrem" | "pfadd" | "xdel" => {
+            by_elements(args, 2, 1, out)
+        }
+        "hset" | "hmset" => by_elements(args, 2, 2, out),
+        "zadd" => by_elements(args, 2 + args.from(2).iter().take_while(is_option).count(), 2, out),
+        _ => return None,
+    })
+}
+
+/// Repeats the first `head` words in front of each slice of elements, which have `step` words each.
+fn by_elements(args: Args<'_>, head: usize, step: usize, out: &mut Output<'_>) -> Result<(), String> {
+    let (mut words, mut bytes) = (Vec::from_iter(args.to(head)), 0);
+    for element in (head..args.len()).step_by(step).map(|at| args.from(at).to(step)) {
+        if bytes >= SLICE_BYTES {
+            out.send(&words)?;
+            words.truncate(head);
+            bytes = 0;
+        }
+        words.extend(element);
+        bytes += encoded_bytes(element);
+    }
+    out.send(&words)
+}
