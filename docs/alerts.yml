@@ -33,6 +33,12 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The copy of shard {{ $labels.shard }} on {{ $labels.instance }} cannot follow its leader."
+      - alert: SlotcastImportStopped
+        expr: max(slotcast_import_state{state=~"stalled|broken"}) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: An import gets no further, and writes are refused until it is finished or aborted.
       - alert: SlotcastClockSkew
         expr: max by (instance) (abs(slotcast_clock_skew_seconds)) > 3
         for: 5m

@@ -63,6 +63,7 @@ def test_the_types_of_the_version_before_still_load() -> None:
         source = Redis(kind)
         stream = [["XADD", "s", "1-1", "a", "b"], ["XGROUP", "CREATE", "s", "g", "0"], ["XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">"]]
         source.pipeline([*stream, ["HSETEX", "h", "EX", 9000, "FIELDS", 1, "f", "v"], ["SAVE"]])
+        assert_same(source, Slotcast("--load", source.folder / "dump.rdb"))
         node = Slotcast("--load", file(head, (source.folder / "dump.rdb").read_bytes()[9:-9]))
         assert_same(source, node)
         for request in [("XPENDING", "s", "g"), ("HPEXPIRETIME", "h", "FIELDS", "1", "f")]:
