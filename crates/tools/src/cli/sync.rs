@@ -1,7 +1,7 @@
 //! Fetches an RDB file from a node by SYNC, as `redis-cli --rdb` does.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Seek, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::time::Duration;
 
 use indicatif::ProgressBar;
@@ -12,11 +12,10 @@ use crate::client::failure::{Failure, is_passing};
 use crate::client::nodes::{SlotMap, slot_map};
 use crate::client::reply::printable;
 use crate::client::target::{Address, Target};
+use crate::client::transfer::Transfer;
 
 /// Bytes of the line before the file, at most.
 const MAX_LINE: u64 = 4096;
-/// Bytes of the mark that ends a file whose length was not known.
-const MARK_BYTES: usize = 40;
 /// For further bytes. A shard may have to finish another snapshot first.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -60,31 +59,24 @@ pub fn fetch(
             .map_err(passing)?;
     }
     let error = line.trim_start_matches('-');
-    let (mark, mut left) = match (line.strip_prefix("$EOF:"), line.strip_prefix('$').map(str::parse::<u64>)) {
-        (Some(mark), _) if mark.len() == MARK_BYTES => (Some(mark.as_bytes()), u64::MAX),
-        (_, Some(Ok(length))) => (None, length),
-        _ if error.contains("try again") || is_passing(error) => return Err(passing(error.into())),
-        _ => return Ok(Answer::Refusal(format!("{address}: SYNC: {error}"))),
+    let mut transfer = match Transfer::announced(&line) {
+        Some(transfer) => transfer,
+        None if error.contains("try again") || is_passing(error) => return Err(passing(error.into())),
+        None => return Ok(Answer::Refusal(format!("{address}: SYNC: {error}"))),
     };
     let unwritten = |error| Failure::Lasting(format!("the backup cannot be written: {error}"));
-    let mut tail = Vec::new();
-    while left > 0 && mark.is_none_or(|mark| tail != mark) {
+    loop {
         let chunk = from.fill_buf().map_err(explain).map_err(passing)?;
-        let chunk = &chunk[..left.min(chunk.len() as u64) as usize];
-        if chunk.is_empty() {
+        let length = chunk.len();
+        if length == 0 {
             return Err(passing("it has broken its file off".into()));
         }
-        file.write_all(chunk).map_err(unwritten)?;
-        tail.extend_from_slice(&chunk[chunk.len().saturating_sub(MARK_BYTES)..]);
-        tail.drain(..tail.len().saturating_sub(MARK_BYTES));
-        let length = chunk.len();
-        from.consume(length);
-        left -= length as u64;
         bar.inc(length as u64);
+        if transfer.feed(chunk, |bytes| file.write_all(bytes)).map_err(unwritten)?.is_some() {
+            return Ok(Answer::File);
+        }
+        from.consume(length);
     }
-    let written = file.stream_position().map_err(unwritten)?;
-    file.set_len(written - mark.map_or(0, <[u8]>::len) as u64).map_err(unwritten)?;
-    Ok(Answer::File)
 }
 
 /// The line that stands before the file, or an error reply. Redis sends empty ones while it saves.

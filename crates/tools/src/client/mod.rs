@@ -10,3 +10,4 @@ pub mod reply;
 pub mod sentinel;
 pub mod target;
 mod tls;
+pub mod transfer;

@@ -5,6 +5,7 @@
 pub mod history;
 mod leaders;
 pub mod progress;
+pub mod psync;
 pub mod rewrite;
 pub mod shards;
 pub mod source;

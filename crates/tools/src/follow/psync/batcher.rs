@@ -1,0 +1,140 @@
+//! Turns a master's commands into each shard's chunks: follows SELECT and MULTI, and leaves out what a shard has already.
+
+use slotcast_wire::args::Args;
+use slotcast_wire::number::parse_i64;
+
+use crate::follow::psync::outbox::{Chunk, Outbox};
+use crate::follow::psync::position::Point;
+use crate::follow::rewrite::Rewriter;
+use crate::follow::rewrite::requests::Requests;
+
+/// Bytes for all shards together that are collected before the outbox gets them.
+const CHUNK_BYTES: usize = 240 << 10;
+/// A longer command comes from the rewriter in slices, which go in several batches.
+const WHOLE_COMMAND_BYTES: usize = 1 << 20;
+
+/// Requests that the outbox does not have yet.
+pub struct Pending<'a> {
+    outbox: &'a Outbox,
+    /// Each shard's, and the database of the last.
+    shards: Vec<(Requests, u64)>,
+    bytes: usize,
+}
+
+impl<'a> Pending<'a> {
+    /// None yet, for so many shards.
+    pub fn new(outbox: &'a Outbox, shards: usize) -> Self {
+        Self { outbox, shards: (0..shards).map(|_| Default::default()).collect(), bytes: 0 }
+    }
+
+    /// Adds requests of the first copy, which may be cut anywhere.
+    pub fn copy(&mut self, shard: usize, database: u64, encoded: &[u8]) -> Result<(), String> {
+        self.push(shard, database, encoded);
+        if self.is_full() { self.flush(|_| None) } else { Ok(()) }
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= CHUNK_BYTES.min(self.outbox.budget / 2)
+    }
+
+    fn push(&mut self, shard: usize, database: u64, encoded: &[u8]) {
+        let (requests, last) = &mut self.shards[shard];
+        requests.push(database, encoded);
+        *last = database;
+        self.bytes += encoded.len();
+    }
+
+    /// Hands everything to the outbox, with the point that each shard will then be at.
+    pub fn flush(&mut self, point: impl Fn(usize) -> Option<Point>) -> Result<(), String> {
+        self.bytes = 0;
+        let chunks = self.shards.iter_mut().enumerate().map(|(shard, (requests, database))| Chunk {
+            requests: requests.take(),
+            database: *database,
+            point: point(shard),
+        });
+        if self.outbox.put(chunks) { Ok(()) } else { Err("the session has ended".into()) }
+    }
+
+    /// The same at a point of the stream. A shard that began beyond it stays where it is.
+    fn flush_at(&mut self, at: &Point, starts: &[Point]) -> Result<(), String> {
+        self.flush(|shard| {
+            let later = if starts[shard].rank() > at.rank() { &starts[shard] } else { at };
+            Some(Point { id: at.id.clone(), ..*later })
+        })
+    }
+}
+
+/// Takes a stream's commands in order. It does no I/O.
+pub struct Batcher<'a> {
+    pending: Pending<'a>,
+    rewriter: &'a Rewriter,
+    /// Where each shard was when the session began.
+    starts: Vec<Point>,
+    /// Before the next command.
+    at: Point,
+    is_in_transaction: bool,
+    /// Whether `at` has changed since the last flush.
+    has_moved: bool,
+}
+
+impl<'a> Batcher<'a> {
+    /// For a stream that begins at the lowest of the shards' points; `None` without a shard.
+    pub fn new(pending: Pending<'a>, rewriter: &'a Rewriter, starts: Vec<Point>) -> Option<Self> {
+        let lowest = starts.iter().min_by_key(|point| point.rank())?;
+        let at = Point::new(lowest.id.clone(), lowest.offset, lowest.database);
+        Some(Self { pending, rewriter, starts, at, is_in_transaction: false, has_moved: true })
+    }
+
+    /// Goes on under the id of a master whose history has all points so far. Shards must learn it before the next failover.
+    pub fn rename(&mut self, id: &str) {
+        if self.at.id != id {
+            (self.at.id, self.has_moved) = (id.into(), true);
+        }
+    }
+
+    /// Counts bytes of the stream.
+    pub fn advance(&mut self, length: usize) {
+        self.at.offset += length as u64;
+        (self.at.reach, self.has_moved) = (self.at.offset, true);
+    }
+
+    /// Takes the next command, which has `length` bytes in the stream.
+    pub fn command(&mut self, args: Args<'_>, length: usize) -> Result<(), String> {
+        let is = |name: &str| args.name().eq_ignore_ascii_case(name.as_bytes());
+        if is("SELECT") {
+            let database = args.get(1).and_then(parse_i64).and_then(|number| number.try_into().ok());
+            self.at.database = database.ok_or("the source has sent a SELECT without a database")?;
+        } else if is("MULTI") || is("EXEC") {
+            self.is_in_transaction = is("MULTI");
+        } else if !is("REPLCONF") {
+            self.rewrite(args, length)?;
+        }
+        self.advance(length);
+        if self.pending.is_full() { self.flush() } else { Ok(()) }
+    }
+
+    fn rewrite(&mut self, args: Args<'_>, length: usize) -> Result<(), String> {
+        let Self { pending, rewriter, starts, at, .. } = self;
+        let mut slices = 0;
+        rewriter.command(at.database, args, &mut |shard, database, encoded| {
+            // Only what fits into no batch is cut within a transaction or a command.
+            if pending.bytes >= pending.outbox.budget || (length > WHOLE_COMMAND_BYTES && pending.is_full()) {
+                pending
+                    .flush_at(&Point { slices, reach: at.offset + length as u64, ..at.clone() }, starts)?;
+            }
+            if (at.offset, slices) >= starts[shard].rank() {
+                pending.push(shard, database, encoded);
+            }
+            slices += 1;
+            Ok(())
+        })
+    }
+
+    /// Hands the commands so far to the outbox, unless they end within a transaction.
+    pub fn flush(&mut self) -> Result<(), String> {
+        if self.is_in_transaction || !std::mem::take(&mut self.has_moved) {
+            return Ok(());
+        }
+        self.pending.flush_at(&self.at, &self.starts)
+    }
+}

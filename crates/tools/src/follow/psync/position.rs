@@ -1,0 +1,95 @@
+//! What a shard of the target remembers of one master. To the shard it is opaque bytes, which each batch compares and replaces.
+
+/// A place in a master's replication stream. A shard at this point holds exactly what the master held there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The replication id.
+    pub id: String,
+    /// Bytes of the stream before it, as in `master_repl_offset`.
+    pub offset: u64,
+    /// The selected database: a master does not repeat SELECT for a replica that resumes.
+    pub database: u64,
+    /// If the next command is too large for one batch: how many of its slices are applied.
+    pub slices: u64,
+    /// The offset behind that command; otherwise `offset`. A new master must have the stream up to here.
+    pub reach: u64,
+}
+
+impl Point {
+    /// Between two commands.
+    pub fn new(id: String, offset: u64, database: u64) -> Self {
+        Self { id, offset, database, slices: 0, reach: offset }
+    }
+
+    /// The point in a stored position; `None` until the first copy is complete.
+    pub fn of(position: &[u8]) -> Option<Self> {
+        Position::decode(position)?.point
+    }
+
+    /// Orders the points of one stream.
+    pub fn rank(&self) -> (u64, u64) {
+        (self.offset, self.slices)
+    }
+}
+
+/// A point, and the batch that has stored it. No two batches store the same position, so a late or repeated one never applies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// Random for each run of the tool.
+    pub tool: u64,
+    /// Counts that run's batches.
+    pub batch: u64,
+    /// `None`: the first copy is under way, and the shard has some of the keys.
+    pub point: Option<Point>,
+}
+
+impl Position {
+    /// As text, because operators see it in IMPORT STATUS.
+    pub fn encode(&self) -> Vec<u8> {
+        let Self { tool, batch, point } = self;
+        let point =
+            point.as_ref().map_or("copying".into(), |Point { id, offset, database, slices, reach }| {
+                format!("{id} {offset} {database} {slices} {reach}")
+            });
+        format!("psync {tool:x} {batch} {point}").into_bytes()
+    }
+
+    /// `None`: empty, or not written by [`Position::encode`].
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let words = Vec::from_iter(std::str::from_utf8(bytes).ok()?.split(' '));
+        let ["psync", tool, batch, point @ ..] = &words[..] else { return None };
+        let point = match *point {
+            ["copying"] => None,
+            [id, offset, database, slices, reach] => Some(Point {
+                id: id.into(),
+                offset: parse_offset(offset)?,
+                database: database.parse().ok()?,
+                slices: slices.parse().ok()?,
+                reach: parse_offset(reach)?,
+            }),
+            _ => return None,
+        };
+        Some(Self { tool: u64::from_str_radix(tool, 16).ok()?, batch: batch.parse().ok()?, point })
+    }
+}
+
+/// Offsets are signed in Redis. That bound leaves room to add to them.
+pub(super) fn parse_offset(digits: &str) -> Option<u64> {
+    digits.parse::<i64>().ok()?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_written_is_read_and_nothing_else() {
+        for point in [None, Some(Point { id: "ab".into(), offset: 7, database: 3, slices: 2, reach: 90 })] {
+            let position = Position { tool: u64::MAX, batch: 12, point };
+            assert_eq!(Position::decode(&position.encode()), Some(position));
+        }
+        for other in ["", "scan 1 2 copying", "psync 1 2", "psync 1 2 ab -1 0 0 0"] {
+            assert_eq!(Position::decode(other.as_bytes()), None);
+        }
+    }
+}
