@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{BufWriter, Read, Write};
+use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,9 +15,11 @@ use parking_lot::Mutex;
 use slotcast_base::time::{Clock, Millis};
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::import::ImportStatus;
 use slotcast_keyspace::journal::queue::Stage;
 use slotcast_keyspace::rdb::checksum::Sum;
 use slotcast_keyspace::rdb::file::{LAST, RECORDS, put_database, put_head, put_record};
+use slotcast_keyspace::rdb::import_remark;
 use slotcast_keyspace::rdb::payload::put_library;
 use slotcast_keyspace::snapshot::cut::Cut;
 use slotcast_keyspace::snapshot::hold::{SCRIPT_PATIENCE, hold_between_scripts};
@@ -43,6 +45,11 @@ pub fn path(config: &Config) -> PathBuf {
 pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
     let _turn = CUTTING.lock();
     let held = hold_between_scripts(first, now, SCRIPT_PATIENCE)?;
+    if let Some(entries) = unfinished_import(first) {
+        drop(held);
+        first.journal.block_until(Stage::Synced, false);
+        return write(path, now, |file| file.put(&entries));
+    }
     let mut cut = Cut::of_held(first, &held, RECORDS).with_scripts(first).patient();
     drop(held);
     write(path, now, |file| {
@@ -64,6 +71,9 @@ pub fn save(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), Strin
 pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<(), String> {
     let held = hold_between_scripts(first, now, Duration::ZERO)?;
     write(path, now, |file| {
+        if let Some(entries) = unfinished_import(first) {
+            return file.put(&entries);
+        }
         let mut libraries = Vec::new();
         first.libraries.all().iter().for_each(|library| put_library(&library.text, &mut libraries));
         file.put(&libraries)?;
@@ -81,6 +91,26 @@ pub fn save_for_good(first: &Arc<Keyspace>, path: &Path, now: Millis) -> Result<
     std::mem::forget(held);
     std::mem::forget(first.clone());
     Ok(())
+}
+
+/// During an import: all that the file gets. With some of the source's keys it would pass for a whole copy wherever it is loaded.
+/// So it holds the state in which the import began, and the importer copies again after a restart.
+fn unfinished_import(first: &Keyspace) -> Option<Vec<u8>> {
+    let mut status = Some(first.import.status()).filter(|status| status.state.is_active())?;
+    info!("an import is under way: its keys are not saved until it has ended");
+    status.sources.clear();
+    let mut entries = Vec::new();
+    import_remark::put(&status, &mut entries);
+    for library in first.libraries.all().iter().filter(|library| status.is_own_library(&library.name)) {
+        put_library(&library.text, &mut entries);
+    }
+    Some(entries)
+}
+
+/// The import during which a file was written.
+pub fn import_of(path: &Path) -> Option<ImportStatus> {
+    // A pipe can be read only once.
+    import_remark::read(BufReader::new(path.is_file().then(|| File::open(path))?.ok()?))
 }
 
 /// Writes slots of keyspaces that nobody else uses, each in its database, with the functions of `all`; how many keys that is.

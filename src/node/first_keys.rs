@@ -86,6 +86,10 @@ pub fn load_dump(config: &Config, first: &Arc<Keyspace>) -> Result<Loaded, Strin
         );
     } else {
         dump::load(config, first, &Source::file(&kept), true)?;
+        if let Some(status) = dump::import_of(&kept) {
+            warn!("the import {} has lost its keys: run slotcast follow again, or with --abort", status.id);
+            first.import.set(status);
+        }
     }
     Ok(Loaded { saved: first.changes(), named: vec![kept] })
 }

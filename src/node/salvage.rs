@@ -55,7 +55,10 @@ pub fn run(folder: &Path) -> Result<String, String> {
     let libraries: Vec<_> = shards.values().map(|shard| shard.keyspace.clone()).collect();
     let path = folder.join(FILE);
     let keys = save_slots(&parts, &libraries, &path, Clock::System.machine())?;
-    let lines: String = found.iter().map(|(group, found)| line(*group, found)).collect();
+    let mut lines: String = found.iter().map(|(group, found)| line(*group, found)).collect();
+    for shard in shards.values().filter(|shard| shard.keyspace.import.is_active()) {
+        lines += &format!("{}: an import was under way, so its keys are an unfinished copy\n", shard.id);
+    }
     Ok(format!("{lines}damaged places in the log: {damaged}\n{keys} keys are in {}\n", path.display()))
 }
 

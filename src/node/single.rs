@@ -18,7 +18,7 @@ use slotcast_session::shared::saves::Saves;
 use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
-use crate::node::dump::{path, save, save_for_good};
+use crate::node::dump::{import_of, path, save, save_for_good};
 use crate::node::first_keys::{self, Loaded};
 use crate::node::hosted::Keyspaces;
 use crate::node::journal::export;
@@ -206,7 +206,7 @@ async fn changes(keyspaces: &Keyspaces) -> Result<u64, String> {
 
 /// Asks for a save whenever `save` says so, for ever.
 pub async fn save_when_due(server: Arc<Server>) {
-    let context = &server.context;
+    let (context, mut switches) = (&server.context, 0);
     loop {
         tokio::time::sleep(LOOK).await;
         if let Ok(changes) = changes(&context.keyspaces).await {
@@ -216,10 +216,21 @@ pub async fn save_when_due(server: Arc<Server>) {
             }
         }
         let (live, now) = (context.config.live(), context.clock.now());
-        if context.saves.is_due(&live.save, now) {
+        // Not during a save, which may have begun before the import ended.
+        let has_switched = context.saves.status().since.is_none()
+            && first(&context.keyspaces)
+                .is_ok_and(|first| std::mem::replace(&mut switches, first.import.switches()) != switches);
+        if context.saves.is_due(&live.save, now) || has_switched && would_reopen_import(&server) {
             context.saves.ask(now);
         }
     }
+}
+
+/// Whether a start would go back to the beginning of an import that is over.
+fn would_reopen_import(server: &Server) -> bool {
+    let is_over = first(&server.context.keyspaces)
+        .is_ok_and(|first| first.import.revision() > 0 && !first.import.is_active());
+    is_over && !server.journal.is_on() && import_of(&path(&server.context.config)).is_some()
 }
 
 /// Saves a last time, if there is reason to; from then on nothing is answered. An error: the node had better go on.
@@ -228,7 +239,7 @@ pub async fn save_when_due(server: Arc<Server>) {
 pub async fn end(server: &Server) -> Result<(), String> {
     let (context, journal) = (&server.context, &server.journal);
     let wish = context.saves.status().at_end;
-    let is_due = wish.save.unwrap_or(!context.config.live().save.is_empty());
+    let is_due = wish.save.unwrap_or(!context.config.live().save.is_empty() || would_reopen_import(server));
     let mut is_saved = false;
     let saves = wish.save.unwrap_or(is_due || journal.is_on() || context.config.live().appendonly);
     if saves {

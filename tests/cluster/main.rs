@@ -12,6 +12,7 @@ mod full_cache_client;
 mod growing;
 mod health;
 mod identity;
+mod import_cases;
 mod invalidations;
 mod large;
 mod luck;

@@ -15,6 +15,9 @@ mod full_cache;
 mod full_cache_cases;
 #[path = "../cluster/full_cache_client.rs"]
 mod full_cache_client;
+#[path = "../cluster/import_cases.rs"]
+mod import_cases;
+mod import_command;
 mod input;
 mod limits;
 mod metrics;

@@ -10,8 +10,9 @@ use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::error::CommandError;
+use crate::import::IMPORTING;
 use crate::journaling::note_write;
-use crate::spec::{Command, Run};
+use crate::spec::{Command, Flags, Run};
 
 /// Executes a data command ([`Run::Read`], [`Run::Write`]) whose arity fits ([`Command::for_args`]) on the slots it needs
 /// ([`crate::needs::needs`]). Writes exactly one reply: the command's, or its error alone.
@@ -23,6 +24,24 @@ pub fn execute(command: &Command, keys: &mut Locked<'_>, args: Args<'_>, reply: 
 /// The same on those databases of a single node that the request is about, the selected one first.
 #[inline]
 pub fn execute_across(
+    command: &Command,
+    databases: &mut [Locked<'_>],
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) {
+    // Every write passes here under its locks, whichever way it has come.
+    if command.flags.has(Flags::WRITE)
+        && databases.first().is_some_and(|keys| keys.keyspace().import.is_active())
+        && command.may_change(args)
+    {
+        return reply.error(&IMPORTING.0);
+    }
+    execute_imported(command, databases, args, reply);
+}
+
+/// The same for a request that an open import does not keep out.
+#[inline]
+pub fn execute_imported(
     command: &Command,
     databases: &mut [Locked<'_>],
     args: Args<'_>,
@@ -60,7 +79,7 @@ pub fn refusal(command: &Command, args: Args<'_>) -> CommandError {
         Run::Read(run) => run(keys, args, reply),
         Run::Write(run) | Run::Script(run) => run(keys, args, reply),
         Run::Across(_, run) => run(std::slice::from_mut(keys), args, reply),
-        Run::Session | Run::Container => Ok(()),
+        Run::Import | Run::Session | Run::Container => Ok(()),
     };
     outcome.err().unwrap_or(CommandError::text("ERR Invalid command specified"))
 }

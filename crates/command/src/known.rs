@@ -82,6 +82,10 @@ mod tests {
         let gone: Vec<_> = VERSION_1.iter().chain(VERSION_2).chain(VERSION_3).filter(is_gone).collect();
         assert!(gone.is_empty(), "logs may hold {gone:?}");
         let new: Vec<_> = known().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
-        assert_eq!(new, [""; 0], "these are refused during an upgrade");
+        assert_eq!(
+            new,
+            ["import", "begin", "status", "apply", "end", "abort"],
+            "these are refused during an upgrade"
+        );
     }
 }

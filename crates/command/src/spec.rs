@@ -48,6 +48,8 @@ pub enum Run {
     Script(WriteFn),
     /// A function over several databases of a single node; a cluster has one.
     Across(Beside, AcrossFn),
+    /// The shard itself: a subcommand of [IMPORT](crate::import).
+    Import,
     /// The session (see `session::table`): the command is about the connection, the node or the cluster.
     Session,
     /// Nobody: the command is a name for its subcommands (see [`Command::for_args`]).
@@ -215,6 +217,11 @@ impl Command {
         Self::new(name, arity, Flags::WRITE, Run::Across(beside, run))
     }
 
+    /// A row for a subcommand of IMPORT.
+    pub const fn import(name: &'static str, arity: i32) -> Self {
+        Self::new(name, arity, Flags::NONE, Run::Import)
+    }
+
     /// A row for a command that the session executes.
     pub const fn session(name: &'static str, arity: i32) -> Self {
         Self::new(name, arity, Flags::NONE, Run::Session)
@@ -359,7 +366,9 @@ impl Command {
     pub fn acl_categories(&self) -> Vec<&'static str> {
         // What a script may do follows from what it calls.
         let reads = if self.runs_scripts() { "" } else { "@read" };
-        let by_flag = [(Flags::WRITE, "@write"), (Flags::READONLY, reads), (Flags::ADMIN, "@admin")];
+        // No key pattern restricts IMPORT, so the right to write must not bring it.
+        let writes = if matches!(self.run, Run::Import) { "" } else { "@write" };
+        let by_flag = [(Flags::WRITE, writes), (Flags::READONLY, reads), (Flags::ADMIN, "@admin")];
         let by_flag = by_flag.into_iter().chain([
             (Flags::ADMIN, "@dangerous"),
             (Flags::PUBSUB, "@pubsub"),
@@ -393,7 +402,7 @@ impl Command {
 
     /// Whether it may change keys.
     pub fn is_write(&self) -> bool {
-        matches!(self.run, Run::Write(_) | Run::Across(..))
+        matches!(self.run, Run::Write(_) | Run::Across(..) | Run::Import)
             || self.runs_scripts() && !self.flags.has(Flags::READONLY)
     }
 

@@ -5,6 +5,7 @@
 
 use slotcast_base::time::Millis;
 use slotcast_base::version::FIRST;
+use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
 use crate::effect::{Change, Effect, Key};
@@ -24,6 +25,7 @@ use crate::types::value::{Typed, Value, ValueRef};
 const FLUSHED_IN_PLACE: i64 = 16 << 10;
 /// A key whose version lags by more is not the one that was chosen for eviction: SWAPDB has brought it.
 const MAX_VERSION_LAG: u32 = 1 << 16;
+const ALL_SLOTS: &[(u16, u16)] = &[(0, SLOTS as u16 - 1)];
 
 impl Locked<'_> {
     /// Sets a key to a string. A deadline that has passed removes the key.
@@ -300,12 +302,20 @@ impl Locked<'_> {
 
     /// Removes every key of the held slots.
     pub fn flush(&mut self) {
+        self.flush_ranges(ALL_SLOTS);
+    }
+
+    /// The same for those within these ranges, each given by its first and last slot.
+    pub fn flush_ranges(&mut self, ranges: &[(u16, u16)]) {
         let (keyspace, counts_all) = (self.keyspace(), self.rules > FIRST);
         // Nobody else changes the totals of a single node's database while all its slots are held.
-        let is_all = self.execution == Execution::Alone && self.holds_everything();
+        let is_all = self.execution == Execution::Alone && self.holds_everything() && ranges == ALL_SLOTS;
         let (mut gone, mut rubbish) =
             (if is_all { self.tally.usage() } else { Usage::default() }, Vec::new());
         let mut clear = |number: u16, slot: &mut Slot| {
+            if !ranges.iter().any(|(first, last)| (*first..=*last).contains(&number)) {
+                return;
+            }
             if !is_all {
                 let table = Usage::of_bytes(slot.table_memory() as i64);
                 gone = slot.iter_fetching().fold(gone + table, |gone, record| gone + record.usage());

@@ -3,11 +3,12 @@
 //! It is replicated state, shared by all databases of the shard. It lives here because every write asks it under its slots' locks.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use parking_lot::{Mutex, MutexGuard};
 use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
 use slotcast_base::time::Millis;
+use slotcast_event_loop::wait_for_lock;
 
 /// Where an import stands. The numbers are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,6 +68,8 @@ impl SourceProgress {
 /// All that a shard knows of its import.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportStatus {
+    /// Counts the changes, over all imports of the shard.
+    pub revision: u64,
     /// Where it stands.
     pub state: ImportState,
     /// Fences off the tools of earlier imports.
@@ -80,9 +83,20 @@ pub struct ImportStatus {
 }
 
 impl ImportStatus {
-    /// As snapshots and journals hold it; `None`: there is nothing to hold.
+    /// That of no import, at the same revision.
+    pub fn cleared(&self) -> Self {
+        Self { revision: self.revision, ..Self::default() }
+    }
+
+    /// Whether a function library of this name was there before the import.
+    pub fn is_own_library(&self, name: &str) -> bool {
+        self.own_libraries.iter().any(|own| own == name.as_bytes())
+    }
+
+    /// As snapshots and journals hold it; `None`: there has never been an import.
     pub fn encode(&self) -> Option<Vec<u8>> {
-        let mut out = (self.state != ImportState::None).then(|| vec![self.state as u8])?;
+        let mut out = (self.revision > 0).then(|| vec![self.state as u8])?;
+        put_short(&mut out, self.revision);
         put_short_bytes(&mut out, self.id.as_bytes());
         put_short_bytes(&mut out, self.error.as_bytes());
         put_short(&mut out, self.sources.len() as u64);
@@ -98,18 +112,19 @@ impl ImportStatus {
         Some(out)
     }
 
-    /// The reverse. No bytes stand for no import.
+    /// The reverse.
     pub fn decode(mut bytes: &[u8]) -> Result<Self, Malformed> {
         let from = &mut bytes;
-        let state = match take(from) {
-            Err(Malformed) => return Ok(Self::default()),
-            Ok([1]) => ImportState::Open,
-            Ok([2]) => ImportState::Broken,
-            Ok([3]) => ImportState::Ended,
-            Ok(_) => return Err(Malformed),
+        let state = match take(from)? {
+            [0] => ImportState::None,
+            [1] => ImportState::Open,
+            [2] => ImportState::Broken,
+            [3] => ImportState::Ended,
+            _ => return Err(Malformed),
         };
+        let revision = read_short(from)?;
         let mut text = || String::from_utf8(read_short_bytes(from)?.to_vec()).map_err(|_| Malformed);
-        let mut status = Self { state, id: text()?, error: text()?, ..Self::default() };
+        let mut status = Self { revision, state, id: text()?, error: text()?, ..Self::default() };
         for _ in 0..read_short(from)? {
             let name = read_short_bytes(from)?.to_vec();
             let source = SourceProgress {
@@ -133,6 +148,8 @@ impl ImportStatus {
 #[derive(Default)]
 pub struct Import {
     is_active: AtomicBool,
+    switches: AtomicU64,
+    revision: AtomicU64,
     status: Mutex<ImportStatus>,
     serial: Mutex<()>,
 }
@@ -141,7 +158,17 @@ impl Import {
     /// Whether one is open or broken. It changes only while all slots are locked, or by a snapshot.
     #[inline]
     pub fn is_active(&self) -> bool {
-        self.is_active.load(Ordering::Acquire)
+        self.is_active.load(SeqCst)
+    }
+
+    /// How often that has changed in this process.
+    pub fn switches(&self) -> u64 {
+        self.switches.load(SeqCst)
+    }
+
+    /// See [`ImportStatus::revision`].
+    pub fn revision(&self) -> u64 {
+        self.revision.load(SeqCst)
     }
 
     /// A copy. It waits for no batch.
@@ -152,12 +179,16 @@ impl Import {
     /// Replaces the status.
     pub fn set(&self, status: ImportStatus) {
         let mut current = self.status.lock();
-        self.is_active.store(status.state.is_active(), Ordering::Release);
+        let is_active = status.state.is_active();
+        if self.is_active.swap(is_active, SeqCst) != is_active {
+            self.switches.fetch_add(1, SeqCst);
+        }
+        self.revision.store(status.revision, SeqCst);
         *current = status;
     }
 
     /// Held for all of an IMPORT request, and taken before any slot: on a single node two connections may send the same batch.
     pub fn serialize(&self) -> MutexGuard<'_, ()> {
-        slotcast_event_loop::wait_for_lock(|| self.serial.lock())
+        self.serial.try_lock().unwrap_or_else(|| wait_for_lock(|| self.serial.lock()))
     }
 }

@@ -489,7 +489,11 @@ impl<'k> Locked<'k> {
             Held::Nothing => None,
             Held::One(number, held) => (*number == slot).then_some(&mut **held),
             Held::Many(slots) => {
-                slots.binary_search_by_key(&slot, |(number, _)| *number).ok().map(|at| &mut *slots[at].1)
+                let at = match slots.len() {
+                    SLOTS => slot as usize,
+                    _ => slots.binary_search_by_key(&slot, |(number, _)| *number).ok()?,
+                };
+                slots.get_mut(at).map(|(_, held)| &mut **held)
             }
         }
     }

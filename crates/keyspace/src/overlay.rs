@@ -74,6 +74,7 @@ impl Overlay {
     pub fn over(beneath: &Keyspace) -> Self {
         let mut keyspace = beneath.successor();
         (keyspace.lineage, keyspace.number) = (beneath.lineage.clone(), beneath.number);
+        keyspace.import = beneath.import.clone();
         Self { keyspace, state: RefCell::default() }
     }
 

@@ -3,6 +3,7 @@
 //! A request that is refused for its syntax has them too, so nothing here relies on a request being well formed.
 
 use slotcast_command::argument::is_word;
+use slotcast_command::import::FIRST_REQUESTS;
 use slotcast_config::is_secret;
 use slotcast_wire::args::Args;
 
@@ -27,6 +28,8 @@ fn positions(entry: &Entry, args: Args<'_>) -> Vec<usize> {
         // The request that is tried may be any of these.
         "acl|dryrun" => from(4).collect(),
         "config|set" => from(3).filter(|at| is_secret(args.at(at - 1))).collect(),
+        // Other users' keys and values.
+        "import|apply" => from(FIRST_REQUESTS).collect(),
         "migrate" => secret_positions(args),
         _ => Vec::new(),
     }

@@ -13,8 +13,8 @@ use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::reply::Reply;
 
 use crate::commands::{
-    acl, client, config, connection, debug, invalidations, keystats, latency, log_stream, multi, persistence,
-    pubsub, server, slowlog,
+    acl, client, config, connection, debug, import, invalidations, keystats, latency, log_stream, multi,
+    persistence, pubsub, server, slowlog,
 };
 use crate::context::Context;
 use crate::entry::Entry;
@@ -34,6 +34,7 @@ const FAMILIES: &[&[Row]] = &[
     persistence::ROWS,
     pubsub::ROWS,
     cluster::ROWS,
+    import::ROWS,
     info::ROWS,
     invalidations::ROWS,
     keystats::ROWS,

@@ -164,7 +164,7 @@ impl Shard {
         );
     }
 
-    fn lock_each<'k>(
+    pub(crate) fn lock_each<'k>(
         self: &'k Arc<Self>,
         needed: &BTreeMap<u32, Needs>,
         occasion: Occasion<'k>,

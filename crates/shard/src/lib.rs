@@ -17,6 +17,7 @@ pub mod blocking;
 pub mod fills;
 pub mod forwarding;
 mod history;
+pub mod import;
 pub mod log;
 pub mod migration;
 pub mod observer;

@@ -97,6 +97,10 @@ impl Shard {
                     }
                     continue;
                 };
+                // The source of an import sends its own removals.
+                if keyspace.import.is_active() {
+                    continue;
+                }
                 // A single node's script may have had the lock, and let go of it half done.
                 if occasion.index.is_none() && keyspace.reserved.is_any() && keyspace.reserved.spares(slot) {
                     continue;

@@ -60,6 +60,11 @@ impl Shard {
         let held: Option<Vec<Locked<'_>>> =
             self.keyspace.databases().map(|keyspace| lock(&**keyspace)).collect();
         let Some(mut held) = held else { return false };
+        // Imported deadlines are times of the source's clock, which has not moved.
+        if self.keyspace.import.is_active() {
+            self.stamp.restart(shifted, Setback::default());
+            return true;
+        }
         if self.keyspace.journal.is_on() {
             // A long script's writes so far would be replayed behind the shift. It is made when that has ended.
             if held.iter().any(|locked| locked.keyspace().reserved.is_any()) {

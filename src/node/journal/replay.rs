@@ -17,6 +17,7 @@ use slotcast_command::table::row_of;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::import::ImportStatus;
 use slotcast_keyspace::journal::entry::Entry;
 use slotcast_keyspace::journal::queue::Base;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
@@ -40,8 +41,15 @@ pub fn replay(
 ) -> Result<(Base, u64), String> {
     info!("loading {}", folder.path().display());
     let refused = |path: &Path, error| format!("{} cannot be loaded: {error}", path.display());
-    let mut replay =
-        Replay { first, rules: NEWEST, lineage: 0, functions: None, snapshot: None, is_whole: false };
+    let mut replay = Replay {
+        first,
+        rules: NEWEST,
+        lineage: 0,
+        functions: None,
+        import: ImportStatus::default(),
+        snapshot: None,
+        is_whole: false,
+    };
     let (begun, generation, mut log) = (Instant::now(), *chain.start(), 0);
     let base = folder.base(generation);
     let bytes = replay.base(&base).map_err(|error| refused(&base, error))?;
@@ -56,6 +64,7 @@ pub fn replay(
             warn!(error, "a library of functions is left out");
         }
     }
+    first.import.set(replay.import);
     let filled = first.databases().filter(|keyspace| keyspace.usage().keys > 0);
     if let Some(number) = filled.map(|keyspace| keyspace.number).find(|number| *number >= count) {
         let why = format!("it has keys in database {number}, but there are only {count}: see databases");
@@ -75,6 +84,8 @@ struct Replay<'k> {
     lineage: u64,
     /// The last state of the functions, if they have changed since the base. No entry calls one, so they are loaded at the end.
     functions: Option<Vec<Vec<u8>>>,
+    /// Set at the end too, or an open import would refuse its own writes.
+    import: ImportStatus,
     /// The database whose snapshot is being read.
     snapshot: Option<(u32, Reader<Arc<Keyspace>>)>,
     /// The base has come to its end.
@@ -164,6 +175,10 @@ impl<'k> Replay<'k> {
                     .get_or_insert_with(|| (database, Reader::new(keyspace.clone())))
                     .1
                     .take(bytes)?;
+            }
+            Entry::Import(status) => self.import = ImportStatus::decode(status)?,
+            Entry::FlushSlots { database, ranges } => {
+                self.lock(database, &Needs::Everything, (0, 0))?.flush_ranges(&ranges);
             }
             Entry::End => {
                 self.snapshot.take().map_or(Ok(()), finish)?;

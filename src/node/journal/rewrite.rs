@@ -59,6 +59,7 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
         hold_between_scripts(first, Clock::System.machine(), SCRIPT_PATIENCE).map_err(io::Error::other)?;
     let mut cut = Cut::of_held(first, &held, WITHOUT_SCRIPTS).with_scripts(first).patient();
     let position = first.journal.begin(generation, first.lineage.load(Ordering::Acquire));
+    let import = first.import.status().encode();
     // That one is not held, so it may have writes that are neither in the base nor in the new log.
     if first.databases().count() > held.len() {
         return Err(io::Error::other("a further database has come into use just now"));
@@ -73,6 +74,7 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
         let bytes = &chunk.map_err(|lost| io::Error::other(lost.to_string()))?;
         put(Entry::Snapshot { database: cut.database(), bytes })?;
     }
+    import.iter().try_for_each(|status| put(Entry::Import(status)))?;
     put(Entry::End)?;
     file.sync_all()?;
     let bytes = file.metadata()?.len();

@@ -8,6 +8,7 @@ pub(crate) mod admission;
 pub(crate) mod afar;
 mod databases;
 mod fills;
+mod import;
 pub(crate) mod logs;
 pub mod moving;
 mod pausing;
@@ -33,6 +34,7 @@ use slotcast_base::version::NEWEST;
 use slotcast_command::access::permit;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
+use slotcast_command::import::IMPORTING;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::Caller;
 use slotcast_command::spec::{Command, Flags, Run};
@@ -324,7 +326,11 @@ impl<'a> Dispatch<'a> {
                 Ok(backup) => Step::Wait(Task::Backup(Box::new(backup))),
                 Err(error) => self.error(&error),
             },
-            Verdict::Migrate(_) => match self.target(entry.command, args, None) {
+            Verdict::Migrate(ref migration) => match self.target(entry.command, args, None) {
+                // The removal would be refused only when the other server has the key.
+                Ok((Some(shard), _)) if !migration.copies && shard.keyspace.import.is_active() => {
+                    self.error(&IMPORTING)
+                }
                 Ok(_) => Step::Wait(Task::Session(verdict)),
                 Err(step) => step,
             },
@@ -380,6 +386,9 @@ impl<'a> Dispatch<'a> {
     #[inline]
     fn on_keys(&mut self, entry: &Entry, args: Args<'_>, slot: Option<u16>) -> Step {
         let command = entry.command;
+        if slot.is_none() && matches!(command.run, Run::Import) {
+            return self.import(command, args).unwrap_or_else(|step| step);
+        }
         if slot.is_none()
             && self.is_standalone()
             && let Some(afar) = self.afar(command, args)

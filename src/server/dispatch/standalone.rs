@@ -223,6 +223,9 @@ impl<'a> Dispatch<'a> {
     pub(super) fn selection(&self, shard: &Shard, command: &Command) -> Selection {
         match matches!(command.run, Run::Across(..)) && self.undivided().is_some() {
             true => Selection { count: self.server.context.config.startup.databases, ..shard.selection() },
+            false if matches!(command.run, Run::Import) => {
+                Selection { database: 0, count: self.importable_databases() }
+            }
             false => shard.selection(),
         }
     }

@@ -2,6 +2,7 @@
 
 mod failovers;
 mod fills;
+mod import_command;
 mod merging;
 mod moments;
 mod near_caches;

@@ -12,6 +12,8 @@ const SHIFT: u8 = 5;
 const SNAPSHOT: u8 = 6;
 const END: u8 = 7;
 const FUNCTIONS: u8 = 8;
+const IMPORT: u8 = 9;
+const FLUSH_SLOTS: u8 = 10;
 
 /// One step of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +65,15 @@ pub enum Entry<'a> {
     },
     /// The snapshots of all databases are complete.
     End,
+    /// The [status](crate::import::ImportStatus::encode) of the import, after a change of it.
+    Import(&'a [u8]),
+    /// An import has removed the keys of some slots.
+    FlushSlots {
+        /// Where.
+        database: u32,
+        /// The first and the last slot of each range.
+        ranges: Vec<(u16, u16)>,
+    },
 }
 
 impl<'a> Entry<'a> {
@@ -93,6 +104,17 @@ impl<'a> Entry<'a> {
                 put_short_bytes(out, bytes);
             }
             Entry::End => head(END, &[]),
+            Entry::Import(status) => {
+                head(IMPORT, &[]);
+                put_short_bytes(out, status);
+            }
+            Entry::FlushSlots { database, ranges } => {
+                head(FLUSH_SLOTS, &[u64::from(*database), ranges.len() as u64]);
+                ranges
+                    .iter()
+                    .flat_map(|(first, last)| [*first, *last])
+                    .for_each(|slot| put_short(out, slot.into()));
+            }
         }
     }
 
@@ -120,6 +142,12 @@ impl<'a> Entry<'a> {
             [SHIFT] => Entry::Shift { now: number(from)?, by: read_short(from)? as i64 },
             [SNAPSHOT] => Entry::Snapshot { database: number(from)?, bytes: read_short_bytes(from)? },
             [END] => Entry::End,
+            [IMPORT] => Entry::Import(read_short_bytes(from)?),
+            [FLUSH_SLOTS] => {
+                let database = number(from)?;
+                let ranges = (0..read_short(from)?).map(|_| Ok((number(from)?, number(from)?)));
+                Entry::FlushSlots { database, ranges: ranges.collect::<Result<_, _>>()? }
+            }
             _ => return Err(Malformed),
         })
     }
@@ -137,7 +165,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_each_kind_stay_what_they_are() {
-        let entries: [(Entry<'_>, &[u8]); 8] = [
+        let entries: [(Entry<'_>, &[u8]); 10] = [
             (Entry::Begin { rules: 5, lineage: 128 }, b"\x01\x05\x80\x01"),
             (
                 Entry::Request { now: 9, seed: 8, databases: smallvec![3, 0], words: smallvec![&b"ab"[..]] },
@@ -147,6 +175,8 @@ mod tests {
             (Entry::Removal { now: 9, database: 1, key: b"k", is_eviction: true }, b"\x04\x09\x01\x01k"),
             (Entry::Shift { now: 9, by: -1 }, b"\x05\x09\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"),
             (Entry::Snapshot { database: 2, bytes: b"xy" }, b"\x06\x02\x02xy"),
+            (Entry::Import(b"s"), b"\x09\x01s"),
+            (Entry::FlushSlots { database: 2, ranges: vec![(3, 4)] }, b"\x0a\x02\x01\x03\x04"),
             (Entry::End, b"\x07"),
             (Entry::Functions(vec![b"f"]), b"\x08\x01\x01f"),
         ];

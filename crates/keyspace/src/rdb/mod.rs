@@ -14,6 +14,7 @@ mod compact;
 pub mod content;
 pub mod dialect;
 pub mod file;
+pub mod import_remark;
 mod listpack;
 mod lzf;
 pub mod payload;

@@ -6,6 +6,7 @@ pub mod client_tracking;
 pub mod config;
 pub mod connection;
 pub(crate) mod debug;
+pub(crate) mod import;
 pub(crate) mod invalidations;
 pub(crate) mod keystats;
 pub(crate) mod latency;

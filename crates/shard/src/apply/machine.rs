@@ -12,6 +12,7 @@ use slotcast_base::codec::Malformed;
 use slotcast_base::log_clock::{LogClock, Shift};
 use slotcast_base::time::Millis;
 use slotcast_base::version::FIRST;
+use slotcast_command::spec::Run;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_raft::machine::{Cut, Local, Machine, Stager, TooNew, apply_each};
@@ -159,6 +160,16 @@ impl ShardMachine {
                 };
                 let needs = needs?;
                 let request = (command, request.args(encoded));
+                if let Run::Import = command.run {
+                    _ = self.shard.import(request, selection.count, occasion, reply);
+                    if self.shard.keyspace.import.is_active() {
+                        entry
+                            .departure
+                            .iter_mut()
+                            .for_each(|departure| departure.lose("an import has begun"));
+                    }
+                    return None;
+                }
                 entry.refused = self.shard.refused(&[request], occasion);
                 if entry.refused.is_some() {
                     return None;

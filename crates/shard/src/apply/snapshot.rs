@@ -13,6 +13,7 @@ use slotcast_base::codec::take;
 use slotcast_base::log_clock::{LogTime, Setback};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::databases::MAX_DATABASES;
+use slotcast_keyspace::import::ImportStatus;
 use slotcast_keyspace::memory::discard::discard;
 use slotcast_keyspace::snapshot::Reader;
 use slotcast_keyspace::snapshot::ahead::Lost;
@@ -32,9 +33,10 @@ const FORMAT_UNFINISHED: u8 = 3;
 const FORMAT_PARTIAL: u8 = 4;
 /// Added to any of them once the log's time has been shifted: the last setback follows the time, the lineage and the index.
 const SHIFTED: u8 = 0x80;
-/// Added if there are marks or further databases: each chunk behind the unfinished entry begins with a database's number, or [`MARKS`].
+/// Added if there are marks, an import or further databases: each chunk behind the unfinished entry begins with a database's number, [`MARKS`] or [`IMPORT`].
 const LABELLED: u8 = 0x40;
 const MARKS: u16 = u16::MAX;
+const IMPORT: u16 = u16::MAX - 1;
 
 const _: () = assert!(MAX_CHUNK + size_of::<u16>() <= MAX_SNAPSHOT_CHUNK);
 
@@ -66,8 +68,13 @@ impl Iterator for Chunks {
 /// Begins one. Any number may run at once, so there always is one.
 pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
     let (cut, marks) = (cut(&shard.keyspace), shard.marks.lock().chunks());
-    let is_labelled = shard.keyspace.databases().count() > 1 || !marks.is_empty();
-    let cut = marks.into_iter().map(|chunk| Ok(labelled(MARKS, &chunk))).chain(Chunks { cut, is_labelled });
+    let import = shard.keyspace.import.status().encode().map(|status| Ok(labelled(IMPORT, &status)));
+    let is_labelled = shard.keyspace.databases().count() > 1 || !marks.is_empty() || import.is_some();
+    let cut = marks
+        .into_iter()
+        .map(|chunk| Ok(labelled(MARKS, &chunk)))
+        .chain(import)
+        .chain(Chunks { cut, is_labelled });
     let Shard { stamp, history, ownership, .. } = shard;
     let format = match (ownership.is_whole(), unfinished.bytes().is_empty()) {
         (true, true) => FORMAT,
@@ -100,7 +107,7 @@ pub fn stager(shard: Arc<Shard>, there: Arc<Mutex<Unfinished>>) -> Stager {
     Arc::new(move || {
         let keys = Some(Keys { first: Arc::new(shard.keyspace.successor()), readers: BTreeMap::new() });
         let (shard, there, unfinished) = (shard.clone(), there.clone(), Unfinished::default());
-        let (ownership, marks) = Default::default();
+        let (ownership, marks, import) = Default::default();
         Box::new(StagedShard {
             shard,
             head: None,
@@ -109,6 +116,7 @@ pub fn stager(shard: Arc<Shard>, there: Arc<Mutex<Unfinished>>) -> Stager {
             missing: 0,
             ownership,
             marks,
+            import,
             bytes: 0,
             keys,
         })
@@ -166,6 +174,7 @@ struct StagedShard {
     /// Which slots it serves.
     ownership: Ownership,
     marks: Marks,
+    import: ImportStatus,
     /// Of all chunks so far.
     bytes: u64,
     /// The other chunks. Gone when it is installed.
@@ -183,6 +192,7 @@ impl StagedShard {
         if let Some(head) = self.head {
             return match if head.is_labelled { u16::from_le_bytes(take(&mut chunk).ok()?) } else { 0 } {
                 MARKS => self.marks.restore(chunk).ok(),
+                IMPORT => ImportStatus::decode(chunk).map(|status| self.import = status).ok(),
                 database => self.keys.as_mut()?.take(database, chunk),
             };
         }
@@ -230,6 +240,7 @@ impl Staged for StagedShard {
         // Whoever reads asks before whether what has come is here, and behind it whether what has gone was.
         self.shard.ownership.prepare(&self.ownership);
         self.shard.keyspace.succeed_by(keyspace);
+        self.shard.keyspace.import.set(std::mem::take(&mut self.import));
         self.shard.ownership.restore(&self.ownership);
         self.shard.history.begin(lineage);
         self.shard.history.advance(index);

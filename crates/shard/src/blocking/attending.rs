@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::execute;
+use slotcast_command::import::IMPORTING;
 use slotcast_command::needs::needs;
 use slotcast_command::table;
 use slotcast_event_loop::class::Class;
@@ -36,6 +37,9 @@ impl Shard {
         let (command, args) = waiter.request();
         let needs = needs(command, args).map_err(|_| CommandError::text("ERR Invalid command specified"))?;
         let locked = self.lock(&needs, self.stamp.now());
+        if command.is_write() && self.keyspace.import.is_active() {
+            return Err(IMPORTING);
+        }
         waiter.awaited.check(&locked)?;
         self.waiters.enter(waiter);
         waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));

@@ -39,6 +39,10 @@ impl Shard {
         if is_written || !self.ownership.serves(slot) || self.keyspace.reserved.has(slot) {
             return None;
         }
+        // The same holds for IMPORT BEGIN.
+        if self.keyspace.import.is_active() {
+            return None;
+        }
         let now = Instant::now();
         let is_leased = proposer.lease().is_valid(now);
         #[cfg(feature = "broken")]

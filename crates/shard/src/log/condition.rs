@@ -17,6 +17,8 @@ pub struct Condition {
     pub rules: u16,
     /// How often the log's time had been shifted.
     pub shifts: u64,
+    /// How often an import had begun or ended, which decides whether writes are refused. Only the leader compares it.
+    pub import_switches: u64,
     /// As in [`Unit::Unchanged`](crate::log::proposal::Unit::Unchanged).
     pub slots: Vec<(u16, Fingerprint)>,
 }

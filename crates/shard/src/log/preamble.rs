@@ -1,10 +1,11 @@
 //! What an entry repeats of its leader's state, so that it counts as it did there even if earlier entries are lost.
 //!
 //! ```text
-//! preamble = length u32 | ownership | unseen u64 | lineage u64 | (database u32 | is present u8 | version u32 | key)*
+//! preamble = length u32 | ownership | import status? | unseen u64 | lineage u64 | (database u32 | is present u8 | version u32 | key)*
 //! ```
 //! A slot's versions count its changes, so behind a lost entry every WATCH and IFVERSION there would fail. A lost step of a transfer would
-//! leave its slots refused. On a replica that has all entries a preamble changes nothing.
+//! leave its slots refused, and a lost step of an import all later batches or writes.
+//! On a replica that has all entries a preamble changes nothing.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Millis;
 use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::import::ImportStatus;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::version_alias::Alias;
@@ -46,6 +48,7 @@ impl Shard {
         let (now, mut ownership, mut out) = (time.max(self.stamp.applied()).millis(), Vec::new(), Vec::new());
         if has_ownership {
             self.ownership.put(&mut ownership);
+            ownership.extend(self.keyspace.import.status().encode().unwrap_or_default());
         }
         put_bytes(&mut out, &ownership);
         out.extend([unseen.to_le_bytes(), self.history.lineage().to_le_bytes()].as_flattened());
@@ -71,6 +74,13 @@ impl Shard {
         let mut ownership = read_bytes(&mut body)?;
         if !ownership.is_empty() {
             self.catch_up(index, &Ownership::read(&mut ownership)?);
+        }
+        if !ownership.is_empty() {
+            let leaders = ImportStatus::decode(ownership)?;
+            // At the same revision they differ only if a batch has failed here for lack of a lost one.
+            if leaders.revision >= self.keyspace.import.revision() {
+                self.keyspace.import.set(leaders);
+            }
         }
         let (unseen, lineage) = (u64::from_le_bytes(take(&mut body)?), u64::from_le_bytes(take(&mut body)?));
         let (follows, is_same_history) = (self.history.applied() < unseen, lineage == self.history.lineage());
@@ -182,6 +192,22 @@ mod tests {
         let mut units = Vec::new();
         put_transfer(TransferId { migration: 1, term: 1, turn }, &step, &mut units);
         units
+    }
+
+    #[test]
+    fn a_lost_step_of_an_import_costs_no_other_write() {
+        let append = |from: &str, to: &str| {
+            format!(
+                "import apply 0 id s {from} {to} copying 0 0 0 *3\r\n$6\r\nappend\r\n$1\r\na\r\n$1\r\n{to}\r\n"
+            )
+        };
+        let mut log = Log::new();
+        for line in
+            ["import begin 0 id", &append("", "1"), &append("1", "2"), "import end 0 id", "append a 3"]
+        {
+            log.commit(&[request(line)]);
+        }
+        assert_eq!([1, 2, 3, 4].map(|lost| log.without(lost).value()), ["123", "23", "13", "123"]);
     }
 
     #[test]

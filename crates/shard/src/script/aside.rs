@@ -110,7 +110,7 @@ pub struct Proposed {
 impl Proposed {
     /// Whether its condition holds now.
     pub fn is_fulfilled(&self) -> bool {
-        self.shard.is_unchanged(self.condition.shifts, &self.condition.slots)
+        self.shard.fulfills(&self.condition)
     }
 }
 

@@ -52,6 +52,8 @@ pub struct Draft {
     logged_texts: usize,
     /// Whether scripts and functions are changed too, and so are the overlay's.
     has_own_texts: bool,
+    /// See [`Condition::import_switches`].
+    import_switches: u64,
 }
 
 impl Draft {
@@ -59,6 +61,7 @@ impl Draft {
         let (selection, logged, follows, requests, texts) = Default::default();
         let overlays = BTreeMap::from([(0, OnceCell::new())]);
         Self {
+            import_switches: shard.keyspace.import.switches(),
             shard,
             overlays,
             selection,
@@ -406,7 +409,12 @@ impl Draft {
             );
             slots.extend(overlay.fingerprints());
         }
-        Condition { rules: self.head.rules, shifts: self.head.time.shifts(), slots }
+        Condition {
+            rules: self.head.rules,
+            shifts: self.head.time.shifts(),
+            slots,
+            import_switches: self.import_switches,
+        }
     }
 
     /// Appends what was done since the last time; false: nothing was.
@@ -451,6 +459,12 @@ fn slot_among(needs: &Needs, key: &[u8]) -> u16 {
 }
 
 impl Shard {
+    /// On a leader: whether a script would still see what it has seen.
+    pub(crate) fn fulfills(&self, condition: &Condition) -> bool {
+        condition.import_switches == self.keyspace.import.switches()
+            && self.is_unchanged(condition.shifts, &condition.slots)
+    }
+
     /// Whether a draft's condition holds: these slots are served here, and are as it has seen them.
     pub(crate) fn is_unchanged(&self, shifts: u64, slots: &[(u16, Fingerprint)]) -> bool {
         let mut keyspace = &self.keyspace;

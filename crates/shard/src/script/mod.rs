@@ -7,7 +7,7 @@
 
 pub mod aside;
 pub mod claim;
-mod draft;
+pub(crate) mod draft;
 pub mod going_on;
 pub mod in_place;
 pub mod job;

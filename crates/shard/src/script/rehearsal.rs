@@ -90,8 +90,8 @@ impl Shard {
 }
 
 impl Rehearse for Shard {
-    fn progress(&self) -> ownership::Progress {
-        self.ownership.progress()
+    fn progress(&self) -> (ownership::Progress, u64) {
+        (self.ownership.progress(), self.keyspace.import.revision())
     }
 
     fn preamble(&self, has_ownership: bool, keys: &ComparedKeys, time: LogTime) -> Vec<u8> {
@@ -153,7 +153,7 @@ impl Rehearse for Shard {
 
     fn check(&self, condition: &Condition) -> u64 {
         let unseen = self.unseen();
-        if self.is_unchanged(condition.shifts, &condition.slots) { unseen } else { VOID }
+        if self.fulfills(condition) { unseen } else { VOID }
     }
 }
 

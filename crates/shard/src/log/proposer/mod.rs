@@ -82,7 +82,8 @@ pub trait Rehearse: Send + Sync {
     fn check(&self, condition: &Condition) -> u64;
 
     /// How far its transfers have come.
-    fn progress(&self) -> Progress;
+    /// With it comes the revision of its import.
+    fn progress(&self) -> (Progress, u64);
 
     /// The preamble of an entry with this time.
     fn preamble(&self, has_ownership: bool, keys: &ComparedKeys, time: LogTime) -> Vec<u8>;
@@ -116,8 +117,8 @@ struct Queue {
     waiting: Waiting,
     /// Whether any of them has a script.
     has_scripts: bool,
-    /// The progress of transfers at the last entry, and how many entries are still to repeat the ownership.
-    restated: (Progress, u8),
+    /// The progress of transfers and the import at the last entry, and how many entries are still to repeat their state.
+    restated: ((Progress, u64), u8),
     pace: Pace,
     fence: Fence,
     /// Pieces too long for an entry.

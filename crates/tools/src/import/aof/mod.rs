@@ -1,7 +1,6 @@
 //! Redis's append-only files, which are only ever read here: a manifest lists files, a file may begin with an RDB file, and the
 //! rest of it is commands.
 
-mod clock;
 pub mod commands;
 pub mod manifest;
 pub mod replay;

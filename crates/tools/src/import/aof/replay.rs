@@ -10,6 +10,7 @@ use slotcast_base::time::Millis;
 use slotcast_command::argument::is_word;
 use slotcast_command::execute::execute_across;
 use slotcast_command::keys::databases::{database, named};
+use slotcast_command::moment::moment;
 use slotcast_command::needs::needs;
 use slotcast_command::reply_limit::MAX_REPLY;
 use slotcast_command::spec::{Command, Flags, Run};
@@ -24,7 +25,6 @@ use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::client::reply::printable;
-use crate::import::aof::clock::moment;
 use crate::import::propagated::{Equivalent, equivalent};
 
 /// Errors that depend on the keys alone, and not on what this server supports.

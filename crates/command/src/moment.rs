@@ -1,4 +1,4 @@
-//! The moment at which a logged command is replayed.
+//! The moment at which a command from another server's log or replication stream is replayed.
 //!
 //! A log does not say when a command ran, and replaying it at the present would be wrong: after `SET k 1 PXAT past`, `PERSIST k` would
 //! find no key, and `INCR k` would make one that never expires. But Redis logs a removal when a key or a field expires. So a command
@@ -6,16 +6,18 @@
 //! most commands, which matters to those that record a time, as XCLAIM does.
 
 use slotcast_base::time::Millis;
-use slotcast_command::argument::is_word;
-use slotcast_command::spec::Command;
 use slotcast_keyspace::locked::Locked;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 
+use crate::argument::is_word;
+use crate::needs::reaches_beyond;
+use crate::spec::Command;
+
 /// The slots must be locked at time 0, at which no key has expired.
 pub fn moment(command: &Command, args: Args<'_>, held: &[Locked<'_>], now: Millis) -> Millis {
     // It may meet any key.
-    if held.iter().any(Locked::holds_everything) {
+    if command.keys.is_empty() || reaches_beyond(command, args) {
         return 0;
     }
     let positions = command.key_positions(args).unwrap_or_default();

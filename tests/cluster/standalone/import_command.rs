@@ -1,0 +1,54 @@
+//! IMPORT through a shard's log: at every port, and through failovers, snapshots and restarts.
+
+use super::{OFFSET, leader, start};
+use crate::import_cases::{Importer, check_all};
+use crate::nodes::{Cluster, NODES, is_arranged};
+
+#[test]
+fn every_port_imports_and_refuses_other_writes() {
+    let flags = "--cluster-shards 1 --durability memory --fill-ack leader --maxmemory-policy allkeys-lru";
+    let mut cluster = start("import-ports", &Vec::from_iter(flags.split(' ')));
+    let relay = cluster.add();
+    cluster.eventually("it has joined", || is_arranged(cluster.ports[relay]));
+    cluster.is_led_at_home();
+    cluster.ask(&["DEL", "probe"]);
+    let plain = [1, 0, relay].map(|node| cluster.ports[node] + OFFSET);
+    check_all(cluster.ports[0], &plain);
+    check_all(plain[2], &plain[..1]);
+    Importer::at(cluster.ports[1]).says("IMPORT STATUS 0", "-MOVED");
+}
+
+#[test]
+fn positions_outlast_a_failover_and_a_restart_from_snapshots() {
+    // The slot of `b` is in the first shard, that of `foo` in the last.
+    let mut cluster = start("import-restart", &[]);
+    cluster.is_led_at_home();
+    cluster.ask(&["DEL", "probe"]);
+    let leads = leader(&cluster, "b");
+    let port = cluster.ports[(leads + 1) % NODES] + OFFSET;
+    let mut importer = Importer::at(port);
+    importer.says("IMPORT SHARDS; IMPORT BEGIN 0 one", "[[0 5461] [5462 10922] [10923 16383]]; OK");
+    assert_eq!(importer.apply(1, "INCR b; INCR foo"), "-ERR");
+    importer.applies(1, "SET b 1 PXAT 1000");
+    cluster.kill(leads);
+    let applies = |cluster: &Cluster, position: u32, requests| {
+        cluster.ask(&["EXISTS", "b"]);
+        cluster.eventually(requests, || Importer::at(port).apply(position, requests) == position.to_string());
+    };
+    (1..=2).for_each(|position| applies(&cluster, position, "INCR b"));
+    let others = [1, 2].map(|offset| (leads + offset) % NODES);
+    others.iter().for_each(|node| Importer::at(cluster.ports[*node]).says("SAVE", "OK"));
+    others.iter().for_each(|node| cluster.kill(*node));
+    (0..NODES).for_each(|node| cluster.run(node));
+    cluster.eventually("all are back", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    (2..=3).for_each(|position| applies(&cluster, position, "INCR b; PERSIST b"));
+    Importer::at(port).says("INCR b; IMPORT END 0 one; INCR b", "-READONLY; OK; 4");
+    cluster.has_equal_copies();
+}
+
+#[test]
+fn no_import_begins_before_all_nodes_are_upgraded() {
+    let cluster = Cluster::of_version(Some(5), 1, "import-old", &["--durability", "memory"]);
+    cluster.ask(&["DEL", "probe"]);
+    Importer::at(cluster.ports[0]).says("IMPORT BEGIN 0 one; SET k v", "-ERR; OK");
+}
