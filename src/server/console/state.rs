@@ -57,7 +57,7 @@ pub async fn gather(server: &Server, viewer: &Viewer<'_>, span: Span) -> Value {
 
 fn import(progress: &Progress, viewer: &Viewer<'_>) -> Value {
     let Progress { phase, percent, lag, idle, error } = progress;
-    let error = viewer.sight.sees_all(b"").then(|| text(error.as_bytes()));
+    let error = viewer.sight.sees_all(b"").then_some(error);
     json!({ "phase": phase.word(), "copied": percent, "lag": lag, "idle": idle, "error": error })
 }
 
