@@ -181,6 +181,14 @@ impl Sketch {
     }
 }
 
+/// What a sketch holds, whatever its encoding and its cached count; `None` for any other string.
+pub fn registers(string: &[u8]) -> Option<Box<[u8]>> {
+    is_dense(string).ok()?;
+    let mut sketch = Sketch::new();
+    sketch.merge(string).ok()?;
+    Some(sketch.0)
+}
+
 /// Corrects for registers that are still empty.
 fn sigma(mut x: f64) -> f64 {
     if x == 1.0 {

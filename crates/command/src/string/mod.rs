@@ -2,7 +2,7 @@
 
 pub(crate) mod bitmap;
 pub mod comparison;
-pub(crate) mod hyperloglog;
+pub mod hyperloglog;
 pub(crate) mod lcs;
 pub(crate) mod long_double;
 mod simd;
