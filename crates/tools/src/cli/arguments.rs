@@ -4,13 +4,15 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_net::tls::Settings;
 
+use crate::cli::follow::{Action, Follow};
 use crate::cli::users::Wanted;
 use crate::client::target::{Credentials, Target};
+use crate::follow::source::SentinelOptions;
 
 /// All of them.
 pub fn subcommands() -> Vec<Command> {
@@ -47,7 +49,7 @@ pub fn subcommands() -> Vec<Command> {
     let completions = Command::new("completions")
         .about("Print the completions for a shell")
         .arg(Arg::new("SHELL").required(true).value_parser(value_parser!(Shell)));
-    vec![cluster(), status, backup, restore, completions]
+    vec![cluster(), status, backup, restore, follow(), completions]
 }
 
 fn switch(name: &'static str, help: &'static str) -> Arg {
@@ -69,6 +71,53 @@ fn client(name: &'static str, about: &'static str) -> Command {
                 .visible_alias("cacert"),
             option("tls-cert-file", "FILE", "For rediss://: the client's certificate").visible_alias("cert"),
             option("tls-key-file", "FILE", "For rediss://: its private key").visible_alias("key"),
+        ])
+}
+
+fn follow() -> Command {
+    let name = |name, help| option(name, "NAME", help).value_parser(value_parser!(OsString));
+    let sides = [
+        Arg::new("SOURCE").help(
+            "Any node or Sentinel of the source: HOST:PORT, or redis[s]://[[USER]:PASSWORD@]HOST[:PORT]",
+        ),
+        Arg::new("URL").help("Any node of the target, in the same form"),
+    ];
+    let only_with_finish =
+        |flag: Arg| flag.requires("finish").conflicts_with_all(["check", "verify", "abort"]);
+    client("follow", "Copy a running Redis or Valkey into a cluster or node, and follow its writes")
+        .after_help(
+            "It runs until the import is finished (exit code 0), aborted or stopped (1); run again, it resumes.\n\
+             --user and --tls-* are for the target. Passwords that are not in the URLs come from REDISCLI_AUTH (the target),\n\
+             SLOTCAST_SOURCE_AUTH (the source) and SLOTCAST_SENTINEL_AUTH (its Sentinels, if they have their own).",
+        )
+        .args(sides.map(|side| side.required(true)))
+        .args([
+            switch("by-scan", "Scan instead of replicating: for a source without PSYNC, and the way back to a Redis"),
+            switch("overwrite", "With --by-scan into a Redis: replace or remove the keys that it has").requires("by-scan"),
+            option("spool-dir", "DIR", "Where the source's stream waits for the target [default: $TMPDIR, or /tmp]")
+                .value_parser(value_parser!(PathBuf)),
+            switch("users", "Set the source's ACL users at the target, except `default` and the one that logs in there")
+                .conflicts_with_all(["verify", "abort", "source-lost"]),
+        ])
+        .next_help_heading("Instead of following")
+        .args([
+            switch("check", "Only check whether the import can begin"),
+            switch("verify", "Compare the values and deadlines of both sides; exit code 1: they differ"),
+            switch("finish", "End the import once the source's writes have stopped and the target has them all"),
+            only_with_finish(switch("source-lost", "With --finish: keep what has come, though writes may be missing")),
+            only_with_finish(switch("all-users", "With --finish: set all of the source's users, also `default`"))
+                .conflicts_with("source-lost"),
+            switch("abort", "Give the import up, and remove its keys from the target"),
+        ])
+        .group(ArgGroup::new("action").args(["check", "verify", "finish", "abort"]))
+        .next_help_heading("Source")
+        .args([
+            name("source-user", "Log in at the source as this user"),
+            option("source-tls-ca-cert-file", "FILE", "For rediss://: trust this CA instead of the system's"),
+            option("source-tls-cert-file", "FILE", "For rediss://: the client's certificate").requires("source-tls-key-file"),
+            option("source-tls-key-file", "FILE", "For rediss://: its private key").requires("source-tls-cert-file"),
+            option("master-name", "NAME", "Which master, if SOURCE is a Sentinel that watches several"),
+            name("sentinel-user", "Log in at the Sentinels as this user"),
         ])
 }
 
@@ -121,11 +170,74 @@ fn cluster() -> Command {
 
 /// The server that a command names.
 pub fn target(matches: &ArgMatches) -> Result<Target, String> {
-    let text = |name| matches.get_one::<String>(name).cloned().unwrap_or_default();
-    let (cert_file, key_file) = (text("tls-cert-file"), text("tls-key-file"));
-    let tls = Settings { cert_file, key_file, ca_cert_file: text("tls-ca-cert-file"), ..Settings::default() };
-    let user = matches.get_one::<OsString>("user").cloned().map(OsString::into_vec);
-    Target::new(&text("URL"), Credentials { user, password: None, tls })
+    Target::new(&text(matches, "URL"), credentials(matches, ""))
+}
+
+fn text(matches: &ArgMatches, name: &str) -> String {
+    matches.get_one::<String>(name).cloned().unwrap_or_default()
+}
+
+fn user(matches: &ArgMatches, prefix: &str) -> Option<Vec<u8>> {
+    matches.get_one::<OsString>(&format!("{prefix}user")).cloned().map(OsString::into_vec)
+}
+
+/// From the options whose names have this prefix.
+fn credentials(matches: &ArgMatches, prefix: &str) -> Credentials {
+    let [cert_file, key_file, ca_cert_file] =
+        ["cert", "key", "ca-cert"].map(|name| text(matches, &format!("{prefix}tls-{name}-file")));
+    let tls = Settings { cert_file, key_file, ca_cert_file, ..Settings::default() };
+    Credentials { user: user(matches, prefix), password: None, tls }
+}
+
+/// What `follow` is to do. Neither side inherits anything of the other's login.
+pub fn follow_options(matches: &ArgMatches) -> Result<Follow, String> {
+    let password =
+        |variable| std::env::var_os(variable).filter(|word| !word.is_empty()).map(OsString::into_vec);
+    let login = Credentials { password: password("SLOTCAST_SOURCE_AUTH"), ..credentials(matches, "source-") };
+    let source = Target::parse(&text(matches, "SOURCE"), login)
+        .map_err(|why| format!("the source: {}", why.replace("--tls-", "--source-tls-")))?;
+    let target = target(matches).map_err(|why| format!("the target: {why}"))?;
+    for (side, name, prefix) in [(&source, "SOURCE", "source-"), (&target, "URL", "")] {
+        if side.database != 0 {
+            return Err(format!("an import has all databases, so {name} names none"));
+        }
+        let has_files =
+            ["cert", "ca-cert"].iter().any(|file| matches.contains_id(&format!("{prefix}tls-{file}-file")));
+        if has_files && side.tls.is_none() {
+            return Err(format!(
+                "the options --{prefix}tls-* are for {name}, which must then begin with rediss://"
+            ));
+        }
+    }
+    let spool_dir = matches.get_one::<PathBuf>("spool-dir").cloned().unwrap_or_else(std::env::temp_dir);
+    let actions = [
+        ("check", Action::Check),
+        ("verify", Action::Verify),
+        ("source-lost", Action::FinishWithoutSource),
+        ("finish", Action::Finish),
+        ("abort", Action::Abort),
+    ];
+    let action = actions.into_iter().find_map(|(flag, action)| matches.get_flag(flag).then_some(action));
+    let users = match ["all-users", "users"].map(|flag| matches.get_flag(flag)) {
+        [true, _] => Wanted::All,
+        [_, true] => Wanted::Others,
+        _ => Wanted::None,
+    };
+    let sentinel = SentinelOptions {
+        master_name: matches.get_one::<String>("master-name").cloned(),
+        user: user(matches, "sentinel-"),
+        password: password("SLOTCAST_SENTINEL_AUTH"),
+    };
+    let by_scan = matches.get_flag("by-scan").then(|| matches.get_flag("overwrite"));
+    Ok(Follow {
+        action: action.unwrap_or(Action::Follow),
+        source,
+        sentinel,
+        target,
+        by_scan,
+        spool_dir,
+        users,
+    })
 }
 
 /// The folder of a backup.

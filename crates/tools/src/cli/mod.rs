@@ -1,5 +1,5 @@
-//! The operator's commands: `slotcast status`, `backup`, `restore`, `cluster` and `completions`. They are clients, and no node runs
-//! in their process.
+//! The operator's commands: `slotcast status`, `backup`, `restore`, `follow`, `cluster` and `completions`. They are clients, and no
+//! node runs in their process.
 //!
 //! Results go to standard output; errors, warnings and progress bars to standard error.
 
@@ -7,6 +7,7 @@ mod archive;
 mod arguments;
 mod backup;
 mod check;
+mod follow;
 mod output;
 mod restore;
 mod scan;
@@ -46,12 +47,20 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
         }
         // A configuration file may have any name.
         Err(_) if Path::new(word).is_file() => return None,
-        Err(error) => Err(error.to_string().trim_start_matches("error: ").trim_end().to_owned()),
+        Err(error) => {
+            Err(without_logins(error.to_string().trim_start_matches("error: ").trim_end(), arguments))
+        }
     };
     Some(ExitCode::from(ended.unwrap_or_else(|error| {
         eprintln!("slotcast: {error}");
         failure
     })))
+}
+
+/// clap quotes an argument that it does not expect, which may be a URL with a password.
+fn without_logins(message: &str, arguments: &[OsString]) -> String {
+    let logins = arguments.iter().filter_map(|word| Some(word.to_str()?.rsplit_once('@')?.0));
+    logins.fold(message.into(), |message, login| message.replace(&format!("{login}@"), "...@"))
 }
 
 /// Returns the exit code.
@@ -68,6 +77,7 @@ fn execute(name: &str, matches: &ArgMatches) -> Result<u8, String> {
             let (replace, users) = (matches.get_flag("replace"), arguments::users_wanted(matches));
             restore::run(folder(matches, "DIR")?, target(matches)?, replace, users).map(|()| 0)
         }
+        "follow" => arguments::follow_options(matches)?.run(),
         "cluster" => trial::run(matches),
         _ => {
             let shell = *matches.get_one::<Shell>("SHELL").ok_or("name a shell")?;

@@ -2,11 +2,14 @@
 //!
 //! The tool keeps nothing that matters. Each shard of the target records, with every batch, how far it has come: see [`target`].
 
+pub mod cutover;
 pub mod history;
 mod leaders;
+pub mod preflight;
 pub mod progress;
 pub mod psync;
 pub mod rewrite;
 pub mod shards;
 pub mod source;
+pub mod standing;
 pub mod target;

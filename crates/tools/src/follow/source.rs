@@ -91,8 +91,10 @@ impl Source {
     fn find_masters(&mut self, options: &SentinelOptions) -> Result<(), String> {
         let (mut node, login) = enter(&self.login, options)?;
         let mode = mode(&mut node)?;
+        let mut announced = None;
         if mode.as_deref() == Some("sentinel") {
             let name = sentinel::choose_master(&mut node, options.master_name.as_deref())?;
+            announced = Some(sentinel::master(&mut node, &name)?);
             self.kind = Kind::Sentinel { login, name };
         } else if options.master_name.is_some() {
             return Err("it is no Sentinel; name one, or leave --master-name out".into());
@@ -111,7 +113,12 @@ impl Source {
             }
         }
         let whole = Master::new(vec![0..=SLOTS as u16 - 1], self.login.address.clone());
-        self.masters = vec![Master { address: self.locate(&whole)?, ..whole }];
+        let address = match (self.locate(&whole), announced) {
+            // An import can be resumed in the middle of a failover.
+            (Err(Failure::Passing(why)), Some(address)) if login_remedy(&why).is_empty() => address,
+            (located, _) => located?,
+        };
+        self.masters = vec![Master { address, ..whole }];
         Ok(())
     }
 
@@ -318,7 +325,7 @@ fn section(node: &mut Connection, name: &str) -> Result<OwnedFrame, String> {
 }
 
 /// Whether an error says that the user may not use a command, or that the server has none of that name.
-pub fn is_forbidden(error: &str) -> bool {
+fn is_forbidden(error: &str) -> bool {
     let error = error.to_lowercase();
     [
         "noperm",

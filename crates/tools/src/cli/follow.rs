@@ -1,0 +1,186 @@
+//! `slotcast follow SOURCE URL`: checks, begins or resumes an import, or verifies, finishes or aborts it.
+
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+
+use crate::cli::output::say;
+use crate::cli::users::{self, Users, Wanted};
+use crate::client::nodes::Nodes;
+use crate::client::target::Target;
+use crate::follow::cutover::{self, Cutover};
+use crate::follow::preflight::findings::Findings;
+use crate::follow::preflight::{Preflight, Start};
+use crate::follow::progress::Progress;
+use crate::follow::psync;
+use crate::follow::source::{SentinelOptions, Source};
+use crate::follow::standing::{Id, Standing};
+use crate::follow::target::{ImportError, Importer, Status};
+
+const PASSED: &str = "the checks have passed, and nothing was written";
+const ENDED: &str = "the import has ended: the target takes writes";
+
+/// What one run does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Follow,
+    Check,
+    Verify,
+    Finish,
+    FinishWithoutSource,
+    Abort,
+}
+
+/// The command line.
+pub struct Follow {
+    pub action: Action,
+    pub source: Target,
+    pub sentinel: SentinelOptions,
+    pub target: Target,
+    /// `None`: by PSYNC.
+    pub by_scan: Option<bool>,
+    pub spool_dir: PathBuf,
+    pub users: Wanted,
+}
+
+impl Follow {
+    /// Returns the exit code.
+    pub fn run(&self) -> Result<u8, String> {
+        if self.action == Action::Verify || self.by_scan.is_some() {
+            return Err("this build cannot scan".into());
+        }
+        let target = Importer::connect(self.target.clone())
+            .and_then(|mut importer| Ok((importer.statuses()?, importer)));
+        match (target, &self.by_scan, self.action) {
+            (Err(error), _, Action::Follow | Action::Check) => Err(self.refusal(&error)),
+            (Err(ImportError::Unsupported(_)), ..) => {
+                Err("the target has no imports: the order is `follow SOURCE URL`, and a Redis as URL needs --by-scan".into())
+            }
+            (Err(error), ..) => Err(error.into()),
+            (Ok((statuses, importer)), _, Action::Follow | Action::Check) => self.follow(importer, &statuses),
+            (Ok((_, mut importer)), _, Action::Abort) => cutover::abort(&mut importer).map(|was_open| match was_open {
+                true => say("the import was aborted: the target is empty, and takes writes"),
+                false => say("the target has no import, so nothing was removed"),
+            }),
+            (Ok((statuses, importer)), ..) => self.finish(importer, &statuses),
+        }
+        .map(|()| 0)
+    }
+
+    fn source(&self) -> Result<Source, String> {
+        Source::discover(self.source.clone(), &self.sentinel)
+    }
+
+    fn target_nodes(&self) -> Result<Nodes, String> {
+        Nodes::ask(self.target.clone()).map_err(|why| format!("the target {why}"))
+    }
+
+    fn check(&self, source: &Source, start: Start<'_>, findings: &mut Findings) {
+        let spool_dir = self.by_scan.is_none().then_some(self.spool_dir.as_path());
+        Preflight {
+            source,
+            target: &self.target,
+            start,
+            spool_dir,
+            is_thorough: self.action == Action::Check,
+        }
+        .run(findings);
+        findings.remarks.iter().for_each(say);
+    }
+
+    /// The target's error, with whatever is wrong at the source.
+    fn refusal(&self, error: &ImportError) -> String {
+        let mut findings = Findings::default();
+        match self.source() {
+            Ok(source) => self.check(&source, Start::Refused(error), &mut findings),
+            Err(why) => findings.refusals.extend([why, error.to_string()]),
+        }
+        findings.verdict().err().unwrap_or_else(|| error.to_string())
+    }
+
+    fn follow(&self, mut importer: Importer, statuses: &[Status]) -> Result<(), String> {
+        let resumed = match Standing::of(statuses) {
+            Standing::Idle | Standing::Ended(_) => None,
+            Standing::Beginning(id) | Standing::Open(id) => Some(id),
+            stuck => return Err(stuck.advice()),
+        };
+        let (source, mut findings, is_by_scan) =
+            (self.source()?, Findings::default(), self.by_scan.is_some());
+        findings
+            .refusals
+            .extend(resumed.as_ref().and_then(|id| id.check_source(&source, is_by_scan, statuses).err()));
+        let start = if resumed.is_some() { Start::Resumed } else { Start::New(statuses.len()) };
+        self.check(&source, start, &mut findings);
+        let users = self.source_users().map_err(|why| findings.refusals.push(why));
+        findings.verdict()?;
+        if self.action == Action::Check {
+            say(PASSED);
+            return Ok(());
+        }
+        self.copy_users(users.unwrap_or_default())?;
+        let verb = if resumed.is_some() { "resuming" } else { "beginning" };
+        let id = resumed.unwrap_or_else(|| Id::new(&source, is_by_scan, rand::random()));
+        importer.begin(&id.0)?;
+        say(format_args!(
+            "{verb} the import from {}; the target refuses writes until --finish or --abort",
+            id.source()
+        ));
+        {
+            let (progress, never) = (Progress::new(source.masters().len()), AtomicBool::new(false));
+            psync::follow(&source, importer.target(), &id.0, &self.spool_dir, &progress, &never)?;
+        }
+        match Standing::of(&importer.statuses()?) {
+            Standing::Ended(ended) if ended == id => {}
+            // Exit code 0 promises that all shards take writes, also if --finish was killed.
+            Standing::Ending(ended) if ended == id => cutover::end(&mut importer, &id)?,
+            broken @ Standing::Broken(_) => return Err(broken.advice()),
+            _ => return Err("the import was aborted, or the target has restarted without it".into()),
+        }
+        say(ENDED);
+        Ok(())
+    }
+
+    fn finish(&self, mut importer: Importer, statuses: &[Status]) -> Result<(), String> {
+        let users = self.source_users()?;
+        match Standing::of(statuses) {
+            Standing::Ended(id) => say(format_args!("the import from {} was finished earlier", id.source())),
+            Standing::Ending(id) => cutover::end(&mut importer, &id)?,
+            Standing::Open(id) if self.action == Action::FinishWithoutSource => {
+                let warning =
+                    cutover::finish_without_source(&mut importer, &id, self.source().ok().as_ref())?;
+                say(format_args!("warning: {warning}"));
+            }
+            Standing::Open(id) => {
+                let source = self.source().map_err(|why| cutover::unreachable(&why))?;
+                id.check_source(&source, self.by_scan.is_some(), statuses)?;
+                {
+                    let progress = &Progress::new(source.masters().len());
+                    Cutover { source: &source, id: &id, spool_dir: &self.spool_dir, progress }
+                        .finish(&mut importer)?;
+                }
+            }
+            other => return Err(other.advice()),
+        }
+        say(ENDED);
+        // Last, as they may take this client's rights away.
+        self.copy_users(users)
+    }
+
+    fn source_users(&self) -> Result<Option<Users>, String> {
+        if self.users == Wanted::None {
+            return Ok(None);
+        }
+        users::of_source(&self.source()?.nodes()?).map(Some)
+    }
+
+    fn copy_users(&self, users: Option<Users>) -> Result<(), String> {
+        let Some(users) = users else { return Ok(()) };
+        let (copied, kept) = users::copy(&self.target_nodes()?, &users, self.users)?;
+        say(format_args!("{copied} users copied"));
+        for name in kept {
+            say(format_args!(
+                "the user {name} differs from the source's, and was kept (--finish --all-users overwrites it)"
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,276 @@
+//! The ways out of an import: `--finish`, also with a source that is lost, and `--abort`.
+//!
+//! Pings and expiry move a master's offset for ever, so the offset cannot tell that writes have stopped; its count of changes does.
+//! The target needs the stream up to an offset after which that count has not moved. Later expiries it repeats by itself.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::client::connection::PATIENCE;
+use crate::client::reply::{number, setting};
+use crate::follow::history::History;
+use crate::follow::progress::Progress;
+use crate::follow::psync;
+use crate::follow::psync::position::Point;
+use crate::follow::source::{Master, Source};
+use crate::follow::standing::{Id, Standing, point, shares_history};
+use crate::follow::target::{Importer, Phase, SourceStatus, State, Status};
+
+/// A source that would still take writes must have had none for so long.
+const QUIET: Duration = Duration::from_millis(500);
+/// The same once it was seen to take one.
+const QUIET_AFTER_WRITES: Duration = Duration::from_secs(2);
+/// A write that comes so long after the start is a refusal.
+const WRITES_PATIENCE: Duration = Duration::from_secs(5);
+/// A running tool sends each shard a batch every second.
+const TOOL_SILENCE_MS: u64 = 3000;
+/// Positions that stand still for so long show that no tool is still emptying its spool.
+const SETTLE: Duration = Duration::from_millis(1200);
+/// A longer wait is explained.
+const SILENT_WAIT: Duration = Duration::from_secs(1);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+
+const STOP_WRITES: &str =
+    "stop its writers, or run `CONFIG SET min-replicas-to-write 99` on its masters and replicas";
+const IF_LOST: &str = "If the source is lost for good, --finish --source-lost keeps what has come";
+
+/// A master at one moment.
+#[derive(Clone)]
+struct Mark {
+    history: History,
+    /// The changes since its last save, and its saves, each of which resets them.
+    changes: (u64, Option<u64>),
+    refuses_writes: bool,
+}
+
+impl Mark {
+    fn read(source: &Source, master: &Master) -> Result<Self, String> {
+        let (address, mut node) = source.connect(master, PATIENCE)?;
+        let needed = node.attempt(&["CONFIG", "GET", "min-replicas-to-write"]).ok();
+        let needed = needed.and_then(|reply| setting::<u64>(&reply));
+        // One request, so that no write lies between the count and the offset.
+        let report = node.attempt(&["INFO"])?;
+        let read = || {
+            // An importer that connects counts as a replica too.
+            let replicas = number(&report, "connected_slaves")?.saturating_add(1);
+            Some(Self {
+                history: History::of(&report)?,
+                changes: (number(&report, "rdb_changes_since_last_save")?, number(&report, "rdb_saves")),
+                refuses_writes: number(&report, "min_slaves_good_slaves").is_some()
+                    && needed > Some(replicas),
+            })
+        };
+        read().ok_or(format!("{address}: its INFO tells no offset or no count of changes"))
+    }
+
+    fn has_no_writes_since(&self, earlier: &Self) -> bool {
+        let is_fenced = self.refuses_writes && earlier.refuses_writes;
+        self.history.id == earlier.history.id && (is_fenced || self.changes == earlier.changes)
+    }
+
+    fn is_reached_by(&self, point: &Point) -> bool {
+        self.history.contains(&point.id, point.offset) && point.offset >= self.history.offset
+    }
+}
+
+fn marks(source: &Source) -> Result<Vec<Mark>, String> {
+    let read = source.masters().iter().map(|master| Mark::read(source, master));
+    read.collect::<Result<_, _>>().map_err(|why| unreachable(&format!("the source: {why}")))
+}
+
+/// What `--finish` says of a source that it cannot ask.
+pub fn unreachable(why: &str) -> String {
+    format!("{why}. The import stays open. {IF_LOST}")
+}
+
+fn are_unchanged(now: &[Mark], earlier: &[Mark]) -> bool {
+    now.iter().zip(earlier).all(|(now, earlier)| now.has_no_writes_since(earlier))
+}
+
+/// One run of `--finish` on an open import.
+pub struct Cutover<'a> {
+    /// The import's own source.
+    pub source: &'a Source,
+    /// The import.
+    pub id: &'a Id,
+    /// For the case that no other tool runs.
+    pub spool_dir: &'a Path,
+    /// Where it says what it waits for.
+    pub progress: &'a Progress,
+}
+
+impl Cutover<'_> {
+    /// Ends the import once the source is quiet and every shard has all of it.
+    pub fn finish(&self, importer: &mut Importer) -> Result<(), String> {
+        let (stop, target) = (AtomicBool::new(false), importer.target().clone());
+        let follow = || psync::follow(self.source, &target, &self.id.0, self.spool_dir, self.progress, &stop);
+        thread::scope(|scope| {
+            let mut follower = None::<thread::ScopedJoinHandle<'_, Result<(), String>>>;
+            let reached = self.wait(importer, |is_needed| {
+                if let Some(ended) = follower.take_if(|thread| thread.is_finished()) {
+                    return ended.join().map_err(|_| "the thread that follows the source has failed")?;
+                }
+                if is_needed && follower.is_none() {
+                    self.progress.note("no other `slotcast follow` runs, so this one fetches the rest");
+                    let started = thread::Builder::new().spawn_scoped(scope, follow);
+                    follower = Some(started.map_err(|error| format!("no thread can be started: {error}"))?);
+                }
+                Ok(())
+            });
+            stop.store(true, Ordering::Relaxed);
+            self.end(importer, &reached?)
+        })
+    }
+
+    /// Returns the marks that all shards have reached. `follow` is told in each round whether this process must fetch the rest.
+    fn wait(
+        &self,
+        importer: &mut Importer,
+        mut follow: impl FnMut(bool) -> Result<(), String>,
+    ) -> Result<Vec<Mark>, String> {
+        let (mut goal, began) = (marks(self.source)?, Instant::now());
+        let (mut quiet_at, mut has_seen_writes, mut has_explained) = (began + QUIET, false, false);
+        loop {
+            let (asked_at, now) = (Instant::now(), marks(self.source)?);
+            let is_fenced = now.iter().all(|mark| mark.refuses_writes);
+            if !are_unchanged(&now, &goal) {
+                if began.elapsed() > WRITES_PATIENCE && !is_fenced {
+                    return Err(format!(
+                        "the source still takes writes; {STOP_WRITES}, then run --finish again"
+                    ));
+                }
+                if !std::mem::replace(&mut has_seen_writes, true) {
+                    self.progress.note("waiting: the source still takes writes");
+                }
+                (goal, quiet_at) = (now, Instant::now() + QUIET_AFTER_WRITES);
+            }
+            let statuses = importer.statuses()?;
+            match Standing::of(&statuses) {
+                Standing::Open(id) if id == *self.id => {}
+                Standing::Ending(id) | Standing::Ended(id) if id == *self.id => return Ok(goal),
+                other => return Err(other.advice()),
+            }
+            if is_fenced || asked_at >= quiet_at {
+                let Some(is_unattended) = self.lag(&statuses, &goal)? else { return Ok(goal) };
+                follow(is_unattended)?;
+                if began.elapsed() > SILENT_WAIT && !std::mem::replace(&mut has_explained, true) {
+                    self.progress.note("waiting: the target does not have everything yet");
+                }
+            }
+            thread::sleep((began.elapsed() / 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
+        }
+    }
+
+    /// `None` if no shard is behind; otherwise whether one of those gets no batches.
+    fn lag(&self, statuses: &[Status], goal: &[Mark]) -> Result<Option<bool>, String> {
+        let mut lag = None;
+        for (master, mark) in self.source.masters().iter().zip(goal) {
+            for status in statuses {
+                let point = point(status, master);
+                if point.as_ref().is_some_and(|point| mark.is_reached_by(point)) {
+                    continue;
+                }
+                // Following it would replace the target's keys, which may be the better ones.
+                if point.is_some_and(|point| !mark.history.contains(&point.id, point.offset)) {
+                    return Err(format!(
+                        "the target has writes that the source no longer knows, as after a restart or a failover; \
+                         `slotcast follow SOURCE URL` copies it again. {IF_LOST}"
+                    ));
+                }
+                let stream = status.source(master.name.as_bytes());
+                lag = lag.max(Some(stream.is_none_or(|stream| stream.silent_ms > TOOL_SILENCE_MS)));
+            }
+        }
+        Ok(lag)
+    }
+
+    fn end(&self, importer: &mut Importer, reached: &[Mark]) -> Result<(), String> {
+        end(importer, self.id)?;
+        let Ok(now) = marks(self.source) else { return Ok(()) };
+        if !are_unchanged(&now, reached) {
+            return Err(format!(
+                "the import has ended, but the source took a write just then, which the target may lack; {STOP_WRITES}, \
+                 and find the keys with --verify"
+            ));
+        }
+        if !now.iter().all(|mark| mark.refuses_writes) {
+            self.progress
+                .note("warning: the source does not refuse writes, and no further one reaches the target");
+        }
+        Ok(())
+    }
+}
+
+/// Ends the import in the shards where it is still open.
+pub fn end(importer: &mut Importer, id: &Id) -> Result<(), String> {
+    importer
+        .end(&id.0)
+        .map_err(|error| format!("{error}. Some shards may still refuse writes; run --finish again"))
+}
+
+/// Ends an open import with what has come, and returns a warning. `source` is what answers at its address now, if anything does.
+pub fn finish_without_source(
+    importer: &mut Importer,
+    id: &Id,
+    source: Option<&Source>,
+) -> Result<&'static str, String> {
+    let earlier = importer.statuses()?;
+    if source
+        .is_some_and(|source| source.masters().iter().all(|master| shares_history(source, master, &earlier)))
+    {
+        return Err(
+            "the source is not lost: it answers and has its keys; run --finish without --source-lost".into(),
+        );
+    }
+    thread::sleep(SETTLE);
+    let statuses = importer.statuses()?;
+    let is_copied = |stream: &SourceStatus| match id.is_by_scan() {
+        true => stream.progress.phase == Phase::Following,
+        false => Point::of(&stream.position).is_some(),
+    };
+    let streams = id.streams().unwrap_or(1);
+    if statuses
+        .iter()
+        .any(|status| status.sources.iter().filter(|stream| is_copied(stream)).count() < streams)
+    {
+        return Err(
+            "the first copy is not whole, so the target lacks keys; give the import up with --abort. \
+                    `slotcast backup` can save what has come"
+                .into(),
+        );
+    }
+    let reached = offsets(&statuses);
+    if reached != offsets(&earlier) {
+        return Err("writes of the source still arrive; run this again when they have stopped".into());
+    }
+    end(importer, id)?;
+    Ok(match BTreeSet::from_iter(reached).len() > streams {
+        true => {
+            "the source's last writes may be missing, and one to keys of several shards may be there in part"
+        }
+        false => "the source's last writes may be missing",
+    })
+}
+
+fn offsets(statuses: &[Status]) -> Vec<(&[u8], u64)> {
+    let streams = statuses.iter().flat_map(|status| &status.sources);
+    streams.filter_map(|stream| Some((&stream.name[..], Point::of(&stream.position)?.offset))).collect()
+}
+
+/// Gives the import up, without asking the source; whether there was one. Keys that clients may have written to are never removed.
+pub fn abort(importer: &mut Importer) -> Result<bool, String> {
+    let statuses = importer.statuses()?;
+    if let ended @ (Standing::Ending(_) | Standing::Ended(_)) = Standing::of(&statuses) {
+        return Err(format!("nothing was removed: {}", ended.advice()));
+    }
+    let active = statuses.iter().filter(|status| matches!(status.state, State::Open | State::Broken));
+    let ids = BTreeSet::from_iter(active.map(|status| &status.id));
+    ids.iter()
+        .try_for_each(|id| importer.abort(id))
+        .map_err(|error| format!("{error}; run --abort again"))?;
+    Ok(!ids.is_empty())
+}

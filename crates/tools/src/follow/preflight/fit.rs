@@ -1,0 +1,193 @@
+//! Whether the target can take the source: it is another server, new enough and empty, with the databases, memory and commands.
+
+use std::collections::BTreeSet;
+
+use indicatif::HumanBytes;
+use redis_protocol::resp2::types::OwnedFrame;
+
+use crate::client::connection::{Connection, PATIENCE};
+use crate::client::nodes::Nodes;
+use crate::client::reply::{bytes, elements, field, lines, number, part};
+use crate::client::target::{Address, Target};
+use crate::follow::preflight::findings::Findings;
+use crate::follow::preflight::server::{Server, sum};
+use crate::follow::target::ImportError;
+
+/// The first cluster version with imports.
+const IMPORT_VERSION: u64 = 6;
+/// A fuller target gets a warning, as the same keys do not take the same memory on both sides.
+const TIGHT_PERCENT: u64 = 70;
+/// Writes that take from one key and give to another, so that they cannot be divided among shards.
+const ACROSS_KEYS: &str = "bitop blmove brpoplpush copy geosearchstore lmove move pfmerge rename renamenx rpoplpush \
+                           sdiffstore sinterstore smove sunionstore swapdb zdiffstore zinterstore zrangestore zunionstore";
+const ONE_SHARD: &str = "import into a single node, or a cluster with `cluster-shards 1`";
+
+/// The target's nodes that lead slots.
+pub fn leaders(target: &Target) -> Result<Vec<Server>, String> {
+    let ask = |address: Address| {
+        let node = Connection::open(&address, target, PATIENCE).map_err(|why| format!("{address}: {why}"))?;
+        Server::ask(address, node)
+    };
+    Nodes::ask(target.clone())?.masters().into_iter().map(ask).collect()
+}
+
+/// Whether the two sides have a server in common, under whatever address.
+pub fn overlap(masters: &[Server], leaders: &[Server]) -> bool {
+    let ids = |servers: &[Server]| {
+        BTreeSet::from_iter(servers.iter().filter_map(|server| field(&server.report, "run_id")))
+    };
+    !ids(masters).is_disjoint(&ids(leaders))
+}
+
+/// Explains why the target has not answered IMPORT.
+pub fn explain(error: &ImportError, leaders: &[Server], findings: &mut Findings) {
+    match (leaders.first().and_then(Server::product), error) {
+        (Some(("slotcast", version)), ImportError::Unsupported(_)) => {
+            findings.refuse(
+                &format!("the target's slotcast {version} is too old to import"),
+                "upgrade all of its nodes",
+            );
+        }
+        (Some(("Redis" | "Valkey", _)), _) | (_, ImportError::Unsupported(_)) => findings.refuse(
+            "the target is no slotcast",
+            "the order is `follow SOURCE URL`, and only --by-scan writes to a Redis or Valkey",
+        ),
+        _ => {
+            let cause = error.to_string();
+            let remedy = if cause.contains("NOPERM") {
+                "log in there as an administrator, with --user"
+            } else if cause.contains("NOAUTH") || cause.contains("WRONGPASS") {
+                "its login comes from its URL, or from --user and REDISCLI_AUTH"
+            } else {
+                "see `slotcast status URL`"
+            };
+            findings.refuse(&cause, remedy);
+        }
+    }
+}
+
+/// All checks of a slotcast with so many shards, before a new import.
+pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: usize, findings: &mut Findings) {
+    let keys = sum(leaders.iter().map(Server::keys));
+    if keys > 0 {
+        findings.refuse(
+            &format!("the target is not empty (keys: {keys})"),
+            "empty it with FLUSHALL, or name another",
+        );
+    }
+    let limit = |leader: &Server| {
+        ["maxmemory", "total_system_memory"]
+            .iter()
+            .find_map(|name| number(&leader.report, name).filter(|bytes| *bytes > 0))
+    };
+    let limit = leaders.iter().filter_map(limit).min();
+    let Some(leader) = leaders.first_mut() else { return };
+    let cluster = leader.node.attempt(&["CLUSTER", "INFO"]).unwrap_or(OwnedFrame::Null);
+    if let Some(version) = number(&cluster, "cluster_version").filter(|version| *version < IMPORT_VERSION) {
+        let cause = format!("the target's cluster_version {version} is too old to import");
+        findings.refuse(&cause, "complete the upgrade of all its nodes");
+    }
+    check_databases(masters, leader, shards, findings);
+    let (nodes, replicas) = (number(&cluster, "cluster_known_nodes"), leader.setting("cluster-copies"));
+    let capacity =
+        limit.map(|limit| capacity(limit, nodes.unwrap_or(1), replicas.unwrap_or(1), shards as u64));
+    check_memory(sum(masters.iter().map(Server::dataset)), capacity, findings);
+    check_commands(masters, leader, findings);
+}
+
+fn check_databases(masters: &[Server], leader: &mut Server, shards: usize, findings: &mut Findings) {
+    let Some(highest @ 1..) = masters.iter().flat_map(|master| master.databases().into_keys()).max() else {
+        return;
+    };
+    let used = format!("the source has keys in database {highest}");
+    if shards > 1 {
+        findings.refuse(&format!("{used}, and a target with {shards} shards has only database 0"), ONE_SHARD);
+    } else if number(&leader.report, "cluster_enabled") == Some(1)
+        && ["standalone-port", "tls-standalone-port"].iter().all(|name| leader.setting(name) == Some(0))
+    {
+        findings.refuse(
+            &format!("{used}, which a cluster serves only at a standalone-port"),
+            "give its nodes one",
+        );
+    }
+    if let Some(count) = leader.setting("databases").filter(|count| shards == 1 && highest >= *count) {
+        let remedy = format!("start it with `databases {}`", highest.saturating_add(1));
+        findings.refuse(&format!("{used}, and the target has only {count} databases"), &remedy);
+    }
+}
+
+/// What nodes with this limit each hold together. A shard must fit into one.
+fn capacity(limit: u64, nodes: u64, replicas: u64, shards: u64) -> u64 {
+    (limit.saturating_mul(nodes) / replicas.max(1)).min(limit.saturating_mul(shards)).max(limit)
+}
+
+fn check_memory(dataset: u64, capacity: Option<u64>, findings: &mut Findings) {
+    let Some(capacity) = capacity else {
+        return findings.warn("the target does not tell its memory", "give its user +info");
+    };
+    let fact = format!(
+        "the source's keys take {}, and the target has memory for {}",
+        HumanBytes(dataset),
+        HumanBytes(capacity)
+    );
+    let remedy = "raise its maxmemory or add nodes, as nothing is evicted during an import";
+    if dataset > capacity {
+        findings.refuse(&fact, remedy);
+    } else if dataset > capacity / 100 * TIGHT_PERCENT {
+        findings.warn(&fact, remedy);
+    } else {
+        findings.remarks.push(fact);
+    }
+}
+
+/// The commands that the source has run since its statistics were reset.
+fn used_commands(masters: &[Server]) -> BTreeSet<String> {
+    let counts = masters.iter().flat_map(|master| lines(&master.report, "cmdstat_"));
+    counts
+        .filter(|(_, line)| part::<u64>(line, "calls") > part(line, "failed_calls"))
+        .map(|(name, _)| name)
+        .collect()
+}
+
+fn check_commands(masters: &mut [Server], leader: &mut Server, findings: &mut Findings) {
+    let used = used_commands(masters);
+    let Some(master) = masters.first_mut().filter(|_| !used.is_empty()) else { return };
+    let words = Vec::from_iter(["COMMAND", "INFO"].into_iter().chain(used.iter().map(String::as_str)));
+    let (Ok(theirs), Ok(ours)) = (master.node.attempt(&words), leader.node.attempt(&words)) else { return };
+    let is_write = |entry: &OwnedFrame| {
+        elements(entry).get(2).is_some_and(|flags| elements(flags).iter().any(|flag| bytes(flag) == b"write"))
+    };
+    let entries = used.iter().zip(elements(&theirs).iter().zip(elements(&ours)));
+    let lacking = entries.filter(|(_, (theirs, ours))| is_write(theirs) && elements(ours).is_empty());
+    let names = Vec::from_iter(lacking.map(|(name, _)| name.to_uppercase())).join(", ");
+    if !names.is_empty() {
+        let cause = format!("the source has run {names}, which the target lacks");
+        findings.warn(&cause, "the next one may stop the import, so take them out of the application first");
+    }
+}
+
+/// For a source whose clients need not keep to one slot, and a target with several shards.
+pub fn check_keys_together(masters: &[Server], findings: &mut Findings) {
+    let used = used_commands(masters);
+    let names =
+        Vec::from_iter(ACROSS_KEYS.split(' ').filter(|name| used.contains(*name))).join(", ").to_uppercase();
+    if !names.is_empty() {
+        let cause = format!(
+            "the source has run {names}, and such a write across shards or databases stops the import"
+        );
+        findings.warn(&cause, &format!("unless its keys share a hash tag, {ONE_SHARD}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_and_shards_bound_the_capacity() {
+        assert_eq!(capacity(10, 1, 3, 1), 10);
+        assert_eq!(capacity(10, 3, 3, 3), 10);
+        assert_eq!(capacity(10, 6, 3, 6), 20);
+        assert_eq!(capacity(10, 6, 3, 1), 10);
+    }
+}

@@ -1,0 +1,177 @@
+//! Whether a master can be followed by PSYNC: its version, the user's rights, its slots, its backlog, and room for the spool.
+
+use std::path::Path;
+use std::time::Duration;
+
+use indicatif::HumanBytes;
+use nix::sys::statvfs::statvfs;
+use nix::unistd::{AccessFlags, access};
+use redis_protocol::resp2::types::OwnedFrame;
+
+use crate::client::connection::{Connection, PATIENCE};
+use crate::client::reply::{bytes, elements, number};
+use crate::client::target::Target;
+use crate::follow::preflight::findings::Findings;
+use crate::follow::preflight::server::Server;
+
+/// Earlier versions replicate scripts as they are, and some deadlines as durations.
+const OLDEST: (u32, u32) = (7, 0);
+const NEWEST_TESTED: [(&str, (u32, u32)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
+/// The shortest time over which the rate of writes is measured.
+const SAMPLE: Duration = Duration::from_millis(100);
+/// A backlog should outlast a restart of the tool.
+const BACKLOG_SECONDS: u64 = 60;
+const ADVISED_BACKLOG: u64 = 64 << 20;
+/// With less, even a small source's spool may not fit.
+const MIN_SPOOL: u64 = 16 << 20;
+
+/// Checks the version and the rights; whether the backlog is worth a look.
+pub fn check_access(master: &mut Server, login: &Target, findings: &mut Findings) -> bool {
+    let address = master.address.clone();
+    match master.release() {
+        Some(("slotcast", _)) => {
+            findings.refuse(
+                &format!("the source {address} is a slotcast, which serves no PSYNC"),
+                "add --by-scan",
+            );
+            return false;
+        }
+        Some((product, version @ (major, minor))) if version < OLDEST => {
+            let cause =
+                format!("{address} is {product} {major}.{minor}, and only 7.0 or later can be followed");
+            findings.refuse(&cause, "upgrade it, or add --by-scan");
+            return false;
+        }
+        Some((product, version))
+            if NEWEST_TESTED.iter().any(|(name, newest)| *name == product && version > *newest) =>
+        {
+            let cause = format!("{address} is newer than any {product} that this release was tested with");
+            findings.warn(&cause, "a command or type that is not known stops the import");
+        }
+        Some(_) => {}
+        None => {
+            let why = if let OwnedFrame::Error(why) = &master.report { why } else { "it names no version" };
+            let cause = format!("{address} refuses INFO, which tells its version and offset ({why})");
+            findings.refuse(&cause, "give its user +info +psync +replconf");
+            return false;
+        }
+    }
+    // From 7.0 on, an offset that is no number is refused after the rights are checked and before a copy begins.
+    for words in [["PSYNC", "?", "check"], ["REPLCONF", "capa", "eof"]] {
+        let reply = Connection::open(&address, login, PATIENCE).and_then(|mut node| node.command(&words));
+        let Some(why) = reply.err().filter(|why| !why.contains("not an integer")) else { continue };
+        let remedy = match why.starts_with("NOPERM") {
+            true => format!("give its user +{}, or add --by-scan", words[0].to_lowercase()),
+            false => "add --by-scan, which does without it".into(),
+        };
+        findings.refuse(&format!("{address} refuses {} ({})", words[0], why.trim_end()), &remedy);
+    }
+    match master.setting("min-replicas-to-write") {
+        None => findings.warn(
+            &format!("{address} refuses CONFIG GET, so --finish cannot see whether it refuses writes"),
+            "stop its writers before the cutover, or give its user +config|get",
+        ),
+        Some(0) => {}
+        Some(_) => findings.warn(
+            &format!("{address} counts the import as a replica for min-replicas-to-write"),
+            "raise that by one if as many real replicas must have each write",
+        ),
+    }
+    true
+}
+
+/// A key that moves is a DEL in one stream and a write in another, in no order.
+pub fn check_slots(master: &mut Server, findings: &mut Findings) {
+    let mut ask = |verb| master.node.attempt(&["CLUSTER", verb]).ok();
+    let is_by_key = ask("NODES").map(|nodes| {
+        let text = String::from_utf8_lossy(bytes(&nodes));
+        text.contains("->-") || text.contains("-<-")
+    });
+    // Redis 8.4 and Valkey 9 also move whole slots, each in its own way.
+    let tasks = ask("INFO").and_then(|report| number(&report, "cluster_slot_migration_active_tasks"));
+    let is_running = |job: &OwnedFrame| {
+        let state = elements(job).chunks_exact(2).find(|pair| bytes(&pair[0]) == b"state");
+        state.is_some_and(|pair| !matches!(bytes(&pair[1]), b"success" | b"failed" | b"cancelled"))
+    };
+    let has_jobs = ask("GETSLOTMIGRATIONS").is_some_and(|jobs| elements(&jobs).iter().any(is_running));
+    let address = &master.address;
+    if is_by_key == Some(true) || tasks > Some(0) || has_jobs {
+        let cause = format!("a reshard is under way at {address}");
+        findings.refuse(&cause, "wait for its end, or close its open slots with `redis-cli --cluster fix`");
+    } else if is_by_key.is_none() {
+        findings.warn(
+            &format!("{address} does not tell whether slots are moving"),
+            "give its user +cluster|nodes",
+        );
+    }
+}
+
+/// Says how long the tool can be away before it must copy this master again.
+pub fn check_backlog(master: &mut Server, findings: &mut Findings) {
+    let Some(size) = number(&master.report, "repl_backlog_size") else { return };
+    std::thread::sleep(SAMPLE.saturating_sub(master.reported_at.elapsed()));
+    let Ok(later) = master.node.attempt(&["INFO"]) else { return };
+    let rate = write_rate(&master.report, &later, master.reported_at.elapsed());
+    let lasts = match size.checked_div(rate) {
+        Some(0) => format!("lasts less than 1 s at {}/s", HumanBytes(rate)),
+        Some(seconds) => format!("lasts about {seconds} s at {}/s", HumanBytes(rate)),
+        None => "takes no writes just now".into(),
+    };
+    let fact = format!("the backlog of {} has {}, and {lasts}", master.address, HumanBytes(size));
+    let needed = if rate == 0 { ADVISED_BACKLOG } else { rate.saturating_mul(BACKLOG_SECONDS) };
+    if size >= needed {
+        return findings.remarks.push(fact);
+    }
+    let megabytes = needed.max(ADVISED_BACKLOG).div_ceil(1 << 20);
+    let remedy = format!(
+        "after a break that it does not cover, the copy begins again. Run `CONFIG SET repl-backlog-size {megabytes}mb` \
+         there and on its replicas"
+    );
+    findings.warn(&fact, &remedy);
+}
+
+/// Bytes a second, between two replies to INFO.
+fn write_rate(earlier: &OwnedFrame, later: &OwnedFrame, time: Duration) -> u64 {
+    let growth = |name| number(later, name).unwrap_or(0).saturating_sub(number(earlier, name).unwrap_or(0));
+    let written = match number(earlier, "repl_backlog_active") {
+        _ if growth("rdb_changes_since_last_save") == 0 => 0,
+        Some(1) => growth("master_repl_offset"),
+        // A master counts no offset before its first replica, so all requests stand in for the writes.
+        _ => growth("total_net_input_bytes"),
+    };
+    (written as f64 / time.as_secs_f64()) as u64
+}
+
+/// The spool holds what the source has sent and the target has not taken yet: at worst the whole first copy.
+pub fn check_spool(folder: &Path, dataset: u64, findings: &mut Findings) {
+    // The dot makes a plain file fail too.
+    match access(&folder.join("."), AccessFlags::W_OK).and_then(|()| statvfs(folder)) {
+        Ok(disk) => judge_spool(
+            folder,
+            disk.blocks_available().saturating_mul(disk.fragment_size()),
+            dataset,
+            findings,
+        ),
+        Err(error) => {
+            let cause = format!("the spool cannot be written to {} ({})", folder.display(), error.desc());
+            findings.refuse(&cause, "name another folder with --spool-dir");
+        }
+    }
+}
+
+fn judge_spool(folder: &Path, free: u64, dataset: u64, findings: &mut Findings) {
+    let most = dataset.saturating_add(MIN_SPOOL);
+    let cause = format!(
+        "{} has {} free, and the spool may need {}",
+        folder.display(),
+        HumanBytes(free),
+        HumanBytes(most)
+    );
+    let remedy = "make room, or name another folder with --spool-dir";
+    // A file is compressed, but seldom to less than a tenth.
+    if free < MIN_SPOOL.max(dataset / 10) {
+        findings.refuse(&cause, remedy);
+    } else if free < most {
+        findings.warn(&cause, remedy);
+    }
+}
