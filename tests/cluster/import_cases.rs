@@ -124,9 +124,11 @@ fn nothing_has_expired_for_a_batch(importer: &mut Importer, client: &mut Importe
     importer.applies(2, "INCR lock; PERSIST lock; INCR gone; HINCRBY h f 1; HPERSIST h FIELDS 1 f");
     importer.applies(3, "FLUSHSLOTS 0 0; XADD x 1-1 f v; XGROUP CREATE x g 0; XCLAIM x g c 0 1-1 FORCE");
     client.says("MGET lock gone; HGET h f; XPENDING x g IDLE 3600000 - + 9", "[2 (nil)]; 2; []");
+    importer.applies(4, "SET {t}w1 9 PXAT 1000; SET {t}w2 5; RPUSH {t} 1 2; SORT {t} BY {t}w* STORE {t}");
+    client.says("LRANGE {t} 0 -1", "[2 1]");
     importer.says("IMPORT END 0 one; IMPORT END 0 one; IMPORT ABORT 0 one", "OK; OK; -NOIMPORT");
     importer.has_status("state ended id one");
-    assert_eq!(importer.apply(4, "SET late 1"), "-NOIMPORT");
+    assert_eq!(importer.apply(5, "SET late 1"), "-NOIMPORT");
     client.says("INCR lock; FLUSHALL; IMPORT BEGIN 0 two; IMPORT ABORT 0 two", "3; OK; OK; OK");
 }
 

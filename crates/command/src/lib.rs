@@ -16,6 +16,7 @@ pub mod blocking;
 pub mod error;
 pub mod execute;
 mod hash;
+pub mod implied_read;
 pub mod import;
 mod iteration;
 mod journaling;

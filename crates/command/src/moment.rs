@@ -11,13 +11,12 @@ use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 
 use crate::argument::is_word;
-use crate::needs::reaches_beyond;
 use crate::spec::Command;
 
 /// The slots must be locked at time 0, at which no key has expired.
 pub fn moment(command: &Command, args: Args<'_>, held: &[Locked<'_>], now: Millis) -> Millis {
     // It may meet any key.
-    if command.keys.is_empty() || reaches_beyond(command, args) {
+    if command.keys.is_empty() || command.names_by_content(args).is_some() {
         return 0;
     }
     let positions = command.key_positions(args).unwrap_or_default();

@@ -40,7 +40,7 @@ fn positions_outlast_a_failover_and_a_restart_from_snapshots() {
     others.iter().for_each(|node| Importer::at(cluster.ports[*node]).says("SAVE", "OK"));
     others.iter().for_each(|node| cluster.kill(*node));
     (0..NODES).for_each(|node| cluster.run(node));
-    cluster.eventually("all are back", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_led_at_home();
     (2..=3).for_each(|position| applies(&cluster, position, "INCR b; PERSIST b"));
     Importer::at(port).says("INCR b; IMPORT END 0 one; INCR b", "-READONLY; OK; 4");
     cluster.has_equal_copies();

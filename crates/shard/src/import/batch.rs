@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use slotcast_command::argument::is_word;
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::execute::{execute_imported, refusal};
+use slotcast_command::implied_read::implied_read;
 use slotcast_command::import::slot;
 use slotcast_command::keys::databases::{database, named};
 use slotcast_command::moment::moment;
@@ -164,6 +165,9 @@ impl<'a> Batch<'a> {
             for locked in involved.iter_mut() {
                 locked.set_now(moment);
                 locked.reseed(seed_of(occasion.seed, nth));
+            }
+            if let Some((read, words)) = implied_read(command, args, involved) {
+                execute_imported(read, involved, words.as_args(), &mut Reply::new(&mut reply, Proto::Resp2));
             }
             reply.clear();
             execute_imported(command, involved, args, &mut Reply::new(&mut reply, Proto::Resp2));
