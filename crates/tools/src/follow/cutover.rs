@@ -23,10 +23,10 @@ use crate::follow::target::{Importer, Phase, SourceStatus, State, Status};
 const QUIET: Duration = Duration::from_millis(500);
 /// The same once it was seen to take one.
 const QUIET_AFTER_WRITES: Duration = Duration::from_secs(2);
-/// A write that comes so long after the start is a refusal.
+/// Writes that go on for so long are a refusal.
 const WRITES_PATIENCE: Duration = Duration::from_secs(5);
 /// A running tool sends each shard a batch every second.
-const TOOL_SILENCE_MS: u64 = 3000;
+const TOOL_SILENCE_MS: u64 = 1500;
 /// Positions that stand still for so long show that no tool is still emptying its spool.
 const SETTLE: Duration = Duration::from_millis(1200);
 /// A longer wait is explained.
@@ -73,7 +73,7 @@ impl Mark {
     }
 
     fn is_reached_by(&self, point: &Point) -> bool {
-        self.history.contains(&point.id, point.offset) && point.offset >= self.history.offset
+        self.history.contains(&point.id, point.reach) && point.offset >= self.history.offset
     }
 }
 
@@ -138,7 +138,8 @@ impl Cutover<'_> {
             let (asked_at, now) = (Instant::now(), marks(self.source)?);
             let is_fenced = now.iter().all(|mark| mark.refuses_writes);
             if !are_unchanged(&now, &goal) {
-                if began.elapsed() > WRITES_PATIENCE && !is_fenced {
+                // One change may be only a save.
+                if has_seen_writes && began.elapsed() > WRITES_PATIENCE && !is_fenced {
                     return Err(format!(
                         "the source still takes writes; {STOP_WRITES}, then run --finish again"
                     ));
@@ -175,7 +176,7 @@ impl Cutover<'_> {
                     continue;
                 }
                 // Following it would replace the target's keys, which may be the better ones.
-                if point.is_some_and(|point| !mark.history.contains(&point.id, point.offset)) {
+                if point.is_some_and(|point| !mark.history.contains(&point.id, point.reach)) {
                     return Err(format!(
                         "the target has writes that the source no longer knows, as after a restart or a failover; \
                          `slotcast follow SOURCE URL` copies it again. {IF_LOST}"

@@ -145,7 +145,7 @@ fn used_commands(masters: &[Server]) -> BTreeSet<String> {
     let counts = masters.iter().flat_map(|master| lines(&master.report, "cmdstat_"));
     counts
         .filter(|(_, line)| part::<u64>(line, "calls") > part(line, "failed_calls"))
-        .map(|(name, _)| name)
+        .map(|(name, _)| name.to_lowercase())
         .collect()
 }
 

@@ -13,6 +13,7 @@ use crate::client::reply::{bytes, elements, number};
 use crate::client::target::Target;
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::Server;
+use crate::follow::psync::spool::DISK_RESERVE;
 
 /// Earlier versions replicate scripts as they are, and some deadlines as durations.
 const OLDEST: (u32, u32) = (7, 0);
@@ -160,7 +161,7 @@ pub fn check_spool(folder: &Path, dataset: u64, findings: &mut Findings) {
 }
 
 fn judge_spool(folder: &Path, free: u64, dataset: u64, findings: &mut Findings) {
-    let most = dataset.saturating_add(MIN_SPOOL);
+    let most = dataset.saturating_add(DISK_RESERVE);
     let cause = format!(
         "{} has {} free, and the spool may need {}",
         folder.display(),
@@ -173,5 +174,36 @@ fn judge_spool(folder: &Path, free: u64, dataset: u64, findings: &mut Findings) 
         findings.refuse(&cause, remedy);
     } else if free < most {
         findings.warn(&cause, remedy);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tight_disk_is_a_warning_and_a_hopeless_one_a_refusal() {
+        let counts = [1, 10, 30].map(|gigabytes: u64| {
+            let mut findings = Findings::default();
+            judge_spool(Path::new("spool"), gigabytes << 30, 20 << 30, &mut findings);
+            (findings.refusals.len(), findings.remarks.len())
+        });
+        assert_eq!(counts, [(1, 0), (0, 1), (0, 0)]);
+    }
+
+    #[test]
+    fn the_rate_counts_only_while_keys_change() {
+        let report = |active: u64, changes: u64, offset: u64| {
+            let text = format!(
+                "repl_backlog_active:{active}\nrdb_changes_since_last_save:{changes}\nmaster_repl_offset:{offset}\n\
+                 total_net_input_bytes:{}\n",
+                3 * offset
+            );
+            OwnedFrame::BulkString(text.into())
+        };
+        let rate = |active, changes| {
+            write_rate(&report(active, 0, 0), &report(active, changes, 100), Duration::from_secs(2))
+        };
+        assert_eq!([rate(1, 5), rate(0, 5), rate(0, 0)], [50, 150, 0]);
     }
 }

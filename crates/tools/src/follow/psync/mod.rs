@@ -13,7 +13,7 @@ mod replay;
 mod resume;
 mod sender;
 mod session;
-mod spool;
+pub(crate) mod spool;
 mod state;
 mod watch;
 

@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex};
 /// Unread bytes at which a spool is full.
 const MAX_BYTES: u64 = 64 << 30;
 /// It is also full when its file system has less room than this, which may be a server's too.
-const DISK_RESERVE: u64 = 512 << 20;
+pub const DISK_RESERVE: u64 = 512 << 20;
 /// Consumed bytes are freed in such steps. A spool may always hold one step.
 const STEP: u64 = 4 << 20;
 
