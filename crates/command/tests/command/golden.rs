@@ -189,6 +189,8 @@ fn every_data_command_is_in_a_script() {
         .collect();
     let missing: Vec<_> = rows()
         .map(|row| row.name)
+        // A shard executes it: see tests/cluster/import_cases.rs.
+        .filter(|name| *name != "import")
         .filter(|name| !scripts.lines().any(|line| line.split(' ').nth(1) == Some(name)))
         .collect();
     assert!(missing.is_empty(), "no script has a request {missing:?}");

@@ -153,8 +153,15 @@ mod tests {
         });
         // SCRIPT and FUNCTION are about texts.
         let on_keys = on_keys.filter(|entry| entry.command.group != "scripting");
+        let (for_admins, on_keys): (Vec<_>, Vec<_>) =
+            on_keys.partition(|entry| entry.name.starts_with("import|"));
+        assert!(
+            for_admins
+                .iter()
+                .all(|entry| entry.command.acl_categories() == ["@admin", "@dangerous", "@slow"])
+        );
         let without: Vec<&str> =
-            on_keys.filter(|entry| entry.command.keys.is_empty()).map(|entry| entry.name).collect();
+            on_keys.iter().filter(|entry| entry.command.keys.is_empty()).map(|entry| entry.name).collect();
         assert_eq!(
             without,
             ["dbsize", "flushall", "flushdb", "keys", "randomkey", "scan", "swapdb"],
