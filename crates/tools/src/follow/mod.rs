@@ -3,7 +3,10 @@
 //! The tool keeps nothing that matters. Each shard of the target records, with every batch, how far it has come: see [`target`].
 
 pub mod cutover;
+pub mod by_scan;
+pub mod compare;
 pub mod history;
+mod keys;
 mod leaders;
 pub mod preflight;
 pub mod progress;

@@ -1,0 +1,300 @@
+//! Writes into a Redis or a Valkey with ordinary commands. The mark is a key, which goes at the end.
+//!
+//! A claim names its connections, replaces the mark, and closes all other connections of that name. It never opens another. So
+//! an earlier claim has either lost its connections, with whatever was on its way, or has failed at the mark.
+
+use std::collections::BTreeMap;
+
+use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_base::time::Millis;
+use slotcast_keyspace::rdb::dialect::Dialect;
+use slotcast_keyspace::rdb::payload::dump_in;
+use slotcast_keyspace::types::value::Value;
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::slot::slot_of;
+
+use crate::client::connection::Connection;
+use crate::client::failure::{Failure, first_error};
+use crate::client::nodes::Nodes;
+use crate::client::reply::{bytes, elements, field, number, setting};
+use crate::client::target::Address;
+use crate::follow::by_scan::requests::{in_slices, restore_request};
+use crate::follow::by_scan::sink::{BATCH_BYTES, CLAIM_ATTEMPTS, Mark, Sink, Standing, displaced};
+use crate::follow::keys::side::{
+    MARK_KEY, Name, Side, about, all_masters, connect, key_label, quoted, unserved,
+};
+use crate::follow::target::Progress;
+
+const CLIENT_NAME: &str = "slotcast-follow-writer";
+/// What replaces the mark of an import that was given up, so that no tool takes it for finished.
+const ABORTED: &[u8] = b"aborted";
+/// A longer payload goes in slices, as does one that the target's `proto-max-bulk-len` excludes.
+const MAX_PAYLOAD: usize = 64 << 20;
+
+fn of_target(failure: Failure) -> Failure {
+    match failure {
+        // A master that was deposed says so.
+        Failure::Lasting(why) if why.contains("READONLY You") => of_target(Failure::Passing(why)),
+        failure => about("the target", failure),
+    }
+}
+
+/// A claim's connection to one master, with its next pipeline.
+struct Writer {
+    node: Connection,
+    evicted: Option<u64>,
+    database: u64,
+    requests: Vec<u8>,
+    /// The key of each request.
+    names: Vec<Name>,
+}
+
+impl Writer {
+    fn open(nodes: &Nodes, master: &Address) -> Result<Self, Failure> {
+        let mut node = connect(nodes, master)?;
+        node.attempt(&["CLIENT", "SETNAME", CLIENT_NAME])?;
+        let evicted = number(&node.attempt(&["INFO", "stats"])?, "evicted_keys");
+        Ok(Self { node, evicted, database: 0, requests: Vec::new(), names: Vec::new() })
+    }
+
+    /// CLIENT KILL spares the connection that sends it.
+    fn close_others(&mut self) -> Result<(), Failure> {
+        let (clients, name) = (self.node.attempt(&["CLIENT", "LIST"])?, format!(" name={CLIENT_NAME} "));
+        let clients = String::from_utf8_lossy(bytes(&clients));
+        let named = clients.lines().filter(|line| line.contains(&name));
+        let mut ids = named.filter_map(|line| line.strip_prefix("id=")?.split(' ').next());
+        ids.try_for_each(|id| self.node.attempt(&["CLIENT", "KILL", "ID", id]).map(drop))
+    }
+
+    fn push(&mut self, name: &[u8], request: &OwnedArgs) -> Result<(), Failure> {
+        request.encode(&mut self.requests);
+        self.names.push(name.to_vec());
+        if self.requests.len() >= BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
+        self.node.send(&std::mem::take(&mut self.requests)).map_err(Failure::Passing)?;
+        std::mem::take(&mut self.names).iter().try_for_each(|name| {
+            let reply = self.node.reply().map_err(Failure::Passing)?;
+            first_error(&[reply]).map_err(|why| about(&key_label(self.database, name), why))
+        })
+    }
+
+    /// Sends any number of requests at once.
+    fn send_slice(&mut self, requests: &[u8]) -> Result<(), Failure> {
+        self.flush()?;
+        self.node
+            .send(&[requests, OwnedArgs::from_iter(["PING"]).encoded()].concat())
+            .map_err(Failure::Passing)?;
+        loop {
+            match self.node.reply().map_err(Failure::Passing)? {
+                reply if bytes(&reply) == b"PONG" => return Ok(()),
+                reply => first_error(&[reply])?,
+            }
+        }
+    }
+
+    /// Fails if the master may lack something that it has acknowledged.
+    fn confirm(&mut self) -> Result<(), Failure> {
+        let report = self.node.attempt(&["INFO", "stats", "replication"])?;
+        if field(&report, "master_host").is_some() {
+            return Err(Failure::Passing("its master has become a replica".into()));
+        }
+        let before = std::mem::replace(&mut self.evicted, number(&report, "evicted_keys"));
+        if self.evicted > before {
+            return Err(Failure::Lasting("it evicts keys; raise its maxmemory and run this again".into()));
+        }
+        Ok(())
+    }
+}
+
+/// A Redis or Valkey, single or a cluster.
+pub struct IntoRedis {
+    nodes: Nodes,
+    /// `None`: its hash fields cannot expire.
+    dialect: Option<Dialect>,
+    max_payload: usize,
+    writers: BTreeMap<Address, Writer>,
+    mark: Mark,
+    /// The [`keeper`] when the mark was last seen.
+    keeper: Option<Keeper>,
+}
+
+type Keeper = [Option<String>; 5];
+
+/// What changes if a server loses a key that nobody has deleted. A mark that goes otherwise was removed by `--finish`.
+fn keeper(node: &mut Connection) -> Result<Keeper, Failure> {
+    let report = node.attempt(&["INFO", "server", "stats", "commandstats"])?;
+    Ok(["run_id", "evicted_keys", "cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"]
+        .map(|name| field(&report, name)))
+}
+
+/// The major and minor version in a field of INFO.
+pub fn version(server: &OwnedFrame, name: &str) -> Option<(u32, u32)> {
+    let text = field(server, name)?;
+    let mut numbers = text.split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+impl IntoRedis {
+    /// Writes nothing yet.
+    pub fn new(target: &Side) -> Self {
+        let dialect = match version(&target.server, "valkey_version") {
+            Some(valkey) => (valkey >= (9, 0)).then_some(Dialect::Valkey),
+            None => (version(&target.server, "redis_version") >= Some((7, 4))).then_some(Dialect::Redis),
+        };
+        let limit = target.nodes.command(&["CONFIG", "GET", "proto-max-bulk-len"]).ok();
+        let max_payload = limit.and_then(|reply| setting(&reply)).unwrap_or(MAX_PAYLOAD).min(MAX_PAYLOAD);
+        let nodes = target.nodes.duplicate();
+        Self { nodes, dialect, max_payload, writers: BTreeMap::new(), mark: Mark::default(), keeper: None }
+    }
+
+    /// The writer for a key, with its database selected.
+    fn writer(&mut self, database: u64, name: &[u8]) -> Result<&mut Writer, Failure> {
+        let slot = slot_of(name);
+        let writer = self
+            .nodes
+            .of(slot)
+            .and_then(|master| self.writers.get_mut(master))
+            .ok_or_else(|| unserved(slot))?;
+        if writer.database != database {
+            writer.flush()?;
+            writer.node.select(database)?;
+            writer.database = database;
+        }
+        Ok(writer)
+    }
+
+    fn each_writer(&mut self, act: impl FnMut(&mut Writer) -> Result<(), Failure>) -> Result<(), Failure> {
+        self.writers.values_mut().try_for_each(act).map_err(of_target)
+    }
+
+    fn open_writers(&mut self) -> Result<(), Failure> {
+        self.writers.clear();
+        self.nodes.refresh().map_err(Failure::Passing)?;
+        for master in all_masters(&self.nodes)? {
+            self.writers.insert(master.clone(), Writer::open(&self.nodes, &master)?);
+        }
+        Ok(())
+    }
+
+    /// Runs a request if the mark is of this claim; for `None`, if there is no mark.
+    fn change_mark(&mut self, claim: Option<u64>, request: &[&[u8]]) -> Result<(), Failure> {
+        let node = &mut self.writer(0, MARK_KEY).map_err(of_target)?.node;
+        let mut ask = |words: &[&[u8]]| node.attempt(words).map_err(of_target);
+        for _ in 0..CLAIM_ATTEMPTS {
+            ask(&[b"WATCH", MARK_KEY])?;
+            if Mark::decode(bytes(&ask(&[b"GET", MARK_KEY])?)).map(|mark| mark.claim) != claim {
+                break;
+            }
+            ask(&[b"MULTI"])?;
+            ask(request)?;
+            if let replies @ [_] = elements(&ask(&[b"EXEC"])?) {
+                return first_error(replies).map_err(of_target);
+            }
+        }
+        Err(displaced())
+    }
+}
+
+impl Sink for IntoRedis {
+    fn standing(&mut self) -> Result<Standing, Failure> {
+        let look =
+            |node: &mut Connection| Ok((keeper(node)?, node.attempt(&[b"GET", MARK_KEY])?, keeper(node)?));
+        let (before, text, after) = self.nodes.at_slot(0, slot_of(MARK_KEY), look).map_err(of_target)?;
+        Ok(match Mark::decode(bytes(&text)) {
+            Some(mark) => {
+                self.keeper = Some(before);
+                Standing::Open(mark)
+            }
+            None if text == OwnedFrame::Null && self.keeper == Some(after) => Standing::Ended,
+            None => Standing::Absent,
+        })
+    }
+
+    fn begin(&mut self) -> Result<(), Failure> {
+        if self.standing()? != Standing::Absent {
+            return Ok(());
+        }
+        self.open_writers().map_err(of_target)?;
+        self.change_mark(None, &[b"SET", MARK_KEY, &Mark::default().encode()])
+    }
+
+    fn claim(&mut self, from: u64, mark: Mark) -> Result<(), Failure> {
+        self.mark = mark;
+        self.open_writers().map_err(of_target)?;
+        self.change_mark(Some(from), &[b"SET", MARK_KEY, &mark.encode()])?;
+        self.each_writer(Writer::close_others)
+    }
+
+    fn put(
+        &mut self,
+        database: u64,
+        name: &[u8],
+        value: Value,
+        deadline: Option<Millis>,
+    ) -> Result<(), Failure> {
+        if value.is_dated() && self.dialect.is_none() {
+            return Err(Failure::Lasting(format!(
+                "{} has fields that expire, which the target cannot store. Take Redis 7.4 or Valkey 9 or later, \
+                 or remove the deadlines with HPERSIST",
+                key_label(database, name)
+            )));
+        }
+        let payload = dump_in(self.dialect.unwrap_or(Dialect::Redis), &value.as_ref());
+        drop(value);
+        let fits = payload.len() <= self.max_payload;
+        let writer = self.writer(database, name).map_err(of_target)?;
+        if fits {
+            return writer.push(name, &restore_request(name, &payload, deadline)).map_err(of_target);
+        }
+        let sent = in_slices(name, &payload, deadline, |requests| writer.send_slice(requests));
+        sent.map_err(|why| of_target(about(&key_label(database, name), why)))
+    }
+
+    fn remove(&mut self, database: u64, name: &[u8]) -> Result<(), Failure> {
+        let request = OwnedArgs::from_iter([b"UNLINK", name]);
+        self.writer(database, name).and_then(|writer| writer.push(name, &request)).map_err(of_target)
+    }
+
+    fn put_libraries(&mut self, payload: &[u8]) -> Result<(), Failure> {
+        self.each_writer(|writer| {
+            writer.node.attempt(&[&b"FUNCTION"[..], b"RESTORE", payload, b"FLUSH"]).map(drop)
+        })
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
+        self.each_writer(Writer::flush)
+    }
+
+    fn publish(&mut self, rounds: u64, _: Progress) -> Result<(), Failure> {
+        self.flush()?;
+        self.each_writer(Writer::confirm)?;
+        let _ = self.nodes.refresh(); // or nobody knows of another master
+        if !all_masters(&self.nodes).map_err(of_target)?.iter().eq(self.writers.keys()) {
+            return Err(Failure::Passing("the target has a new master".into()));
+        }
+        self.mark = Mark { rounds, sequence: self.mark.sequence + 1, ..self.mark };
+        self.change_mark(Some(self.mark.claim), &[b"SET", MARK_KEY, &self.mark.encode()])
+    }
+
+    fn end(&mut self) -> Result<(), Failure> {
+        match self.standing()? {
+            Standing::Ended => Ok(()),
+            _ => self.change_mark(Some(self.mark.claim), &[b"DEL", MARK_KEY]),
+        }
+    }
+
+    fn abort(&mut self) -> Result<String, Failure> {
+        let Standing::Open(mark) = self.standing()? else {
+            return Ok("the target has no open import".into());
+        };
+        self.open_writers().map_err(of_target)?;
+        self.change_mark(Some(mark.claim), &[b"SET", MARK_KEY, ABORTED])?;
+        self.each_writer(Writer::close_others)?;
+        Ok(format!(
+            "aborted: nothing more is copied. The target keeps its keys as they are now, and {}, which you may delete",
+            quoted(MARK_KEY)
+        ))
+    }
+}

@@ -1,0 +1,240 @@
+//! `slotcast follow --by-scan`: an import that needs no replication stream, into slotcast or back into a Redis.
+//!
+//! It copies state, not commands, so a repeat does no harm and the cure for every failure is another scan. The tool that holds the
+//! target's [mark](sink::Mark) works in [rounds](copier). `--finish` waits for one whole round, claims the mark, which shuts that
+//! tool out, and copies what has changed meanwhile.
+
+mod copier;
+pub mod into_redis;
+pub mod into_slotcast;
+mod requests;
+pub mod sink;
+
+use std::time::{Duration, Instant};
+
+use crate::client::failure::Failure;
+use crate::client::nodes::Nodes;
+use crate::client::reply::field;
+use crate::follow::by_scan::copier::{Copier, Ends};
+use crate::follow::by_scan::into_redis::{IntoRedis, version};
+use crate::follow::by_scan::into_slotcast::{IntoSlotcast, SOURCE};
+use crate::follow::by_scan::sink::{Mark, Sink, Standing, await_round};
+use crate::follow::keys::feed::{Feed, write_calls};
+use crate::follow::keys::retries::{Retries, repeating};
+use crate::follow::keys::side::{MARK_KEY, Side};
+use crate::follow::progress::Progress;
+use crate::follow::target::Importer;
+
+/// A round is followed by a pause as long as itself, within these bounds, so that a large and busy key does not occupy the source.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// `--finish` scans by itself if the mark has not changed for so long.
+const FINISH_SILENCE: Duration = Duration::from_secs(3);
+/// A tool that was displaced claims the mark again if it has not changed for so long.
+const STANDBY_SILENCE: Duration = Duration::from_secs(30);
+
+/// What the command line adds.
+pub struct Options {
+    /// A Redis as the target may hold keys and functions, which are replaced or removed.
+    pub overwrite: bool,
+}
+
+fn sink_of(target: &Side) -> Result<Box<dyn Sink>, String> {
+    Ok(match target.is_slotcast() {
+        true => Box::new(IntoSlotcast::new(Importer::connect(target.nodes.target.clone())?)),
+        false => Box::new(IntoRedis::new(target)),
+    })
+}
+
+fn connect(source: Nodes, target: Nodes) -> Result<Ends, String> {
+    let (source, target) = Side::pair(source, target)?;
+    Ok(Ends { sink: sink_of(&target)?, source, target })
+}
+
+fn new_claim() -> u64 {
+    rand::random::<u64>().max(1)
+}
+
+/// The checks that precede [`follow`]. It writes nothing.
+pub fn check(source: Nodes, target: Nodes, options: &Options, say: &dyn Fn(&str)) -> Result<(), String> {
+    check_ends(&mut connect(source, target)?, options, say)
+}
+
+fn check_ends(ends: &mut Ends, options: &Options, say: &dyn Fn(&str)) -> Result<(), String> {
+    for side in [&mut ends.source, &mut ends.target] {
+        if version(&side.server, "redis_version").is_some_and(|version| version < (7, 0)) {
+            return Err(format!("{} is older than Redis 7.0; upgrade it first", side.role));
+        }
+        let allowed = repeating(say, || {
+            side.scan(0, None)?.page()?;
+            side.absent(0, &[MARK_KEY.into()])?;
+            side.read(0, &[MARK_KEY.into()], |_, _| Ok(()))?;
+            side.libraries()
+        });
+        allowed.map_err(|why| {
+            format!("{why}; --by-scan needs SCAN, EXISTS, DUMP, PEXPIRETIME, FUNCTION DUMP and all keys")
+        })?;
+    }
+    ends.source.count_keys()?;
+    ends.check_databases()?;
+    if !ends.target.is_slotcast() {
+        check_redis(&mut ends.target)?;
+    }
+    if !matches!(ends.sink.standing()?, Standing::Open(_)) {
+        check_empty(&mut ends.target, options)?;
+    }
+    if let Some(why) = repeating(say, || Feed::listen(&mut ends.source))?.refusal() {
+        say(&format!(
+            "warning: the source does not report its changes ({why}). So it is scanned over and over, and --finish takes a whole scan"
+        ));
+    }
+    Ok(())
+}
+
+fn check_redis(target: &mut Side) -> Result<(), String> {
+    if target
+        .ask_masters(0, &["INFO", "replication"])?
+        .iter()
+        .any(|report| field(report, "master_host").is_some())
+    {
+        return Err("the target is a replica; name its master".into());
+    }
+    // No client has this id.
+    let nobody = i64::MAX.to_string();
+    ["LIST", "KILL"].iter().try_for_each(|verb| {
+        let allowed = target.ask_masters(0, &["CLIENT", verb, "ID", &nobody]).map(drop).map_err(String::from);
+        allowed
+            .map_err(|why| format!("{why}; --by-scan needs CLIENT {verb} there, to shut an earlier run out"))
+    })
+}
+
+fn check_empty(target: &mut Side, options: &Options) -> Result<(), String> {
+    let keys = target.count_keys()?;
+    let libraries = target.libraries()?.iter().map(|libraries| libraries.len()).max().unwrap_or(0);
+    let remedy = match target.is_slotcast() {
+        _ if keys == 0 && libraries == 0 => return Ok(()),
+        false if options.overwrite => return Ok(()),
+        false => "With --overwrite they are replaced by the source's, or removed",
+        true => "Empty it with FLUSHALL and FUNCTION FLUSH first",
+    };
+    Err(format!("the target is not empty: it has {keys} keys and {libraries} function libraries. {remedy}"))
+}
+
+/// Begins or resumes an import, and keeps the target current until it is finished.
+pub fn follow(source: Nodes, target: Nodes, options: &Options, say: &dyn Fn(&str)) -> Result<(), String> {
+    let mut ends = connect(source, target)?;
+    // Asked before the checks, so that an import which is finished meanwhile is not begun again.
+    let is_claimed = matches!(ends.sink.standing()?, Standing::Open(mark) if mark.claim != 0);
+    check_ends(&mut ends, options, say)?;
+    if !is_claimed {
+        repeating(say, || ends.sink.begin())?;
+    }
+    let (display, mut retries) = (Progress::new(1), Retries::default());
+    // The claims that this tool replaces at once: the one that it found, and its own, which may or may not have been written.
+    let (mut replaceable, mut failure) = (None::<[u64; 2]>, None);
+    loop {
+        let mark = match ends.sink.standing()? {
+            Standing::Open(mark) => mark,
+            Standing::Absent => return Err("the import was aborted, or the target has lost it".into()),
+            Standing::Ended => break,
+        };
+        if mark.claim != 0 && replaceable.is_some_and(|claims| !claims.contains(&mark.claim)) {
+            display.waiting(SOURCE, "another `slotcast follow` has taken over");
+            (failure, retries) = (None, Retries::default());
+            if !falls_silent(&mut *ends.sink, mark)? {
+                continue;
+            }
+        }
+        if let Some(failure) = failure.take() {
+            retries.after(failure, |why| display.note(format!("scanning again: {why}")))?;
+        }
+        let claims = *replaceable.insert([mark.claim, new_claim()]);
+        failure = keep_copying(&mut ends, claims, &display, &mut retries).err();
+    }
+    display.note("the import is finished");
+    Ok(())
+}
+
+fn falls_silent(sink: &mut dyn Sink, mark: Mark) -> Result<bool, Failure> {
+    let since = Instant::now();
+    while since.elapsed() < STANDBY_SILENCE {
+        std::thread::sleep(MIN_PAUSE);
+        if sink.standing()? != Standing::Open(mark) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Ends only by a failure, of which the end of the import is one.
+fn keep_copying(
+    ends: &mut Ends,
+    [from, claim]: [u64; 2],
+    display: &Progress,
+    retries: &mut Retries,
+) -> Result<(), Failure> {
+    let feed = Feed::listen(&mut ends.source)?;
+    let mut copier = Copier::claim(ends, feed, from, claim, display)?;
+    loop {
+        let began = Instant::now();
+        copier.round()?;
+        *retries = Retries::default();
+        std::thread::sleep(began.elapsed().clamp(MIN_PAUSE, MAX_PAUSE));
+    }
+}
+
+/// Makes the target exact and ends the import. It refuses if it sees the source take a write.
+pub fn finish(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<(), String> {
+    let mut ends = connect(source, target)?;
+    repeating(say, || match ends.sink.standing()? {
+        Standing::Absent => Err(Failure::Lasting("the target has no open import".into())),
+        // An earlier attempt may have reached only some shards.
+        Standing::Ended => ends.sink.end(),
+        Standing::Open(_) => last_round(&mut ends, say).and_then(|()| ends.sink.end()),
+    })?;
+    say("finished: the target has everything. Point the clients at it");
+    Ok(())
+}
+
+fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
+    let mut feed = Feed::listen(&mut ends.source)?;
+    let (calls, run_ids) = (write_calls(&mut ends.source)?, ends.target.run_ids()?);
+    ends.source.count_keys()?;
+    let completed = match feed.refusal() {
+        None => await_round(&mut *ends.sink, feed.origin, FINISH_SILENCE, || {
+            check_quiet(&mut feed, &mut ends.source, calls)
+        })?,
+        Some(_) => None,
+    };
+    check_quiet(&mut feed, &mut ends.source, calls)?;
+    let Standing::Open(mark) = ends.sink.standing()? else {
+        return Err(Failure::Passing("the import was closed meanwhile".into()));
+    };
+    let display = Progress::new(1);
+    let mut copier = Copier::claim(ends, feed, mark.claim, new_claim(), &display)?;
+    match completed {
+        Some(completed) if completed.claim == mark.claim => copier.inherit(&run_ids)?,
+        _ => say("no running import has confirmed the target, so both sides are scanned"),
+    }
+    copier.round()?;
+    let mut feed = copier.feed;
+    check_quiet(&mut feed, &mut ends.source, calls)
+}
+
+/// Expiry changes keys without a write, and a pop from an empty list is a write that changes none. So it takes both to refuse.
+fn check_quiet(feed: &mut Feed, source: &mut Side, calls: u64) -> Result<(), Failure> {
+    feed.poll(source)?;
+    let may_have_changed = feed.changes.reports > 0 || feed.changes.groups || feed.refusal().is_some();
+    if may_have_changed && write_calls(source)? != calls {
+        return Err(Failure::Lasting(
+            "the source still takes writes, which would be lost. Stop its writers and consumers, and run --finish again".into(),
+        ));
+    }
+    Ok(())
+}
+
+/// Gives the import up.
+pub fn abort(target: Nodes, say: &dyn Fn(&str)) -> Result<(), String> {
+    let mut sink = sink_of(&Side::new("the target", target)?)?;
+    repeating(say, || sink.abort()).map(|outcome| say(&outcome))
+}

@@ -1,0 +1,100 @@
+//! Which keys of a source have changed. It is polled, and needs no thread: between two polls the server keeps the reports.
+
+use std::time::{Duration, Instant};
+
+use slotcast_command::table;
+use slotcast_keyspace::rdb::checksum::checksum;
+
+use crate::client::failure::Failure;
+use crate::client::target::Address;
+use crate::follow::keys::changes::Changes;
+use crate::follow::keys::invalidation_log::Cursor;
+use crate::follow::keys::side::{Side, about, all_masters};
+use crate::follow::keys::tracking::{Tracking, calls};
+
+/// How often a Redis is asked for its masters. One that was deposed may live on, and report nothing.
+const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
+
+enum Listeners {
+    Logs(Vec<Cursor>),
+    Masters {
+        trackings: Vec<Tracking>,
+        addresses: Vec<Address>,
+        checked: Instant,
+    },
+    /// The source allows neither, in these words.
+    Refused(String),
+}
+
+/// The changes of all masters since it began to listen. After a failure it may have missed some.
+pub struct Feed {
+    listeners: Listeners,
+    /// What the polls have found.
+    pub changes: Changes,
+    /// The same for two feeds that listen to the same history of the same servers.
+    pub origin: u64,
+}
+
+impl Feed {
+    /// Begins to listen.
+    pub fn listen(source: &mut Side) -> Result<Self, Failure> {
+        let listeners = match Self::listeners(source) {
+            Err(Failure::Lasting(why)) => Listeners::Refused(why),
+            listeners => listeners.map_err(|why| about(source.role, why))?,
+        };
+        let origin = match &listeners {
+            Listeners::Logs(cursors) => String::from_iter(cursors.iter().map(Cursor::history)),
+            _ => String::from_iter(source.run_ids()?),
+        };
+        Ok(Self { listeners, changes: Changes::default(), origin: checksum(origin.as_bytes()) })
+    }
+
+    fn listeners(source: &mut Side) -> Result<Listeners, Failure> {
+        source.nodes.refresh().map_err(Failure::Passing)?;
+        if source.is_slotcast() {
+            return Cursor::all(&mut source.nodes).map(Listeners::Logs);
+        }
+        let addresses = all_masters(&source.nodes)?;
+        let trackings = addresses
+            .iter()
+            .map(|master| Tracking::start(&source.nodes, master))
+            .collect::<Result<_, _>>()?;
+        Ok(Listeners::Masters { trackings, addresses, checked: Instant::now() })
+    }
+
+    /// Why the source reports no changes, if it does not. Polls then find nothing.
+    pub fn refusal(&self) -> Option<&str> {
+        if let Listeners::Refused(why) = &self.listeners { Some(why) } else { None }
+    }
+
+    /// Notes every change that was acknowledged before this call.
+    pub fn poll(&mut self, source: &mut Side) -> Result<(), Failure> {
+        self.poll_listeners(source).map_err(|why| about(source.role, why))
+    }
+
+    fn poll_listeners(&mut self, Side { nodes, .. }: &mut Side) -> Result<(), Failure> {
+        match &mut self.listeners {
+            Listeners::Logs(cursors) => {
+                cursors.iter_mut().try_for_each(|cursor| cursor.poll(nodes, &mut self.changes))
+            }
+            Listeners::Masters { trackings, addresses, checked } => {
+                if checked.elapsed() >= LAYOUT_INTERVAL {
+                    let _ = nodes.refresh(); // or nobody knows of another master
+                    *checked = Instant::now();
+                }
+                if all_masters(nodes)? != *addresses {
+                    return Err(Failure::Passing("it has a new master".into()));
+                }
+                trackings.iter_mut().try_for_each(|tracking| tracking.poll(&mut self.changes))
+            }
+            Listeners::Refused(_) => Ok(()),
+        }
+    }
+}
+
+/// How many write commands its masters have executed, in scripts too. Expiry and refused writes do not count.
+pub fn write_calls(source: &mut Side) -> Result<u64, Failure> {
+    let is_write = |name: &str| table::find(name.as_bytes()).is_some_and(|command| command.is_write());
+    let reports = source.ask_masters(0, &["INFO", "commandstats"])?;
+    Ok(reports.iter().map(|report| calls(report, is_write)).fold(0, u64::wrapping_add))
+}

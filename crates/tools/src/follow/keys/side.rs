@@ -1,0 +1,388 @@
+//! Reads the keys of a source or a target: a Redis, a Valkey or slotcast, single or a cluster. It writes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_base::time::{Clock, Millis};
+use slotcast_base::version::NEWEST;
+use slotcast_keyspace::rdb::payload::restore_libraries;
+use slotcast_wire::args::encode;
+use slotcast_wire::slot::slot_of;
+
+use crate::client::connection::{Connection, PATIENCE};
+use crate::client::failure::{Failure, first_error};
+use crate::client::nodes::{Nodes, slot_map};
+use crate::client::reply::{bytes, elements, field, lines, number, part};
+use crate::client::target::Address;
+
+/// The one key that `--by-scan` keeps for itself in a Redis. It is neither copied nor compared.
+pub const MARK_KEY: &[u8] = b"slotcast:follow:mark";
+/// Keys that SCAN is asked for at a time.
+pub const PAGE: usize = 1000;
+/// A pipeline ends with the request that gives it so many bytes. It must fit the sockets' buffers, as no reply is read meanwhile.
+const REQUEST_BYTES: usize = 32 << 10;
+/// Replies wait in the server's memory, so a pipeline is sized for so many bytes of values like the last ones.
+const REPLY_BYTES: usize = 4 << 20;
+/// Bytes of a name that are printed.
+const SHOWN_BYTES: usize = 200;
+
+/// A key's name.
+pub type Name = Vec<u8>;
+/// The texts of function libraries, by name.
+pub type Libraries = BTreeMap<Name, Vec<u8>>;
+
+/// A key that exists.
+pub struct Dumped<'a> {
+    /// The reply of DUMP.
+    pub payload: &'a [u8],
+    /// `None`: it does not expire.
+    pub deadline: Option<Millis>,
+    /// The server's time. Fields that have expired by then may still be in the payload.
+    pub now: Millis,
+}
+
+/// A name in quotes, short and safe to print.
+pub fn quoted(name: &[u8]) -> String {
+    let more = if name.len() > SHOWN_BYTES { "..." } else { "" };
+    format!("\"{}\"{more}", name[..name.len().min(SHOWN_BYTES)].escape_ascii())
+}
+
+/// A key as messages name it.
+pub fn key_label(database: u64, name: &[u8]) -> String {
+    match database {
+        0 => format!("key {}", quoted(name)),
+        _ => format!("key {} in database {database}", quoted(name)),
+    }
+}
+
+/// Says what a failure is about.
+pub fn about(subject: &str, failure: Failure) -> Failure {
+    match failure {
+        Failure::Passing(why) => Failure::Passing(format!("{subject}: {why}")),
+        Failure::Lasting(why) => Failure::Lasting(format!("{subject}: {why}")),
+    }
+}
+
+/// A connection that is never opened again unnoticed, unlike those that [`Nodes`] keeps.
+pub fn connect(nodes: &Nodes, address: &Address) -> Result<Connection, Failure> {
+    Connection::open(address, &nodes.target, PATIENCE)
+        .map_err(|why| Failure::Passing(format!("{address}: {why}")))
+}
+
+/// The masters, if each slot has one: the keys of another slot would look removed.
+pub fn all_masters(nodes: &Nodes) -> Result<Vec<Address>, Failure> {
+    match nodes.slots().iter().position(Option::is_none) {
+        Some(slot) => Err(unserved(slot as u16)),
+        None if nodes.is_cluster() => Ok(nodes.masters()),
+        None => Ok(vec![nodes.entry().clone()]),
+    }
+}
+
+/// The failure for a slot without a master.
+pub fn unserved(slot: u16) -> Failure {
+    Failure::Passing(format!("no node serves slot {slot}"))
+}
+
+fn at_node<T>(
+    nodes: &mut Nodes,
+    address: &Address,
+    attempt: impl FnOnce(&mut Connection) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let outcome = nodes.node(address).map_err(Failure::Passing).and_then(attempt);
+    outcome.inspect_err(|_| nodes.forget(address))
+}
+
+/// One of the two servers or clusters. Its reads go on through failovers.
+pub struct Side {
+    /// "the source" or "the target".
+    pub role: &'static str,
+    /// Who serves database 0.
+    pub nodes: Nodes,
+    /// Where a slotcast cluster with one shard serves its other databases.
+    standalone: Option<Nodes>,
+    /// Its reply to INFO server.
+    pub server: OwnedFrame,
+    /// Its time, and when it told that.
+    clock: (Millis, Instant),
+    /// Those in which keys were ever counted. No other is asked for a key, since it may not exist.
+    databases: BTreeSet<u64>,
+    /// Keys in the next pipeline.
+    window: usize,
+}
+
+impl Side {
+    /// The source and the target, which must be different servers.
+    pub fn pair(source: Nodes, target: Nodes) -> Result<(Self, Self), String> {
+        let (mut source, mut target) = (Self::new("the source", source)?, Self::new("the target", target)?);
+        if !source.run_ids()?.is_disjoint(&target.run_ids()?) {
+            return Err("the source and the target are the same server".into());
+        }
+        Ok((source, target))
+    }
+
+    /// Asks what kind of server it is.
+    pub fn new(role: &'static str, mut nodes: Nodes) -> Result<Self, Failure> {
+        let server =
+            nodes.at_slot(0, 0, |node| node.attempt(&["INFO", "server"])).map_err(|why| about(role, why))?;
+        let time = number(&server, "server_time_usec")
+            .map_or_else(|| Clock::System.machine(), |micros| micros / 1000);
+        let clock = (time, Instant::now());
+        let mut side =
+            Self { role, nodes, standalone: None, server, clock, databases: BTreeSet::from([0]), window: 1 };
+        if side.is_slotcast() && side.nodes.is_cluster() && side.nodes.masters().len() == 1 {
+            let mut standalone = side.nodes.duplicate();
+            side.standalone = standalone.use_standalone_ports().then_some(standalone);
+        }
+        Ok(side)
+    }
+
+    /// Otherwise it is a Redis or a Valkey.
+    pub fn is_slotcast(&self) -> bool {
+        field(&self.server, "slotcast_version").is_some()
+    }
+
+    fn serving(&mut self, database: u64) -> &mut Nodes {
+        self.standalone.as_mut().filter(|_| database != 0).unwrap_or(&mut self.nodes)
+    }
+
+    /// The reply of each master of a database.
+    pub fn ask_masters(&mut self, database: u64, words: &[&str]) -> Result<Vec<OwnedFrame>, Failure> {
+        let replies = self.serving(database).retrying(|nodes| {
+            all_masters(nodes)?
+                .iter()
+                .map(|master| at_node(nodes, master, |node| node.attempt(words)))
+                .collect()
+        });
+        replies.map_err(|why| about(self.role, why))
+    }
+
+    /// The ids of its masters' processes, which change with a restart or a failover.
+    pub fn run_ids(&mut self) -> Result<BTreeSet<String>, Failure> {
+        Ok(self
+            .ask_masters(0, &["INFO", "server"])?
+            .iter()
+            .filter_map(|report| field(report, "run_id"))
+            .collect())
+    }
+
+    /// Counts its keys, and learns which databases are in use.
+    pub fn count_keys(&mut self) -> Result<u64, Failure> {
+        let mut keys = 0u64;
+        // Whoever serves database 1 counts all of them.
+        for (database, counts) in
+            self.ask_masters(1, &["INFO", "keyspace"])?.iter().flat_map(|report| lines(report, "db"))
+        {
+            self.databases.extend(database.parse::<u64>());
+            keys = keys.saturating_add(part(&counts, "keys").unwrap_or(0));
+        }
+        Ok(keys)
+    }
+
+    /// Database 0, and those in which [`Self::count_keys`] has ever found a key.
+    pub fn databases(&self) -> &BTreeSet<u64> {
+        &self.databases
+    }
+
+    /// Fails unless it has this database.
+    pub fn select(&mut self, database: u64) -> Result<(), Failure> {
+        self.serving(database).at_slot(database, 0, |_| Ok(()))
+    }
+
+    /// The libraries of each master.
+    pub fn libraries(&mut self) -> Result<Vec<Libraries>, Failure> {
+        let dumps = match self.ask_masters(0, &["FUNCTION", "DUMP"]) {
+            Err(Failure::Lasting(why)) if why.contains("unknown command") => {
+                return Ok(vec![Libraries::new()]);
+            }
+            dumps => dumps?,
+        };
+        let read = |dump| match restore_libraries(bytes(dump), NEWEST) {
+            Ok(texts) => Ok(texts.into_iter().map(|text| (library_name(&text), text)).collect()),
+            Err(_) => Err(Failure::Lasting(format!("{}: its functions cannot be read", self.role))),
+        };
+        dumps.iter().map(read).collect()
+    }
+
+    /// Begins a scan of one database, for keys of one type or of all.
+    pub fn scan(&mut self, database: u64, only: Option<&'static str>) -> Result<Scan, Failure> {
+        let (role, is_used) = (self.role, self.databases.contains(&database));
+        let nodes = self.serving(database);
+        let masters = nodes
+            .retrying(|nodes| nodes.refresh().map_err(Failure::Passing).and_then(|()| all_masters(nodes)));
+        let masters = if is_used { masters.map_err(|why| about(role, why))? } else { Vec::new() };
+        Ok(Scan {
+            role,
+            nodes: nodes.duplicate(),
+            database,
+            only,
+            masters,
+            current: None,
+            layout: OwnedFrame::Null,
+        })
+    }
+
+    /// Those of these keys that do not exist.
+    pub fn absent(&mut self, database: u64, names: &[Name]) -> Result<Vec<Name>, Failure> {
+        let mut absent = Vec::new();
+        self.ask_each(database, names, &["EXISTS"], &mut |at, replies| {
+            absent.extend((replies != [OwnedFrame::Integer(1)]).then(|| names[at].clone()));
+            Ok(())
+        })?;
+        Ok(absent)
+    }
+
+    /// Calls `take` once with the index and the state of each key, in any order. It holds one value at a time.
+    ///
+    /// Value and deadline are not read atomically: callers look again at a key that changes.
+    pub fn read(
+        &mut self,
+        database: u64,
+        names: &[Name],
+        mut take: impl FnMut(usize, Option<Dumped<'_>>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (time, told) = self.clock;
+        self.ask_each(database, names, &["DUMP", "PEXPIRETIME"], &mut |at, replies| match replies {
+            [OwnedFrame::BulkString(payload), OwnedFrame::Integer(deadline @ -1..)] => {
+                let now = time + told.elapsed().as_millis() as Millis;
+                take(at, Some(Dumped { payload, deadline: Millis::try_from(*deadline).ok(), now }))
+            }
+            _ => take(at, None),
+        })
+    }
+
+    fn ask_each(
+        &mut self,
+        database: u64,
+        names: &[Name],
+        commands: &[&str],
+        take: Take<'_>,
+    ) -> Result<(), Failure> {
+        if !self.databases.contains(&database) {
+            return (0..names.len()).try_for_each(|at| take(at, &[]));
+        }
+        let is_done = vec![false; names.len()];
+        let mut reads =
+            Reads { database, names, commands, take, is_done, window: self.window, refusal: None };
+        let outcome = self.serving(database).retrying(|nodes| reads.attempt(nodes));
+        // EXISTS says nothing of the values' sizes.
+        if commands.contains(&"DUMP") {
+            self.window = reads.window;
+        }
+        reads.refusal.map_or(outcome.map_err(|why| about(self.role, why)), Err)
+    }
+}
+
+/// The name in a library's first line, `#!lua name=NAME`.
+fn library_name(text: &[u8]) -> Name {
+    let mut words =
+        text.split(u8::is_ascii_whitespace).filter_map(|word| word.split_at_checked("name=".len()));
+    words.find(|(key, _)| key.eq_ignore_ascii_case(b"name=")).map_or(text, |(_, name)| name).to_vec()
+}
+
+type Take<'a> = &'a mut dyn FnMut(usize, &[OwnedFrame]) -> Result<(), Failure>;
+
+/// The same commands for many keys. Another attempt asks only for those that are left.
+struct Reads<'a> {
+    database: u64,
+    names: &'a [Name],
+    commands: &'a [&'a str],
+    take: Take<'a>,
+    is_done: Vec<bool>,
+    window: usize,
+    /// A failure of `take`. It is not this side's, so it is not retried here.
+    refusal: Option<Failure>,
+}
+
+impl Reads<'_> {
+    fn attempt(&mut self, nodes: &mut Nodes) -> Result<(), Failure> {
+        let mut by_master = BTreeMap::<Address, Vec<usize>>::new();
+        for at in (0..self.names.len()).filter(|at| !self.is_done[*at]) {
+            let slot = slot_of(&self.names[at]);
+            by_master.entry(nodes.of(slot).ok_or_else(|| unserved(slot))?.clone()).or_default().push(at);
+        }
+        for (master, keys) in by_master {
+            let mut rest = &keys[..];
+            while !rest.is_empty() {
+                rest = &rest[at_node(nodes, &master, |node| self.pipeline(node, rest))?..];
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for the first of these keys; returns for how many.
+    fn pipeline(&mut self, node: &mut Connection, keys: &[usize]) -> Result<usize, Failure> {
+        node.select(self.database)?;
+        let (mut requests, mut count, mut received) = (Vec::new(), 0, 1);
+        while count < keys.len().min(self.window) && requests.len() < REQUEST_BYTES {
+            for command in self.commands {
+                encode([command.as_bytes(), &self.names[keys[count]]].iter(), &mut requests);
+            }
+            count += 1;
+        }
+        node.send(&requests).map_err(Failure::Passing)?;
+        for &at in &keys[..count] {
+            let replies: Result<Vec<_>, _> = self.commands.iter().map(|_| node.reply()).collect();
+            let replies = replies.map_err(Failure::Passing)?;
+            first_error(&replies).map_err(|why| about(&key_label(self.database, &self.names[at]), why))?;
+            received += bytes(&replies[0]).len();
+            if let Err(refusal) = (self.take)(at, &replies) {
+                self.refusal = Some(refusal);
+                return Err(Failure::Lasting("its replies are not read on".into()));
+            }
+            self.is_done[at] = true;
+        }
+        self.window = (REPLY_BYTES.saturating_mul(count) / received).clamp(1, PAGE.min(2 * self.window));
+        Ok(count)
+    }
+}
+
+/// One walk over a database of all masters. It returns each key that exists throughout, some perhaps twice, or fails: a cursor
+/// means nothing to another process, and a slot that changes its master could be missed at both.
+pub struct Scan {
+    role: &'static str,
+    nodes: Nodes,
+    database: u64,
+    only: Option<&'static str>,
+    /// Those that are not done; the last one is being scanned.
+    masters: Vec<Address>,
+    /// The connection to it, and its cursor.
+    current: Option<(Connection, Vec<u8>)>,
+    /// The last reply to CLUSTER SLOTS that agreed with `nodes`.
+    layout: OwnedFrame,
+}
+
+impl Scan {
+    /// The next keys, which may be none; `None` at the end.
+    pub fn page(&mut self) -> Result<Option<Vec<Name>>, Failure> {
+        let Some(master) = self.masters.last().cloned() else { return Ok(None) };
+        self.page_of(&master).map(Some).map_err(|why| about(self.role, why))
+    }
+
+    fn page_of(&mut self, master: &Address) -> Result<Vec<Name>, Failure> {
+        let (mut node, cursor) = match self.current.take() {
+            Some(current) => current,
+            None => (connect(&self.nodes, master)?, b"0".to_vec()),
+        };
+        node.select(self.database)?;
+        let count = PAGE.to_string();
+        let mut words = vec![&b"SCAN"[..], &cursor, b"COUNT", count.as_bytes()];
+        words.extend(self.only.iter().flat_map(|kind| [&b"TYPE"[..], kind.as_bytes()]));
+        let reply = node.attempt(&words)?;
+        let [next, page] = elements(&reply) else {
+            return Err(Failure::Lasting("its reply to SCAN is not known".into()));
+        };
+        if self.nodes.is_cluster() {
+            let layout = node.attempt(&["CLUSTER", "SLOTS"])?;
+            if layout != self.layout && *self.nodes.slots() != slot_map(&layout, master) {
+                return Err(Failure::Passing("slots have changed their master during a scan".into()));
+            }
+            self.layout = layout;
+        }
+        match bytes(next) {
+            b"0" => drop(self.masters.pop()),
+            next => self.current = Some((node, next.to_vec())),
+        }
+        Ok(elements(page).iter().map(bytes).filter(|name| *name != MARK_KEY).map(Vec::from).collect())
+    }
+}
