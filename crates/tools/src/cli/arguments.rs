@@ -12,6 +12,7 @@ use slotcast_net::tls::Settings;
 use crate::cli::follow::{Action, Follow};
 use crate::cli::users::Wanted;
 use crate::client::target::{Credentials, Target};
+use crate::follow::by_scan;
 use crate::follow::source::SentinelOptions;
 
 /// All of them.
@@ -228,7 +229,8 @@ pub fn follow_options(matches: &ArgMatches) -> Result<Follow, String> {
         user: user(matches, "sentinel-"),
         password: password("SLOTCAST_SENTINEL_AUTH"),
     };
-    let by_scan = matches.get_flag("by-scan").then(|| matches.get_flag("overwrite"));
+    let by_scan =
+        matches.get_flag("by-scan").then(|| by_scan::Options { overwrite: matches.get_flag("overwrite") });
     Ok(Follow {
         action: action.unwrap_or(Action::Follow),
         source,

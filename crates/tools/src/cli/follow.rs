@@ -11,10 +11,10 @@ use crate::follow::cutover::{self, Cutover};
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::{Preflight, Start};
 use crate::follow::progress::Progress;
-use crate::follow::psync;
 use crate::follow::source::{SentinelOptions, Source};
 use crate::follow::standing::{Id, Standing};
 use crate::follow::target::{ImportError, Importer, Status};
+use crate::follow::{by_scan, compare, psync};
 
 const PASSED: &str = "the checks have passed, and nothing was written";
 const ENDED: &str = "the import has ended: the target takes writes";
@@ -37,7 +37,7 @@ pub struct Follow {
     pub sentinel: SentinelOptions,
     pub target: Target,
     /// `None`: by PSYNC.
-    pub by_scan: Option<bool>,
+    pub by_scan: Option<by_scan::Options>,
     pub spool_dir: PathBuf,
     pub users: Wanted,
 }
@@ -45,12 +45,14 @@ pub struct Follow {
 impl Follow {
     /// Returns the exit code.
     pub fn run(&self) -> Result<u8, String> {
-        if self.action == Action::Verify || self.by_scan.is_some() {
-            return Err("this build cannot scan".into());
+        if self.action == Action::Verify {
+            let is_same = compare::verify(self.source()?.nodes()?, self.target_nodes()?, &|line| say(line))?;
+            return Ok(u8::from(!is_same));
         }
         let target = Importer::connect(self.target.clone())
             .and_then(|mut importer| Ok((importer.statuses()?, importer)));
         match (target, &self.by_scan, self.action) {
+            (Err(ImportError::Unsupported(_)), Some(options), _) => self.without_import(options),
             (Err(error), _, Action::Follow | Action::Check) => Err(self.refusal(&error)),
             (Err(ImportError::Unsupported(_)), ..) => {
                 Err("the target has no imports: the order is `follow SOURCE URL`, and a Redis as URL needs --by-scan".into())
@@ -110,6 +112,11 @@ impl Follow {
             .extend(resumed.as_ref().and_then(|id| id.check_source(&source, is_by_scan, statuses).err()));
         let start = if resumed.is_some() { Start::Resumed } else { Start::New(statuses.len()) };
         self.check(&source, start, &mut findings);
+        if let Some(options) = &self.by_scan {
+            findings.refusals.extend(
+                by_scan::check(source.nodes()?, self.target_nodes()?, options, &|line| say(line)).err(),
+            );
+        }
         let users = self.source_users().map_err(|why| findings.refusals.push(why));
         findings.verdict()?;
         if self.action == Action::Check {
@@ -124,7 +131,9 @@ impl Follow {
             "{verb} the import from {}; the target refuses writes until --finish or --abort",
             id.source()
         ));
-        {
+        if is_by_scan {
+            by_scan::follow(source.nodes()?, self.target_nodes()?)?;
+        } else {
             let (progress, never) = (Progress::new(source.masters().len()), AtomicBool::new(false));
             psync::follow(&source, importer.target(), &id.0, &self.spool_dir, &progress, &never)?;
         }
@@ -152,7 +161,9 @@ impl Follow {
             Standing::Open(id) => {
                 let source = self.source().map_err(|why| cutover::unreachable(&why))?;
                 id.check_source(&source, self.by_scan.is_some(), statuses)?;
-                {
+                if id.is_by_scan() {
+                    by_scan::finish(source.nodes()?, self.target_nodes()?, &|line| say(line))?;
+                } else {
                     let progress = &Progress::new(source.masters().len());
                     Cutover { source: &source, id: &id, spool_dir: &self.spool_dir, progress }
                         .finish(&mut importer)?;
@@ -163,6 +174,29 @@ impl Follow {
         say(ENDED);
         // Last, as they may take this client's rights away.
         self.copy_users(users)
+    }
+
+    /// The way back, to a server that has no IMPORT.
+    fn without_import(&self, options: &by_scan::Options) -> Result<(), String> {
+        let (target, print) = (self.target_nodes()?, |line: &str| say(line));
+        let (source, users) = (|| self.source()?.nodes(), self.source_users()?);
+        match self.action {
+            Action::Abort => by_scan::abort_at_redis(target, &print),
+            Action::FinishWithoutSource => {
+                Err("this target takes writes already, so it needs no --source-lost".into())
+            }
+            Action::Finish => {
+                by_scan::finish(source()?, target, &print)?;
+                say(ENDED);
+                self.copy_users(users)
+            }
+            Action::Check => by_scan::check(source()?, target, options, &print).map(|()| say(PASSED)),
+            _ => {
+                by_scan::begin_at_redis(source()?, target.duplicate(), options, &print)?;
+                self.copy_users(users)?;
+                by_scan::follow(source()?, target).map(|()| say(ENDED))
+            }
+        }
     }
 
     fn source_users(&self) -> Result<Option<Users>, String> {

@@ -2,9 +2,9 @@
 //!
 //! The tool keeps nothing that matters. Each shard of the target records, with every batch, how far it has come: see [`target`].
 
-pub mod cutover;
 pub mod by_scan;
 pub mod compare;
+pub mod cutover;
 pub mod history;
 mod keys;
 mod leaders;

@@ -3,12 +3,12 @@
 //! BEGIN, END and ABORT reach the shards one by one, so a tool that is killed leaves them in different states.
 
 use crate::client::connection::PATIENCE;
+use crate::follow::by_scan::into_slotcast::ID_PREFIX;
 use crate::follow::history::History;
 use crate::follow::psync::position::Point;
 use crate::follow::source::{Master, Source};
 use crate::follow::target::{State, Status};
 
-const ID_PREFIX: &str = "scan-";
 /// Of an id's 64 bytes, those for the source's address. A longer one is cut and hashed.
 const MAX_LABEL: usize = 45;
 

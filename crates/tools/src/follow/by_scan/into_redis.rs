@@ -66,9 +66,13 @@ impl Writer {
         ids.try_for_each(|id| self.node.attempt(&["CLIENT", "KILL", "ID", id]).map(drop))
     }
 
-    fn push(&mut self, name: &[u8], request: &OwnedArgs) -> Result<(), Failure> {
+    fn queue(&mut self, name: &[u8], request: &OwnedArgs) {
         request.encode(&mut self.requests);
         self.names.push(name.to_vec());
+    }
+
+    fn push(&mut self, name: &[u8], request: &OwnedArgs) -> Result<(), Failure> {
+        self.queue(name, request);
         if self.requests.len() >= BATCH_BYTES { self.flush() } else { Ok(()) }
     }
 
@@ -80,8 +84,8 @@ impl Writer {
         })
     }
 
-    /// Sends any number of requests at once.
-    fn send_slice(&mut self, requests: &[u8]) -> Result<(), Failure> {
+    /// Sends any number of requests for one key at once.
+    fn send_slice(&mut self, name: &[u8], requests: &[u8]) -> Result<(), Failure> {
         self.flush()?;
         self.node
             .send(&[requests, OwnedArgs::from_iter(["PING"]).encoded()].concat())
@@ -89,6 +93,10 @@ impl Writer {
         loop {
             match self.node.reply().map_err(Failure::Passing)? {
                 reply if bytes(&reply) == b"PONG" => return Ok(()),
+                // The value has expired before it was renamed, and the old one must not stay.
+                OwnedFrame::Error(why) if why == "ERR no such key" => {
+                    self.queue(name, &OwnedArgs::from_iter([b"UNLINK", name]))
+                }
                 reply => first_error(&[reply])?,
             }
         }
@@ -147,6 +155,29 @@ impl IntoRedis {
         let max_payload = limit.and_then(|reply| setting(&reply)).unwrap_or(MAX_PAYLOAD).min(MAX_PAYLOAD);
         let nodes = target.nodes.duplicate();
         Self { nodes, dialect, max_payload, writers: BTreeMap::new(), mark: Mark::default(), keeper: None }
+    }
+
+    /// Opens an import, unless one is open.
+    pub fn begin(&mut self) -> Result<(), Failure> {
+        if self.standing()? != Standing::Absent {
+            return Ok(());
+        }
+        self.open_writers().map_err(of_target)?;
+        self.change_mark(None, &[b"SET", MARK_KEY, &Mark::default().encode()])
+    }
+
+    /// Gives the import up. Returns what has become of the keys, in words.
+    pub fn abort(&mut self) -> Result<String, Failure> {
+        let Standing::Open(mark) = self.standing()? else {
+            return Ok("the target has no open import".into());
+        };
+        self.open_writers().map_err(of_target)?;
+        self.change_mark(Some(mark.claim), &[b"SET", MARK_KEY, ABORTED])?;
+        self.each_writer(Writer::close_others)?;
+        Ok(format!(
+            "aborted: nothing more is copied. The target keeps its keys as they are now, and {}, which you may delete",
+            quoted(MARK_KEY)
+        ))
     }
 
     /// The writer for a key, with its database selected.
@@ -212,14 +243,6 @@ impl Sink for IntoRedis {
         })
     }
 
-    fn begin(&mut self) -> Result<(), Failure> {
-        if self.standing()? != Standing::Absent {
-            return Ok(());
-        }
-        self.open_writers().map_err(of_target)?;
-        self.change_mark(None, &[b"SET", MARK_KEY, &Mark::default().encode()])
-    }
-
     fn claim(&mut self, from: u64, mark: Mark) -> Result<(), Failure> {
         self.mark = mark;
         self.open_writers().map_err(of_target)?;
@@ -248,7 +271,7 @@ impl Sink for IntoRedis {
         if fits {
             return writer.push(name, &restore_request(name, &payload, deadline)).map_err(of_target);
         }
-        let sent = in_slices(name, &payload, deadline, |requests| writer.send_slice(requests));
+        let sent = in_slices(name, &payload, deadline, |requests| writer.send_slice(name, requests));
         sent.map_err(|why| of_target(about(&key_label(database, name), why)))
     }
 
@@ -283,18 +306,5 @@ impl Sink for IntoRedis {
             Standing::Ended => Ok(()),
             _ => self.change_mark(Some(self.mark.claim), &[b"DEL", MARK_KEY]),
         }
-    }
-
-    fn abort(&mut self) -> Result<String, Failure> {
-        let Standing::Open(mark) = self.standing()? else {
-            return Ok("the target has no open import".into());
-        };
-        self.open_writers().map_err(of_target)?;
-        self.change_mark(Some(mark.claim), &[b"SET", MARK_KEY, ABORTED])?;
-        self.each_writer(Writer::close_others)?;
-        Ok(format!(
-            "aborted: nothing more is copied. The target keeps its keys as they are now, and {}, which you may delete",
-            quoted(MARK_KEY)
-        ))
     }
 }

@@ -27,7 +27,7 @@ pub fn failure(error: ImportError) -> Failure {
 /// A slotcast node or cluster.
 pub struct IntoSlotcast {
     importer: Importer,
-    /// The import that was first found or begun. A later one is somebody else's.
+    /// The import that was first found. A later one is somebody else's.
     id: String,
     mark: Mark,
     progress: Progress,
@@ -88,10 +88,6 @@ impl Sink for IntoSlotcast {
             self.id.clone_from(&status.id);
         }
         match status.state {
-            State::Open | State::Broken if self.id.is_empty() => Err(Failure::Lasting(
-                "the target's import follows by PSYNC: leave --by-scan out, or give it up with --abort"
-                    .into(),
-            )),
             _ if status.id != self.id => Ok(Standing::Absent),
             State::None => Ok(Standing::Absent),
             State::Ended => Ok(Standing::Ended),
@@ -101,13 +97,6 @@ impl Sink for IntoSlotcast {
                 Ok(Standing::Open(mark.unwrap_or_default()))
             }
         }
-    }
-
-    fn begin(&mut self) -> Result<(), Failure> {
-        if !matches!(self.standing()?, Standing::Open(_)) {
-            self.id = format!("{ID_PREFIX}{:016x}", rand::random::<u64>());
-        }
-        self.importer.begin(&self.id).map_err(failure)
     }
 
     fn claim(&mut self, from: u64, mark: Mark) -> Result<(), Failure> {
@@ -157,18 +146,5 @@ impl Sink for IntoSlotcast {
 
     fn end(&mut self) -> Result<(), Failure> {
         self.importer.end(&self.id).map_err(failure)
-    }
-
-    fn abort(&mut self) -> Result<String, Failure> {
-        let statuses = self.importer.statuses().map_err(failure)?;
-        let Some(open) = statuses.iter().find(|status| matches!(status.state, State::Open | State::Broken))
-        else {
-            return Ok("the target has no open import".into());
-        };
-        if statuses.iter().any(|status| status.state == State::Ended && status.id == open.id) {
-            return Err(Failure::Lasting("some shards take writes already; run --finish again".into()));
-        }
-        self.importer.abort(&open.id).map_err(failure)?;
-        Ok("aborted: the imported keys are removed, and the target takes writes again".into())
     }
 }

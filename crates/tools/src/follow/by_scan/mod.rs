@@ -28,6 +28,8 @@ use crate::follow::target::Importer;
 /// A round is followed by a pause as long as itself, within these bounds, so that a large and busy key does not occupy the source.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
+/// `--finish` watches the source for writes at least so long.
+const QUIET: Duration = Duration::from_millis(500);
 /// `--finish` scans by itself if the mark has not changed for so long.
 const FINISH_SILENCE: Duration = Duration::from_secs(3);
 /// A tool that was displaced claims the mark again if it has not changed for so long.
@@ -79,9 +81,9 @@ fn check_ends(ends: &mut Ends, options: &Options, say: &dyn Fn(&str)) -> Result<
     ends.check_databases()?;
     if !ends.target.is_slotcast() {
         check_redis(&mut ends.target)?;
-    }
-    if !matches!(ends.sink.standing()?, Standing::Open(_)) {
-        check_empty(&mut ends.target, options)?;
+        if !options.overwrite && ends.sink.standing()? == Standing::Absent {
+            check_empty(&mut ends.target)?;
+        }
     }
     if let Some(why) = repeating(say, || Feed::listen(&mut ends.source))?.refusal() {
         say(&format!(
@@ -108,27 +110,40 @@ fn check_redis(target: &mut Side) -> Result<(), String> {
     })
 }
 
-fn check_empty(target: &mut Side, options: &Options) -> Result<(), String> {
+fn check_empty(target: &mut Side) -> Result<(), String> {
     let keys = target.count_keys()?;
     let libraries = target.libraries()?.iter().map(|libraries| libraries.len()).max().unwrap_or(0);
-    let remedy = match target.is_slotcast() {
-        _ if keys == 0 && libraries == 0 => return Ok(()),
-        false if options.overwrite => return Ok(()),
-        false => "With --overwrite they are replaced by the source's, or removed",
-        true => "Empty it with FLUSHALL and FUNCTION FLUSH first",
-    };
-    Err(format!("the target is not empty: it has {keys} keys and {libraries} function libraries. {remedy}"))
+    if keys == 0 && libraries == 0 {
+        return Ok(());
+    }
+    Err(format!(
+        "the target is not empty: it has {keys} keys and {libraries} function libraries. With --overwrite they are \
+         replaced by the source's, or removed"
+    ))
 }
 
-/// Begins or resumes an import, and keeps the target current until it is finished.
-pub fn follow(source: Nodes, target: Nodes, options: &Options, say: &dyn Fn(&str)) -> Result<(), String> {
+/// Checks, and opens an import at a target that has no IMPORT command, unless one is open.
+pub fn begin_at_redis(
+    source: Nodes,
+    target: Nodes,
+    options: &Options,
+    say: &dyn Fn(&str),
+) -> Result<(), String> {
     let mut ends = connect(source, target)?;
     // Asked before the checks, so that an import which is finished meanwhile is not begun again.
-    let is_claimed = matches!(ends.sink.standing()?, Standing::Open(mark) if mark.claim != 0);
+    let is_new = ends.sink.standing()? == Standing::Absent;
     check_ends(&mut ends, options, say)?;
-    if !is_claimed {
-        repeating(say, || ends.sink.begin())?;
+    if is_new {
+        repeating(say, || IntoRedis::new(&ends.target).begin())?;
     }
+    let verb = if is_new { "beginning" } else { "resuming" };
+    say(&format!("{verb} the import; nobody else may write to the target until --finish"));
+    Ok(())
+}
+
+/// Keeps the target of an open import current, until that is finished.
+pub fn follow(source: Nodes, target: Nodes) -> Result<(), String> {
+    let mut ends = connect(source, target)?;
     let (display, mut retries) = (Progress::new(1), Retries::default());
     // The claims that this tool replaces at once: the one that it found, and its own, which may or may not have been written.
     let (mut replaceable, mut failure) = (None::<[u64; 2]>, None);
@@ -136,7 +151,7 @@ pub fn follow(source: Nodes, target: Nodes, options: &Options, say: &dyn Fn(&str
         let mark = match ends.sink.standing()? {
             Standing::Open(mark) => mark,
             Standing::Absent => return Err("the import was aborted, or the target has lost it".into()),
-            Standing::Ended => break,
+            Standing::Ended => return Ok(()),
         };
         if mark.claim != 0 && replaceable.is_some_and(|claims| !claims.contains(&mark.claim)) {
             display.waiting(SOURCE, "another `slotcast follow` has taken over");
@@ -151,8 +166,6 @@ pub fn follow(source: Nodes, target: Nodes, options: &Options, say: &dyn Fn(&str
         let claims = *replaceable.insert([mark.claim, new_claim()]);
         failure = keep_copying(&mut ends, claims, &display, &mut retries).err();
     }
-    display.note("the import is finished");
-    Ok(())
 }
 
 fn falls_silent(sink: &mut dyn Sink, mark: Mark) -> Result<bool, Failure> {
@@ -191,21 +204,20 @@ pub fn finish(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<(), St
         // An earlier attempt may have reached only some shards.
         Standing::Ended => ends.sink.end(),
         Standing::Open(_) => last_round(&mut ends, say).and_then(|()| ends.sink.end()),
-    })?;
-    say("finished: the target has everything. Point the clients at it");
-    Ok(())
+    })
 }
 
 fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
     let mut feed = Feed::listen(&mut ends.source)?;
     let (calls, run_ids) = (write_calls(&mut ends.source)?, ends.target.run_ids()?);
-    ends.source.count_keys()?;
+    let watched = Instant::now();
     let completed = match feed.refusal() {
         None => await_round(&mut *ends.sink, feed.origin, FINISH_SILENCE, || {
             check_quiet(&mut feed, &mut ends.source, calls)
         })?,
         Some(_) => None,
     };
+    std::thread::sleep(QUIET.saturating_sub(watched.elapsed()));
     check_quiet(&mut feed, &mut ends.source, calls)?;
     let Standing::Open(mark) = ends.sink.standing()? else {
         return Err(Failure::Passing("the import was closed meanwhile".into()));
@@ -233,8 +245,8 @@ fn check_quiet(feed: &mut Feed, source: &mut Side, calls: u64) -> Result<(), Fai
     Ok(())
 }
 
-/// Gives the import up.
-pub fn abort(target: Nodes, say: &dyn Fn(&str)) -> Result<(), String> {
-    let mut sink = sink_of(&Side::new("the target", target)?)?;
+/// Gives up what [`begin_at_redis`] has opened.
+pub fn abort_at_redis(target: Nodes, say: &dyn Fn(&str)) -> Result<(), String> {
+    let mut sink = IntoRedis::new(&Side::new("the target", target)?);
     repeating(say, || sink.abort()).map(|outcome| say(&outcome))
 }

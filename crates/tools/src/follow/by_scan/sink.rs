@@ -70,9 +70,6 @@ pub trait Sink {
     /// Asks the target.
     fn standing(&mut self) -> Result<Standing, Failure>;
 
-    /// Opens an import.
-    fn begin(&mut self) -> Result<(), Failure>;
-
     /// Replaces the mark if it is still of the claim `from`. No write of an earlier claim is applied afterwards, however late it comes.
     fn claim(&mut self, from: u64, mark: Mark) -> Result<(), Failure>;
 
@@ -99,9 +96,6 @@ pub trait Sink {
 
     /// Ends the import, and keeps the keys.
     fn end(&mut self) -> Result<(), Failure>;
-
-    /// Gives the import up. Returns what has become of the keys, in words.
-    fn abort(&mut self) -> Result<String, Failure>;
 }
 
 /// Waits until the running tool has copied all that the source `origin` had acknowledged before this call, and returns its mark.

@@ -24,8 +24,8 @@ const MAX_SUSPECTS: usize = 50_000;
 const MAX_SUSPECT_BYTES: usize = 8 << 20;
 /// Looks at a suspect, after which it counts as not compared.
 const LOOKS: usize = 6;
-/// Looks in a row that must find a suspect unchanged. Without a feed it takes all but the first.
-const STEADY_LOOKS: usize = 2;
+/// Looks in a row that must find a suspect as the one before did. Without a feed it takes all.
+const STEADY_LOOKS: usize = 1;
 
 /// Prints what differs, and returns whether nothing does.
 pub fn verify(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<bool, String> {
@@ -58,10 +58,9 @@ struct Record {
 
 impl Record {
     /// Takes a look in, and returns for how many the key has been unchanged.
-    fn add(&mut self, found: [Summary; 2], was_written: bool) -> usize {
+    fn add(&mut self, found: [Summary; 2]) -> usize {
         let is_same = |(old, new): (&Summary, &Summary)| old == new || old.difference(new, false).is_none();
-        let is_steady =
-            !was_written && self.last.as_ref().is_some_and(|last| last.iter().zip(&found).all(is_same));
+        let is_steady = self.last.as_ref().is_some_and(|last| last.iter().zip(&found).all(is_same));
         (self.last, self.steady) = (Some(found), if is_steady { self.steady + 1 } else { 0 });
         self.steady
     }
@@ -158,16 +157,17 @@ impl Comparison<'_> {
             let changes = std::mem::take(&mut feed.changes);
             let suspects = std::mem::take(&mut names).into_iter().zip(std::mem::take(&mut records));
             for ((name, mut record), (expected, found)) in suspects.zip(expected.into_iter().zip(found)) {
-                let Some(how) = self.compare(database, &name, &expected, &found) else { continue };
-                if record
-                    .add([expected, found], changes.everything.is_some() || changes.names.contains(&name))
-                    >= needed
-                {
-                    self.report.different.add(format!("{}: {how}", key_label(database, &name)));
+                if changes.everything.is_some() || changes.names.contains(&name) {
+                    record = Record::default();
                 } else {
-                    names.push(name);
-                    records.push(record);
+                    let Some(how) = self.compare(database, &name, &expected, &found) else { continue };
+                    if record.add([expected, found]) >= needed {
+                        self.report.different.add(format!("{}: {how}", key_label(database, &name)));
+                        continue;
+                    }
                 }
+                names.push(name);
+                records.push(record);
             }
             if names.is_empty() {
                 break;

@@ -32,7 +32,7 @@ impl Findings {
 pub struct Report {
     pub equal: u64,
     pub different: Findings,
-    /// Never equal, and never at rest for long enough.
+    /// Never at rest for long enough.
     pub changing: Findings,
     /// Equal as far as a replica of the source would be.
     pub unreplicated: Findings,
