@@ -11,10 +11,10 @@ use crate::follow::history::History;
 use crate::follow::psync::lag::Lag;
 use crate::follow::psync::outbox::{Chunk, Outbox};
 use crate::follow::psync::position::{Point, Position};
-use crate::follow::psync::resume::{Cause, Plan, Standby, decide};
+use crate::follow::psync::resume::{Cause, Plan, Standby, decide, would_lose_keys};
 use crate::follow::psync::spool::{Spool, unusable};
 use crate::follow::psync::state::{End, Import, Session, Upstream, pause};
-use crate::follow::psync::watch::{PATIENCE, count_keys, replication};
+use crate::follow::psync::watch::{PATIENCE, Report, report};
 use crate::follow::psync::{sender, session};
 use crate::follow::source::Master;
 use crate::follow::target::{ImportError, Importer, State};
@@ -31,8 +31,9 @@ struct Survey {
     stored: Vec<Vec<u8>>,
     /// Since any shard has had a batch of this master.
     silence: Duration,
-    /// The lag that such a batch has reported.
+    /// The lag and the master's keys that this batch has reported.
     lag: Duration,
+    keys_before: u64,
     address: Address,
     history: History,
     backlog: u64,
@@ -97,6 +98,13 @@ impl Follower<'_> {
             Plan::Copy(Cause::First) if self.has_written => Plan::Copy(Cause::TargetLost),
             plan => plan,
         };
+        if would_lose_keys(&plan, survey.keys_before, survey.keys) {
+            return Err(End::Failed(format!(
+                "THE SOURCE HAS LOST ITS KEYS: {} has restarted empty or is another server, with {} keys where there were {}. \
+                 The target's keys were left alone. Keep them with --finish --source-lost, or drop them with --abort and begin again",
+                survey.address, survey.keys, survey.keys_before
+            )));
+        }
         if !self.standby.may_work(&positions, survey.silence, &plan, self.reached) {
             return Err(End::Again("standing by until another run of the tool has stopped".into()));
         }
@@ -133,12 +141,15 @@ impl Follower<'_> {
             }
             let source = status.source(self.master.name.as_bytes());
             stored.push(source.map(|source| source.position.clone()).unwrap_or_default());
-            latest.extend(source.map(|source| [source.silent_ms, source.progress.lag_ms]));
+            latest.extend(
+                source.map(|source| [source.silent_ms, source.progress.lag_ms, source.progress.total]),
+            );
         }
-        let [silence, lag] = latest.into_iter().min().unwrap_or_default().map(Duration::from_millis);
+        let [silence, lag, keys_before] = latest.into_iter().min().unwrap_or_default();
+        let [silence, lag] = [silence, lag].map(Duration::from_millis);
         let (address, mut node) = self.import.source.connect(self.master, PATIENCE)?;
-        let (keys, (history, backlog)) = (count_keys(&mut node)?, replication(&mut node)?);
-        Ok(Survey { stored, silence, lag, address, history, backlog, keys })
+        let Report { history, backlog, keys } = report(&mut node)?;
+        Ok(Survey { stored, silence, lag, keys_before, address, history, backlog, keys })
     }
 
     fn session(&self, survey: &Survey, plan: &Plan) -> Result<Session, End> {
@@ -149,8 +160,13 @@ impl Follower<'_> {
         // What is missing may have been written right behind the last batch.
         let (mut lag, behind) = (Lag::new(self.reached), survey.silence + survey.lag);
         lag.saw(survey.history.offset, self.reached.checked_sub(behind).unwrap_or(self.reached));
-        let upstream =
-            Upstream { address: survey.address.clone(), id: survey.history.id.clone(), trouble: None, lag };
+        let upstream = Upstream {
+            address: survey.address.clone(),
+            id: survey.history.id.clone(),
+            trouble: None,
+            lag,
+            keys: survey.keys,
+        };
         Ok(Session {
             source: source.clone(),
             master: self.master.clone(),
@@ -170,8 +186,7 @@ impl Follower<'_> {
             Plan::Copy(Cause::First) => return,
             Plan::Copy(cause) => format!(
                 "WARNING: full resync from {address}, because {cause}. Beginning again: the target drops all keys of \
-                 this master, and gets the {keys} that it has now.{}",
-                if *keys == 0 { " THE SOURCE IS EMPTY." } else { "" }
+                 this master, and gets the {keys} that it has now"
             ),
             Plan::Resume(points) => {
                 let behind = points.iter().map(|point| history.offset.saturating_sub(point.offset)).max();

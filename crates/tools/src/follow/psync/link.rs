@@ -14,10 +14,10 @@ use crate::client::reply::printable;
 use crate::client::target::Address;
 use crate::client::transfer::Transfer;
 use crate::follow::psync::position::{Point, parse_offset};
-use crate::follow::psync::resume::check;
+use crate::follow::psync::resume::{Cause, check};
 use crate::follow::psync::spool::{Spool, unusable};
 use crate::follow::psync::state::{End, Import, Session, TICK, pause};
-use crate::follow::psync::watch::{PATIENCE, replication};
+use crate::follow::psync::watch::{PATIENCE, Report, report};
 
 /// A link is dead after so long without a byte, as by Redis's `repl-timeout`. Masters ping every 10 s.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
@@ -29,6 +29,8 @@ const READ_BYTES: usize = 64 << 10;
 /// A read of fewer bytes is followed by a pause, or each write of the source would cost several system calls.
 const FEW_BYTES: usize = 4096;
 const GATHER: Duration = Duration::from_millis(1);
+/// For the last bytes to get from the spool to the outbox. No offset can be awaited, as they may end within a command.
+const SETTLE: Duration = Duration::from_millis(200);
 
 /// Receives from this point on, or without one a file first, until the session ends.
 pub fn receive(import: &Import<'_>, session: &Session, from: Option<Point>) -> Result<Infallible, End> {
@@ -57,8 +59,11 @@ pub fn receive(import: &Import<'_>, session: &Session, from: Option<Point>) -> R
 /// Goes on behind what was received, so the backlog need not hold what is still in the spool.
 fn resume<'a>(import: &'a Import<'a>, session: &'a Session, received: &mut Point) -> Result<Link<'a>, End> {
     let mut link = Link::open(import, session)?;
-    let (history, backlog) = replication(&mut link.node)?;
+    let Report { history, backlog, .. } = report(&mut link.node)?;
     if let Err(cause) = check(received, &history, backlog) {
+        if cause == Cause::OtherHistory {
+            drain(session)?;
+        }
         session.end(End::Again(cause.to_string()));
     }
     session.check()?;
@@ -74,6 +79,17 @@ fn resume<'a>(import: &'a Import<'a>, session: &'a Session, received: &mut Point
     session.upstream.lock().id.clone_from(&history.id);
     received.id = history.id;
     Ok(link)
+}
+
+/// Waits until the target has what is in the spools, which after a restart of the source may exist nowhere else.
+fn drain(session: &Session) -> Result<(), End> {
+    let mut busy = Instant::now();
+    session.wait_for(|| {
+        if session.stream.has_bytes(Duration::ZERO) || !session.outbox.is_idle() {
+            busy = Instant::now();
+        }
+        (busy.elapsed() >= SETTLE).then_some(())
+    })
 }
 
 /// One connection as a replica.

@@ -138,6 +138,14 @@ impl Outbox {
         self.lanes.lock().iter().map(|lane| lane.committed).min().flatten()
     }
 
+    /// Whether the first copy is complete, and no shard has anything to wait for.
+    pub fn is_idle(&self) -> bool {
+        self.lanes
+            .lock()
+            .iter()
+            .all(|lane| lane.committed.is_some() && lane.bytes == 0 && lane.waiting.is_empty())
+    }
+
     /// Drops what waits, and wakes all threads.
     pub fn close(&self) {
         self.lanes.lock().clear();

@@ -78,6 +78,11 @@ pub fn decide(positions: &[Option<Position>], history: &History, backlog: u64) -
     checked.collect::<Result<_, _>>().map_or_else(Plan::Copy, Plan::Resume)
 }
 
+/// Whether a plan would remove what may be the last copy of a master's keys. One that has restarted empty soon has some new ones.
+pub fn would_lose_keys(plan: &Plan, keys_before: u64, keys_now: u64) -> bool {
+    *plan == Plan::Copy(Cause::OtherHistory) && keys_now <= keys_before / 2
+}
+
 /// Keeps two tools from restarting each other's copies forever. Exactness does not depend on it, only on the positions.
 pub struct Standby {
     tool: u64,
@@ -154,6 +159,15 @@ mod tests {
         }
         assert_eq!(plan(&[None, None]), Plan::Copy(Cause::First));
         assert_eq!(plan(&[None, COPYING]), Plan::Copy(Cause::Interrupted));
+    }
+
+    #[test]
+    fn only_an_unknown_master_with_few_keys_is_not_copied() {
+        assert_eq!(
+            [0, 7, 990].map(|now| would_lose_keys(&plan(&[at("older", 70)]), 1000, now)),
+            [true, true, false]
+        );
+        assert!(!would_lose_keys(&plan(&[at("new", 1)]), 1000, 0), "its clients have removed them");
     }
 
     #[test]

@@ -70,16 +70,13 @@ pub fn apply(
     Ok(())
 }
 
-/// What the tool and the target show of a session.
+/// What the tool and the target show of a session. The total also tells a later session how many keys the master had.
 pub fn progress(session: &Session) -> Progress {
-    let done = session.copied.load(Relaxed);
+    let (done, keys) = (session.copied.load(Relaxed), session.upstream.lock().keys);
     match session.lag() {
-        Some(lag) => Progress {
-            phase: Phase::Following,
-            done: session.keys,
-            total: session.keys,
-            lag_ms: lag.as_millis() as u64,
-        },
+        Some(lag) => {
+            Progress { phase: Phase::Following, done: keys, total: keys, lag_ms: lag.as_millis() as u64 }
+        }
         None => Progress { phase: Phase::Copying, done, total: session.keys.max(done), lag_ms: 0 },
     }
 }

@@ -100,6 +100,8 @@ pub struct Upstream {
     /// Why the stream does not flow.
     pub trouble: Option<String>,
     pub lag: Lag,
+    /// How many it has.
+    pub keys: u64,
 }
 
 /// The work for one master, from one reading of the positions until they have to be read again.

@@ -15,24 +15,29 @@ pub const PATIENCE: Duration = Duration::from_secs(3);
 const SAMPLE_PERIOD: Duration = Duration::from_millis(100);
 const LOCATE_PERIOD: Duration = Duration::from_secs(1);
 
-/// A master's history, and the lowest offset from which its backlog lets a replica resume.
-pub fn replication(node: &mut Connection) -> Result<(History, u64), Failure> {
-    let reply = node.attempt(&["INFO", "replication"])?;
+/// A master at one moment.
+pub struct Report {
+    pub history: History,
+    /// The lowest offset from which its backlog lets a replica resume.
+    pub backlog: u64,
+    /// In all databases.
+    pub keys: u64,
+}
+
+/// Asks for it. A master that is still loading knows neither its keys nor its history.
+pub fn report(node: &mut Connection) -> Result<Report, Failure> {
+    let reply = node.attempt(&["INFO", "replication", "keyspace", "persistence"])?;
+    if number(&reply, "loading") == Some(1) {
+        return Err(Failure::Passing("the source is loading its keys".into()));
+    }
     let unknown = || Failure::Lasting("the source's INFO has no replication id. Use --by-scan".into());
     let backlog = match number(&reply, "repl_backlog_active") {
         Some(0) => u64::MAX,
         _ => number(&reply, "repl_backlog_first_byte_offset").unwrap_or(0).saturating_sub(1),
     };
-    Ok((History::of(&reply).ok_or_else(unknown)?, backlog))
-}
-
-/// A master's keys in all databases. One that is still loading knows neither them nor its history.
-pub fn count_keys(node: &mut Connection) -> Result<u64, Failure> {
-    let reply = node.attempt(&["INFO", "keyspace", "persistence"])?;
-    if number(&reply, "loading") == Some(1) {
-        return Err(Failure::Passing("the source is loading its keys".into()));
-    }
-    Ok(lines(&reply, "db").iter().filter_map(|(_, line)| part(line, "keys")).fold(0, u64::saturating_add))
+    let keys =
+        lines(&reply, "db").iter().filter_map(|(_, line)| part(line, "keys")).fold(0, u64::saturating_add);
+    Ok(Report { history: History::of(&reply).ok_or_else(unknown)?, backlog, keys })
 }
 
 /// Dates the master's offsets, until the session ends.
@@ -42,10 +47,13 @@ pub fn sample(session: &Session) {
         let mut node = Connection::open(&address, session.source.login(), PATIENCE);
         while let (Ok(node), Ok(())) = (&mut node, session.check()) {
             let asked = Instant::now();
-            let Ok((history, _)) = replication(node) else { break };
+            let Ok(Report { history, keys, .. }) = report(node) else { break };
             match &mut *session.upstream.lock() {
                 upstream if upstream.address != address => break,
-                upstream if upstream.id == history.id => upstream.lag.sampled(history.offset, asked),
+                upstream if upstream.id == history.id => {
+                    upstream.lag.sampled(history.offset, asked);
+                    upstream.keys = keys;
+                }
                 _ => {}
             }
             sleep(SAMPLE_PERIOD);
