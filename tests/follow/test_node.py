@@ -111,7 +111,7 @@ def test_slots_wait_while_backups_and_restarts_go_on() -> None:
     leader.ends(0)
     leader.restart()
     wait("the cluster is good again", is_good)
-    slotcast("backup", cluster.url, tempfile.mkdtemp()).ends(0, "1 key")
+    slotcast("backup", cluster.url, tempfile.mkdtemp()).ends(0, "1 key", "an import is under way")
     assert cluster.call("IMPORT", "SHARDS") == shards
     assert all(node.call("CLUSTER", "GETSLOTMIGRATIONS") == [] for node in cluster.nodes)
 
@@ -133,6 +133,7 @@ def test_a_single_node_shows_each_state() -> None:
     assert node.info("import")["import_copied_percent"] == "50"
     assert {'slotcast_import_state{state="copying"} 1.0', "slotcast_import_copied_ratio 0.5"} <= set(page(port, "/metrics").splitlines())
     slotcast("status", node.url).ends(0, "good", "50 %")
+    assert "scanned" not in slotcast("backup", node.url, tempfile.mkdtemp()).ends(0, "an import is under way")
 
     def shows_the_greater_lag() -> bool:
         apply(node, shown=("following", 0, 0, 250))

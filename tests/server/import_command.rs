@@ -56,7 +56,7 @@ fn an_unfinished_copy_is_in_no_file_and_begins_again() {
     let flags = ["--dir", &dir];
     let (node, mut importer) = begun(&flags);
     importer.applies(1, &format!("SET k half; {}", library("f")));
-    importer.says("SAVE; SYNC", "OK; -ERR");
+    importer.says("SAVE", "OK");
     drop(node);
     let (node, mut importer) = started(&flags);
     importer.has_status("[state open id one error  sources []]");

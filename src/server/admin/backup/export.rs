@@ -35,8 +35,6 @@ pub const CUT_PATIENCE: Duration = Duration::from_secs(10);
 static TURNS: Semaphore = Semaphore::const_new(8);
 
 pub const MOVING: &str = "Slots or leaderships are moving: try again when CLUSTER HEALTH says good";
-const IMPORTING: &str =
-    "An import is under way, so the keys are an unfinished copy: try again when it has ended";
 const CROWDED: &str = "Too many backups are under way: try again later";
 const SCRIPTED: &str = "A script is half done: try again when it has ended";
 
@@ -58,10 +56,7 @@ impl Export {
         let (turn, now) = (TURNS.try_acquire().map_err(|_| CROWDED)?, context.clock.machine());
         let cutting = spawn_blocking(move || {
             let held = hold_between_scripts(&first, now, SCRIPT_PATIENCE).map_err(|_| SCRIPTED)?;
-            if first.import.is_active() {
-                return Err(IMPORTING);
-            }
-            Ok((Cut::of_held(&first, &held, RECORDS), libraries_of(&first)))
+            Ok::<_, &str>((Cut::of_held(&first, &held, RECORDS), libraries_of(&first)))
         });
         let (cut, libraries) = cutting.await.map_err(|error| error.to_string())??;
         Ok((Export::start(context, cut, turn)?, libraries))
@@ -72,9 +67,6 @@ impl Export {
         context: &Context,
         shards: Vec<(Arc<Shard>, Slots)>,
     ) -> Result<(Export, Libraries), String> {
-        if shards.iter().any(|(shard, _)| shard.keyspace.import.is_active()) {
-            return Err(IMPORTING.into());
-        }
         let turn = TURNS.try_acquire().map_err(|_| CROWDED)?;
         let cutting = async {
             // First for all, as nobody pulls the cut until it has the last shard.
