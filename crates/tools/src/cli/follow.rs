@@ -126,7 +126,10 @@ impl Follow {
         self.copy_users(users.unwrap_or_default())?;
         let verb = if resumed.is_some() { "resuming" } else { "beginning" };
         let id = resumed.unwrap_or_else(|| Id::new(&source, is_by_scan, rand::random()));
-        importer.begin(&id.0)?;
+        // An open import may have been aborted during the checks, and must stay so.
+        if !matches!(Standing::of(statuses), Standing::Open(_)) {
+            importer.begin(&id.0)?;
+        }
         say(format_args!(
             "{verb} the import from {}; the target refuses writes until --finish or --abort",
             id.source()

@@ -238,18 +238,22 @@ pub fn finish_without_source(
         .iter()
         .any(|status| status.sources.iter().filter(|stream| is_copied(stream)).count() < streams)
     {
-        return Err(
-            "the first copy is not whole, so the target lacks keys; give the import up with --abort. \
-                    `slotcast backup` can save what has come"
-                .into(),
-        );
+        return Err(format!(
+            "the first copy is not whole, so the target lacks keys; give the import up with --abort, or keep that part \
+             by `IMPORT END SLOT {}` for a slot of each shard",
+            id.0
+        ));
     }
     let reached = offsets(&statuses);
     if reached != offsets(&earlier) {
         return Err("writes of the source still arrive; run this again when they have stopped".into());
     }
     end(importer, id)?;
+    let is_within_write = reached.iter().any(|(_, (_, slices))| *slices > 0);
     Ok(match BTreeSet::from_iter(reached).len() > streams {
+        _ if is_within_write => {
+            "the source's last writes are missing, and a large one is there in part, perhaps under a temporary name"
+        }
         true => {
             "the source's last writes may be missing, and one to keys of several shards may be there in part"
         }
@@ -257,9 +261,9 @@ pub fn finish_without_source(
     })
 }
 
-fn offsets(statuses: &[Status]) -> Vec<(&[u8], u64)> {
+fn offsets(statuses: &[Status]) -> Vec<(&[u8], (u64, u64))> {
     let streams = statuses.iter().flat_map(|status| &status.sources);
-    streams.filter_map(|stream| Some((&stream.name[..], Point::of(&stream.position)?.offset))).collect()
+    streams.filter_map(|stream| Some((&stream.name[..], Point::of(&stream.position)?.rank()))).collect()
 }
 
 /// Gives the import up, without asking the source; whether there was one. Keys that clients may have written to are never removed.

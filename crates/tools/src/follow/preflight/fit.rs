@@ -126,7 +126,7 @@ fn check_memory(dataset: u64, capacity: Option<u64>, findings: &mut Findings) {
         return findings.warn("the target does not tell its memory", "give its user +info");
     };
     let fact = format!(
-        "the source's keys take {}, and the target has memory for {}",
+        "the source's keys take about {}, and the target has memory for {}",
         HumanBytes(dataset),
         HumanBytes(capacity)
     );

@@ -10,6 +10,9 @@ use crate::client::failure::Failure;
 use crate::client::reply::{field, lines, number, part, setting};
 use crate::client::target::Address;
 
+/// What Redis counts as overhead for each key, and slotcast as part of the key.
+const KEY_OVERHEAD: u64 = 32;
+
 /// A master of the source, or a node of the target.
 pub struct Server {
     pub address: Address,
@@ -53,11 +56,12 @@ impl Server {
         sum(self.databases().into_values())
     }
 
-    /// The bytes of its keys and values.
+    /// Roughly the bytes that its keys and values take in slotcast.
     pub fn dataset(&self) -> u64 {
         let [dataset, used] = ["used_memory_dataset", "used_memory"].map(|name| number(&self.report, name));
         // Redis computes the first by a subtraction, which can wrap around.
-        dataset.or(used).filter(|bytes| Some(*bytes) <= used && self.keys() > 0).unwrap_or(0)
+        let values = dataset.or(used).filter(|bytes| Some(*bytes) <= used && self.keys() > 0).unwrap_or(0);
+        values.saturating_add(self.keys().saturating_mul(KEY_OVERHEAD)).min(used.unwrap_or(0))
     }
 
     /// `None` also if CONFIG is forbidden.
