@@ -140,6 +140,17 @@ BACKUP = [
     Check("single.rdb", "Redis reads the backup", "redis-check-rdb $BACKUP/single.rdb | grep -w '1 keys read'"),
 ]
 
+MOVE = [
+    Check("--check", "the check copies nothing", prints("redis-cli -p 7101 dbsize", "0")),
+    Check("& FOLLOW=", "a later write arrives", eventually(has_key("-p 7101", "visits", "2"))),
+    Check("& FOLLOW=", "the target refuses writes", "(redis-cli -p 7101 set a 1 2>&1 || true) | grep READONLY"),
+    Check("$SLOTCAST --verify", "the sides are equal", printed("^no difference")),
+    Check("to-write 99", "slotcast goes on counting", has_key("-p 7101", "visits", "3")),
+    Check("to-write 99", "Redis keeps its keys", has_key("-p 7030", "visits", "2")),
+    Check("--by-scan --finish", "Redis has slotcast's write", has_key("-p 7030", "visits", "3")),
+    Check("--by-scan --finish", "Redis has no other key", prints("redis-cli -p 7030 dbsize", "1")),
+]
+
 CHECKS = {
     "README.md": README,
     "docs/clients.md": [
@@ -162,6 +173,7 @@ CHECKS = {
     "docs/sentinel.md": [Check("get-master-addr-by-name", "the master takes the write", printed("^OK$"))],
     "docs/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],
     "docs/backup.md": BACKUP,
+    "docs/move-from-redis.md": MOVE,
     "docs/regions.md": REGIONS,
     "docs/operate.md": OPERATE,
 }

@@ -41,7 +41,7 @@ def wrappers(folder: Path, binary: Path, ports: Ports) -> dict[str, str]:
     default_port, base_port = ports.rewrite("6379"), ports.rewrite("7001")
     cluster += ports.rewrite(" --standalone-port 7101 --sentinel-port 7201")
     return {
-        "bin/slotcast": f'case "$1" in status | backup | restore | cluster) exec {server} "$@" ;; esac\n'
+        "bin/slotcast": f'case "$1" in status | backup | restore | follow | cluster) exec {server} "$@" ;; esac\n'
         f'case " $* " in *" --port "*) ;; *) set -- "$@" --port {default_port} ;; esac\n'
         f'exec {server} "$@"',
         "bin/redis-cli": f'exec {cli} -e -p {default_port} "$@"',  # A later -p wins.
