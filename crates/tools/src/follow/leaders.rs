@@ -16,7 +16,9 @@ use crate::client::target::{Address, Target};
 
 /// Silence after which the other nodes are asked. It doubles, up to [`PATIENCE`], while the same leader keeps failing.
 const SILENCE: Duration = Duration::from_millis(500);
-const PAUSE: Duration = Duration::from_millis(50);
+/// Between attempts. It grows with an outage, so that repeated batches do not keep an overloaded target down.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The target's nodes. A clone opens its own connections.
 pub struct Leaders {
@@ -73,7 +75,7 @@ impl Leaders {
             }
             let has_timed_out = tried.elapsed() >= patience;
             self.members.sort_by_key(|member| *member == leader);
-            std::thread::sleep(PAUSE);
+            std::thread::sleep((begun.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE));
             match self.leader(slot, None, patience).filter(|named| *named != leader) {
                 Some(named) => (leader, patience) = (named, SILENCE),
                 None if has_timed_out => patience = PATIENCE.min(patience * 2),

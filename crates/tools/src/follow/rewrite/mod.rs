@@ -132,11 +132,6 @@ impl Rewriter {
         if self.owned.is_some() { Ok(()) } else { self.to_all(out, |out| out.send(["FUNCTION", "FLUSH"])) }
     }
 
-    /// Gives all shards a library of functions, in place of one with its name.
-    pub fn library(&self, text: &[u8], emit: Emit<'_>) -> Result<(), String> {
-        self.send_library(text, &mut Output::new(0, emit))
-    }
-
     /// Replaces a key with the value of a DUMP.
     pub fn payload(
         &self,

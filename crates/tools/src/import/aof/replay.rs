@@ -9,6 +9,7 @@ use std::sync::Arc;
 use slotcast_base::time::Millis;
 use slotcast_command::argument::is_word;
 use slotcast_command::execute::execute_across;
+use slotcast_command::implied_read::implied_read;
 use slotcast_command::keys::databases::{database, named};
 use slotcast_command::moment::moment;
 use slotcast_command::needs::needs;
@@ -135,6 +136,9 @@ impl<'k> Replay<'k> {
         for locked in &mut held {
             locked.execution = Execution::Alone;
             locked.set_now(moment);
+        }
+        if let Some((read, words)) = implied_read(command, args, &held) {
+            execute_across(read, &mut held, words.as_args(), &mut Reply::new(&mut Vec::new(), Proto::Resp2));
         }
         execute_across(command, &mut held, args, reply);
         Ok(())

@@ -1,0 +1,91 @@
+"""A comparison by ordinary reads that includes what `contents` leaves out: binary values, field deadlines and consumer groups."""
+
+from typing import Any
+
+from contents import READS
+from harness import PATIENCE_S, Server, Side, SlotcastCluster, wait
+from resp import Connection, ReplyError, encode
+
+
+class Exact(Connection):
+    """Gives bulk strings as bytes."""
+
+    def read(self) -> Any:
+        if self.reader.peek(1)[:1] != b"$":
+            return super().read()
+        length = int(self.reader.readline()[1:])
+        return None if length < 0 else self.reader.read(length + 2)[:-2]
+
+    def pipeline(self, requests: list[list[object]]) -> list[Any]:
+        self.send(b"".join(encode(*words) for words in requests))
+        return [self.read() for _ in requests]
+
+
+def dump(server: Server, *words: object) -> bytes:
+    with Exact(server.port) as connection:
+        return connection.call(*words)
+
+
+def pairs(flat: list[Any]) -> dict[Any, Any]:
+    return dict(zip(flat[::2], flat[1::2]))
+
+
+def stream_state(info: dict[bytes, Any]) -> list[Any]:
+    """Without consumers that hold nothing, which sources do not always pass on."""
+    groups = [[group[name] for name in (b"name", b"last-delivered-id", b"pending")] for group in map(pairs, info[b"groups"])]
+    return [groups, *(info[name] for name in (b"last-generated-id", b"max-deleted-entry-id", b"entries-added", b"entries"))]
+
+
+def reading(key: bytes, kind: str) -> list[object]:
+    return ["XINFO", "STREAM", key, "FULL", "COUNT", 0] if kind == "stream" else [READS[kind][0], key, *READS[kind][1:]]
+
+
+def comparable(node: Exact, key: bytes, kind: str, value: Any) -> Any:
+    if kind == "stream":
+        return stream_state(pairs(value))
+    if kind == "string" and value.startswith(b"HYLL"):
+        return node.call("PFCOUNT", key)
+    if kind == "zset":
+        # Distances depend on a machine's sines in their last bits.
+        return {member: f"{float(score):.10g}" if b"distances" in key else float(score) for member, score in pairs(value).items()}
+    if kind == "hash":
+        fields = value[::2]
+        try:
+            deadlines = node.call("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
+        except ReplyError as error:
+            assert "unknown command" in str(error), error
+            deadlines = [-1] * len(fields)
+        return dict(sorted(zip(fields, zip(value[1::2], deadlines))))
+    return set(value) if kind == "set" else value
+
+
+def read_details(side: Side, db: int) -> dict[bytes, Any]:
+    found = {}
+    for port in side.standalone_ports[:1] if db and isinstance(side, SlotcastCluster) else [master.port for master in side.masters()]:
+        with Exact(port, timeout=PATIENCE_S) as node:
+            node.call("SELECT", db)
+            keys = node.call("KEYS", "*")
+            kinds, deadlines = (node.pipeline([[command, key] for key in keys]) for command in ("TYPE", "PEXPIRETIME"))
+            for key, kind, deadline, value in zip(keys, kinds, deadlines, node.pipeline(list(map(reading, keys, kinds)))):
+                found[key] = (deadline, comparable(node, key, kind, value))
+    return found
+
+
+def details(side: Side, db: int = 0) -> dict[bytes, Any]:
+    """Reads again if a leadership moves meanwhile."""
+    attempts = []
+
+    def is_undisturbed() -> bool:
+        masters = side.masters()
+        attempts.append(read_details(side, db))
+        return side.masters() == masters
+
+    wait("all keys are read", is_undisturbed)
+    return attempts[-1]
+
+
+def assert_same_details(source: Side, target: Side, db: int = 0) -> None:
+    expected, found = details(source, db), details(target, db)
+    differing = sorted(key for key in expected | found if expected.get(key) != found.get(key))
+    shown = "".join(f"\n{key!r}\n  source: {expected.get(key)!s:.500}\n  target: {found.get(key)!s:.500}" for key in differing[:8])
+    assert not differing, f"{len(differing)} of {len(expected)} keys differ:{shown}"
