@@ -17,6 +17,8 @@ use crate::follow::target::{ImportError, Importer, Status};
 use crate::follow::{by_scan, compare, psync};
 
 const PASSED: &str = "the checks have passed, and nothing was written";
+const NO_IMPORTS: &str =
+    "the target has no imports: the order is `follow SOURCE URL`, and a Redis as URL needs --by-scan";
 const ENDED: &str = "the import has ended: the target takes writes";
 
 /// What one run does.
@@ -54,15 +56,15 @@ impl Follow {
         match (target, &self.by_scan, self.action) {
             (Err(ImportError::Unsupported(_)), Some(options), _) => self.without_import(options),
             (Err(error), _, Action::Follow | Action::Check) => Err(self.refusal(&error)),
-            (Err(ImportError::Unsupported(_)), ..) => {
-                Err("the target has no imports: the order is `follow SOURCE URL`, and a Redis as URL needs --by-scan".into())
-            }
+            (Err(ImportError::Unsupported(_)), ..) => Err(NO_IMPORTS.into()),
             (Err(error), ..) => Err(error.into()),
             (Ok((statuses, importer)), _, Action::Follow | Action::Check) => self.follow(importer, &statuses),
-            (Ok((_, mut importer)), _, Action::Abort) => cutover::abort(&mut importer).map(|was_open| match was_open {
-                true => say("the import was aborted: the target is empty, and takes writes"),
-                false => say("the target has no import, so nothing was removed"),
-            }),
+            (Ok((_, mut importer)), _, Action::Abort) => {
+                cutover::abort(&mut importer).map(|was_open| match was_open {
+                    true => say("the import was aborted: the target is empty, and takes writes"),
+                    false => say("the target has no import, so nothing was removed"),
+                })
+            }
             (Ok((statuses, importer)), ..) => self.finish(importer, &statuses),
         }
         .map(|()| 0)

@@ -238,11 +238,9 @@ pub fn finish_without_source(
         .iter()
         .any(|status| status.sources.iter().filter(|stream| is_copied(stream)).count() < streams)
     {
-        return Err(format!(
-            "the first copy is not whole, so the target lacks keys; give the import up with --abort, or keep that part \
-             by `IMPORT END SLOT {}` for a slot of each shard",
-            id.0
-        ));
+        return Err("the first copy is not whole, so the target lacks keys. Save what has come with \
+                    `slotcast backup`, and give the import up with --abort"
+            .into());
     }
     let reached = offsets(&statuses);
     if reached != offsets(&earlier) {

@@ -1,0 +1,110 @@
+"""--finish and --abort, also after a tool was killed between two shards."""
+
+import time
+
+from contents import assert_same, contents
+from harness import Redis, Side, Slotcast, SlotcastCluster, caught_up, follow, wait
+
+
+def statuses(target: Side, name: str = "state") -> list[str]:
+    replies = [target.call("IMPORT", "STATUS", first) for first, *_ in sorted(target.call("IMPORT", "SHARDS"))]
+    return [reply[reply.index(name) + 1] for reply in replies]
+
+
+def import_and_kill(source: Side, target: Side) -> str:
+    """Returns the import's id."""
+    caught_up(source, target, tool := follow(source, target))
+    tool.wait_for("following")
+    tool.kill()
+    return statuses(target, "id")[0]
+
+
+def test_finish_refuses_while_the_source_takes_writes() -> None:
+    source, target = Redis(), Slotcast()
+    caught_up(source, target, tool := follow(source, target))
+    tool.pause()  # so that the import cannot end if a busy machine holds the writer up
+    with source.connect() as writer:
+        finish = follow(source, target, "--finish")
+        while finish.is_running():
+            writer.call("INCR", "count")
+            time.sleep(0.01)
+    finish.ends(1, "still takes writes", "min-replicas-to-write")
+    tool.resume()
+    assert statuses(target) == ["open"]
+    source.call("CONFIG", "SET", "min-replicas-to-write", 99)
+    assert "warning" not in follow(source, target, "--finish").ends(0, "the target takes writes")
+    tool.ends(0)
+    assert_same(source, target)
+
+
+def test_expiry_and_pings_are_no_writes() -> None:
+    for kind in ("redis8", "valkey"):
+        source, target = Redis(kind, "--repl-ping-replica-period", 1, "--hz", 100), Slotcast()
+        source.pipeline(("SET", n, n, "PX", 50 * n) for n in range(1, 400))
+        source.pipeline(("HSETEX", "hash", "PX", 50 * n, "FIELDS", 1, n, n) for n in range(1, 400))
+        caught_up(source, target, follow(source, target))
+        assert "still takes writes" not in follow(source, target, "--finish").ends(0, "warning: the source does not refuse writes")
+
+
+def test_finish_fetches_the_rest_if_no_tool_runs() -> None:
+    source, target = Redis(), Slotcast()
+    follow(source, target, "--finish").ends(1, "the target has no import")
+    import_and_kill(source, target)
+    source.pipeline(("INCR", n % 50) for n in range(2000))
+    follow(source, target, "--finish").ends(0, "fetches the rest")
+    follow(source, target, "--abort").ends(1, "nothing was removed")
+    follow(source, target).ends(1, "not empty")
+    assert_same(source, target)
+    assert source.info()["sync_full"] == "1"
+    source.kill()
+    follow(source, target, "--finish").ends(0, "finished earlier")
+
+
+def test_a_lost_source_needs_its_flag() -> None:
+    source, target = Redis(), Slotcast()
+    import_and_kill(source, target)
+    before = contents(source)
+    follow(source, target, "--finish", "--source-lost").ends(1, "the source is not lost")
+    source.kill()
+    follow(source, target, "--finish").ends(1, "--source-lost")
+    source.restart()
+    follow(source, target, "--finish").ends(1, "writes that the source no longer knows")
+    follow(source, target, "--finish", "--source-lost").ends(0, "may be missing")
+    assert (contents(target), statuses(target)) == (before, ["ended"])
+
+
+def test_half_a_copy_can_only_be_aborted() -> None:
+    source, target = Redis("redis7", "--repl-diskless-sync-delay", 600), Slotcast()
+    tool = follow(source, target)
+    wait("the copy is asked for", lambda: source.info()["sync_full"] == "1")
+    source.kill()
+    follow(source, target, "--finish", "--source-lost").ends(1, "the first copy is not whole")
+    follow(source, target, "--abort").ends(0, "aborted")
+    tool.ends(1, "aborted")
+    target.call("SET", "mine", 1)
+    follow(source, target, "--abort").ends(0, "nothing was removed")
+    assert target.call("GET", "mine") == "1"
+
+
+def test_a_kill_between_two_shards_is_mended() -> None:
+    source, target = Redis(), SlotcastCluster()
+    name = import_and_kill(source, target)
+
+    target.call("IMPORT", "ABORT", 0, name)
+    for flags in ([], ["--finish"]):
+        follow(source, target, *flags).ends(1, "run --abort again")
+    follow(source, target, "--abort").ends(0)
+    assert (contents(target), statuses(target)) == ({}, ["none"] * 3)
+
+    target.call("IMPORT", "BEGIN", 0, f"a{name}")
+    follow(source, target, "--abort").ends(0)
+    target.call("IMPORT", "BEGIN", 0, f"b{name}")
+    assert import_and_kill(source, target) == f"b{name}"
+
+    before = contents(source)
+    target.call("IMPORT", "END", 0, f"b{name}")
+    source.kill()
+    for flags in ([], ["--abort"]):
+        follow(source, target, *flags).ends(1, "run --finish again")
+    follow(source, target, "--finish").ends(0)
+    assert (contents(target), statuses(target)) == (before, ["ended"] * 3)
