@@ -1,6 +1,6 @@
 //! The checksum of files and payloads: CRC-64 with the polynomial of Jones.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
@@ -45,6 +45,20 @@ impl<R> Summed<R> {
     /// Nothing read yet.
     pub fn new(from: R) -> Self {
         Self { from, sum: Sum::default(), count: 0 }
+    }
+}
+
+impl<R: Read> Summed<BufReader<R>> {
+    /// The next bytes, as far as they are in memory.
+    pub fn buffered(&self) -> &[u8] {
+        self.from.buffer()
+    }
+
+    /// Counts so many of those as read.
+    pub fn consume(&mut self, count: usize) {
+        self.sum.add(&self.from.buffer()[..count]);
+        self.count += count as u64;
+        self.from.consume(count);
     }
 }
 

@@ -11,13 +11,18 @@ use crate::memory::record::Record;
 use crate::rdb::checksum::Summed;
 use crate::rdb::content::{Content, Place, elements};
 use crate::rdb::payload::{FUNCTIONS, VERSION, is_known, put_library};
-use crate::rdb::source::{Source, put_length, put_string, read_array, read_length, read_string};
+use crate::rdb::source::{
+    Source, put_length, put_string, read_array, read_length, read_string, short_string,
+};
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::rdb::value::{REDIS_8_10, VALKEY, kind, put_value, put_value_slice, read_value};
 use crate::reclaim::uses::Past;
 use crate::snapshot::item::Form;
 use crate::types::value::Value;
+
+/// The type of a string.
+const STRING: u8 = 0;
 
 // What an entry begins with that is no value's type.
 const TEMPLATE: u8 = 242;
@@ -71,6 +76,18 @@ impl Key {
     pub fn is_empty(&self) -> bool {
         self.place.is_none() && self.value.is_spent()
     }
+}
+
+/// A key that holds a short string, in borrowed bytes.
+pub struct ShortString<'a> {
+    /// The database it is in.
+    pub database: u64,
+    /// Its name.
+    pub name: &'a [u8],
+    /// What it holds.
+    pub value: &'a [u8],
+    /// When it expires.
+    pub deadline: Option<Millis>,
 }
 
 /// What a file holds.
@@ -132,6 +149,28 @@ impl<R: Read> Reader<R> {
     /// Bytes that were read.
     pub fn position(&self) -> u64 {
         self.from.count
+    }
+
+    /// Passes on the short strings that come next and are in memory, without an allocation for each. [`Reader::item`] reads on from there.
+    pub fn short_strings<E>(
+        &mut self,
+        mut take: impl FnMut(ShortString<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (mut rest, mut name, mut value) = (self.from.buffered(), Vec::new(), Vec::new());
+        loop {
+            let (deadline, behind) = match rest.split_first_chunk::<9>() {
+                Some(([DEADLINE, time @ ..], behind)) => (Some(Millis::from_le_bytes(*time)), behind),
+                _ => (None, rest),
+            };
+            let Some(mut behind) = behind.strip_prefix(&[STRING]) else { break };
+            let Some(name) = short_string(&mut behind, &mut name) else { break };
+            let Some(value) = short_string(&mut behind, &mut value) else { break };
+            take(ShortString { database: self.database, name, value, deadline })?;
+            rest = behind;
+        }
+        let count = self.from.buffered().len() - rest.len();
+        self.from.consume(count);
+        Ok(())
     }
 
     /// The next thing in it; none: it has ended, and is whole.
@@ -350,6 +389,25 @@ mod tests {
                 "3 b None None string".into(),
             ])
         );
+    }
+
+    #[test]
+    fn short_strings_count_for_the_checksum() {
+        let mut bytes = b"REDIS0011\xfe\x03".to_vec();
+        for (name, deadline) in [(b"a", None), (b"b", Some(77)), (b"7", None)] {
+            put_record(&Record::inline(name, b"v", deadline), &mut bytes);
+        }
+        bytes.push(END);
+        bytes.extend(checksum(&bytes).to_le_bytes());
+        let (mut reader, mut read) = (Reader::new(&bytes[..]).unwrap(), Vec::new());
+        while reader.item().unwrap().is_some() {
+            let take = |key: ShortString<'_>| {
+                read.push((key.database, [key.name, key.value].concat(), key.deadline));
+                Ok::<_, ()>(())
+            };
+            reader.short_strings(take).unwrap();
+        }
+        assert_eq!(read, [(3, b"bv".to_vec(), Some(77)), (3, b"7v".to_vec(), None)]);
     }
 
     #[test]

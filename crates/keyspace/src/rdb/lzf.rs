@@ -3,8 +3,14 @@
 use crate::rdb::unfit::Unfit;
 
 /// The `len` bytes that were packed into these. Grows only by what they give.
-pub fn unpack(mut packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
+pub fn unpack(packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
     let mut out = Vec::new();
+    unpack_into(packed, len, &mut out).map(|()| out)
+}
+
+/// The same in place of what `out` holds.
+pub fn unpack_into(mut packed: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), Unfit> {
+    out.clear();
     while let [control, rest @ ..] = packed {
         let control = *control as usize;
         if control < 32 {
@@ -31,7 +37,7 @@ pub fn unpack(mut packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
             return Err(Unfit::DAMAGED);
         }
     }
-    if out.len() == len { Ok(out) } else { Err(Unfit::DAMAGED) }
+    if out.len() == len { Ok(()) } else { Err(Unfit::DAMAGED) }
 }
 
 /// So many zero bytes, packed.

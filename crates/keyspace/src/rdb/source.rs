@@ -4,7 +4,7 @@ use std::io::Read;
 
 use slotcast_wire::number::{parse_i64, write_i64};
 
-use crate::rdb::lzf::{packed_zeros, unpack};
+use crate::rdb::lzf::{packed_zeros, unpack, unpack_into};
 use crate::rdb::unfit::Unfit;
 use crate::types::value::{Typed, Value};
 
@@ -140,6 +140,35 @@ fn read_behind(begin: Begin, from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
     Ok(text)
 }
 
+/// A length below 16,384 at the start of `bytes`.
+fn short_length(bytes: &mut &[u8]) -> Option<usize> {
+    match *bytes.split_off_first()? {
+        first @ 0..0x40 => Some(first.into()),
+        first @ 0x40..0x80 => Some(u16::from_be_bytes([first & 0x3f, *bytes.split_off_first()?]).into()),
+        _ => None,
+    }
+}
+
+/// A string of less than 16 KB that is whole in `bytes`; one that has to be decoded is put into `spare`. `None`: see [`read_string`].
+pub fn short_string<'a, 'b: 'a>(bytes: &mut &'b [u8], spare: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+    let number;
+    (number, *bytes) = match **bytes {
+        [0xc0, a, ref rest @ ..] => (i8::from_le_bytes([a]).into(), rest),
+        [0xc1, a, b, ref rest @ ..] => (i16::from_le_bytes([a, b]).into(), rest),
+        [0xc2, a, b, c, d, ref rest @ ..] => (i32::from_le_bytes([a, b, c, d]).into(), rest),
+        [0xc3, ref rest @ ..] => {
+            *bytes = rest;
+            let (packed, len) = (short_length(bytes)?, short_length(bytes)?);
+            unpack_into(bytes.split_off(..packed)?, len, spare).ok()?;
+            return Some(spare);
+        }
+        _ => return short_length(bytes).and_then(|len| bytes.split_off(..len)),
+    };
+    spare.clear();
+    write_i64(spare, number);
+    Some(spare)
+}
+
 /// Appends a length, or another number.
 pub fn put_length(out: &mut Vec<u8>, length: u64) {
     match length {
@@ -208,6 +237,26 @@ mod tests {
         assert_eq!(string(b"\xc1\x39\x30"), Ok("12345".into()));
         assert_eq!(string(b"\xc2\0\0\0\x80"), Ok("-2147483648".into()));
         assert_eq!(string(b"\xc3\x06\x06\x02abc\x20\x02"), Ok("abcabc".into()));
+    }
+
+    #[test]
+    fn short_strings_are_read_alike_or_not_at_all() {
+        let spare = &mut b"earlier".to_vec();
+        for form in [
+            &b"\x03abc"[..],
+            b"\x40\x03abc",
+            b"\xc0\xff",
+            b"\xc1\x39\x30",
+            b"\xc2\0\0\0\x80",
+            b"\xc3\x06\x06\x02abc\x20\x02",
+        ] {
+            let mut rest = form;
+            assert_eq!(short_string(&mut rest, spare), Some(string(form).unwrap().as_bytes()));
+            assert!(
+                rest.is_empty()
+                    && (0..form.len()).all(|cut| short_string(&mut &form[..cut], spare).is_none())
+            );
+        }
     }
 
     #[test]

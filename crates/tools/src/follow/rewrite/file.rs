@@ -14,7 +14,7 @@ use slotcast_keyspace::rdb::file::{Item, Reader};
 
 use crate::follow::rewrite::Rewriter;
 use crate::follow::rewrite::requests::{Emit, Output};
-use crate::follow::rewrite::value::{Header, send_content};
+use crate::follow::rewrite::value::{Header, send_content, send_string};
 
 /// Bytes of one item that are kept in memory; more go to the scratch file.
 const MEMORY_BYTES: usize = 2 << 20;
@@ -53,6 +53,11 @@ pub fn copy_file(
                 }
             }
         }
+        reader.short_strings(|key| {
+            rewriter.direct(key.database, key.name, out)?;
+            keys.fetch_add(1, Ordering::Relaxed);
+            send_string(Header::new(key.name, key.deadline), key.value, out)
+        })?;
         kept.borrow_mut().item_start = reader.position();
     }
     Ok(())

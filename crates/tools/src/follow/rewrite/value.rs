@@ -42,11 +42,16 @@ pub fn send_content(key: Header<'_>, content: &Content<'_>, out: &mut Output<'_>
         return send_slices(key, content, out);
     }
     match (&content.last, key.past) {
-        (ValueRef::Bytes(value), Past { idle: None, frequency: None }) => match key.deadline_text() {
-            None => out.send([b"SET", key.name, value]),
-            Some(deadline) => out.send([b"SET", key.name, value, b"PXAT", deadline.as_bytes()]),
-        },
+        (ValueRef::Bytes(value), Past { idle: None, frequency: None }) => send_string(key, value, out),
         _ => send_restore(key, &content.dump(Dialect::Redis).map_err(Failure::from)?, out),
+    }
+}
+
+/// From a string that fits one request.
+pub fn send_string(key: Header<'_>, value: &[u8], out: &mut Output<'_>) -> Result<(), String> {
+    match key.deadline_text() {
+        None => out.send([b"SET", key.name, value]),
+        Some(deadline) => out.send([b"SET", key.name, value, b"PXAT", deadline.as_bytes()]),
     }
 }
 
