@@ -14,9 +14,24 @@ from resp import ReplyError, encode
 Target = Slotcast | SlotcastCluster
 
 
+def is_certain(target: Target, *words: object) -> bool:
+    try:
+        target.call(*words)
+    except ReplyError as error:
+        if not str(error).startswith("UNCERTAIN"):
+            raise
+        return False
+    return True
+
+
+def to_shard(target: Target, slot: int, verb: str, *words: object) -> None:
+    """A busy machine may cause an election. All that is sent here can be repeated."""
+    assert any(is_certain(target, "IMPORT", verb, slot, "test", *words) for _ in range(10))
+
+
 def to_all_shards(target: Target, verb: str, *words: object) -> None:
     for first, *_ in target.call("IMPORT", "SHARDS"):
-        target.call("IMPORT", verb, first, "test", *words)
+        to_shard(target, first, verb, *words)
 
 
 def apply(target: Target, *requests: Sequence[object], shown: Sequence[object] = ("following", 0, 0, 0), source: str = "s") -> None:
@@ -87,7 +102,7 @@ def test_a_full_follower_stops_the_import() -> None:
 def test_slots_wait_while_backups_and_restarts_go_on() -> None:
     cluster = SlotcastCluster(shards=2)
     to_all_shards(cluster, "BEGIN")
-    cluster.call("IMPORT", "APPLY", cluster.call("CLUSTER", "KEYSLOT", "a"), "test", "s", "", "", "copying", 1, 2, 0, encode("SET", "a", 1))
+    to_shard(cluster, cluster.call("CLUSTER", "KEYSLOT", "a"), "APPLY", "s", "", "", "copying", 1, 2, 0, encode("SET", "a", 1))
     shards = cluster.call("IMPORT", "SHARDS")
 
     def is_refused() -> bool:

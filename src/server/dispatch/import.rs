@@ -46,8 +46,11 @@ impl Dispatch<'_> {
         let owner = topology.slots.owner(slot);
         match action {
             Action::Begin(_) if !topology.migrations.open.is_empty() => {
-                // A repeat must get through: the move is waiting for the import to end.
-                let is_active = self.shards.values().any(|shard| shard.keyspace.import.is_active());
+                // A repeat changes nothing, and no move takes place in a shard that has an import.
+                let is_active = self
+                    .shards
+                    .values()
+                    .any(|shard| Some(shard.id) == owner && shard.keyspace.import.is_active());
                 is_active.then_some(()).ok_or(CommandError::text(
                     "TRYAGAIN Slots are moving: begin the import when they have arrived",
                 ))
