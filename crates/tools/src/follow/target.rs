@@ -39,7 +39,8 @@ impl fmt::Display for ImportError {
             Self::Unsupported(why) => write!(f, "the target has no IMPORT command: {why}"),
             Self::Unreachable(why) => write!(f, "the target cannot be reached: {why}"),
             Self::Full(why) => write!(f, "the target is full; raise its maxmemory and run this again: {why}"),
-            Self::NoImport(why) | Self::Broken(why) | Self::Refused(why) => {
+            Self::Broken(why) => write!(f, "the target says: {why}. Give the import up with --abort"),
+            Self::NoImport(why) | Self::Refused(why) => {
                 write!(f, "the target says: {why}")
             }
         }
