@@ -92,6 +92,7 @@ impl<'a> Copier<'a> {
         self.ends.source.count_keys()?;
         self.ends.target.nodes.refresh().map_err(Failure::Passing)?;
         if self.ends.target.run_ids()? == *run_ids {
+            self.progress.phase = Phase::Following;
             self.scanned.clone_from(self.ends.source.databases());
         }
         Ok(())

@@ -21,7 +21,7 @@ use crate::follow::by_scan::into_slotcast::{IntoSlotcast, SOURCE};
 use crate::follow::by_scan::sink::{Mark, Sink, Standing, await_round};
 use crate::follow::keys::feed::{Feed, write_calls};
 use crate::follow::keys::retries::{Retries, repeating};
-use crate::follow::keys::side::{MARK_KEY, Side};
+use crate::follow::keys::side::{MARK_KEY, PAGE, Side};
 use crate::follow::progress::Progress;
 use crate::follow::target::Importer;
 
@@ -210,6 +210,7 @@ pub fn finish(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<(), St
 fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
     let mut feed = Feed::listen(&mut ends.source)?;
     let (calls, run_ids) = (write_calls(&mut ends.source)?, ends.target.run_ids()?);
+    ends.source.count_keys()?;
     let watched = Instant::now();
     let completed = match feed.refusal() {
         None => await_round(&mut *ends.sink, feed.origin, FINISH_SILENCE, || {
@@ -237,7 +238,11 @@ fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
 fn check_quiet(feed: &mut Feed, source: &mut Side, calls: u64) -> Result<(), Failure> {
     feed.poll(source)?;
     let may_have_changed = feed.changes.reports > 0 || feed.changes.groups || feed.refusal().is_some();
-    if may_have_changed && write_calls(source)? != calls {
+    // A slotcast node counts only its own clients' writes. But a key that has changed and exists has not just expired, unless it
+    // is a hash, whose fields may have.
+    let is_written = source.is_slotcast()
+        && source.types(&feed.changes.names.sample(PAGE))?.iter().any(|kind| kind != "hash");
+    if is_written || may_have_changed && write_calls(source)? != calls {
         return Err(Failure::Lasting(
             "the source still takes writes, which would be lost. Stop its writers and consumers, and run --finish again".into(),
         ));

@@ -39,6 +39,11 @@ impl Names {
         self.bytes >= MAX_BYTES / 4
     }
 
+    /// Any of them, so many at most.
+    pub fn sample(&self, count: usize) -> Vec<Name> {
+        self.names.iter().take(count).cloned().collect()
+    }
+
     /// Empties it.
     pub fn take(&mut self) -> Vec<Name> {
         Vec::from_iter(std::mem::take(self).names)

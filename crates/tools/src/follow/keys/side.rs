@@ -13,7 +13,7 @@ use slotcast_wire::slot::slot_of;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::{Failure, first_error};
 use crate::client::nodes::{Nodes, slot_map};
-use crate::client::reply::{bytes, elements, field, lines, number, part};
+use crate::client::reply::{bytes, elements, field, lines, number, part, printable};
 use crate::client::target::Address;
 
 /// The one key that `--by-scan` keeps for itself in a Redis. It is neither copied nor compared.
@@ -24,6 +24,8 @@ pub const PAGE: usize = 1000;
 const REQUEST_BYTES: usize = 32 << 10;
 /// Replies wait in the server's memory, so a pipeline is sized for so many bytes of values like the last ones.
 const REPLY_BYTES: usize = 4 << 20;
+/// Keys in the first pipeline, when no sizes are known.
+const FIRST_WINDOW: usize = 16;
 /// Bytes of a name that are printed.
 const SHOWN_BYTES: usize = 200;
 
@@ -128,8 +130,15 @@ impl Side {
         let time = number(&server, "server_time_usec")
             .map_or_else(|| Clock::System.machine(), |micros| micros / 1000);
         let clock = (time, Instant::now());
-        let mut side =
-            Self { role, nodes, standalone: None, server, clock, databases: BTreeSet::from([0]), window: 1 };
+        let mut side = Self {
+            role,
+            nodes,
+            standalone: None,
+            server,
+            clock,
+            databases: BTreeSet::from([0]),
+            window: FIRST_WINDOW,
+        };
         if side.is_slotcast() && side.nodes.is_cluster() && side.nodes.masters().len() == 1 {
             let mut standalone = side.nodes.duplicate();
             side.standalone = standalone.use_standalone_ports().then_some(standalone);
@@ -232,6 +241,20 @@ impl Side {
         Ok(absent)
     }
 
+    /// The types that these keys have in any database.
+    pub fn types(&mut self, names: &[Name]) -> Result<BTreeSet<String>, Failure> {
+        let mut types = BTreeSet::new();
+        for database in self.databases.clone() {
+            self.ask_each(database, names, &["TYPE"], &mut |_, replies| {
+                types.extend(
+                    replies.iter().map(|reply| printable(bytes(reply))).filter(|kind| kind != "none"),
+                );
+                Ok(())
+            })?;
+        }
+        Ok(types)
+    }
+
     /// Calls `take` once with the index and the state of each key, in any order. It holds one value at a time.
     ///
     /// Value and deadline are not read atomically: callers look again at a key that changes.
@@ -265,7 +288,7 @@ impl Side {
         let mut reads =
             Reads { database, names, commands, take, is_done, window: self.window, refusal: None };
         let outcome = self.serving(database).retrying(|nodes| reads.attempt(nodes));
-        // EXISTS says nothing of the values' sizes.
+        // Other replies say nothing of the values' sizes.
         if commands.contains(&"DUMP") {
             self.window = reads.window;
         }
@@ -332,7 +355,7 @@ impl Reads<'_> {
             }
             self.is_done[at] = true;
         }
-        self.window = (REPLY_BYTES.saturating_mul(count) / received).clamp(1, PAGE.min(2 * self.window));
+        self.window = (REPLY_BYTES.saturating_mul(count) / received).clamp(1, PAGE.min(4 * self.window));
         Ok(count)
     }
 }

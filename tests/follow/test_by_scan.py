@@ -1,0 +1,170 @@
+"""`slotcast follow --by-scan`: in from a Redis without PSYNC, and back."""
+
+from contents import assert_same
+from harness import HOST, Process, Redis, RedisCluster, Sentinel, Side, Slotcast, SlotcastCluster, caught_up, follow, wait
+from resp import ReplyError
+from workload import Workload, library
+
+MANAGED = [word for name in ("PSYNC", "SYNC", "CONFIG") for word in ("--rename-command", name, "")]
+LATER = 4_000_000_000_000
+MARK = "slotcast:follow:mark"
+
+
+def scan(source: Side | str, target: Side, *flags: object) -> Process:
+    return follow(source, target, "--by-scan", *flags)
+
+
+def following(source: Side | str, target: Side, *flags: object) -> Process:
+    tool = scan(source, target, *flags)
+    tool.wait_for("following")
+    return tool
+
+
+def finish(source: Side, target: Side, *tools: Process) -> str:
+    said = scan(source, target, "--finish").ends(0)
+    for tool in tools:
+        tool.ends(0)
+    assert_same(source, target)
+    scan(source, target, "--verify").ends(0, " 0 not compared")
+    return said
+
+
+def test_what_tracking_does_not_report_is_copied() -> None:
+    source, target = Redis("redis7", *MANAGED), Slotcast("--proto-max-bulk-len", "1mb")
+    source.pipeline([["XADD", "jobs", "1-1", "a", 1], ["XADD", "jobs", "2-1", "a", 2], ["SET", "same", 0], ["DEBUG", "POPULATE", 1200]])
+    source.call("SET", "same", 1, db=1)
+    tool = following(source, target)
+    try:
+        raise AssertionError(target.call("SET", "intruder", 1))
+    except ReplyError as error:
+        assert str(error).startswith("READONLY")
+    source.call("SWAPDB", 0, 1)
+    tool.wait_until("the swap arrives", lambda: [target.call("GET", "same", db=db) for db in (0, 1)] == ["1", "0"])
+    source.call("FLUSHDB")
+    tool.wait_until("the flush arrives", lambda: target.call("DBSIZE") == 0)
+    tool.pause()
+    assert source.call("CLIENT", "KILL", "TYPE", "pubsub") == 1
+    source.pipeline([["DEL", "key:1"], ["SET", "key:2", "unheard"], ["MOVE", "jobs", 5]], db=1)
+    tool.resume()
+    tool.wait_until("unheard changes arrive", lambda: target.call("MGET", "key:1", "key:2", db=1) == [None, "unheard"])
+    source.call("RPUSH", "large", *(f"{n:01000}" for n in range(3000)))
+    caught_up(source, target, tool)
+    source.call("FUNCTION", "LOAD", library("late", 7))
+    for request in ("XGROUP CREATE jobs g 0", "XREADGROUP GROUP g c STREAMS jobs >", "XACK jobs g 1-1"):
+        source.call(*request.split(), db=5)
+    assert "scanned" not in finish(source, target, tool)
+    assert target.call("XPENDING", "jobs", "g", db=5) == [1, "2-1", "2-1", [["c", "1"]]]
+    assert target.call("FCALL", "late", 0) == 7
+    assert target.call("SET", "own", 1) == "OK"
+
+
+def test_between_clusters_and_back_through_kills() -> None:
+    redis, ours = RedisCluster("valkey", replicas=1), SlotcastCluster()
+    with Workload(redis) as load:
+        tool = following(redis, ours)
+        ours.nodes[1].restart()
+        load.goes_on()
+        tool.restart()
+        tool.wait_for("following")
+        redis.fail_over(kill=False)
+        load.goes_on()
+        scan(redis, ours, "--verify").ends(0)
+    finish(redis, ours, tool)
+    with Workload(ours) as load:
+        tool = following(ours, redis, "--overwrite")
+        ours.nodes[2].kill()
+        load.goes_on()
+        redis.nodes[0].call("CLUSTER", "FAILOVER")
+        wait("the first master is back", lambda: redis.masters()[0] is redis.nodes[0])
+        load.goes_on()
+        scan(ours, redis, "--finish").ends(1, "still takes writes")
+    finish(ours, redis, tool)
+
+
+def test_a_source_behind_sentinel_fails_over() -> None:
+    source, target = Sentinel(), Slotcast()
+    with Workload(source) as load:
+        tool = following(source, target)
+        source.fail_over(kill=False)
+        load.goes_on()
+    finish(source, target, tool)
+
+
+def test_a_source_without_tracking_is_scanned_again_and_aborted() -> None:
+    source, target = Redis("redis7", *MANAGED), Slotcast()
+    source.call("ACL", "SETUSER", "default", "-client")
+    tool = following(source, target)
+    caught_up(source, target, tool)
+    scan(source, target, "--abort").ends(0)
+    tool.ends(1, "does not report its changes", "aborted")
+    assert target.call("DBSIZE") == 0
+    tool, second = following(source, target), following(source, target)
+    source.call("DEL", "mark:1")
+    finish(source, target, tool, second)
+
+
+def test_back_from_one_shard_over_old_keys() -> None:
+    source, target = SlotcastCluster(shards=1), Redis()
+    target.pipeline([["SET", "gone", 1], ["RPUSH", "counter:1", "old"], ["FUNCTION", "LOAD", library("old")]])
+    target.call("SET", "gone", 1, db=7)
+    scan(source, target).ends(1, "--overwrite")
+    scan(source, target, "--finish").ends(1, "no open import")
+    assert target.call("DBSIZE") == 2
+    follower = next(port for node, port in zip(source.nodes, source.standalone_ports) if node not in source.masters())
+    with Workload(source) as load:
+        following(source, target, "--overwrite").kill()
+        load.goes_on()
+        tool = following(f"{HOST}:{follower}", target)
+        scan(f"{HOST}:{follower}", target, "--finish").ends(1, "still takes writes")
+        source.call("SET", "other", 2, db=2)
+    assert "scanned" not in finish(source, target, tool)
+    assert [target.call("GET", "other", db=2), target.call("DBSIZE", db=7), target.call("FUNCTION", "LIST")] == ["2", 0, []]
+
+
+def test_back_with_expiring_fields_and_large_values() -> None:
+    source = Slotcast()
+    source.call("HSET", "small", "a", 1, "b", 2)
+    source.pipeline(["HSET", "large", field, "x" * 500_000] for field in "abc")
+    source.pipeline(["HPEXPIREAT", key, LATER, "FIELDS", 1, "a"] for key in ("small", "large"))
+    scan(source, Redis("redis7")).ends(1, "has fields that expire", "HPERSIST")
+    for kind in ("valkey", "redis8"):
+        target = Redis(kind, "--proto-max-bulk-len", "1mb")
+        finish(source, target, following(source, target))
+        assert target.pipeline(["HPEXPIRETIME", key, "FIELDS", 2, "a", "b"] for key in ("small", "large")) == [[LATER, -1]] * 2
+
+
+def test_a_stalled_tool_writes_nothing_after_the_finish() -> None:
+    source, targets = Slotcast(), [Redis(), Slotcast()]
+    tools = [following(source, target) for target in targets]
+    for tool in tools:
+        tool.pause()
+    source.call("SET", "key", "old")
+    for finishing in [scan(source, target, "--finish") for target in targets]:
+        finishing.ends(0, "both sides are scanned")
+    for tool, target in zip(tools, targets):
+        assert target.call("SET", "key", "new", "GET") == "old"
+        tool.resume()
+        tool.ends(0)
+        assert (target.call("GET", "key"), target.call("DBSIZE")) == ("new", 1)
+
+
+def test_a_redis_that_loses_keys_stops_the_way_back() -> None:
+    source, target = Slotcast(), Redis()
+    tool = following(source, target)
+    target.call("FLUSHALL")
+    tool.ends(1, "lost")
+    tool = following(source, target)
+    scan(source, target, "--abort").ends(0, MARK)
+    tool.ends(1, "aborted")
+    source.pipeline(["SET", n, "x" * 10_000, "EX", 1000] for n in range(600))
+    target.call("CONFIG", "SET", "maxmemory", "4mb", "maxmemory-policy", "volatile-lru")
+    scan(source, target, "--overwrite").ends(1, "maxmemory")
+
+
+def test_a_type_that_slotcast_lacks_stops_it_until_the_key_is_removed() -> None:
+    source, target = Redis("redis8"), Slotcast()
+    tool = following(source, target)
+    source.pipeline([["SET", "plain", 1], ["ARSET", "odd", 0, "a"]])
+    tool.ends(1, 'key "odd"', "array")
+    source.call("DEL", "odd")
+    finish(source, target, following(source, target))
