@@ -60,33 +60,33 @@ def test_what_tracking_does_not_report_is_copied() -> None:
 
 def test_between_clusters_and_back_through_kills() -> None:
     redis, ours = RedisCluster("valkey", replicas=1), SlotcastCluster()
-    with Workload(redis) as load:
+    with Workload(redis) as goes_on:
         tool = following(redis, ours)
         ours.nodes[1].restart()
-        load.goes_on()
+        goes_on()
         tool.restart()
         tool.wait_for("following")
         redis.fail_over(kill=False)
-        load.goes_on()
+        goes_on()
         scan(redis, ours, "--verify").ends(0)
     finish(redis, ours, tool)
-    with Workload(ours) as load:
+    with Workload(ours) as goes_on:
         tool = following(ours, redis, "--overwrite")
         ours.nodes[2].kill()
-        load.goes_on()
+        goes_on()
         redis.nodes[0].call("CLUSTER", "FAILOVER")
         wait("the first master is back", lambda: redis.masters()[0] is redis.nodes[0])
-        load.goes_on()
+        goes_on()
         scan(ours, redis, "--finish").ends(1, "still takes writes")
     finish(ours, redis, tool)
 
 
 def test_a_source_behind_sentinel_fails_over() -> None:
     source, target = Sentinel(), Slotcast()
-    with Workload(source) as load:
+    with Workload(source) as goes_on:
         tool = following(source, target)
         source.fail_over(kill=False)
-        load.goes_on()
+        goes_on()
     finish(source, target, tool)
 
 
@@ -111,9 +111,9 @@ def test_back_from_one_shard_over_old_keys() -> None:
     scan(source, target, "--finish").ends(1, "no open import")
     assert target.call("DBSIZE") == 2
     follower = next(port for node, port in zip(source.nodes, source.standalone_ports) if node not in source.masters())
-    with Workload(source) as load:
+    with Workload(source) as goes_on:
         following(source, target, "--overwrite").kill()
-        load.goes_on()
+        goes_on()
         tool = following(f"{HOST}:{follower}", target)
         scan(f"{HOST}:{follower}", target, "--finish").ends(1, "still takes writes")
         source.call("SET", "other", 2, db=2)
@@ -168,3 +168,14 @@ def test_a_type_that_slotcast_lacks_stops_it_until_the_key_is_removed() -> None:
     tool.ends(1, 'key "odd"', "array")
     source.call("DEL", "odd")
     finish(source, target, following(source, target))
+
+
+def test_finish_does_not_copy_a_source_that_has_restarted_empty() -> None:
+    source, target = Redis(), Slotcast()
+    # Without tracking, --finish does not wait for the tool.
+    source.words += ["--rename-command", "CLIENT", ""]
+    source.call("SET", "key", 1)
+    following(source, target).kill()
+    source.restart()
+    scan(source, target, "--finish").ends(1, "has restarted")
+    assert target.call("GET", "key") == "1"

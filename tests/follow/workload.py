@@ -35,10 +35,10 @@ class Workload:
         self.side, self.request, self.acknowledged, self.is_stopped = side, request, 0, False
         self.thread = threading.Thread(target=self.write, daemon=True)
 
-    def __enter__(self) -> "Workload":
+    def __enter__(self) -> Callable[[], None]:
         self.thread.start()
         self.goes_on()
-        return self
+        return self.goes_on
 
     def __exit__(self, *_: object) -> None:
         self.is_stopped = True

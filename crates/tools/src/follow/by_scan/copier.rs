@@ -14,7 +14,7 @@ use crate::follow::by_scan::into_slotcast::SOURCE;
 use crate::follow::by_scan::sink::{Mark, Sink};
 use crate::follow::keys::changes::Names;
 use crate::follow::keys::feed::Feed;
-use crate::follow::keys::side::{Libraries, Name, PAGE, Side, key_label};
+use crate::follow::keys::side::{Libraries, Name, Side, key_label};
 use crate::follow::keys::summary::{Summary, decode};
 use crate::follow::progress::{Progress, Unit};
 use crate::follow::target::{self, Phase};
@@ -167,7 +167,7 @@ impl<'a> Copier<'a> {
             self.ends.check_databases()?;
         }
         for database in self.ends.source.databases().clone() {
-            names.chunks(PAGE).try_for_each(|names| self.copy(database, names, &[]))?;
+            self.in_steps(&names, |this, names| this.copy(database, names, &[]))?;
         }
         Ok(())
     }
@@ -176,11 +176,12 @@ impl<'a> Copier<'a> {
         self.ends.target.count_keys()?;
         // Those that are still streams are noted again when they are read.
         if let Some(mut known) = self.streams.insert(database, Names::default()) {
-            return known.take().chunks(PAGE).try_for_each(|names| self.repair(database, names));
+            return self.repair(database, &known.take());
         }
         let mut scan = self.ends.source.scan(database, Some("stream"))?;
         while let Some(names) = scan.page()? {
             self.repair(database, &names)?;
+            self.tick()?;
         }
         Ok(())
     }
@@ -224,9 +225,26 @@ impl<'a> Copier<'a> {
 
     /// Copies those of these keys that differ.
     fn repair(&mut self, database: u64, names: &[Name]) -> Result<(), Failure> {
-        self.ends.sink.flush()?;
-        let found = Summary::read(&mut self.ends.target, database, names)?;
-        self.copy(database, names, &found)
+        self.in_steps(names, |this, names| {
+            this.ends.sink.flush()?;
+            let found = Summary::read(&mut this.ends.target, database, names)?;
+            this.copy(database, names, &found)
+        })
+    }
+
+    /// Takes few keys at a time where values are large, so that the ticks stay regular.
+    fn in_steps(
+        &mut self,
+        mut names: &[Name],
+        step: impl Fn(&mut Self, &[Name]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        while !names.is_empty() {
+            let (next, rest) = names.split_at(names.len().min(self.ends.source.window()));
+            step(self, next)?;
+            names = rest;
+            self.tick()?;
+        }
+        Ok(())
     }
 
     /// `found`: what the target has under these names, if that is known.
@@ -251,7 +269,6 @@ impl<'a> Copier<'a> {
                 Some(found @ Summary::Present(_)) if *found == Summary::of(&value, dumped.deadline) => Ok(()),
                 _ => sink.put(database, name, value, dumped.deadline),
             }
-        })?;
-        self.tick()
+        })
     }
 }

@@ -223,6 +223,11 @@ fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
     let Standing::Open(mark) = ends.sink.standing()? else {
         return Err(Failure::Passing("the import was closed meanwhile".into()));
     };
+    // The target's keys may be the better ones.
+    if !mark.may_follow(feed.origin) {
+        return Err(Failure::Lasting("the source has restarted or failed over since it was last followed, or is another one. If it has the right \
+             keys, run `slotcast follow SOURCE URL --by-scan` first".into()));
+    }
     let display = Progress::new(1);
     let mut copier = Copier::claim(ends, feed, mark.claim, new_claim(), &display)?;
     match completed {

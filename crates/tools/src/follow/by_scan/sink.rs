@@ -6,6 +6,7 @@ use slotcast_base::time::Millis;
 use slotcast_keyspace::types::value::Value;
 
 use crate::client::failure::Failure;
+use crate::follow::keys::feed::UNKNOWN_ORIGIN;
 use crate::follow::target::Progress;
 
 /// Requests for one shard or master are sent once they have so many bytes.
@@ -41,6 +42,11 @@ impl Mark {
         let mut words = std::str::from_utf8(text).ok()?.strip_prefix("scan ")?.split(' ');
         let mut next = || words.next()?.parse().ok();
         Some(Self { claim: next()?, origin: next()?, rounds: next()?, sequence: next()? })
+    }
+
+    /// False if its tool listens to other servers, or to an earlier history of them.
+    pub fn may_follow(self, origin: u64) -> bool {
+        self.origin == origin || [self.origin, origin].contains(&UNKNOWN_ORIGIN)
     }
 
     /// Whether a whole round lies between an earlier mark and this one. The round that was under way then does not count.
@@ -116,7 +122,7 @@ pub fn await_round(
             continue;
         }
         (last, changed) = (mark, Instant::now());
-        if mark.is_a_round_after(first) && mark.origin == origin {
+        if mark.is_a_round_after(first) && mark.may_follow(origin) {
             return Ok(Some(mark));
         }
         if mark.is_a_round_after(first) && started.elapsed() > ORIGIN_PATIENCE {

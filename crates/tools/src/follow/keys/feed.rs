@@ -15,6 +15,9 @@ use crate::follow::keys::tracking::{Tracking, calls};
 /// How often a Redis is asked for its masters. One that was deposed may live on, and report nothing.
 const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The origin of a feed that cannot tell its source from another.
+pub const UNKNOWN_ORIGIN: u64 = 0;
+
 enum Listeners {
     Logs(Vec<Cursor>),
     Masters {
@@ -43,10 +46,12 @@ impl Feed {
             listeners => listeners.map_err(|why| about(source.role, why))?,
         };
         let origin = match &listeners {
-            Listeners::Logs(cursors) => String::from_iter(cursors.iter().map(Cursor::history)),
-            _ => String::from_iter(source.run_ids()?),
+            Listeners::Logs(cursors) => {
+                checksum(String::from_iter(cursors.iter().map(Cursor::history)).as_bytes())
+            }
+            _ => origin_of_masters(source)?,
         };
-        Ok(Self { listeners, changes: Changes::default(), origin: checksum(origin.as_bytes()) })
+        Ok(Self { listeners, changes: Changes::default(), origin })
     }
 
     fn listeners(source: &mut Side) -> Result<Listeners, Failure> {
@@ -69,6 +74,9 @@ impl Feed {
 
     /// Notes every change that was acknowledged before this call.
     pub fn poll(&mut self, source: &mut Side) -> Result<(), Failure> {
+        if self.refusal().is_some() && origin_of_masters(source)? != self.origin {
+            return Err(Failure::Passing("the source has a new master".into()));
+        }
         self.poll_listeners(source).map_err(|why| about(source.role, why))
     }
 
@@ -90,6 +98,14 @@ impl Feed {
             Listeners::Refused(_) => Ok(()),
         }
     }
+}
+
+fn origin_of_masters(source: &mut Side) -> Result<u64, Failure> {
+    // The history of a slotcast cluster does not depend on who leads it.
+    if source.is_slotcast() {
+        return Ok(UNKNOWN_ORIGIN);
+    }
+    Ok(checksum(String::from_iter(source.run_ids()?).as_bytes()))
 }
 
 /// How many write commands its masters have executed, in scripts too. Expiry and refused writes do not count.

@@ -193,6 +193,11 @@ impl Side {
         &self.databases
     }
 
+    /// How many keys make a few megabytes, judged by the last ones read.
+    pub fn window(&self) -> usize {
+        self.window
+    }
+
     /// Fails unless it has this database.
     pub fn select(&mut self, database: u64) -> Result<(), Failure> {
         self.serving(database).at_slot(database, 0, |_| Ok(()))
