@@ -47,7 +47,7 @@ def test_what_tracking_does_not_report_is_copied() -> None:
     source.pipeline([["DEL", "key:1"], ["SET", "key:2", "unheard"], ["MOVE", "jobs", 5]], db=1)
     tool.resume()
     tool.wait_until("unheard changes arrive", lambda: target.call("MGET", "key:1", "key:2", db=1) == [None, "unheard"])
-    source.call("RPUSH", "large", *(f"{n:01000}" for n in range(3000)))
+    source.call("RPUSH", "large", *(f"{n:01000}" for n in range(6000)))
     caught_up(source, target, tool)
     source.call("FUNCTION", "LOAD", library("late", 7))
     for request in ("XGROUP CREATE jobs g 0", "XREADGROUP GROUP g c STREAMS jobs >", "XACK jobs g 1-1"):
@@ -170,12 +170,13 @@ def test_a_type_that_slotcast_lacks_stops_it_until_the_key_is_removed() -> None:
     finish(source, target, following(source, target))
 
 
-def test_finish_does_not_copy_a_source_that_has_restarted_empty() -> None:
+def test_a_source_that_restarts_empty_is_not_copied() -> None:
     source, target = Redis(), Slotcast()
     # Without tracking, --finish does not wait for the tool.
     source.words += ["--rename-command", "CLIENT", ""]
     source.call("SET", "key", 1)
-    following(source, target).kill()
+    tool = following(source, target)
     source.restart()
+    tool.ends(1, "LOST ITS KEYS")
     scan(source, target, "--finish").ends(1, "has restarted")
     assert target.call("GET", "key") == "1"

@@ -70,6 +70,17 @@ def test_encodings_are_ignored_and_names_are_limited() -> None:
     follow(source, source, "--verify").ends(1, "the same server")
 
 
+def test_large_values_are_compared_in_all_their_parts() -> None:
+    source, target, long = Redis(), Slotcast(), "x" * 100_000
+    for side in (source, target):
+        side.call("SETRANGE", "string", 5_000_000, "end")
+        for n in range(1, 51):
+            run(side, f"RPUSH list {long}; HSET hash {n} {long}; XADD stream {n} f {long}")
+    follow(source, target, "--verify").ends(0, "4 keys equal")
+    run(target, "SETRANGE string 0 y; LSET list 0 y; HSET hash 1 y; XDEL stream 1")
+    follow(source, target, "--verify").ends(1, "the entries differ: 50 at the source, 49 at the target", "4 different")
+
+
 def test_a_key_that_changes_back_is_not_compared() -> None:
     source, target = Redis(), Slotcast()
     target.call("SET", "lock", "held")

@@ -36,7 +36,33 @@ impl Place {
 
     /// All of the value at once.
     pub(super) fn whole(&self, file: &File) -> Result<Value, Unfit> {
-        read_value(self.kind, self.version, &self.templates, &mut Source::new(&mut self.open(file), u64::MAX))
+        self.whole_in(Store::File(file))
+    }
+
+    fn whole_in(&self, store: Store<'_>) -> Result<Value, Unfit> {
+        read_value(
+            self.kind,
+            self.version,
+            &self.templates,
+            &mut Source::new(&mut *store.open(self), u64::MAX),
+        )
+    }
+}
+
+/// What a large value is read from.
+#[derive(Clone, Copy)]
+pub(super) enum Store<'a> {
+    File(&'a File),
+    /// Just the value's bytes.
+    Bytes(&'a [u8]),
+}
+
+impl<'a> Store<'a> {
+    fn open(self, place: &Place) -> Box<dyn Read + 'a> {
+        match self {
+            Self::File(file) => Box::new(place.open(file)),
+            Self::Bytes(bytes) => Box::new(bytes),
+        }
     }
 }
 
@@ -68,7 +94,7 @@ pub(super) fn elements(value: &ValueRef<'_>) -> usize {
 pub struct Content<'a> {
     /// The last part. A stream's has its marks and groups.
     pub last: ValueRef<'a>,
-    pub(super) stored: Option<(&'a File, &'a Place)>,
+    pub(super) stored: Option<(Store<'a>, &'a Place)>,
 }
 
 impl<'a> From<ValueRef<'a>> for Content<'a> {
@@ -102,7 +128,7 @@ impl Content<'_> {
         &self,
         mut take: impl FnMut(&ValueRef<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        if let Some((file, place)) = self.stored {
+        if let Some((store, place)) = self.stored {
             let mut failure = None;
             let take_part = &mut |part: Value| {
                 failure = take(&part.as_ref()).err();
@@ -112,7 +138,7 @@ impl Content<'_> {
                 place.kind,
                 place.version,
                 &place.templates,
-                &mut Source::in_parts(&mut place.open(file), take_part),
+                &mut Source::in_parts(&mut *store.open(place), take_part),
             );
             read.map_err(|why| failure.unwrap_or_else(|| why.into()))?;
         }
@@ -122,7 +148,7 @@ impl Content<'_> {
     /// All of it as one payload, however much memory that takes.
     pub fn dump(&self, dialect: Dialect) -> Result<Vec<u8>, Unfit> {
         Ok(match self.stored {
-            Some((file, place)) => dump_in(dialect, &place.whole(file)?.as_ref()),
+            Some((store, place)) => dump_in(dialect, &place.whole_in(store)?.as_ref()),
             None => dump_in(dialect, &self.last),
         })
     }

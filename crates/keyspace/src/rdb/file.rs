@@ -9,7 +9,7 @@ use slotcast_base::version::NEWEST;
 
 use crate::memory::record::Record;
 use crate::rdb::checksum::Summed;
-use crate::rdb::content::{Content, Place, elements};
+use crate::rdb::content::{Content, Place, Store, elements};
 use crate::rdb::payload::{FUNCTIONS, VERSION, is_known, put_library};
 use crate::rdb::source::{
     Source, put_length, put_string, read_array, read_length, read_string, short_string,
@@ -69,7 +69,10 @@ pub struct Key {
 impl Key {
     /// All of its value, given the file that it was read from.
     pub fn content<'a>(&'a self, file: &'a File) -> Content<'a> {
-        Content { last: self.value.as_ref(), stored: self.place.as_ref().map(|place| (file, place)) }
+        Content {
+            last: self.value.as_ref(),
+            stored: self.place.as_ref().map(|place| (Store::File(file), place)),
+        }
     }
 
     /// Whether it has no elements, so that it is to be left out.

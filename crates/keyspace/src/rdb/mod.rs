@@ -18,6 +18,7 @@ pub mod import_remark;
 mod listpack;
 mod lzf;
 pub mod payload;
+pub mod skimmed;
 mod source;
 mod stream;
 mod template;

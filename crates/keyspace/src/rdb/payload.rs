@@ -108,7 +108,7 @@ pub fn restore_libraries(payload: &[u8], rules: u16) -> Result<Vec<Vec<u8>>, Ref
 }
 
 /// What a payload holds, and in which version.
-fn opened(payload: &[u8], rules: u16) -> Result<(&[u8], u16), Refused> {
+pub(super) fn opened(payload: &[u8], rules: u16) -> Result<(&[u8], u16), Refused> {
     let (summed, sum) = payload.split_last_chunk().ok_or(Refused::Foreign)?;
     let (value, version) = summed.split_last_chunk().ok_or(Refused::Foreign)?;
     let (sum, version) = (u64::from_le_bytes(*sum), u16::from_le_bytes(*version));

@@ -11,7 +11,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use slotcast_wire::args::OwnedArgs;
 
 use crate::client::failure::{Failure, first_error};
-use crate::client::reply::{first_reply, printable};
+use crate::client::reply::{bulk_head, first_reply, printable};
 use crate::client::target::{Address, Target};
 
 /// The usual longest wait for a connection, or for further bytes of a reply.
@@ -97,6 +97,10 @@ impl Connection {
                 self.taken += length;
                 return Ok(reply);
             }
+            if let Some((head, length @ READ_BYTES..)) = bulk_head(&self.received[self.taken..]) {
+                self.taken += head;
+                return self.long_string(length).map_err(explain);
+            }
             self.received.drain(..std::mem::take(&mut self.taken));
             let mut chunk = [0; READ_BYTES];
             match self.stream.read(&mut chunk) {
@@ -106,6 +110,16 @@ impl Connection {
                 Err(error) => return Err(explain(error)),
             }
         }
+    }
+
+    /// Reads past the buffer, so that a large value is in memory only once.
+    fn long_string(&mut self, length: usize) -> io::Result<OwnedFrame> {
+        let mut string = Vec::new();
+        string.try_reserve_exact(length)?;
+        self.by_ref().take(length as u64).read_to_end(&mut string)?;
+        // This fails too if the string was cut short.
+        self.read_exact(&mut [0; 2])?;
+        Ok(OwnedFrame::BulkString(string))
     }
 
     /// The next reply, which must be no error.

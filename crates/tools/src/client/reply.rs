@@ -20,6 +20,13 @@ pub fn first_reply(bytes: &[u8]) -> Result<Option<(OwnedFrame, usize)>, String> 
     }
 }
 
+/// If `bytes` begin with a bulk string that is not too long: the length of its first line, and its own.
+pub fn bulk_head(bytes: &[u8]) -> Option<(usize, usize)> {
+    let digits = bytes.strip_prefix(b"$")?.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let length = std::str::from_utf8(&bytes[1..1 + digits]).ok()?.parse().ok()?;
+    (bytes[1 + digits..].starts_with(b"\r\n") && length <= MAX_BYTES).then_some((digits + 3, length))
+}
+
 fn is_too_deep(mut rest: &[u8]) -> bool {
     // Of each open array, the elements that are still to come.
     let mut missing: Vec<usize> = Vec::new();

@@ -44,6 +44,19 @@ impl Ends {
     }
 }
 
+/// After a restart or a failover, refuses to remove what may be the last copy of a master's keys.
+fn check_kept_keys(source: &Side, before: u64, now: u64) -> Result<(), Failure> {
+    // One master of a Redis Cluster can restart empty by itself, and soon has some new keys.
+    let masters = if source.is_slotcast() { 1 } else { source.nodes.masters().len().max(1) as u64 };
+    if before.saturating_sub(now) <= before / (2 * masters) {
+        return Ok(());
+    }
+    Err(Failure::Lasting(format!(
+        "THE SOURCE HAS LOST ITS KEYS: it has restarted empty or is another server, with {now} keys where there were {before}. \
+         The target's keys were left alone; slotcast keeps them with --finish --source-lost. To begin again, --abort first"
+    )))
+}
+
 /// The work under one claim and one feed. It ends with its first failure.
 pub struct Copier<'a> {
     ends: &'a mut Ends,
@@ -60,18 +73,24 @@ pub struct Copier<'a> {
     /// When the last complete round began.
     complete_at: Instant,
     ticked: Instant,
+    /// Until then a scan is not interrupted for changed keys.
+    scans_until: Instant,
 }
 
 impl<'a> Copier<'a> {
-    /// Replaces the claim `from` by `claim`.
+    /// Replaces the mark `from` by one with this claim.
     pub fn claim(
         ends: &'a mut Ends,
         feed: Feed,
-        from: u64,
+        from: Mark,
         claim: u64,
         display: &'a Progress,
     ) -> Result<Self, Failure> {
-        ends.sink.claim(from, Mark { claim, origin: feed.origin, ..Mark::default() })?;
+        let keys = ends.source.count_keys()?;
+        if !from.may_follow(feed.origin) {
+            check_kept_keys(&ends.source, from.keys, keys)?;
+        }
+        ends.sink.claim(from.claim, Mark { claim, keys, origin: feed.origin, ..Mark::default() })?;
         Ok(Self {
             ends,
             feed,
@@ -80,7 +99,8 @@ impl<'a> Copier<'a> {
             streams: BTreeMap::new(),
             libraries: None,
             rounds: 0,
-            progress: target::Progress::default(),
+            progress: target::Progress { total: keys, ..target::Progress::default() },
+            scans_until: Instant::now(),
             complete_at: Instant::now(),
             ticked: Instant::now(),
         })
@@ -89,7 +109,6 @@ impl<'a> Copier<'a> {
     /// Spares the scan, as the last claim has completed a round since this feed began to listen. That holds only if the target
     /// still has these masters.
     pub fn inherit(&mut self, run_ids: &BTreeSet<String>) -> Result<(), Failure> {
-        self.ends.source.count_keys()?;
         self.ends.target.nodes.refresh().map_err(Failure::Passing)?;
         if self.ends.target.run_ids()? == *run_ids {
             self.progress.phase = Phase::Following;
@@ -125,6 +144,8 @@ impl<'a> Copier<'a> {
     }
 
     fn publish(&mut self) -> Result<(), Failure> {
+        // First, as this fails if what is queued was read from a source that has restarted.
+        self.feed.poll(&mut self.ends.source)?;
         let lag = self.complete_at.elapsed();
         self.progress.lag_ms = lag.as_millis() as u64;
         self.ends.sink.publish(self.rounds, self.progress)?;
@@ -142,7 +163,6 @@ impl<'a> Copier<'a> {
         if self.ticked.elapsed() < TICK {
             return Ok(());
         }
-        self.feed.poll(&mut self.ends.source)?;
         self.publish()
     }
 
@@ -153,6 +173,7 @@ impl<'a> Copier<'a> {
             None => self.ends.target.libraries()?.iter().all(|found| *found == wanted),
         };
         if !is_there {
+            self.feed.poll(&mut self.ends.source)?;
             self.ends.sink.put_libraries(&dump_libraries(wanted.values().map(Vec::as_slice)))?;
         }
         self.libraries = Some(wanted);
@@ -200,6 +221,7 @@ impl<'a> Copier<'a> {
             let mut scan = self.ends.target.scan(database, None)?;
             while let Some(names) = scan.page()? {
                 let absent = self.ends.source.absent(database, &names)?;
+                self.tick()?;
                 absent.iter().try_for_each(|name| self.ends.sink.remove(database, name))?;
                 self.keep_up()?;
             }
@@ -220,7 +242,13 @@ impl<'a> Copier<'a> {
     /// Keeps the set of changes from overflowing during a scan, which would call for the next one.
     fn keep_up(&mut self) -> Result<(), Failure> {
         self.tick()?;
-        if self.feed.changes.names.is_filling() { self.copy_changed() } else { Ok(()) }
+        let began = Instant::now();
+        if self.feed.changes.names.is_filling() && began >= self.scans_until {
+            self.copy_changed()?;
+            // The scan keeps a third of the time, however fast the keys change.
+            self.scans_until = Instant::now() + began.elapsed() / 2;
+        }
+        Ok(())
     }
 
     /// Copies those of these keys that differ.
@@ -260,14 +288,16 @@ impl<'a> Copier<'a> {
                 ))
             };
             let Some(value) = decode(&dumped).map_err(unfit)? else { return sink.remove(database, name) };
-            if matches!(value, Value::Stream(_))
+            if matches!(value.last, Value::Stream(_))
                 && self.streams.get_mut(&database).is_some_and(|known| !known.insert(name))
             {
                 self.streams.remove(&database);
             }
             match found.get(at) {
-                Some(found @ Summary::Present(_)) if *found == Summary::of(&value, dumped.deadline) => Ok(()),
-                _ => sink.put(database, name, value, dumped.deadline),
+                Some(found @ Summary::Present(_)) if *found == Summary::of(&value.content(), &dumped)? => {
+                    Ok(())
+                }
+                _ => sink.put(database, name, &value.content(), dumped.deadline),
             }
         })
     }

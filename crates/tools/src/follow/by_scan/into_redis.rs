@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::time::Millis;
+use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::dialect::Dialect;
-use slotcast_keyspace::rdb::payload::dump_in;
-use slotcast_keyspace::types::value::Value;
+use slotcast_keyspace::types::value::ValueRef;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::slot::slot_of;
 
 use crate::client::connection::Connection;
 use crate::client::failure::{Failure, first_error};
 use crate::client::nodes::Nodes;
-use crate::client::reply::{bytes, elements, field, number, setting};
+use crate::client::reply::{bytes, elements, field, number};
 use crate::client::target::Address;
 use crate::follow::by_scan::requests::{in_slices, restore_request};
 use crate::follow::by_scan::sink::{BATCH_BYTES, CLAIM_ATTEMPTS, Mark, Sink, Standing, displaced};
@@ -28,8 +28,6 @@ use crate::follow::target::Progress;
 const CLIENT_NAME: &str = "slotcast-follow-writer";
 /// What replaces the mark of an import that was given up, so that no tool takes it for finished.
 const ABORTED: &[u8] = b"aborted";
-/// A longer payload goes in slices, as does one that the target's `proto-max-bulk-len` excludes.
-const MAX_PAYLOAD: usize = 64 << 20;
 
 fn of_target(failure: Failure) -> Failure {
     match failure {
@@ -37,6 +35,17 @@ fn of_target(failure: Failure) -> Failure {
         Failure::Lasting(why) if why.contains("READONLY You") => of_target(Failure::Passing(why)),
         failure => about("the target", failure),
     }
+}
+
+fn refuse_expiring_fields(database: u64, name: &[u8], content: &Content<'_>) -> Result<(), Failure> {
+    content.each(|part| match part {
+        ValueRef::Collection(part) if part.is_dated() => Err(Failure::Lasting(format!(
+            "{} has fields that expire, which the target cannot store. Take Redis 7.4 or Valkey 9 or later, \
+             or remove the deadlines with HPERSIST",
+            key_label(database, name)
+        ))),
+        _ => Ok(()),
+    })
 }
 
 /// A claim's connection to one master, with its next pipeline.
@@ -121,7 +130,6 @@ pub struct IntoRedis {
     nodes: Nodes,
     /// `None`: its hash fields cannot expire.
     dialect: Option<Dialect>,
-    max_payload: usize,
     writers: BTreeMap<Address, Writer>,
     mark: Mark,
     /// The [`keeper`] when the mark was last seen.
@@ -151,10 +159,8 @@ impl IntoRedis {
             Some(valkey) => (valkey >= (9, 0)).then_some(Dialect::Valkey),
             None => (version(&target.server, "redis_version") >= Some((7, 4))).then_some(Dialect::Redis),
         };
-        let limit = target.nodes.command(&["CONFIG", "GET", "proto-max-bulk-len"]).ok();
-        let max_payload = limit.and_then(|reply| setting(&reply)).unwrap_or(MAX_PAYLOAD).min(MAX_PAYLOAD);
         let nodes = target.nodes.duplicate();
-        Self { nodes, dialect, max_payload, writers: BTreeMap::new(), mark: Mark::default(), keeper: None }
+        Self { nodes, dialect, writers: BTreeMap::new(), mark: Mark::default(), keeper: None }
     }
 
     /// Opens an import, unless one is open.
@@ -254,24 +260,27 @@ impl Sink for IntoRedis {
         &mut self,
         database: u64,
         name: &[u8],
-        value: Value,
+        content: &Content<'_>,
         deadline: Option<Millis>,
     ) -> Result<(), Failure> {
-        if value.is_dated() && self.dialect.is_none() {
-            return Err(Failure::Lasting(format!(
-                "{} has fields that expire, which the target cannot store. Take Redis 7.4 or Valkey 9 or later, \
-                 or remove the deadlines with HPERSIST",
-                key_label(database, name)
-            )));
+        if self.dialect.is_none() {
+            refuse_expiring_fields(database, name, content)?;
         }
-        let payload = dump_in(self.dialect.unwrap_or(Dialect::Redis), &value.as_ref());
-        drop(value);
-        let fits = payload.len() <= self.max_payload;
+        let request = restore_request(name, content, deadline, self.dialect.unwrap_or(Dialect::Redis));
         let writer = self.writer(database, name).map_err(of_target)?;
-        if fits {
-            return writer.push(name, &restore_request(name, &payload, deadline)).map_err(of_target);
+        if let Some(request) = request {
+            return writer.push(name, &request).map_err(of_target);
         }
-        let sent = in_slices(name, &payload, deadline, |requests| writer.send_slice(name, requests));
+        let mut slice = Vec::new();
+        let sent = in_slices(name, content, deadline, |requests| {
+            slice.extend_from_slice(requests);
+            if slice.len() < BATCH_BYTES {
+                Ok(())
+            } else {
+                writer.send_slice(name, &std::mem::take(&mut slice))
+            }
+        });
+        let sent = sent.and_then(|()| writer.send_slice(name, &slice));
         sent.map_err(|why| of_target(about(&key_label(database, name), why)))
     }
 
@@ -290,14 +299,14 @@ impl Sink for IntoRedis {
         self.each_writer(Writer::flush)
     }
 
-    fn publish(&mut self, rounds: u64, _: Progress) -> Result<(), Failure> {
+    fn publish(&mut self, rounds: u64, progress: Progress) -> Result<(), Failure> {
         self.flush()?;
         self.each_writer(Writer::confirm)?;
         let _ = self.nodes.refresh(); // or nobody knows of another master
         if !all_masters(&self.nodes).map_err(of_target)?.iter().eq(self.writers.keys()) {
             return Err(Failure::Passing("the target has a new master".into()));
         }
-        self.mark = Mark { rounds, sequence: self.mark.sequence + 1, ..self.mark };
+        self.mark = Mark { rounds, keys: progress.total, sequence: self.mark.sequence + 1, ..self.mark };
         self.change_mark(Some(self.mark.claim), &[b"SET", MARK_KEY, &self.mark.encode()])
     }
 

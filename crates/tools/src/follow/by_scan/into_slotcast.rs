@@ -1,8 +1,8 @@
 //! Writes into slotcast through IMPORT. The mark is the position in each shard, so a batch of an earlier claim does nothing.
 
 use slotcast_base::time::Millis;
-use slotcast_keyspace::rdb::payload::dump;
-use slotcast_keyspace::types::value::Value;
+use slotcast_keyspace::rdb::content::Content;
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::client::failure::Failure;
@@ -109,15 +109,14 @@ impl Sink for IntoSlotcast {
         &mut self,
         database: u64,
         name: &[u8],
-        value: Value,
+        content: &Content<'_>,
         deadline: Option<Millis>,
     ) -> Result<(), Failure> {
-        let (payload, shard) = (dump(value.as_ref()), self.importer.shards().of_key(name));
-        drop(value);
-        if payload.len() <= BATCH_BYTES {
-            return self.push(shard, database, restore_request(name, &payload, deadline).encoded());
+        let shard = self.importer.shards().of_key(name);
+        match restore_request(name, content, deadline, Dialect::Redis) {
+            Some(request) => self.push(shard, database, request.encoded()),
+            None => in_slices(name, content, deadline, |requests| self.push(shard, database, requests)),
         }
-        in_slices(name, &payload, deadline, |requests| self.push(shard, database, requests))
     }
 
     fn remove(&mut self, database: u64, name: &[u8]) -> Result<(), Failure> {
@@ -139,7 +138,7 @@ impl Sink for IntoSlotcast {
     }
 
     fn publish(&mut self, rounds: u64, progress: Progress) -> Result<(), Failure> {
-        (self.mark.rounds, self.progress) = (rounds, progress);
+        (self.mark.rounds, self.mark.keys, self.progress) = (rounds, progress.total, progress);
         // Others read the first shard's mark, so that one comes last.
         (0..self.shards.len()).rev().try_for_each(|shard| self.send(shard))
     }

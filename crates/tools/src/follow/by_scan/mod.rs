@@ -163,8 +163,8 @@ pub fn follow(source: Nodes, target: Nodes) -> Result<(), String> {
         if let Some(failure) = failure.take() {
             retries.after(failure, |why| display.note(format!("scanning again: {why}")))?;
         }
-        let claims = *replaceable.insert([mark.claim, new_claim()]);
-        failure = keep_copying(&mut ends, claims, &display, &mut retries).err();
+        let [_, claim] = *replaceable.insert([mark.claim, new_claim()]);
+        failure = keep_copying(&mut ends, mark, claim, &display, &mut retries).err();
     }
 }
 
@@ -182,7 +182,8 @@ fn falls_silent(sink: &mut dyn Sink, mark: Mark) -> Result<bool, Failure> {
 /// Ends only by a failure, of which the end of the import is one.
 fn keep_copying(
     ends: &mut Ends,
-    [from, claim]: [u64; 2],
+    from: Mark,
+    claim: u64,
     display: &Progress,
     retries: &mut Retries,
 ) -> Result<(), Failure> {
@@ -229,7 +230,7 @@ fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
              keys, run `slotcast follow SOURCE URL --by-scan` first".into()));
     }
     let display = Progress::new(1);
-    let mut copier = Copier::claim(ends, feed, mark.claim, new_claim(), &display)?;
+    let mut copier = Copier::claim(ends, feed, mark, new_claim(), &display)?;
     match completed {
         Some(completed) if completed.claim == mark.claim => copier.inherit(&run_ids)?,
         _ => say("no running import has confirmed the target, so both sides are scanned"),

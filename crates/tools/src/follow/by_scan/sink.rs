@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use slotcast_base::time::Millis;
-use slotcast_keyspace::types::value::Value;
+use slotcast_keyspace::rdb::content::Content;
 
 use crate::client::failure::Failure;
 use crate::follow::keys::feed::UNKNOWN_ORIGIN;
@@ -27,6 +27,8 @@ pub struct Mark {
     pub origin: u64,
     /// Rounds that it has completed under this claim.
     pub rounds: u64,
+    /// The source's keys, when they were last counted.
+    pub keys: u64,
     /// Rises whenever the mark is written.
     pub sequence: u64,
 }
@@ -34,14 +36,15 @@ pub struct Mark {
 impl Mark {
     /// As the target keeps it.
     pub fn encode(self) -> Vec<u8> {
-        format!("scan {} {} {} {}", self.claim, self.origin, self.rounds, self.sequence).into_bytes()
+        format!("scan {} {} {} {} {}", self.claim, self.origin, self.rounds, self.keys, self.sequence)
+            .into_bytes()
     }
 
     /// `None` for any other text.
     pub fn decode(text: &[u8]) -> Option<Self> {
         let mut words = std::str::from_utf8(text).ok()?.strip_prefix("scan ")?.split(' ');
         let mut next = || words.next()?.parse().ok();
-        Some(Self { claim: next()?, origin: next()?, rounds: next()?, sequence: next()? })
+        Some(Self { claim: next()?, origin: next()?, rounds: next()?, keys: next()?, sequence: next()? })
     }
 
     /// False if its tool listens to other servers, or to an earlier history of them.
@@ -84,7 +87,7 @@ pub trait Sink {
         &mut self,
         database: u64,
         name: &[u8],
-        value: Value,
+        content: &Content<'_>,
         deadline: Option<Millis>,
     ) -> Result<(), Failure>;
 

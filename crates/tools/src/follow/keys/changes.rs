@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use crate::follow::keys::side::{MARK_KEY, Name};
 
 /// Memory of one set of names. Whoever fills it falls back to a scan, or deals with the names first.
-const MAX_BYTES: usize = 32 << 20;
+const MAX_BYTES: usize = 48 << 20;
 /// Memory of a name besides its bytes, about.
 const OVERHEAD: usize = 64;
 
@@ -36,7 +36,7 @@ impl Names {
 
     /// Whether it is time to empty it.
     pub fn is_filling(&self) -> bool {
-        self.bytes >= MAX_BYTES / 4
+        self.bytes >= MAX_BYTES / 2
     }
 
     /// Any of them, so many at most.
@@ -86,9 +86,9 @@ mod tests {
     #[test]
     fn too_many_names_become_a_scan_and_repeated_ones_do_not() {
         let mut changes = Changes::default();
-        (0..40).for_each(|_| changes.note(&vec![0; 1 << 20]));
+        (0..50).for_each(|_| changes.note(&vec![0; 1 << 20]));
         assert!(changes.everything.is_none() && !changes.names.is_filling());
-        (0..40).for_each(|byte| changes.note(&vec![byte; 1 << 20]));
+        (0..50).for_each(|byte| changes.note(&vec![byte; 1 << 20]));
         assert!(changes.everything.is_some() && changes.names.take().is_empty());
     }
 }

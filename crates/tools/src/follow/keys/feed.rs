@@ -57,6 +57,7 @@ impl Feed {
     fn listeners(source: &mut Side) -> Result<Listeners, Failure> {
         source.nodes.refresh().map_err(Failure::Passing)?;
         if source.is_slotcast() {
+            source.find_other_databases();
             return Cursor::all(&mut source.nodes).map(Listeners::Logs);
         }
         let addresses = all_masters(&source.nodes)?;

@@ -139,11 +139,20 @@ impl Side {
             databases: BTreeSet::from([0]),
             window: FIRST_WINDOW,
         };
-        if side.is_slotcast() && side.nodes.is_cluster() && side.nodes.masters().len() == 1 {
-            let mut standalone = side.nodes.duplicate();
-            side.standalone = standalone.use_standalone_ports().then_some(standalone);
-        }
+        side.find_other_databases();
         Ok(side)
+    }
+
+    /// A slotcast cluster has them from the time when it has only one shard.
+    pub fn find_other_databases(&mut self) {
+        if self.standalone.is_none()
+            && self.is_slotcast()
+            && self.nodes.is_cluster()
+            && self.nodes.masters().len() == 1
+        {
+            let mut standalone = self.nodes.duplicate();
+            self.standalone = standalone.use_standalone_ports().then_some(standalone);
+        }
     }
 
     /// Otherwise it is a Redis or a Valkey.

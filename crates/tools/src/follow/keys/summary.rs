@@ -2,16 +2,17 @@
 //!
 //! So two values are compared without holding both. A type needs code here only if the order of its parts has no meaning.
 
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::sync::LazyLock;
 
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
-use slotcast_base::version::NEWEST;
 use slotcast_command::string::hyperloglog::registers;
-use slotcast_keyspace::rdb::payload::{Refused, restore};
+use slotcast_keyspace::rdb::content::Content;
+use slotcast_keyspace::rdb::payload::Refused;
+use slotcast_keyspace::rdb::skimmed::Skimmed;
 use slotcast_keyspace::types::stream::Stream;
-use slotcast_keyspace::types::value::Value;
+use slotcast_keyspace::types::value::{Value, ValueRef};
 
 use crate::client::failure::Failure;
 use crate::follow::keys::side::{Dumped, Name, Side};
@@ -19,16 +20,19 @@ use crate::follow::keys::side::{Dumped, Name, Side};
 /// Keyed anew in each run, so no two values collide twice.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// The value without its expired fields; `None` if nothing is left.
-pub fn decode(dumped: &Dumped<'_>) -> Result<Option<Value>, String> {
-    let mut value = restore(dumped.payload, NEWEST).map_err(|refused| match refused {
+/// Checks a payload; `None` if all its fields have expired. Only a large value may still have expired ones.
+pub fn decode<'a>(dumped: &Dumped<'a>) -> Result<Option<Skimmed<'a>>, String> {
+    let mut value = Skimmed::of(dumped.payload).map_err(|refused| match refused {
         Refused::Foreign => "its DUMP has an unknown version or a wrong checksum".into(),
         Refused::Unfit(why) => why.to_string(),
     })?;
-    if let Some(collection) = value.collection_mut() {
+    if !value.content().is_in_memory() {
+        return Ok(Some(value));
+    }
+    if let Some(collection) = value.last.collection_mut() {
         collection.drop_lapsed(dumped.now, usize::MAX);
     }
-    Ok((!value.is_spent()).then_some(value))
+    Ok((!value.last.is_spent()).then_some(value))
 }
 
 /// When a difference in an aspect counts.
@@ -59,12 +63,60 @@ fn aspect(name: &'static str, items: impl IntoIterator<Item: Hash>) -> Aspect {
     Aspect { name, weight: Weight::Always, count, digest }
 }
 
-fn aspects(value: &Value) -> Vec<Aspect> {
+/// Adds up the parts of a value, wherever they were cut.
+struct Tally {
+    /// The aspects whose items have no order.
+    sums: Vec<Aspect>,
+    /// All that has one, and its length.
+    sequence: DefaultHasher,
+    length: usize,
+}
+
+impl Tally {
+    fn add(&mut self, part: &ValueRef<'_>, now: Millis) {
+        let value = match part {
+            ValueRef::Collection(value) => &**value,
+            ValueRef::Bytes(bytes) => {
+                self.length += bytes.len();
+                return self.sequence.write(bytes);
+            }
+        };
+        let aspects = unordered_aspects(value, now);
+        if let ([], Some((_, collection))) = (&aspects[..], value.collection()) {
+            self.length += collection.len();
+            collection.write(0..collection.parts(), &mut |one, other| (one, other).hash(&mut self.sequence));
+        }
+        let earlier = std::mem::replace(&mut self.sums, aspects);
+        for (sum, earlier) in self.sums.iter_mut().zip(earlier) {
+            (sum.count, sum.digest) = (sum.count + earlier.count, sum.digest.wrapping_add(earlier.digest));
+        }
+    }
+}
+
+fn aspects(content: &Content<'_>, now: Millis) -> Result<Vec<Aspect>, Failure> {
+    if let ValueRef::Bytes(bytes) = content.last
+        && content.is_in_memory()
+        && let Some(registers) = registers(bytes)
+    {
+        return Ok(vec![aspect("HyperLogLog registers", [registers])]);
+    }
+    let mut tally = Tally { sums: Vec::new(), sequence: HASHER.build_hasher(), length: 0 };
+    content.each::<Failure>(|part| {
+        tally.add(part, now);
+        Ok(())
+    })?;
+    let Tally { mut sums, sequence, length } = tally;
+    if sums.is_empty() {
+        let name = if matches!(content.last, ValueRef::Bytes(_)) { "bytes" } else { "elements" };
+        sums.push(Aspect { name, weight: Weight::Always, count: length as u64, digest: sequence.finish() });
+    }
+    sums.extend(content.last.of().into_iter().flat_map(marks_and_groups));
+    Ok(sums)
+}
+
+/// None for a type that is compared as a sequence.
+fn unordered_aspects(value: &Value, now: Millis) -> Vec<Aspect> {
     match value {
-        Value::Bytes(bytes) => vec![match registers(bytes) {
-            Some(registers) => aspect("HyperLogLog registers", [registers]),
-            None => Aspect { count: bytes.len() as u64, ..aspect("bytes", [bytes]) },
-        }],
         Value::Set(set) => vec![aspect("members", set.iter())],
         Value::SortedSet(set) => vec![
             aspect("members", set.iter().map(|(member, _)| member)),
@@ -72,27 +124,26 @@ fn aspects(value: &Value) -> Vec<Aspect> {
             aspect("scores", set.iter().map(|(member, score)| (member, (score + 0.0).to_bits()))),
         ],
         Value::Hash(hash) => vec![
-            aspect("fields", hash.iter(0).map(|(field, _)| field)),
-            aspect("values of fields", hash.iter(0)),
+            aspect("fields", hash.iter(now).map(|(field, _)| field)),
+            aspect("values of fields", hash.iter(now)),
             aspect(
                 "deadlines of fields",
-                hash.iter(0).filter_map(|(field, _)| Some((field, hash.deadline(field)?))),
+                hash.iter(now).filter_map(|(field, _)| Some((field, hash.deadline(field)?))),
             ),
         ],
-        Value::Stream(stream) => stream_aspects(stream),
-        ordered => Vec::from_iter(ordered.collection().map(|(_, collection)| {
-            let mut digest = 0;
-            collection.write(0..collection.parts(), &mut |one, other| {
-                digest = HASHER.hash_one((digest, one, other))
-            });
-            Aspect { name: "elements", weight: Weight::Always, count: collection.len() as u64, digest }
-        })),
+        Value::Stream(stream) => {
+            let entries = stream.range(StreamId::MIN, StreamId::MAX);
+            vec![aspect(
+                "entries",
+                entries.map(|entry| (entry.id.ms, entry.id.seq, Vec::from_iter(entry.fields()))),
+            )]
+        }
+        _ => Vec::new(),
     }
 }
 
-fn stream_aspects(stream: &Stream) -> Vec<Aspect> {
+fn marks_and_groups(stream: &Stream) -> Vec<Aspect> {
     let (marks, pair) = (stream.marks(), |id: StreamId| (id.ms, id.seq));
-    let entries = stream.range(StreamId::MIN, StreamId::MAX);
     let pending = || {
         stream.groups().flat_map(|(name, group)| {
             group
@@ -104,7 +155,6 @@ fn stream_aspects(stream: &Stream) -> Vec<Aspect> {
         .groups()
         .flat_map(|(name, group)| group.consumers().map(move |(consumer, _)| (name, consumer)));
     vec![
-        aspect("entries", entries.map(|entry| (pair(entry.id), Vec::from_iter(entry.fields())))),
         aspect("last ids", [pair(marks.last)]),
         aspect("counts of added entries", [marks.added]),
         aspect("last deleted ids", [pair(marks.deleted)]),
@@ -151,16 +201,17 @@ pub struct Digests {
 
 impl Summary {
     /// Of a decoded value.
-    pub fn of(value: &Value, deadline: Option<Millis>) -> Self {
-        Self::Present(Digests { kind: value.as_ref().type_name(), deadline, aspects: aspects(value) })
+    pub fn of(content: &Content<'_>, dumped: &Dumped<'_>) -> Result<Self, Failure> {
+        let aspects = aspects(content, dumped.now)?;
+        Ok(Self::Present(Digests { kind: content.last.type_name(), deadline: dumped.deadline, aspects }))
     }
 
     /// One for each of these keys, in their order.
     pub fn read(side: &mut Side, database: u64, names: &[Name]) -> Result<Vec<Self>, Failure> {
         let mut summaries = Vec::from_iter(names.iter().map(|_| Self::Absent));
         side.read(database, names, |at, dumped| {
-            summaries[at] = match dumped.map(|dumped| (decode(&dumped), dumped.deadline)) {
-                Some((Ok(Some(value)), deadline)) => Self::of(&value, deadline),
+            summaries[at] = match dumped.map(|dumped| (decode(&dumped), dumped)) {
+                Some((Ok(Some(value)), dumped)) => Self::of(&value.content(), &dumped)?,
                 Some((Err(why), _)) => Self::Unreadable(why),
                 _ => Self::Absent,
             };

@@ -6,7 +6,7 @@ pub mod file;
 mod functions;
 pub mod requests;
 mod split;
-mod value;
+pub(super) mod value;
 
 use std::ops::RangeInclusive;
 
@@ -16,6 +16,7 @@ use slotcast_command::keys::databases::named;
 use slotcast_command::needs::reaches_beyond;
 use slotcast_command::spec::{Beside, Command, Run};
 use slotcast_command::table;
+use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
@@ -24,7 +25,7 @@ use slotcast_wire::slot::slot_of;
 use crate::client::reply::printable;
 use crate::follow::rewrite::functions::send_repeatable;
 use crate::follow::rewrite::requests::{Emit, Output};
-use crate::follow::rewrite::value::{Header, send_payload};
+use crate::follow::rewrite::value::{Header, send_content};
 use crate::follow::shards::{ALL_SLOTS, Shards};
 use crate::import::propagated::{Equivalent, equivalent};
 
@@ -132,18 +133,18 @@ impl Rewriter {
         if self.owned.is_some() { Ok(()) } else { self.to_all(out, |out| out.send(["FUNCTION", "FLUSH"])) }
     }
 
-    /// Replaces a key with the value of a DUMP.
-    pub fn payload(
+    /// Replaces a key with a value, a large one in slices.
+    pub fn content(
         &self,
         database: u64,
         name: &[u8],
         deadline: Option<Millis>,
-        dump: &[u8],
+        content: &Content<'_>,
         emit: Emit<'_>,
     ) -> Result<(), String> {
         let out = &mut Output::new(database, emit);
         self.direct(database, name, out)?;
-        send_payload(Header::new(name, deadline), dump, out)
+        send_content(Header::new(name, deadline), content, out)
     }
 
     fn send_library(&self, text: &[u8], out: &mut Output<'_>) -> Result<(), String> {

@@ -37,7 +37,11 @@ impl<'a> Header<'a> {
 }
 
 /// From a decoded value.
-pub fn send_content(key: Header<'_>, content: &Content<'_>, out: &mut Output<'_>) -> Result<(), String> {
+pub(super) fn send_content(
+    key: Header<'_>,
+    content: &Content<'_>,
+    out: &mut Output<'_>,
+) -> Result<(), String> {
     if !content.is_in_memory() || content.size() > WHOLE_BYTES as u64 {
         return send_slices(key, content, out);
     }
@@ -48,7 +52,7 @@ pub fn send_content(key: Header<'_>, content: &Content<'_>, out: &mut Output<'_>
 }
 
 /// From a string that fits one request.
-pub fn send_string(key: Header<'_>, value: &[u8], out: &mut Output<'_>) -> Result<(), String> {
+pub(super) fn send_string(key: Header<'_>, value: &[u8], out: &mut Output<'_>) -> Result<(), String> {
     match key.deadline_text() {
         None => out.send([b"SET", key.name, value]),
         Some(deadline) => out.send([b"SET", key.name, value, b"PXAT", deadline.as_bytes()]),
@@ -56,7 +60,7 @@ pub fn send_string(key: Header<'_>, value: &[u8], out: &mut Output<'_>) -> Resul
 }
 
 /// From what DUMP gives.
-pub fn send_payload(key: Header<'_>, payload: &[u8], out: &mut Output<'_>) -> Result<(), String> {
+pub(super) fn send_payload(key: Header<'_>, payload: &[u8], out: &mut Output<'_>) -> Result<(), String> {
     if payload.len() <= WHOLE_BYTES {
         return send_restore(key, payload, out);
     }
