@@ -136,6 +136,9 @@ def test_back_with_expiring_fields_and_large_values() -> None:
 def test_a_stalled_tool_writes_nothing_after_the_finish() -> None:
     source, targets = Slotcast(), [Redis(), Slotcast()]
     tools = [following(source, target) for target in targets]
+    # Just after a round, so that the tool's next step is to copy, not to look at the mark.
+    mark = targets[0].call("GET", MARK)
+    wait("a round ends", lambda: any(targets[0].call("GET", MARK) != mark for _ in range(10_000)))
     for tool in tools:
         tool.pause()
     source.call("SET", "key", "old")
