@@ -4,6 +4,7 @@ from typing import Any
 
 from harness import Side
 
+MARK = "slotcast:follow:mark"
 READS = {"string": ["GET"], "list": ["LRANGE", 0, -1], "set": ["SMEMBERS"], "hash": ["HGETALL"],
          "zset": ["ZRANGE", 0, -1, "WITHSCORES"], "stream": ["XRANGE", "-", "+"]}
 
@@ -16,7 +17,7 @@ def contents(side: Side, db: int = 0) -> dict[str, tuple[str, Any, int]]:
 
     found = {}
     for key in call("KEYS", "*") if db else {key for master in side.masters() for key in master.call("KEYS", "*")}:
-        if (kind := call("TYPE", key)) == "none":
+        if key == MARK or (kind := call("TYPE", key)) == "none":
             continue
         value = call(READS[kind][0], key, *READS[kind][1:])
         if kind in ("hash", "zset"):

@@ -1,13 +1,14 @@
 """`slotcast follow --by-scan`: in from a Redis without PSYNC, and back."""
 
-from contents import assert_same
-from harness import HOST, Process, Redis, RedisCluster, Sentinel, Side, Slotcast, SlotcastCluster, caught_up, follow, wait
-from resp import ReplyError
+import time
+
+from contents import MARK, assert_same
+from harness import HOST, PATIENCE_S, Process, Redis, RedisCluster, Sentinel, Side, Slotcast, SlotcastCluster, caught_up, follow, wait
+from resp import Connection, ReplyError
 from workload import Workload, library
 
 MANAGED = [word for name in ("PSYNC", "SYNC", "CONFIG") for word in ("--rename-command", name, "")]
 LATER = 4_000_000_000_000
-MARK = "slotcast:follow:mark"
 
 
 def scan(source: Side | str, target: Side, *flags: object) -> Process:
@@ -148,7 +149,7 @@ def test_a_stalled_tool_writes_nothing_after_the_finish() -> None:
         assert target.call("SET", "key", "new", "GET") == "old"
         tool.resume()
         tool.ends(0)
-        assert (target.call("GET", "key"), target.call("DBSIZE")) == ("new", 1)
+        assert (target.call("GET", "key"), set(target.call("KEYS", "*")) - {MARK}) == ("new", {"key"})
 
 
 def test_a_redis_that_loses_keys_stops_the_way_back() -> None:
@@ -159,6 +160,8 @@ def test_a_redis_that_loses_keys_stops_the_way_back() -> None:
     tool = following(source, target)
     scan(source, target, "--abort").ends(0, MARK)
     tool.ends(1, "aborted")
+    scan(source, target, "--overwrite").ends(1, "aborted earlier", MARK)
+    target.call("DEL", MARK)
     source.pipeline(["SET", n, "x" * 10_000, "EX", 1000] for n in range(600))
     target.call("CONFIG", "SET", "maxmemory", "4mb", "maxmemory-policy", "volatile-lru")
     scan(source, target, "--overwrite").ends(1, "maxmemory")
@@ -183,3 +186,103 @@ def test_a_source_that_restarts_empty_is_not_copied() -> None:
     tool.ends(1, "LOST ITS KEYS")
     scan(source, target, "--finish").ends(1, "has restarted")
     assert target.call("GET", "key") == "1"
+
+
+def refused(tool: Process, why: str) -> None:
+    wait("it ends or copies", lambda: not tool.is_running() or "following" in tool.output())
+    assert not tool.is_running(), tool.output()
+    tool.ends(1, why)
+
+
+def test_slip_of_running_the_way_back_again() -> None:
+    source, target = Slotcast(), Redis()
+    source.call("SET", "key", "old")
+    finish(source, target, following(source, target, "--overwrite"))
+    target.call("SET", "key", "new")
+    refused(scan(source, target, "--overwrite"), "finished earlier")
+    assert target.call("GET", "key") == "new"
+    target.call("DEL", MARK)
+    finish(source, target, following(source, target, "--overwrite"))
+
+
+def test_slip_of_resuming_from_another_source() -> None:
+    source, other, target = Slotcast(), Slotcast(), Redis()
+    source.call("SET", "key", "right")
+    other.call("SET", "key", "wrong")
+    following(source, target).kill()
+    refused(scan(other, target), f"another source, {HOST}:{source.port}")
+    assert target.call("GET", "key") == "right"
+    finish(source, target, following(f"localhost:{source.port}", target))
+
+
+def test_slip_of_swapping_the_sides() -> None:
+    empty, redis = Slotcast(), Redis()
+    redis.call("SET", "key", 1)
+    refused(scan(empty, redis, "--overwrite"), "the source is empty")
+    assert redis.call("KEYS", "*") == ["key"]
+
+
+def test_a_node_that_hides_its_log_and_restarts_empty_is_not_copied() -> None:
+    source, target = Slotcast("--user", "default", "on", "nopass", "~*", "+@all", "-xrange"), Redis()
+    source.call("SET", "key", 1)
+    tool = following(source, target)
+    source.restart()
+    wait("it ends or copies", lambda: not tool.is_running() or not target.call("EXISTS", "key"))
+    assert target.call("GET", "key") == "1"
+    tool.ends(1, "does not report", "LOST ITS KEYS")
+
+
+def test_writers_at_another_node_hold_up_the_finish() -> None:
+    source, target = SlotcastCluster(shards=1), Redis()
+    port = next(port for node, port in zip(source.nodes, source.standalone_ports) if node not in source.masters())
+    tool = following(source, target)
+    passing = ["EVAL", "redis.call('SET', KEYS[1], 1) redis.call('DEL', KEYS[1])", 1, "gone"]
+    with Connection(port, timeout=PATIENCE_S) as client:
+        for url, request in ((source.url, ["HINCRBY", "hash", "n", 1]), (f"{HOST}:{port}", passing)):
+            finishing = scan(url, target, "--finish")
+            while finishing.is_running():
+                client.call(*request)
+            finishing.ends(1, "still takes writes")
+    finish(source, target, tool)
+
+
+def test_a_burst_of_large_values_does_not_fill_the_source() -> None:
+    source, target = Redis("redis7", "--rdbcompression", "no"), Redis()
+    source.call("DEBUG", "POPULATE", 2000)
+    tool = following(source, target)
+    source.call("CONFIG", "SET", "maxmemory", "70mb", "maxmemory-policy", "allkeys-random")
+    source.call("EVAL", "for n = 1, 50 do redis.call('SET', n, string.rep('x', 1000000)) end", 0)
+    scan(source, target, "--finish").ends(0)
+    tool.ends(0)
+    assert (source.info()["evicted_keys"], target.call("EXISTS", *range(1, 51))) == ("0", 50)
+
+
+def test_a_late_renewal_brings_the_key_back() -> None:
+    source, target = Slotcast(), Redis()
+    source.call("SET", "lock", "held", "PXAT", LATER)
+    tool = following(source, target)
+    target.call("PEXPIRE", "lock", 0)  # As if the old deadline had passed there.
+    source.call("PEXPIREAT", "lock", LATER + 1)
+    assert "scanned" not in finish(source, target, tool)
+
+
+def test_an_eviction_just_before_the_last_round_is_noticed() -> None:
+    source, target = Redis(), Redis("redis7", "--maxmemory-policy", "volatile-random")
+    source.call("SET", "key", 1, "PXAT", LATER)
+    for _ in range(20):
+        target.call("FLUSHALL")
+        tool, finishing = following(source, target), scan(source, target, "--finish")
+        claim = target.call("GET", MARK).split()[:2]
+        # Mostly this is after the tool's confirming round and before the last one; otherwise it is tried again.
+        time.sleep(0.4)
+        finishing.pause()
+        tool.kill()
+        if len(claim) == 2 and target.call("GET", MARK).split()[:2] == claim:
+            break
+        finishing.kill()
+    target.call("CONFIG", "SET", "maxmemory", 1)
+    wait("the key is evicted", lambda: not target.call("EXISTS", "key"))
+    target.call("CONFIG", "SET", "maxmemory", 0)
+    finishing.resume()
+    finishing.process.wait(PATIENCE_S)
+    assert target.call("GET", "key") == "1" or finishing.ends(1, "maxmemory")

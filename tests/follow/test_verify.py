@@ -105,3 +105,13 @@ def test_the_lag_of_an_import_is_no_difference() -> None:
     verifying.ends(0, " 0 not compared", 'note: key "late": the delivery counts differ')
     source.call("EVAL", "redis.set_repl(redis.REPL_NONE) redis.call('SET', KEYS[1], 'unsent')", 1, "mark:3")
     follow(source, target, "--verify").ends(1, 'key "mark:3": the bytes differ', " 1 different")
+
+
+def test_expiring_fields_hide_no_difference() -> None:
+    source, target = Redis("redis8", "--hz", 100), Redis("redis8")
+    script = "for n = 1, 2000 do redis.call('HSETEX', KEYS[1], 'PXAT', ARGV[1] + 20 * n, 'FIELDS', 1, n, n) end"
+    now = int(source.call("TIME")[0]) * 1000
+    for side in (source, target):
+        side.pipeline(["EVAL", script, 1, key, now] for key in ("same", "other"))
+        side.call("HSET", "other", "lasting", side.port)
+    follow(source, target, "--verify").ends(1, 'different: key "other"', " 1 different")

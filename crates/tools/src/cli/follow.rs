@@ -185,6 +185,9 @@ impl Follow {
     fn without_import(&self, options: &by_scan::Options) -> Result<(), String> {
         let (target, print) = (self.target_nodes()?, |line: &str| say(line));
         let (source, users) = (|| self.source()?.nodes(), self.source_users()?);
+        if matches!(self.action, Action::Follow | Action::Check | Action::Finish) {
+            by_scan::admit_at_redis(&self.source()?, target.duplicate(), &print)?;
+        }
         match self.action {
             Action::Abort => by_scan::abort_at_redis(target, &print),
             Action::FinishWithoutSource => {
@@ -197,7 +200,7 @@ impl Follow {
             }
             Action::Check => by_scan::check(source()?, target, options, &print).map(|()| say(PASSED)),
             _ => {
-                by_scan::begin_at_redis(source()?, target.duplicate(), options, &print)?;
+                by_scan::begin_at_redis(&self.source()?, target.duplicate(), options, &print)?;
                 self.copy_users(users)?;
                 by_scan::follow(source()?, target).map(|()| say(ENDED))
             }

@@ -144,20 +144,31 @@ impl Nodes {
 
     /// Goes over to the standalone ports of a cluster's nodes, which alone have further databases; whether there are any.
     pub fn use_standalone_ports(&mut self) -> bool {
-        let ports = Vec::from_iter(self.seeds.iter().filter_map(|node| self.standalone_port(node)));
+        let ports =
+            Vec::from_iter(self.seeds.iter().filter_map(|node| self.other_port(node, "standalone-port")));
         let Some(first) = ports.first().cloned() else { return false };
         (self.entry, self.seeds, self.slots) = (first, ports, Vec::new());
         true
     }
 
-    fn standalone_port(&self, node: &Address) -> Option<Address> {
-        let name = if self.target.tls.is_some() { "tls-standalone-port" } else { "standalone-port" };
+    /// All nodes of a slotcast cluster that are up, also if it was named by a standalone port.
+    pub fn members(&self) -> Vec<Address> {
+        let entry =
+            if self.is_cluster() { Some(self.entry.clone()) } else { self.other_port(&self.entry, "port") };
+        let Some(entry) = entry else { return Vec::new() };
+        let cluster = Self { entry, ..self.duplicate() };
+        [cluster.others(), vec![cluster.entry]].concat()
+    }
+
+    /// The same node at the port that this directive sets.
+    fn other_port(&self, node: &Address, directive: &str) -> Option<Address> {
+        let name = format!("{}{directive}", if self.target.tls.is_some() { "tls-" } else { "" });
         let port =
-            setting(&self.command_at(node, &["CONFIG", "GET", name]).ok()?).filter(|port| *port != 0)?;
-        let standalone = Address { port, ..node.clone() };
+            setting(&self.command_at(node, &["CONFIG", "GET", &name]).ok()?).filter(|port| *port != 0)?;
+        let other = Address { port, ..node.clone() };
         // Where ports are mapped, that number may lead to another server.
         let run_id = |address| field(&self.command_at(address, &["INFO", "server"]).ok()?, "run_id");
-        (run_id(node)? == run_id(&standalone)?).then(|| standalone.clone())
+        (run_id(node)? == run_id(&other)?).then(|| other.clone())
     }
 
     /// Repeats an attempt while its failure may pass, and asks in between who serves what.

@@ -14,7 +14,7 @@ use crate::follow::by_scan::into_slotcast::SOURCE;
 use crate::follow::by_scan::sink::{Mark, Sink};
 use crate::follow::keys::changes::Names;
 use crate::follow::keys::feed::Feed;
-use crate::follow::keys::side::{Libraries, Name, Side, key_label};
+use crate::follow::keys::side::{Libraries, Losses, Name, Side, key_label};
 use crate::follow::keys::summary::{Summary, decode};
 use crate::follow::progress::{Progress, Unit};
 use crate::follow::target::{self, Phase};
@@ -107,10 +107,10 @@ impl<'a> Copier<'a> {
     }
 
     /// Spares the scan, as the last claim has completed a round since this feed began to listen. That holds only if the target
-    /// still has these masters.
-    pub fn inherit(&mut self, run_ids: &BTreeSet<String>) -> Result<(), Failure> {
+    /// has lost no keys since.
+    pub fn inherit(&mut self, losses: &Losses) -> Result<(), Failure> {
         self.ends.target.nodes.refresh().map_err(Failure::Passing)?;
-        if self.ends.target.run_ids()? == *run_ids {
+        if self.ends.target.losses()? == *losses {
             self.progress.phase = Phase::Following;
             self.scanned.clone_from(self.ends.source.databases());
         }
@@ -278,9 +278,13 @@ impl<'a> Copier<'a> {
     /// `found`: what the target has under these names, if that is known.
     fn copy(&mut self, database: u64, names: &[Name], found: &[Summary]) -> Result<(), Failure> {
         let Ends { source, sink, .. } = &mut *self.ends;
+        let mut absent = Vec::new();
         source.read(database, names, |at, dumped| {
             let name = &names[at];
-            let Some(dumped) = dumped else { return sink.remove(database, name) };
+            let Some(dumped) = dumped else {
+                absent.push(name);
+                return Ok(());
+            };
             let unfit = |why| {
                 let key = key_label(database, name);
                 Failure::Lasting(format!(
@@ -299,6 +303,9 @@ impl<'a> Copier<'a> {
                 }
                 _ => sink.put(database, name, &value.content(), dumped.deadline),
             }
-        })
+        })?;
+        // A read goes on at a source that has restarted empty, after a pause that makes this tick due, and fail.
+        self.tick()?;
+        absent.into_iter().try_for_each(|name| self.ends.sink.remove(database, name))
     }
 }

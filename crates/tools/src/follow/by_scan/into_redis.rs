@@ -1,4 +1,4 @@
-//! Writes into a Redis or a Valkey with ordinary commands. The mark is a key, which goes at the end.
+//! Writes into a Redis or a Valkey with ordinary commands. The mark is a key, which also names the source.
 //!
 //! A claim names its connections, replaces the mark, and closes all other connections of that name. It never opens another. So
 //! an earlier claim has either lost its connections, with whatever was on its way, or has failed at the mark.
@@ -16,18 +16,22 @@ use slotcast_wire::slot::slot_of;
 use crate::client::connection::Connection;
 use crate::client::failure::{Failure, first_error};
 use crate::client::nodes::Nodes;
-use crate::client::reply::{bytes, elements, field, number};
+use crate::client::reply::{bytes, elements, field, number, printable};
 use crate::client::target::Address;
 use crate::follow::by_scan::requests::{in_slices, restore_request};
 use crate::follow::by_scan::sink::{BATCH_BYTES, CLAIM_ATTEMPTS, Mark, Sink, Standing, displaced};
+use crate::follow::keys::feed::UNKNOWN_ORIGIN;
 use crate::follow::keys::side::{
     MARK_KEY, Name, Side, about, all_masters, connect, key_label, quoted, unserved,
 };
 use crate::follow::target::Progress;
 
 const CLIENT_NAME: &str = "slotcast-follow-writer";
-/// What replaces the mark of an import that was given up, so that no tool takes it for finished.
+/// These replace the mark and stay, so that a command which is merely run again does not overwrite a Redis that is in use.
 const ABORTED: &[u8] = b"aborted";
+const FINISHED: &[u8] = b"finished";
+/// What stands between the mark and the source's address.
+const FROM: &str = " from ";
 
 fn of_target(failure: Failure) -> Failure {
     match failure {
@@ -132,17 +136,8 @@ pub struct IntoRedis {
     dialect: Option<Dialect>,
     writers: BTreeMap<Address, Writer>,
     mark: Mark,
-    /// The [`keeper`] when the mark was last seen.
-    keeper: Option<Keeper>,
-}
-
-type Keeper = [Option<String>; 5];
-
-/// What changes if a server loses a key that nobody has deleted. A mark that goes otherwise was removed by `--finish`.
-fn keeper(node: &mut Connection) -> Result<Keeper, Failure> {
-    let report = node.attempt(&["INFO", "server", "stats", "commandstats"])?;
-    Ok(["run_id", "evicted_keys", "cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"]
-        .map(|name| field(&report, name)))
+    /// As it was named when the import began.
+    source: String,
 }
 
 /// The major and minor version in a field of INFO.
@@ -160,16 +155,47 @@ impl IntoRedis {
             None => (version(&target.server, "redis_version") >= Some((7, 4))).then_some(Dialect::Redis),
         };
         let nodes = target.nodes.duplicate();
-        Self { nodes, dialect, writers: BTreeMap::new(), mark: Mark::default(), keeper: None }
+        Self { nodes, dialect, writers: BTreeMap::new(), mark: Mark::default(), source: String::new() }
     }
 
-    /// Opens an import, unless one is open.
-    pub fn begin(&mut self) -> Result<(), Failure> {
-        if self.standing()? != Standing::Absent {
+    fn read_mark(&mut self) -> Result<Vec<u8>, Failure> {
+        let reply = self.nodes.at_slot(0, slot_of(MARK_KEY), |node| node.attempt(&[b"GET", MARK_KEY]));
+        Ok(bytes(&reply.map_err(of_target)?).to_vec())
+    }
+
+    fn write_mark(&mut self, claim: Option<u64>) -> Result<(), Failure> {
+        let text = [&self.mark.encode(), FROM.as_bytes(), self.source.as_bytes()].concat();
+        self.change_mark(claim, &[b"SET", MARK_KEY, &text])
+    }
+
+    /// Refuses if its import is closed, or is from a source that has neither one of these addresses nor this origin.
+    pub fn admit(&mut self, aliases: &[String], origin: u64) -> Result<(), Failure> {
+        if let closed @ (ABORTED | FINISHED) = &self.read_mark()?[..] {
+            return Err(Failure::Lasting(format!(
+                "the target has no open import: one was {} earlier, and clients may have written there since. To begin \
+                 another, delete its key {} first",
+                printable(closed),
+                quoted(MARK_KEY)
+            )));
+        }
+        let Standing::Open(mark) = self.standing()? else { return Ok(()) };
+        if aliases.contains(&self.source) || origin != UNKNOWN_ORIGIN && origin == mark.origin {
             return Ok(());
         }
+        Err(Failure::Lasting(format!(
+            "the target is importing from another source, {}; name that one, or give its import up with --abort",
+            printable(self.source.as_bytes())
+        )))
+    }
+
+    /// Opens an import from the source with this address, unless the target has or had one.
+    pub fn begin(&mut self, source: &str) -> Result<(), Failure> {
+        if !self.read_mark()?.is_empty() {
+            return Ok(());
+        }
+        self.source = source.into();
         self.open_writers().map_err(of_target)?;
-        self.change_mark(None, &[b"SET", MARK_KEY, &Mark::default().encode()])
+        self.write_mark(None)
     }
 
     /// Gives the import up. Returns what has become of the keys, in words.
@@ -181,7 +207,7 @@ impl IntoRedis {
         self.change_mark(Some(mark.claim), &[b"SET", MARK_KEY, ABORTED])?;
         self.each_writer(Writer::close_others)?;
         Ok(format!(
-            "aborted: nothing more is copied. The target keeps its keys as they are now, and {}, which you may delete",
+            "aborted: nothing more is copied. The target keeps its keys as they are now, and {}, which keeps another import out until you delete it",
             quoted(MARK_KEY)
         ))
     }
@@ -236,15 +262,13 @@ impl IntoRedis {
 
 impl Sink for IntoRedis {
     fn standing(&mut self) -> Result<Standing, Failure> {
-        let look =
-            |node: &mut Connection| Ok((keeper(node)?, node.attempt(&[b"GET", MARK_KEY])?, keeper(node)?));
-        let (before, text, after) = self.nodes.at_slot(0, slot_of(MARK_KEY), look).map_err(of_target)?;
-        Ok(match Mark::decode(bytes(&text)) {
+        let text = self.read_mark()?;
+        Ok(match Mark::decode(&text) {
             Some(mark) => {
-                self.keeper = Some(before);
+                self.source = String::from_utf8_lossy(&text).split_once(FROM).unwrap_or_default().1.into();
                 Standing::Open(mark)
             }
-            None if text == OwnedFrame::Null && self.keeper == Some(after) => Standing::Ended,
+            None if text == FINISHED => Standing::Ended,
             None => Standing::Absent,
         })
     }
@@ -252,7 +276,7 @@ impl Sink for IntoRedis {
     fn claim(&mut self, from: u64, mark: Mark) -> Result<(), Failure> {
         self.mark = mark;
         self.open_writers().map_err(of_target)?;
-        self.change_mark(Some(from), &[b"SET", MARK_KEY, &mark.encode()])?;
+        self.write_mark(Some(from))?;
         self.each_writer(Writer::close_others)
     }
 
@@ -307,13 +331,13 @@ impl Sink for IntoRedis {
             return Err(Failure::Passing("the target has a new master".into()));
         }
         self.mark = Mark { rounds, keys: progress.total, sequence: self.mark.sequence + 1, ..self.mark };
-        self.change_mark(Some(self.mark.claim), &[b"SET", MARK_KEY, &self.mark.encode()])
+        self.write_mark(Some(self.mark.claim))
     }
 
     fn end(&mut self) -> Result<(), Failure> {
         match self.standing()? {
             Standing::Ended => Ok(()),
-            _ => self.change_mark(Some(self.mark.claim), &[b"DEL", MARK_KEY]),
+            _ => self.change_mark(Some(self.mark.claim), &[b"SET", MARK_KEY, FINISHED]),
         }
     }
 }

@@ -19,17 +19,19 @@ use crate::follow::by_scan::copier::{Copier, Ends};
 use crate::follow::by_scan::into_redis::{IntoRedis, version};
 use crate::follow::by_scan::into_slotcast::{IntoSlotcast, SOURCE};
 use crate::follow::by_scan::sink::{Mark, Sink, Standing, await_round};
-use crate::follow::keys::feed::{Feed, write_calls};
+use crate::follow::keys::feed::Feed;
 use crate::follow::keys::retries::{Retries, repeating};
 use crate::follow::keys::side::{MARK_KEY, PAGE, Side};
+use crate::follow::keys::writes::Writes;
 use crate::follow::progress::Progress;
+use crate::follow::source::Source;
 use crate::follow::target::Importer;
 
 /// A round is followed by a pause as long as itself, within these bounds, so that a large and busy key does not occupy the source.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
-/// `--finish` watches the source for writes at least so long.
-const QUIET: Duration = Duration::from_millis(500);
+/// `--finish` watches the source for writes at least so long, to notice a writer that comes once a second.
+const QUIET: Duration = Duration::from_secs(2);
 /// `--finish` scans by itself if the mark has not changed for so long.
 const FINISH_SILENCE: Duration = Duration::from_secs(3);
 /// A tool that was displaced claims the mark again if it has not changed for so long.
@@ -77,12 +79,20 @@ fn check_ends(ends: &mut Ends, options: &Options, say: &dyn Fn(&str)) -> Result<
             format!("{why}; --by-scan needs SCAN, EXISTS, DUMP, PEXPIRETIME, FUNCTION DUMP and all keys")
         })?;
     }
-    ends.source.count_keys()?;
+    let keys = ends.source.count_keys()?;
     ends.check_databases()?;
     if !ends.target.is_slotcast() {
         check_redis(&mut ends.target)?;
-        if !options.overwrite && ends.sink.standing()? == Standing::Absent {
-            check_empty(&mut ends.target)?;
+        if ends.sink.standing()? == Standing::Absent {
+            if !options.overwrite {
+                check_empty(&mut ends.target)?;
+            } else if keys == 0 && ends.target.count_keys()? > 0 {
+                return Err(
+                    "the source is empty, so --overwrite would only remove the target's keys. The order is \
+                            `follow SOURCE URL`; if it is right, run FLUSHALL at the target first"
+                        .into(),
+                );
+            }
         }
     }
     if let Some(why) = repeating(say, || Feed::listen(&mut ends.source))?.refusal() {
@@ -122,19 +132,25 @@ fn check_empty(target: &mut Side) -> Result<(), String> {
     ))
 }
 
+/// Refuses a Redis whose import is closed, or is from another source.
+pub fn admit_at_redis(source: &Source, target: Nodes, say: &dyn Fn(&str)) -> Result<(), String> {
+    let (mut side, target) = Side::pair(source.nodes()?, target)?;
+    repeating(say, || IntoRedis::new(&target).admit(&source.aliases(), Feed::listen(&mut side)?.origin))
+}
+
 /// Checks, and opens an import at a target that has no IMPORT command, unless one is open.
 pub fn begin_at_redis(
-    source: Nodes,
+    source: &Source,
     target: Nodes,
     options: &Options,
     say: &dyn Fn(&str),
 ) -> Result<(), String> {
-    let mut ends = connect(source, target)?;
-    // Asked before the checks, so that an import which is finished meanwhile is not begun again.
+    let mut ends = connect(source.nodes()?, target)?;
     let is_new = ends.sink.standing()? == Standing::Absent;
     check_ends(&mut ends, options, say)?;
     if is_new {
-        repeating(say, || IntoRedis::new(&ends.target).begin())?;
+        let named = source.aliases().into_iter().next().unwrap_or_default();
+        repeating(say, || IntoRedis::new(&ends.target).begin(&named))?;
     }
     let verb = if is_new { "beginning" } else { "resuming" };
     say(&format!("{verb} the import; nobody else may write to the target until --finish"));
@@ -150,7 +166,7 @@ pub fn follow(source: Nodes, target: Nodes) -> Result<(), String> {
     loop {
         let mark = match ends.sink.standing()? {
             Standing::Open(mark) => mark,
-            Standing::Absent => return Err("the import was aborted, or the target has lost it".into()),
+            Standing::Absent => return Err("the import was aborted, or the target has lost it by a restart, a flush or an eviction (see its maxmemory)".into()),
             Standing::Ended => return Ok(()),
         };
         if mark.claim != 0 && replaceable.is_some_and(|claims| !claims.contains(&mark.claim)) {
@@ -210,17 +226,17 @@ pub fn finish(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<(), St
 
 fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
     let mut feed = Feed::listen(&mut ends.source)?;
-    let (calls, run_ids) = (write_calls(&mut ends.source)?, ends.target.run_ids()?);
+    let (mut writes, losses) = (Writes::watch(&mut ends.source)?, ends.target.losses()?);
     ends.source.count_keys()?;
     let watched = Instant::now();
     let completed = match feed.refusal() {
         None => await_round(&mut *ends.sink, feed.origin, FINISH_SILENCE, || {
-            check_quiet(&mut feed, &mut ends.source, calls)
+            check_quiet(&mut feed, &mut ends.source, &mut writes)
         })?,
         Some(_) => None,
     };
     std::thread::sleep(QUIET.saturating_sub(watched.elapsed()));
-    check_quiet(&mut feed, &mut ends.source, calls)?;
+    check_quiet(&mut feed, &mut ends.source, &mut writes)?;
     let Standing::Open(mark) = ends.sink.standing()? else {
         return Err(Failure::Passing("the import was closed meanwhile".into()));
     };
@@ -232,23 +248,23 @@ fn last_round(ends: &mut Ends, say: &dyn Fn(&str)) -> Result<(), Failure> {
     let display = Progress::new(1);
     let mut copier = Copier::claim(ends, feed, mark, new_claim(), &display)?;
     match completed {
-        Some(completed) if completed.claim == mark.claim => copier.inherit(&run_ids)?,
+        Some(completed) if completed.claim == mark.claim => copier.inherit(&losses)?,
         _ => say("no running import has confirmed the target, so both sides are scanned"),
     }
     copier.round()?;
     let mut feed = copier.feed;
-    check_quiet(&mut feed, &mut ends.source, calls)
+    check_quiet(&mut feed, &mut ends.source, &mut writes)
 }
 
 /// Expiry changes keys without a write, and a pop from an empty list is a write that changes none. So it takes both to refuse.
-fn check_quiet(feed: &mut Feed, source: &mut Side, calls: u64) -> Result<(), Failure> {
+fn check_quiet(feed: &mut Feed, source: &mut Side, writes: &mut Writes) -> Result<(), Failure> {
     feed.poll(source)?;
     let may_have_changed = feed.changes.reports > 0 || feed.changes.groups || feed.refusal().is_some();
-    // A slotcast node counts only its own clients' writes. But a key that has changed and exists has not just expired, unless it
+    // The slotcast node that counts a write may be out of reach. But a key that has changed and exists has not just expired, unless it
     // is a hash, whose fields may have.
     let is_written = source.is_slotcast()
         && source.types(&feed.changes.names.sample(PAGE))?.iter().any(|kind| kind != "hash");
-    if is_written || may_have_changed && write_calls(source)? != calls {
+    if is_written || may_have_changed && writes.have_come(source)? {
         return Err(Failure::Lasting(
             "the source still takes writes, which would be lost. Stop its writers and consumers, and run --finish again".into(),
         ));

@@ -17,6 +17,7 @@ use crate::follow::keys::feed::Feed;
 use crate::follow::keys::retries::repeating;
 use crate::follow::keys::side::{Libraries, Name, Side, key_label, quoted};
 use crate::follow::keys::summary::Summary;
+use crate::follow::keys::writes::Writes;
 use crate::import::progress;
 
 /// The scan pauses for a closer look when there are so many suspects, or bytes in their names.
@@ -26,6 +27,8 @@ const MAX_SUSPECT_BYTES: usize = 8 << 20;
 const LOOKS: usize = 6;
 /// Looks in a row that must find a suspect as the one before did. Without a feed it takes all.
 const STEADY_LOOKS: usize = 1;
+/// Keys that change only by expiry are compared in what lasts so much longer.
+const HORIZON_MS: u64 = 60_000;
 
 /// Prints what differs, and returns whether nothing does.
 pub fn verify(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<bool, String> {
@@ -146,6 +149,7 @@ impl Comparison<'_> {
         }
         let mut records = Vec::from_iter(names.iter().map(|_| Record::default()));
         let mut feed = Feed::listen(self.source)?;
+        let mut writes = Writes::watch(self.source)?;
         let needed = if feed.refusal().is_some() { LOOKS - 1 } else { STEADY_LOOKS };
         for _ in 0..LOOKS {
             self.source.count_keys()?;
@@ -170,12 +174,27 @@ impl Comparison<'_> {
                 records.push(record);
             }
             if names.is_empty() {
-                break;
+                return Ok(());
             }
         }
-        names.iter().for_each(|name| {
-            self.report.changing.add(format!("{}: it keeps changing", key_label(database, name)))
-        });
+        // Without writes, it is expiry that keeps them changing, and a later run would fare no better.
+        let until = self.source.now().max(self.target.now()) + HORIZON_MS;
+        let expected = Summary::read_lasting(self.source, database, &names, until)?;
+        let found = Summary::read_lasting(self.target, database, &names, until)?;
+        let is_final = self.source.now().max(self.target.now()) < until
+            && feed.refusal().is_none()
+            && !writes.have_come(self.source)?;
+        for (name, (expected, found)) in names.iter().zip(expected.iter().zip(&found)) {
+            let key = key_label(database, name);
+            match expected.difference(found, matches!(self.import, Import::Psync(_))) {
+                _ if !is_final => self.report.changing.add(format!("{key}: it keeps changing")),
+                Some(how) => self.report.different.add(format!("{key}: {how}")),
+                None => self
+                    .report
+                    .changing
+                    .add(format!("{key}: what expires within a minute; the rest is equal")),
+            }
+        }
         Ok(())
     }
 

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use slotcast_command::table;
 use slotcast_keyspace::rdb::checksum::checksum;
 
 use crate::client::failure::Failure;
@@ -10,7 +9,7 @@ use crate::client::target::Address;
 use crate::follow::keys::changes::Changes;
 use crate::follow::keys::invalidation_log::Cursor;
 use crate::follow::keys::side::{Side, about, all_masters};
-use crate::follow::keys::tracking::{Tracking, calls};
+use crate::follow::keys::tracking::Tracking;
 
 /// How often a Redis is asked for its masters. One that was deposed may live on, and report nothing.
 const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,15 +102,8 @@ impl Feed {
 
 fn origin_of_masters(source: &mut Side) -> Result<u64, Failure> {
     // The history of a slotcast cluster does not depend on who leads it.
-    if source.is_slotcast() {
+    if source.is_slotcast() && source.nodes.is_cluster() {
         return Ok(UNKNOWN_ORIGIN);
     }
     Ok(checksum(String::from_iter(source.run_ids()?).as_bytes()))
-}
-
-/// How many write commands its masters have executed, in scripts too. Expiry and refused writes do not count.
-pub fn write_calls(source: &mut Side) -> Result<u64, Failure> {
-    let is_write = |name: &str| table::find(name.as_bytes()).is_some_and(|command| command.is_write());
-    let reports = source.ask_masters(0, &["INFO", "commandstats"])?;
-    Ok(reports.iter().map(|report| calls(report, is_write)).fold(0, u64::wrapping_add))
 }

@@ -9,3 +9,4 @@ pub mod retries;
 pub mod side;
 pub mod summary;
 mod tracking;
+pub mod writes;

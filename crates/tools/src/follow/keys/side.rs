@@ -22,7 +22,7 @@ pub const MARK_KEY: &[u8] = b"slotcast:follow:mark";
 pub const PAGE: usize = 1000;
 /// A pipeline ends with the request that gives it so many bytes. It must fit the sockets' buffers, as no reply is read meanwhile.
 const REQUEST_BYTES: usize = 32 << 10;
-/// Replies wait in the server's memory, so a pipeline is sized for so many bytes of values like the last ones.
+/// Replies wait in the server's memory, where they can cause evictions, so a pipeline is sized for so many bytes of values.
 const REPLY_BYTES: usize = 4 << 20;
 /// Keys in the first pipeline, when no sizes are known.
 const FIRST_WINDOW: usize = 16;
@@ -33,6 +33,8 @@ const SHOWN_BYTES: usize = 200;
 pub type Name = Vec<u8>;
 /// The texts of function libraries, by name.
 pub type Libraries = BTreeMap<Name, Vec<u8>>;
+/// Each master's process and count of evictions.
+pub type Losses = BTreeSet<[Option<String>; 2]>;
 
 /// A key that exists.
 pub struct Dumped<'a> {
@@ -111,6 +113,8 @@ pub struct Side {
     databases: BTreeSet<u64>,
     /// Keys in the next pipeline.
     window: usize,
+    /// It has not refused MEMORY USAGE.
+    tells_sizes: bool,
 }
 
 impl Side {
@@ -138,6 +142,7 @@ impl Side {
             clock,
             databases: BTreeSet::from([0]),
             window: FIRST_WINDOW,
+            tells_sizes: true,
         };
         side.find_other_databases();
         Ok(side)
@@ -182,6 +187,17 @@ impl Side {
             .iter()
             .filter_map(|report| field(report, "run_id"))
             .collect())
+    }
+
+    /// What changes when a master may have lost keys that nobody has deleted.
+    pub fn losses(&mut self) -> Result<Losses, Failure> {
+        let reports = self.ask_masters(0, &["INFO", "server", "stats"])?;
+        Ok(reports.iter().map(|report| ["run_id", "evicted_keys"].map(|name| field(report, name))).collect())
+    }
+
+    /// Its time.
+    pub fn now(&self) -> Millis {
+        self.clock.0 + self.clock.1.elapsed().as_millis() as Millis
     }
 
     /// Counts its keys, and learns which databases are in use.
@@ -288,6 +304,25 @@ impl Side {
         })
     }
 
+    /// The memory of each key, or 0 if that is unknown. Redis executes a whole pipeline however few replies are read, and the
+    /// last values say nothing of a burst of large ones.
+    fn sizes(&mut self, database: u64, names: &[Name]) -> Result<Vec<usize>, Failure> {
+        let mut sizes = vec![0; names.len()];
+        if names.len() > 1 && self.tells_sizes && !self.is_slotcast() {
+            let asked = self.ask_each(database, names, &["MEMORY USAGE"], &mut |at, replies| {
+                if let [OwnedFrame::Integer(size @ 0..)] = replies {
+                    sizes[at] = *size as usize;
+                }
+                Ok(())
+            });
+            match asked {
+                Err(Failure::Lasting(_)) => self.tells_sizes = false,
+                asked => asked?,
+            }
+        }
+        Ok(sizes)
+    }
+
     fn ask_each(
         &mut self,
         database: u64,
@@ -298,12 +333,13 @@ impl Side {
         if !self.databases.contains(&database) {
             return (0..names.len()).try_for_each(|at| take(at, &[]));
         }
-        let is_done = vec![false; names.len()];
+        let (is_done, reads_values) = (vec![false; names.len()], commands.contains(&"DUMP"));
+        let sizes = if reads_values { self.sizes(database, names)? } else { vec![0; names.len()] };
         let mut reads =
-            Reads { database, names, commands, take, is_done, window: self.window, refusal: None };
+            Reads { database, names, commands, take, is_done, sizes, window: self.window, refusal: None };
         let outcome = self.serving(database).retrying(|nodes| reads.attempt(nodes));
         // Other replies say nothing of the values' sizes.
-        if commands.contains(&"DUMP") {
+        if reads_values {
             self.window = reads.window;
         }
         reads.refusal.map_or(outcome.map_err(|why| about(self.role, why)), Err)
@@ -326,6 +362,7 @@ struct Reads<'a> {
     commands: &'a [&'a str],
     take: Take<'a>,
     is_done: Vec<bool>,
+    sizes: Vec<usize>,
     window: usize,
     /// A failure of `take`. It is not this side's, so it is not retried here.
     refusal: Option<Failure>,
@@ -351,10 +388,13 @@ impl Reads<'_> {
     fn pipeline(&mut self, node: &mut Connection, keys: &[usize]) -> Result<usize, Failure> {
         node.select(self.database)?;
         let (mut requests, mut count, mut received) = (Vec::new(), 0, 1);
-        while count < keys.len().min(self.window) && requests.len() < REQUEST_BYTES {
+        let mut room = REPLY_BYTES;
+        while count < keys.len().min(self.window) && requests.len() < REQUEST_BYTES && room > 0 {
             for command in self.commands {
-                encode([command.as_bytes(), &self.names[keys[count]]].iter(), &mut requests);
+                let words = command.split(' ').map(str::as_bytes).chain([&self.names[keys[count]][..]]);
+                encode(Vec::from_iter(words).iter(), &mut requests);
             }
+            room = room.saturating_sub(self.sizes[keys[count]]);
             count += 1;
         }
         node.send(&requests).map_err(Failure::Passing)?;

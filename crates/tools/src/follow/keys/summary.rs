@@ -203,13 +203,30 @@ impl Summary {
     /// Of a decoded value.
     pub fn of(content: &Content<'_>, dumped: &Dumped<'_>) -> Result<Self, Failure> {
         let aspects = aspects(content, dumped.now)?;
+        // A large hash whose fields have all expired.
+        if content.last.type_name() == "hash" && aspects.iter().all(|aspect| aspect.count == 0) {
+            return Ok(Self::Absent);
+        }
         Ok(Self::Present(Digests { kind: content.last.type_name(), deadline: dumped.deadline, aspects }))
     }
 
     /// One for each of these keys, in their order.
     pub fn read(side: &mut Side, database: u64, names: &[Name]) -> Result<Vec<Self>, Failure> {
+        Self::read_lasting(side, database, names, 0)
+    }
+
+    /// The same without the keys and fields that expire by `until`.
+    pub fn read_lasting(
+        side: &mut Side,
+        database: u64,
+        names: &[Name],
+        until: Millis,
+    ) -> Result<Vec<Self>, Failure> {
         let mut summaries = Vec::from_iter(names.iter().map(|_| Self::Absent));
         side.read(database, names, |at, dumped| {
+            let dumped = dumped
+                .filter(|dumped| dumped.deadline.is_none_or(|deadline| deadline > until))
+                .map(|dumped| Dumped { now: dumped.now.max(until), ..dumped });
             summaries[at] = match dumped.map(|dumped| (decode(&dumped), dumped)) {
                 Some((Ok(Some(value)), dumped)) => Self::of(&value.content(), &dumped)?,
                 Some((Err(why), _)) => Self::Unreadable(why),
