@@ -156,7 +156,8 @@ def test_one_shard_takes_any_keys_and_databases() -> None:
         tool = following(source, target)
         send(source, "MSET a 1 w1 3 w2 1 w3 2; RENAME a b; COPY b c DB 2; COPY b c DB 3; PEXPIRE b 1000000; MOVE b 1")
         send(source, "MOVE list 0; SWAPDB 1 2; SET late 1", db=1)
-        send(source, "SORT list BY w* GET w* GET # STORE sorted")
+        send(source, "SORT list BY w* GET w* GET # STORE sorted; SORT list BY w* ALPHA STORE lettered")
+        tool.wait_for("warning: SORT list")
         send(source, "FLUSHDB", db=3)
         caught_up(source, target, tool)
         for db in range(4):
@@ -182,6 +183,7 @@ def test_masters_flush_their_own_slots_and_share_functions() -> None:
         caught_up(source, target, tool)
         assert_same_details(source, target)
         assert_libraries(target, library("early", 1), library("kept", 2))
+        assert "warning: FUNCTION FLUSH" in tool.output()
     third.call("SET", "a", 1, db=1)
     send(first, "SET b 1; FLUSHDB", db=1)
     third.call("FLUSHDB")

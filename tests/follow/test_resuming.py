@@ -3,8 +3,10 @@
 import contextlib
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 
 from contents import assert_same, contents
+from details import dump
 from gate import Batch, Gate, no_batch
 from harness import HOST, Process, Redis, RedisCluster, Server, Side, Slotcast, SlotcastCluster, caught_up, follow, new_port, wait
 
@@ -146,6 +148,28 @@ def test_a_kill_within_a_large_command_or_transaction() -> None:
     assert full_syncs(source) == 1
 
 
+def test_a_large_restore_takes_little_memory_and_outlasts_a_kill() -> None:
+    source, other, target = Redis(), Redis(), Slotcast()
+    gate = Gate(target.port)
+    # 120 MB, which its payload has packed.
+    other.call("EVAL", "for n = 1, 2400 do redis.call('HSET', 'h', 'item' .. n, string.rep('x', 50000)) end", 0)
+    gate.holds = lambda batch: b"HSET" in batch.requests and sum(len(passed.requests) for passed in gate.passed) > 6_000_000
+    tool = following(source, gate.url)
+    source.call("RESTORE", "h", 0, dump(other, "DUMP", "h"))
+    tool.wait_until("a slice is held", lambda: gate.held)
+    peak_kb = int(Path(f"/proc/{tool.process.pid}/status").read_text().split("VmHWM:")[1].split()[0])
+    assert peak_kb < 115_000, f"{peak_kb} KB"
+    tool.kill()
+    assert target.call("EXISTS", "h") == 0
+    gate.held, gate.holds = [], lambda batch: bool(batch.requests)
+    tool.launch()
+    tool.wait_until("it has resumed", lambda: gate.held)
+    tool.kill()
+    assert b"DEL" in gate.held[0].requests, "another run may cut the value elsewhere, so it must begin anew"
+    caught_up(source, target, follow(source, target))
+    assert (target.call("HLEN", "h"), target.call("DBSIZE"), full_syncs(source)) == (2400, source.call("DBSIZE"), 1)
+
+
 def test_a_second_tool_stands_by_and_takes_over() -> None:
     source, target = Redis(), Slotcast()
     with counting(source):
@@ -232,6 +256,75 @@ def test_a_source_that_freezes_outruns_its_backlog_and_restarts_empty() -> None:
     source.restart()
     tool.ends(1, "THE SOURCE HAS LOST ITS KEYS", "--source-lost")
     assert contents(target) == before
+
+
+def spool(master: Server, key: str) -> None:
+    """Writes 60 elements, more than an outbox holds, and waits until the master has sent them."""
+
+    def sent() -> int:
+        return int(master.info("stats")["total_net_repl_output_bytes"])
+
+    before = sent()
+    master.pipeline(["RPUSH", key, "x" * 200_000] for _ in range(60))
+    # More than its socket holds, whose bytes die with it.
+    master.pipeline(["SET", f"{{{key}}}filler", "x" * 200_000] for _ in range(60))
+    wait("they are sent", lambda: sent() > before + 24_000_000)
+
+
+def test_a_source_that_restarts_from_an_old_file_leaves_its_spool_and_keys() -> None:
+    source, target = Redis(), Slotcast()
+    tool = following(source, target)
+    source.call("SET", "old", 1)
+    wait("it saves", lambda: source.call("SAVE"))
+    assert_exact(source, target, tool)
+    wait("the target knows the count of keys", lambda: target.call("IMPORT", "STATUS", 0)[-1][0][4] == source.call("DBSIZE"))
+    target.pause()
+    spool(source, "l")
+    source.restart()
+    wait("the tool is back", lambda: "cmd=info" in source.call("CLIENT", "LIST"))
+    target.resume()
+    wait("the tool decides", lambda: not tool.is_running() or RESYNC in tool.output())
+    assert RESYNC not in tool.output()
+    tool.ends(1, "THE SOURCE HAS LOST ITS KEYS")
+    assert target.call("LLEN", "l") == 60
+    follow(source, target, "--finish", "--source-lost").ends(0)
+
+
+def test_a_source_that_restarts_empty_just_before_a_new_copy() -> None:
+    source, target = Redis("redis7", "--repl-backlog-size", "16kb"), Slotcast()
+    count(source)
+    following(source, target).kill()
+    before, gate = contents(target), Gate(target.port)
+    source.pipeline(["APPEND", "long", "x" * 1000] for _ in range(200))
+
+    def restart(_: Batch) -> bool:
+        gate.holds = no_batch
+        source.restart()
+        return False
+
+    gate.holds = restart
+    tool = follow(source, gate.url)
+    wait("the tool decides", lambda: not tool.is_running() or "following: lag" in tool.output())
+    assert contents(target) == before
+    tool.ends(1, "THE SOURCE HAS LOST ITS KEYS")
+
+
+def test_one_master_that_stops_the_tool_leaves_a_dead_one_its_spool() -> None:
+    source, target = RedisCluster(), Slotcast()
+    gate, is_open = Gate(target.port), threading.Event()
+    tool = following(source, gate.url)
+    dead, _, other = source.masters()
+    gate.holds = lambda batch: b"RPUSH" in batch.requests and not is_open.wait()
+    other.call("CONFIG", "SET", "cluster-require-full-coverage", "no")
+    other.call("SET", "a", 1)
+    spool(dead, "b")
+    dead.kill()
+    tool.wait_for("waiting: ")
+    other.call("RESTORE-ASKING", "{a}moved", 0, dump(other, "DUMP", "a"))
+    wait("the tool leaves the other master", lambda: other.info("replication")["connected_slaves"] == "0")
+    is_open.set()
+    tool.ends(1, "resharding")
+    assert target.call("LLEN", "b") == 60
 
 
 def test_a_cluster_replaces_a_frozen_master_and_is_resharded() -> None:

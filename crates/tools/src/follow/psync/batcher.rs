@@ -5,8 +5,8 @@ use slotcast_wire::number::parse_i64;
 
 use crate::follow::psync::outbox::{Chunk, Outbox};
 use crate::follow::psync::position::Point;
-use crate::follow::rewrite::Rewriter;
 use crate::follow::rewrite::requests::Requests;
+use crate::follow::rewrite::{Rewriter, label};
 
 /// Bytes for all shards together that are collected before the outbox gets them.
 const CHUNK_BYTES: usize = 240 << 10;
@@ -75,6 +75,10 @@ pub struct Batcher<'a> {
     is_in_transaction: bool,
     /// Whether `at` has changed since the last flush.
     has_moved: bool,
+    /// Those that were met. Each is reported once.
+    caveats: Vec<&'static str>,
+    /// For the caller to take and show.
+    pub warnings: Vec<String>,
 }
 
 impl<'a> Batcher<'a> {
@@ -82,7 +86,16 @@ impl<'a> Batcher<'a> {
     pub fn new(pending: Pending<'a>, rewriter: &'a Rewriter, starts: Vec<Point>) -> Option<Self> {
         let lowest = starts.iter().min_by_key(|point| point.rank())?;
         let at = Point::new(lowest.id.clone(), lowest.offset, lowest.database);
-        Some(Self { pending, rewriter, starts, at, is_in_transaction: false, has_moved: true })
+        Some(Self {
+            pending,
+            rewriter,
+            starts,
+            at,
+            is_in_transaction: false,
+            has_moved: true,
+            caveats: Vec::new(),
+            warnings: Vec::new(),
+        })
     }
 
     /// Goes on under the id of a master whose history has all points so far. Shards must learn it before the next failover.
@@ -108,6 +121,10 @@ impl<'a> Batcher<'a> {
             self.is_in_transaction = is("MULTI");
         } else if !is("REPLCONF") {
             self.rewrite(args, length)?;
+            if let Some(caveat) = self.rewriter.caveat(args).filter(|caveat| !self.caveats.contains(caveat)) {
+                self.caveats.push(caveat);
+                self.warnings.push(format!("warning: {}: {caveat}. Check with --verify", label(args, 1)));
+            }
         }
         self.advance(length);
         if self.pending.is_full() { self.flush() } else { Ok(()) }
@@ -116,13 +133,15 @@ impl<'a> Batcher<'a> {
     fn rewrite(&mut self, args: Args<'_>, length: usize) -> Result<(), String> {
         let Self { pending, rewriter, starts, at, .. } = self;
         let mut slices = 0;
+        // Its slices may differ from an earlier run's, and the first of them discards those.
+        let begins_anew = args.name().eq_ignore_ascii_case(b"RESTORE");
         rewriter.command(at.database, args, &mut |shard, database, encoded| {
             // Only what fits into no batch is cut within a transaction or a command.
             if pending.bytes >= pending.outbox.budget || (length > WHOLE_COMMAND_BYTES && pending.is_full()) {
                 pending
                     .flush_at(&Point { slices, reach: at.offset + length as u64, ..at.clone() }, starts)?;
             }
-            if (at.offset, slices) >= starts[shard].rank() {
+            if (at.offset, if begins_anew { u64::MAX } else { slices }) >= starts[shard].rank() {
                 pending.push(shard, database, encoded);
             }
             slices += 1;

@@ -98,9 +98,11 @@ impl Follower<'_> {
             Plan::Copy(Cause::First) if self.has_written => Plan::Copy(Cause::TargetLost),
             plan => plan,
         };
-        if would_lose_keys(&plan, survey.keys_before, survey.keys) {
+        if let Plan::Copy(cause) = plan
+            && would_lose_keys(cause, survey.keys_before, survey.keys)
+        {
             return Err(End::Failed(format!(
-                "THE SOURCE HAS LOST ITS KEYS: {} has restarted empty or is another server, with {} keys where there were {}. \
+                "THE SOURCE HAS LOST ITS KEYS: {} seems to have restarted or to be another server, with {} keys where there were {}. \
                  The target's keys were left alone. Keep them with --finish --source-lost, or drop them with --abort and begin again",
                 survey.address, survey.keys, survey.keys_before
             )));
@@ -177,6 +179,7 @@ impl Follower<'_> {
             keys: survey.keys,
             stream: spool()?,
             outbox: Outbox::new(points, matches!(plan, Plan::Resume(_)), budget),
+            is_replayed: false.into(),
             ended: Default::default(),
         })
     }

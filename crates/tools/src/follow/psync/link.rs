@@ -14,7 +14,7 @@ use crate::client::reply::printable;
 use crate::client::target::Address;
 use crate::client::transfer::Transfer;
 use crate::follow::psync::position::{Point, parse_offset};
-use crate::follow::psync::resume::{Cause, check};
+use crate::follow::psync::resume::{Cause, check, would_lose_keys};
 use crate::follow::psync::spool::{Spool, unusable};
 use crate::follow::psync::state::{End, Import, Session, TICK, pause};
 use crate::follow::psync::watch::{PATIENCE, Report, report};
@@ -29,8 +29,6 @@ const READ_BYTES: usize = 64 << 10;
 /// A read of fewer bytes is followed by a pause, or each write of the source would cost several system calls.
 const FEW_BYTES: usize = 4096;
 const GATHER: Duration = Duration::from_millis(1);
-/// For the last bytes to get from the spool to the outbox. No offset can be awaited, as they may end within a command.
-const SETTLE: Duration = Duration::from_millis(200);
 
 /// Receives from this point on, or without one a file first, until the session ends.
 pub fn receive(import: &Import<'_>, session: &Session, from: Option<Point>) -> Result<Infallible, End> {
@@ -59,10 +57,11 @@ pub fn receive(import: &Import<'_>, session: &Session, from: Option<Point>) -> R
 /// Goes on behind what was received, so the backlog need not hold what is still in the spool.
 fn resume<'a>(import: &'a Import<'a>, session: &'a Session, received: &mut Point) -> Result<Link<'a>, End> {
     let mut link = Link::open(import, session)?;
-    let Report { history, backlog, .. } = report(&mut link.node)?;
+    let Report { history, backlog, keys } = report(&mut link.node)?;
     if let Err(cause) = check(received, &history, backlog) {
-        if cause == Cause::OtherHistory {
-            drain(session)?;
+        let keys_before = session.upstream.lock().keys;
+        if would_lose_keys(cause, keys_before, keys) {
+            session.wait_for(|| session.drain().then_some(()))?;
         }
         session.end(End::Again(cause.to_string()));
     }
@@ -79,17 +78,6 @@ fn resume<'a>(import: &'a Import<'a>, session: &'a Session, received: &mut Point
     session.upstream.lock().id.clone_from(&history.id);
     received.id = history.id;
     Ok(link)
-}
-
-/// Waits until the target has what is in the spools, which after a restart of the source may exist nowhere else.
-fn drain(session: &Session) -> Result<(), End> {
-    let mut busy = Instant::now();
-    session.wait_for(|| {
-        if session.stream.has_bytes(Duration::ZERO) || !session.outbox.is_idle() {
-            busy = Instant::now();
-        }
-        (busy.elapsed() >= SETTLE).then_some(())
-    })
 }
 
 /// One connection as a replica.
@@ -198,7 +186,13 @@ impl<'a> Link<'a> {
 
     /// Asks for a full resync, and returns how far the stream has come with the file's last bytes.
     fn receive_file(&mut self) -> Result<Point, End> {
-        let (session, answer) = (self.session, self.psync("?", "-1")?);
+        let (session, Report { history, keys, .. }) = (self.session, report(&mut self.node)?);
+        // The copy may have waited long for its turn.
+        let is_replaced = session.upstream.lock().id != history.id;
+        if is_replaced && would_lose_keys(Cause::SourceLost, session.keys, keys) {
+            return Err(self.broken("it has restarted or failed over meanwhile"));
+        }
+        let answer = self.psync("?", "-1")?;
         let origin = answer.strip_prefix("+FULLRESYNC ").and_then(|rest| {
             let (id, offset) = rest.split_once(' ')?;
             Some(Point::new(id.into(), parse_offset(offset)?, 0))

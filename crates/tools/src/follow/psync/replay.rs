@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::io::Read;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
@@ -43,7 +44,7 @@ pub fn follow(import: &Import<'_>, session: &Session, mut batcher: Batcher<'_>) 
     let (mut buffer, mut chunk) = (Vec::with_capacity(BUFFER_BYTES), vec![0; READ_BYTES]);
     let mut permit = None;
     batcher.flush().map_err(End::Failed)?;
-    loop {
+    while !session.stream.is_spent() {
         session.check()?;
         let read = if session.stream.has_bytes(TICK) { (&session.stream).read(&mut chunk) } else { Ok(0) };
         let count = read.map_err(|error| End::Failed(unusable(import.spool_dir, &error)))?;
@@ -64,10 +65,14 @@ pub fn follow(import: &Import<'_>, session: &Session, mut batcher: Batcher<'_>) 
             (request, permit) = (Request::default(), None);
         }
         batcher.flush().map_err(End::Failed)?;
+        batcher.warnings.drain(..).for_each(|warning| import.progress.note(warning));
         if (1..READ_BYTES).contains(&count) {
             std::thread::sleep(LINGER);
         }
     }
+    drop((buffer, permit));
+    session.is_replayed.store(true, SeqCst);
+    session.wait_for(|| None)
 }
 
 /// Passes on the whole commands in `bytes`, and returns their length.

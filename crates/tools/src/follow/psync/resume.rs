@@ -78,9 +78,15 @@ pub fn decide(positions: &[Option<Position>], history: &History, backlog: u64) -
     checked.collect::<Result<_, _>>().map_or_else(Plan::Copy, Plan::Resume)
 }
 
-/// Whether a plan would remove what may be the last copy of a master's keys. One that has restarted empty soon has some new ones.
-pub fn would_lose_keys(plan: &Plan, keys_before: u64, keys_now: u64) -> bool {
-    *plan == Plan::Copy(Cause::OtherHistory) && keys_now <= keys_before / 2
+/// Whether a new copy would remove what may be the last one of a master's keys. A master that has restarted empty soon has some new
+/// keys, and one that has restarted from an old file still knows its id.
+pub fn would_lose_keys(cause: Cause, keys_before: u64, keys_now: u64) -> bool {
+    let may_have_restarted = match cause {
+        Cause::OtherHistory => true,
+        Cause::SourceLost | Cause::Interrupted => keys_before > 0,
+        Cause::First | Cause::TargetLost | Cause::Backlog => false,
+    };
+    may_have_restarted && keys_now <= keys_before / 2
 }
 
 /// Keeps two tools from restarting each other's copies forever. Exactness does not depend on it, only on the positions.
@@ -162,12 +168,12 @@ mod tests {
     }
 
     #[test]
-    fn only_an_unknown_master_with_few_keys_is_not_copied() {
-        assert_eq!(
-            [0, 7, 990].map(|now| would_lose_keys(&plan(&[at("older", 70)]), 1000, now)),
-            [true, true, false]
-        );
-        assert!(!would_lose_keys(&plan(&[at("new", 1)]), 1000, 0), "its clients have removed them");
+    fn only_a_master_that_may_have_lost_its_keys_is_not_copied() {
+        for cause in [Cause::OtherHistory, Cause::SourceLost, Cause::Interrupted] {
+            assert_eq!([0, 7, 990].map(|now| would_lose_keys(cause, 1000, now)), [true, true, false]);
+        }
+        assert!(!would_lose_keys(Cause::Interrupted, 0, 0));
+        assert!(!would_lose_keys(Cause::Backlog, 1000, 0), "its clients have removed them");
     }
 
     #[test]

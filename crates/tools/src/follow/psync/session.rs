@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Builder, Scope};
 use std::time::{Duration, Instant};
 
@@ -91,7 +92,9 @@ fn no_thread(error: &std::io::Error) -> String {
 fn show(import: &Import<'_>, session: &Session) -> bool {
     let (name, mut has_caught_up) = (&session.master.name, false);
     loop {
-        if import.is_stopped() {
+        // When another master stops the tool, one that is unreachable may never send again what is in its spool.
+        let is_unreachable = session.upstream.lock().trouble.is_some();
+        if import.stop.load(Relaxed) || (import.is_stopped() && (!is_unreachable || session.drain())) {
             session.end(End::Over);
         }
         let progress = sender::progress(session);

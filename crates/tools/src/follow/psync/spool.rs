@@ -77,6 +77,12 @@ impl Spool {
         extent.read < extent.written
     }
 
+    /// Whether it is closed, and all was read.
+    pub fn is_spent(&self) -> bool {
+        let extent = self.extent.lock();
+        extent.is_closed && extent.read == extent.written
+    }
+
     fn free(&self, extent: &mut Extent) -> io::Result<()> {
         if extent.read == extent.written && (extent.read >= STEP || extent.is_closed) {
             *extent = Extent { is_closed: extent.is_closed, ..Extent::default() };

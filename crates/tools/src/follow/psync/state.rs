@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -117,6 +117,8 @@ pub struct Session {
     pub keys: u64,
     /// The commands behind the file.
     pub stream: Spool,
+    /// Whether that spool is closed, and the outbox has had all of it.
+    pub is_replayed: AtomicBool,
     pub outbox: Outbox,
     pub ended: OnceLock<End>,
 }
@@ -133,6 +135,12 @@ impl Session {
     /// Fails once the session has ended.
     pub fn check(&self) -> Result<(), End> {
         self.ended.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Expects no more from the master. Returns whether the target has what was in the spools, which may exist nowhere else.
+    pub fn drain(&self) -> bool {
+        self.stream.close();
+        self.is_replayed.load(SeqCst) && self.outbox.is_idle()
     }
 
     /// Polls until there is something, or the session ends.

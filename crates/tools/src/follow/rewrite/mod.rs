@@ -89,6 +89,19 @@ impl Rewriter {
         }
     }
 
+    /// Why the target may differ after a command that was applied. The stream does not tell whether it does.
+    pub fn caveat(&self, args: Args<'_>) -> Option<&'static str> {
+        let has = |option| args.iter().any(|word| is_word(word, option));
+        if is_word(args.name(), "sort") && has("by") && has("alpha") {
+            Some("with BY and ALPHA, the target may store elements of equal weight in another order")
+        } else if self.owned.is_some() && is_word(args.name(), "function") && (has("delete") || has("flush"))
+        {
+            Some("it applies to the whole target, even if other masters of the source keep their libraries")
+        } else {
+            None
+        }
+    }
+
     fn on_keys(&self, command: &Command, args: Args<'_>, out: &mut Output<'_>) -> Result<(), String> {
         let keyless =
             |_| refusal(args, 1, &format!("its keys cannot be told from its arguments. {UNSUPPORTED}"));
@@ -218,9 +231,12 @@ impl Rewriter {
 }
 
 /// Quotes the command's name and the argument at `key`, but no value.
+pub(super) fn label(args: Args<'_>, key: usize) -> String {
+    format!("{} {}", quoted(args.name()).to_uppercase(), quoted(args.at(key))).trim_end().into()
+}
+
 fn refusal(args: Args<'_>, key: usize, why: &str) -> String {
-    let command = format!("{} {}", quoted(args.name()).to_uppercase(), quoted(args.at(key)));
-    format!("the source's command {} cannot be applied: {why}", command.trim_end())
+    format!("the source's command {} cannot be applied: {why}", label(args, key))
 }
 
 fn quoted(name: &[u8]) -> String {

@@ -1,7 +1,7 @@
 //! One command as several: because its keys are in different shards, or because it is too long for one batch.
 //!
 //! A source passes a conditional write on only if its condition held, so the parts have none. They depend on the command alone, as
-//! a restarted tool skips those that a shard has already.
+//! a restarted tool skips those that a shard has already. Only a RESTORE is sent again from its beginning.
 
 use slotcast_base::time::Millis;
 use slotcast_command::argument::is_word;

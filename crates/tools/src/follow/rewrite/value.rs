@@ -1,10 +1,10 @@
 //! The requests that replace a key with a value. During an import nothing expires or is evicted, so they need no checks.
 
 use slotcast_base::time::Millis;
-use slotcast_base::version::NEWEST;
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::dialect::Dialect;
-use slotcast_keyspace::rdb::payload::{Refused, restore};
+use slotcast_keyspace::rdb::payload::Refused;
+use slotcast_keyspace::rdb::skimmed::Skimmed;
 use slotcast_keyspace::reclaim::uses::Past;
 use slotcast_keyspace::types::value::ValueRef;
 
@@ -59,14 +59,14 @@ pub(super) fn send_string(key: Header<'_>, value: &[u8], out: &mut Output<'_>) -
     }
 }
 
-/// From what DUMP gives.
+/// From what DUMP gives. The slices differ from run to run: a part ends by its memory, which depends on random hashes.
 pub(super) fn send_payload(key: Header<'_>, payload: &[u8], out: &mut Output<'_>) -> Result<(), String> {
     if payload.len() <= WHOLE_BYTES {
         return send_restore(key, payload, out);
     }
     let name = key.name.escape_ascii();
-    match restore(payload, NEWEST) {
-        Ok(value) => send_slices(key, &value.as_ref().into(), out),
+    match Skimmed::of(payload) {
+        Ok(value) => send_slices(key, &value.content(), out),
         Err(Refused::Foreign) => {
             Err(format!("the key {name}: its payload has an unknown version or a wrong checksum"))
         }
