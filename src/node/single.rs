@@ -185,13 +185,15 @@ pub async fn save_now(server: &Server) -> Result<(), String> {
     own_directory(&context.config).map_err(|error| error.to_string())?;
     let abandoned = Some(Folder::of(&context.config.startup.dir)).filter(Folder::is_abandoned);
     let saved = apart(move || {
-        let saved = first.changes();
+        // The file gets no key of an unfinished import.
+        let saved = Some(first.changes()).filter(|_| !first.import.is_active());
         save(&first, &path, now)?;
         // The next start would prefer it.
         abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved)
     });
-    let saved = saved.await??;
-    context.saves.cover(saved);
+    if let Some(saved) = saved.await?? {
+        context.saves.cover(saved);
+    }
     Ok(())
 }
 
@@ -220,7 +222,11 @@ pub async fn save_when_due(server: Arc<Server>) {
         let has_switched = context.saves.status().since.is_none()
             && first(&context.keyspaces)
                 .is_ok_and(|first| std::mem::replace(&mut switches, first.import.switches()) != switches);
-        if context.saves.is_due(&live.save, now) || has_switched && would_reopen_import(&server) {
+        // The next save point may be an hour away. Until then a crash would leave an empty node that takes writes.
+        let relies_on_dump = !live.save.is_empty() && !server.journal.is_on();
+        if context.saves.is_due(&live.save, now)
+            || has_switched && (relies_on_dump || would_reopen_import(&server))
+        {
             context.saves.ask(now);
         }
     }

@@ -71,6 +71,46 @@ fn an_unfinished_copy_is_in_no_file_and_begins_again() {
 }
 
 #[test]
+fn a_node_with_save_points_saves_when_an_import_begins_and_ends() {
+    let dir = folder("import-points");
+    let flags = ["--dir", &dir, "--save", "3600 1"];
+    let is_saved = |text: &str| {
+        let file = std::fs::read(Path::new(&dir).join("dump.rdb"));
+        file.is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text))
+    };
+    let (node, mut importer) = begun(&flags);
+    importer.applies(1, "SET k whole");
+    until("the file names the import", || is_saved("slotcast-import"));
+    until("another save has ended", || importer.ask("SAVE") == "OK");
+    until("the key counts as unsaved", || !importer.ask("INFO persistence").contains("since_last_save:0"));
+    importer.says("IMPORT END 0 one", "OK");
+    until("the file has the key", || is_saved("whole"));
+    drop(node);
+    let (_node, mut importer) = started(&flags);
+    importer.says("GETDEL k", "whole");
+}
+
+#[test]
+fn a_full_node_takes_batches_that_need_no_room() {
+    let (_node, mut importer) = begun(&[]);
+    importer.applies(1, "MSET a 1 b 2");
+    importer.says("CONFIG SET maxmemory 1", "OK");
+    assert_eq!(importer.apply(2, "DEL a; SET c 3"), "-OOM");
+    importer.applies(2, "");
+    importer.applies(3, "DEL a; SELECT 1; PERSIST b");
+    importer.applies(4, "FLUSHALL; FUNCTION FLUSH; SET c 3");
+    importer.applies(5, "FLUSHSLOTS 0 16383; SET d 4");
+    importer.says("IMPORT END 0 one; KEYS *", "OK; [d]");
+}
+
+#[test]
+fn replicaof_names_the_tool() {
+    let node = Node::start(&[]);
+    let refusal = node.connect().ask(&format!("REPLICAOF 127.0.0.1 {}", node.port));
+    assert!(refusal.contains("slotcast follow"), "{refusal}");
+}
+
+#[test]
 fn rival_importers_count_once_and_readers_see_whole_batches() {
     let (node, mut reader) = begun(&["--io-threads", "3", "--io-threads-always-active", "yes"]);
     let import = || {

@@ -95,7 +95,7 @@ const UNUSED: &[(&str, &str)] = &[
 pub const FOR_IMPORT: [&str; 3] = ["appendfilename", "appenddirname", "aof-load-truncated"];
 
 const NO_REPLICA: &str = "this node would take writes and have none of its master's keys; slotcast's nodes copy each other as a \
-    cluster (cluster-enabled), and --load brings a Redis's keys in";
+    cluster (cluster-enabled), `slotcast follow` copies a running Redis, and --load reads its files";
 const NO_MINIMUM: &str = "writes would be acknowledged with fewer replicas than it asks for; a cluster acknowledges a write when \
     most of its cluster-copies have it";
 

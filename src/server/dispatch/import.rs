@@ -40,6 +40,13 @@ impl Dispatch<'_> {
         if is_undivided { self.server.context.config.startup.databases } else { 1 }
     }
 
+    /// A full shard still takes batches that only remove keys or move a position. Without them no import could finish there.
+    #[cold]
+    pub(crate) fn import_needs_room(&self, command: &Command, args: Args<'_>) -> bool {
+        let Ok(Action::Apply(_, advance)) = Action::parse(command, args) else { return false };
+        Batch::parse(&advance.requests(), self.importable_databases()).is_ok_and(|batch| batch.needs_room())
+    }
+
     /// What a shard cannot tell from its own log.
     fn check_topology(&self, action: &Action<'_>, slot: u16) -> Outcome {
         let Some(topology) = self.view.as_ref().map(|view| &view.topology) else { return Ok(()) };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::source::Script;
-use slotcast_command::spec::{Command, Flags, GrowFn, KeySpec};
+use slotcast_command::spec::{Command, Flags, GrowFn, KeySpec, Run};
 use slotcast_config::setting::Live;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
@@ -88,6 +88,9 @@ impl Server {
 impl Dispatch<'_> {
     /// Whether a request may take memory that isn't there.
     pub(crate) fn may_grow(&self, shard: &Shard, command: &Command, args: Args<'_>) -> bool {
+        if matches!(command.run, Run::Import) && self.room(shard).is_err() {
+            return self.import_needs_room(command, args);
+        }
         // One that runs once is asked at each call instead.
         let is_logged = command.runs_scripts() && command.is_write() && !self.runs_scripts_once();
         let allows_oom = || {

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use super::{dir, files, reply};
+use crate::import_cases::Importer;
 use crate::nodes::{Cluster, Connection};
 
 /// In the entries that get lost.
@@ -36,6 +37,12 @@ fn salvage(cluster: &mut Cluster) {
 
 /// Has the marked entry panic in the replay, and skips it.
 fn skip(cluster: &mut Cluster) {
+    skip_unserved(cluster);
+    cluster.serves();
+}
+
+/// The same without waiting until writes are taken.
+fn skip_unserved(cluster: &mut Cluster) {
     cluster.stop(0);
     cluster.through.insert(0, vec!["env".into(), format!("SLOTCAST_PANIC_ON={MARK}")]);
     cluster.run(0);
@@ -45,7 +52,6 @@ fn skip(cluster: &mut Cluster) {
     assert_eq!(cluster.ask(&Vec::from_iter(advice.split(' '))), "+OK");
     cluster.stop(0);
     cluster.run(0);
-    cluster.serves();
 }
 
 #[test]
@@ -95,6 +101,27 @@ fn versions_compare_behind_a_lost_entry_as_they_did_on_the_leader() {
         }
         assert_eq!(cluster.ask(&["STRLEN", "{a}long"]), ":1100000");
         assert_eq!(cluster.ask(&["EXISTS", "{a}lost", "{a}aborted", "{a}deleted"]), ":0");
+    }
+}
+
+#[test]
+fn a_lost_batch_breaks_an_import_unless_that_has_ended() {
+    for has_ended in [false, true] {
+        let mut cluster = Cluster::of(1, "gap-import", &[]);
+        cluster.ask(&["DEL", "probe"]);
+        let mut importer = Importer::at(cluster.ports[0]);
+        importer.says("IMPORT BEGIN 0 one", "OK");
+        importer.applies(1, &format!("INCR n; SET lost {MARK}"));
+        (2..=4).for_each(|position| importer.applies(position, "INCR n"));
+        if has_ended {
+            importer.says("IMPORT END 0 one", "OK");
+        }
+        skip_unserved(&mut cluster);
+        assert_eq!(cluster.ask(&["GET", "n"]), "3");
+        Importer::at(cluster.ports[0]).says(
+            "IMPORT END 0 one; IMPORT ABORT 0 one; INCR n",
+            if has_ended { "OK; -NOIMPORT; 4" } else { "-IMPORTBROKEN; OK; 1" },
+        );
     }
 }
 

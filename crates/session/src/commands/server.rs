@@ -111,11 +111,13 @@ fn replicaof(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     if context.cluster.is_some() {
-        return Err(CommandError::text("ERR REPLICAOF not allowed in cluster mode."));
+        return Err(CommandError::text(
+            "ERR REPLICAOF not allowed in cluster mode. To copy a running Redis, use slotcast follow",
+        ));
     }
     if !args.at(1).eq_ignore_ascii_case(b"no") || !args.at(2).eq_ignore_ascii_case(b"one") {
         return Err(CommandError::text(
-            "ERR A single node has no copies; a cluster keeps them (cluster-enabled yes)",
+            "ERR A single node has no copies; a cluster keeps them (cluster-enabled yes). To copy a running Redis, use slotcast follow",
         ));
     }
     reply.ok();

@@ -10,7 +10,7 @@ use slotcast_command::import::slot;
 use slotcast_command::keys::databases::{database, named};
 use slotcast_command::moment::moment;
 use slotcast_command::needs::{likely_key, needs};
-use slotcast_command::spec::{Command, Run};
+use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_command::table;
 use slotcast_keyspace::journal::entry::Entry;
 use slotcast_keyspace::journal::unit::note;
@@ -127,6 +127,15 @@ impl<'a> Batch<'a> {
         foreign.map_or(Ok(()), |slot| {
             Err(format!("a batch has a key in slot {slot}, which belongs to another shard"))
         })
+    }
+
+    /// Whether a full shard must refuse it. A new copy begins with a flush, which makes room for the keys behind it.
+    pub fn needs_room(&self) -> bool {
+        let empties = |write: &Write<'_>| {
+            ["flushall", "flushslots"].iter().any(|name| is_word(write.args().name(), name))
+        };
+        let mut before_flush = self.writes.iter().take_while(|write| !empties(write));
+        before_flush.any(|write| write.command.is_some_and(|command| command.flags.has(Flags::DENYOOM)))
     }
 
     /// What to lock in each database, given those that hold keys.

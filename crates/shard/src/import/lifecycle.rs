@@ -162,7 +162,8 @@ impl Shard {
         let held = self.hold_all(occasion)?;
         // The index was kept by the moments of the imported requests, and nothing was removed.
         held.iter().for_each(|locked| locked.keyspace().deadlines.outdate());
-        self.commit_import(ImportStatus { state: ImportState::Ended, ..status }, held, occasion);
+        let ended = ImportStatus { state: ImportState::Ended, error: String::new(), ..status };
+        self.commit_import(ended, held, occasion);
         Ok(())
     }
 

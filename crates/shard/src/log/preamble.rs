@@ -14,7 +14,7 @@ use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Millis;
 use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::effect::Nobody;
-use slotcast_keyspace::import::ImportStatus;
+use slotcast_keyspace::import::{ImportState, ImportStatus};
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::version_alias::Alias;
@@ -27,6 +27,7 @@ use crate::migration::ownership::Ownership;
 
 /// A version that is lower by more is no sign of a lost entry: SWAPDB has brought it, or its slot counts from the beginning again.
 const MAX_LAG: u32 = 1 << 12;
+const LOST_BATCH: &str = "a batch is missing, as an entry of the shard's log was skipped or lost";
 
 /// Whether a replica's version is behind one that its leader had earlier. Writes only raise it; see [`MAX_LAG`].
 fn lags(own: KeyVersion, leaders: KeyVersion) -> bool {
@@ -76,11 +77,7 @@ impl Shard {
             self.catch_up(index, &Ownership::read(&mut ownership)?);
         }
         if !ownership.is_empty() {
-            let leaders = ImportStatus::decode(ownership)?;
-            // At the same revision they differ only if a batch has failed here for lack of a lost one.
-            if leaders.revision >= self.keyspace.import.revision() {
-                self.keyspace.import.set(leaders);
-            }
+            self.catch_up_import(ImportStatus::decode(ownership)?);
         }
         let (unseen, lineage) = (u64::from_le_bytes(take(&mut body)?), u64::from_le_bytes(take(&mut body)?));
         let (follows, is_same_history) = (self.history.applied() < unseen, lineage == self.history.lineage());
@@ -102,6 +99,28 @@ impl Shard {
             }
         }
         Ok(aliased)
+    }
+
+    /// Takes the leader's status. If a batch is missing here, the positions then hide that, so the loss is noted as the error.
+    ///
+    /// Entries that were in the log already still count: the import may have ended long ago. It breaks at the first entry of a
+    /// leader that has the note too, which is before any new batch or END.
+    fn catch_up_import(&self, mut leaders: ImportStatus) {
+        let (import, own) = (&self.keyspace.import, self.keyspace.import.status());
+        let is_noted = |status: &ImportStatus| status.state == ImportState::Open && !status.error.is_empty();
+        let was_lost = is_noted(&own) && own.id == leaders.id;
+        if was_lost && is_noted(&leaders) {
+            tracing::warn!("{}: the import {} is broken: {LOST_BATCH}", self.id, own.id);
+            import.set(ImportStatus { revision: own.revision + 1, state: ImportState::Broken, ..own });
+        } else if leaders.revision >= own.revision {
+            let lacks_batch = leaders.sources.iter().any(|(name, source)| {
+                own.sources.get(name).is_none_or(|here| here.position != source.position)
+            });
+            if leaders.state == ImportState::Open && (was_lost || lacks_batch) {
+                leaders.error = LOST_BATCH.into();
+            }
+            import.set(leaders);
+        }
     }
 
     fn version_of(&self, database: u32, key: &[u8], now: Millis) -> KeyVersion {
