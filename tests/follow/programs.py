@@ -1,5 +1,6 @@
 """Where the servers' binaries are."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -11,6 +12,7 @@ from valkey import find_valkey
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 SLOTCAST = os.path.abspath(os.environ.get("SLOTCAST_BINARY", TARGET / "ci/slotcast"))
 REDIS_8 = TARGET / "redis8/bin/redis-server"
+BULLMQ = ROOT / "tests/clients/programs/node_modules/bullmq"
 INSTALL_S = 300
 
 
@@ -19,10 +21,17 @@ class Skipped(Exception):
 
 
 def install() -> None:
-    """Before tests run side by side."""
+    """Before tests run side by side. What cannot be installed makes its tests skip."""
     find_valkey()
     if not REDIS_8.exists() and shutil.which("micromamba"):
         words = ["micromamba", "create", "-q", "-y", "-p", str(REDIS_8.parents[1]), "-c", "conda-forge", "redis-server=8.8"]
+        attempt(words)
+    if not BULLMQ.exists():
+        attempt([str(ROOT / "tests/clients/run"), "--install", "--only", "BullMQ"])
+
+
+def attempt(words: list[str]) -> None:
+    with contextlib.suppress(subprocess.TimeoutExpired):
         subprocess.run(words, check=False, timeout=INSTALL_S)
 
 
