@@ -1,9 +1,14 @@
 """--finish and --abort, also after a tool was killed between two shards."""
 
+import contextlib
 import time
 
 from contents import assert_same, contents
 from harness import Redis, Side, Slotcast, SlotcastCluster, caught_up, follow, wait
+from programs import Skipped
+from resp import ReplyError, encode
+
+QUIET_S = 2
 
 
 def statuses(target: Side, name: str = "state") -> list[str]:
@@ -35,6 +40,38 @@ def test_finish_refuses_while_the_source_takes_writes() -> None:
     assert "warning" not in follow(source, target, "--finish").ends(0, "the target takes writes")
     tool.ends(0)
     assert_same(source, target)
+
+
+def test_finish_notices_a_write_that_comes_a_second_later() -> None:
+    source, target = Redis(), Slotcast()
+    caught_up(source, target, follow(source, target))
+    began, finish = time.monotonic(), follow(source, target, "--finish")
+    time.sleep(1)
+    source.call("SET", "heartbeat", 1)
+    was_held_up = time.monotonic() - began >= QUIET_S
+    source.call("CONFIG", "SET", "min-replicas-to-write", 99)
+    if was_held_up:
+        raise Skipped("the machine was too busy to write in time")
+    finish.ends(0)
+    assert_same(source, target)
+
+
+def test_finish_refuses_a_paused_source() -> None:
+    moves = [(Redis(kind), Slotcast(), flags) for kind, flags in (("redis7", []), ("valkey", ["--by-scan"]))]
+    for source, target, flags in moves:
+        caught_up(source, target, follow(source, target, *flags))
+        source.call("CLIENT", "PAUSE", 300_000, "WRITE")
+    for finish in [follow(source, target, "--finish", *flags) for source, target, flags in moves]:
+        finish.ends(1, "CLIENT PAUSE")
+    for source, target, flags in moves:
+        with source.connect() as writer:
+            writer.send(encode("SET", "held", 1))
+            source.call("CONFIG", "SET", "min-replicas-to-write", 99)
+            follow(source, target, "--finish", *flags).ends(0)
+            source.call("CLIENT", "UNPAUSE")
+            with contextlib.suppress(ReplyError):
+                writer.read()
+        assert_same(source, target)
 
 
 def test_expiry_and_pings_are_no_writes() -> None:
@@ -108,3 +145,20 @@ def test_a_kill_between_two_shards_is_mended() -> None:
         follow(source, target, *flags).ends(1, "run --finish again")
     follow(source, target, "--finish").ends(0)
     assert (contents(target), statuses(target)) == (before, ["ended"] * 3)
+
+
+def test_a_shard_that_breaks_after_another_has_ended_can_be_aborted() -> None:
+    source, target = Redis(), SlotcastCluster()
+    name = import_and_kill(source, target)
+    target.call("IMPORT", "END", 0, name)
+    target.call("SET", "{b}mine", 1)
+    with contextlib.suppress(ReplyError):
+        target.call("IMPORT", "APPLY", 8000, name, "late", "", 1, "following", 0, 0, 0, encode("NOSUCH", "key"))
+    assert statuses(target) == ["ended", "broken", "open"]
+    follow(source, target, "--finish").ends(1, "--abort")
+    follow(source, target, "--abort").ends(0, "keep their keys", "FLUSHALL")
+    assert (target.call("GET", "{b}mine"), statuses(target)) == ("1", ["ended", "none", "none"])
+    follow(source, target, "--finish").ends(1, "aborted")
+    for node in target.masters():
+        node.call("FLUSHALL")
+    caught_up(source, target, follow(source, target))

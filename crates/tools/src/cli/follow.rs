@@ -59,12 +59,7 @@ impl Follow {
             (Err(ImportError::Unsupported(_)), ..) => Err(NO_IMPORTS.into()),
             (Err(error), ..) => Err(error.into()),
             (Ok((statuses, importer)), _, Action::Follow | Action::Check) => self.follow(importer, &statuses),
-            (Ok((_, mut importer)), _, Action::Abort) => {
-                cutover::abort(&mut importer).map(|was_open| match was_open {
-                    true => say("the import was aborted: the target is empty, and takes writes"),
-                    false => say("the target has no import, so nothing was removed"),
-                })
-            }
+            (Ok((_, mut importer)), _, Action::Abort) => cutover::abort(&mut importer).map(say),
             (Ok((statuses, importer)), ..) => self.finish(importer, &statuses),
         }
         .map(|()| 0)
@@ -156,6 +151,12 @@ impl Follow {
     fn finish(&self, mut importer: Importer, statuses: &[Status]) -> Result<(), String> {
         let users = self.source_users()?;
         match Standing::of(statuses) {
+            Standing::Ended(id) if statuses.iter().any(|status| status.id != id.0) => {
+                return Err(format!(
+                    "no import is open. The one from {} has ended in some shards; the others have aborted it, or are newer",
+                    id.source()
+                ));
+            }
             Standing::Ended(id) => say(format_args!("the import from {} was finished earlier", id.source())),
             Standing::Ending(id) => cutover::end(&mut importer, &id)?,
             Standing::Open(id) if self.action == Action::FinishWithoutSource => {
@@ -166,6 +167,7 @@ impl Follow {
             Standing::Open(id) => {
                 let source = self.source().map_err(|why| cutover::unreachable(&why))?;
                 id.check_source(&source, self.by_scan.is_some(), statuses)?;
+                cutover::check_not_paused(&source)?;
                 if id.is_by_scan() {
                     by_scan::finish(source.nodes()?, self.target_nodes()?, &|line| say(line))?;
                 } else {
@@ -194,6 +196,7 @@ impl Follow {
                 Err("this target takes writes already, so it needs no --source-lost".into())
             }
             Action::Finish => {
+                cutover::check_not_paused(&self.source()?)?;
                 by_scan::finish(source()?, target, &print)?;
                 say(ENDED);
                 self.copy_users(users)

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::connection::PATIENCE;
+use crate::client::failure::Failure;
 use crate::client::reply::{number, setting};
 use crate::follow::history::History;
 use crate::follow::progress::Progress;
@@ -17,12 +18,12 @@ use crate::follow::psync;
 use crate::follow::psync::position::Point;
 use crate::follow::source::{Master, Source};
 use crate::follow::standing::{Id, Standing, point, shares_history};
-use crate::follow::target::{Importer, Phase, SourceStatus, State, Status};
+use crate::follow::target::{ImportError, Importer, Phase, SourceStatus, State, Status};
 
-/// A source that would still take writes must have had none for so long.
-const QUIET: Duration = Duration::from_millis(500);
-/// The same once it was seen to take one.
-const QUIET_AFTER_WRITES: Duration = Duration::from_secs(2);
+/// A source that would still take writes must have had none for so long. Heartbeats and pollers often write once a second.
+const QUIET: Duration = Duration::from_secs(2);
+/// A master that has just answered INFO, and then holds a possible write for so long, is paused.
+const HELD: Duration = Duration::from_secs(3);
 /// Writes that go on for so long are a refusal.
 const WRITES_PATIENCE: Duration = Duration::from_secs(5);
 /// A running tool sends each shard a batch every second.
@@ -87,6 +88,27 @@ pub fn unreachable(why: &str) -> String {
     format!("{why}. The import stays open. {IF_LOST}")
 }
 
+/// A master under CLIENT PAUSE looks quiet, but acknowledges the writes that it holds when the pause ends.
+pub fn check_not_paused(source: &Source) -> Result<(), String> {
+    for master in source.masters() {
+        if Mark::read(source, master).is_ok_and(|mark| mark.refuses_writes) {
+            continue;
+        }
+        // Whether a master can be reached is for the cutover to judge.
+        let Ok((address, mut node)) = source.connect(master, HELD) else { continue };
+        // Redis's INFO shows no pause. A script is held like a write, and none has this hash.
+        let (asked_at, reply) = (Instant::now(), node.attempt(&["EVALSHA", &"0".repeat(40), "0"]));
+        // An earlier failure is no timeout: a proxy may hang up on a command that it forbids.
+        if matches!(reply, Err(Failure::Passing(_))) && asked_at.elapsed() > HELD / 2 {
+            return Err(format!(
+                "{address} holds writes back, as under CLIENT PAUSE, and would acknowledge them after the cutover; \
+                 {STOP_WRITES}, end the pause, and run --finish again"
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn are_unchanged(now: &[Mark], earlier: &[Mark]) -> bool {
     now.iter().zip(earlier).all(|(now, earlier)| now.has_no_writes_since(earlier))
 }
@@ -147,7 +169,7 @@ impl Cutover<'_> {
                 if !std::mem::replace(&mut has_seen_writes, true) {
                     self.progress.note("waiting: the source still takes writes");
                 }
-                (goal, quiet_at) = (now, Instant::now() + QUIET_AFTER_WRITES);
+                (goal, quiet_at) = (now, Instant::now() + QUIET);
             }
             let statuses = importer.statuses()?;
             match Standing::of(&statuses) {
@@ -208,9 +230,10 @@ impl Cutover<'_> {
 
 /// Ends the import in the shards where it is still open.
 pub fn end(importer: &mut Importer, id: &Id) -> Result<(), String> {
-    importer
-        .end(&id.0)
-        .map_err(|error| format!("{error}. Some shards may still refuse writes; run --finish again"))
+    importer.end(&id.0).map_err(|error| match error {
+        ImportError::Broken(_) => error.into(),
+        _ => format!("{error}. Some shards may still refuse writes; run --finish again"),
+    })
 }
 
 /// Ends an open import with what has come, and returns a warning. `source` is what answers at its address now, if anything does.
@@ -247,10 +270,13 @@ pub fn finish_without_source(
         return Err("writes of the source still arrive; run this again when they have stopped".into());
     }
     end(importer, id)?;
-    let is_within_write = reached.iter().any(|(_, (_, slices))| *slices > 0);
+    let positions = statuses.iter().flat_map(|status| &status.sources).map(|stream| &stream.position);
+    let is_within_write =
+        positions.filter_map(|position| Point::of(position)).any(|point| point.reach > point.offset);
     Ok(match BTreeSet::from_iter(reached).len() > streams {
         _ if is_within_write => {
-            "the source's last writes are missing, and a large one is there in part, perhaps under a temporary name"
+            "the source's last writes are missing, and a large write or transaction is there in part, perhaps in keys \
+             that match *:slotcast-partial:*"
         }
         true => {
             "the source's last writes may be missing, and one to keys of several shards may be there in part"
@@ -264,16 +290,26 @@ fn offsets(statuses: &[Status]) -> Vec<(&[u8], (u64, u64))> {
     streams.filter_map(|stream| Some((&stream.name[..], Point::of(&stream.position)?.rank()))).collect()
 }
 
-/// Gives the import up, without asking the source; whether there was one. Keys that clients may have written to are never removed.
-pub fn abort(importer: &mut Importer) -> Result<bool, String> {
+/// Gives the import up, without asking the source, and says what is left. Keys that clients may have written to are never removed.
+pub fn abort(importer: &mut Importer) -> Result<&'static str, String> {
     let statuses = importer.statuses()?;
     if let ended @ (Standing::Ending(_) | Standing::Ended(_)) = Standing::of(&statuses) {
         return Err(format!("nothing was removed: {}", ended.advice()));
     }
-    let active = statuses.iter().filter(|status| matches!(status.state, State::Open | State::Broken));
-    let ids = BTreeSet::from_iter(active.map(|status| &status.id));
-    ids.iter()
-        .try_for_each(|id| importer.abort(id))
-        .map_err(|error| format!("{error}; run --abort again"))?;
-    Ok(!ids.is_empty())
+    let mut ids = BTreeSet::new();
+    // In the order of END, so that the first shard decides a race with --finish.
+    for (shard, status) in statuses.iter().enumerate() {
+        if matches!(status.state, State::Open | State::Broken) {
+            importer.abort(shard, &status.id).map_err(|error| format!("{error}; run --abort again"))?;
+            ids.insert(&status.id);
+        }
+    }
+    Ok(if ids.is_empty() {
+        "the target has no import, so nothing was removed"
+    } else if statuses.iter().any(|status| status.state == State::Ended && ids.contains(&status.id)) {
+        "the import was aborted, and the target takes writes. The shards where it had ended keep their keys; \
+         run FLUSHALL before you begin again"
+    } else {
+        "the import was aborted: the target is empty, and takes writes"
+    })
 }

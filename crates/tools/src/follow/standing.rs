@@ -102,7 +102,7 @@ pub enum Standing {
     Broken(String),
     /// Some shards have dropped their keys.
     Aborting,
-    /// Some shards take writes again.
+    /// Some shards take writes again, and all others can.
     Ending(Id),
     /// All do.
     Ended(Id),
@@ -117,13 +117,12 @@ impl Standing {
         };
         let id = Id(active.id.clone());
         let own = || statuses.iter().filter(|status| status.id == active.id && status.state != State::None);
-        if own().any(|status| status.state == State::Ended) {
-            Self::Ending(id)
-        } else if active.state == State::Broken {
+        let has_ended = own().any(|status| status.state == State::Ended);
+        if active.state == State::Broken {
             Self::Broken(active.error.clone())
         } else if own().count() == statuses.len() {
-            Self::Open(id)
-        } else if own().all(|status| status.sources.is_empty()) {
+            if has_ended { Self::Ending(id) } else { Self::Open(id) }
+        } else if !has_ended && own().all(|status| status.sources.is_empty()) {
             Self::Beginning(id)
         } else {
             Self::Aborting
@@ -174,6 +173,12 @@ mod tests {
         assert_eq!(beside_open(shard(State::Ended, "new", 1), 1), Standing::Ending(id()));
         assert_eq!(beside_open(shard(State::None, "", 0), 1), Standing::Aborting);
         assert_eq!(beside_open(shard(State::Open, "new", 0), 1), Standing::Open(id()));
+    }
+
+    #[test]
+    fn an_end_that_cannot_be_completed_can_be_aborted() {
+        let statuses = [shard(State::Ended, "a", 1), shard(State::None, "", 0), shard(State::Open, "a", 1)];
+        assert_eq!(Standing::of(&statuses), Standing::Aborting);
     }
 
     #[test]

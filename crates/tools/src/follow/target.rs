@@ -188,7 +188,7 @@ impl Importer {
             for shard in 0..self.shards.count() {
                 let status = self.status(shard)?;
                 if status.state == State::Open && status.id == id && status.sources.is_empty() {
-                    self.ask("ABORT", shard, &[id.as_bytes()])?;
+                    self.abort(shard, id)?;
                 }
             }
         }
@@ -204,13 +204,9 @@ impl Importer {
         }
     }
 
-    /// Has all shards remove what has come and take writes again.
-    pub fn abort(&mut self, id: &str) -> Result<(), ImportError> {
-        (0..self.shards.count()).try_for_each(|shard| match self.ask("ABORT", shard, &[id.as_bytes()]) {
-            // The tool may have died before it had begun the import in this shard.
-            Err(ImportError::NoImport(_)) if self.status(shard)?.id != id => Ok(()),
-            reply => reply.map(drop),
-        })
+    /// Has a shard remove what has come and take writes again.
+    pub fn abort(&mut self, shard: usize, id: &str) -> Result<(), ImportError> {
+        self.ask("ABORT", shard, &[id.as_bytes()]).map(drop)
     }
 
     /// One shard's state and positions, with every batch that it has committed.
