@@ -271,13 +271,14 @@ def test_an_eviction_just_before_the_last_round_is_noticed() -> None:
     source.call("SET", "key", 1, "PXAT", LATER)
     for _ in range(20):
         target.call("FLUSHALL")
-        tool, finishing = following(source, target), scan(source, target, "--finish")
+        tool = following(source, target)
         claim = target.call("GET", MARK).split()[:2]
+        finishing = scan(source, target, "--finish")
         # Mostly this is after the tool's confirming round and before the last one; otherwise it is tried again.
-        time.sleep(0.4)
+        time.sleep(1)
         finishing.pause()
         tool.kill()
-        if len(claim) == 2 and target.call("GET", MARK).split()[:2] == claim:
+        if target.call("GET", MARK).split()[:2] == claim:
             break
         finishing.kill()
     target.call("CONFIG", "SET", "maxmemory", 1)
