@@ -2,6 +2,11 @@
 
 use crate::rdb::unfit::Unfit;
 
+/// How far back a reference can point.
+pub const WINDOW: usize = 8 << 10;
+/// The most packed bytes of one run or reference.
+pub const MAX_TOKEN: usize = 33;
+
 /// The `len` bytes that were packed into these. Grows only by what they give.
 pub fn unpack(packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
     let mut out = Vec::new();
@@ -9,9 +14,22 @@ pub fn unpack(packed: &[u8], len: usize) -> Result<Vec<u8>, Unfit> {
 }
 
 /// The same in place of what `out` holds.
-pub fn unpack_into(mut packed: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), Unfit> {
+pub fn unpack_into(packed: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), Unfit> {
     out.clear();
-    while let [control, rest @ ..] = packed {
+    unpack_more(packed, 0, len, out)?;
+    if out.len() == len { Ok(()) } else { Err(Unfit::DAMAGED) }
+}
+
+/// Appends to `out`, which may grow to `len`, until at most `spared` packed bytes are left. Returns those.
+pub fn unpack_more<'p>(
+    mut packed: &'p [u8],
+    spared: usize,
+    len: usize,
+    out: &mut Vec<u8>,
+) -> Result<&'p [u8], Unfit> {
+    while packed.len() > spared
+        && let [control, rest @ ..] = packed
+    {
         let control = *control as usize;
         if control < 32 {
             let (run, rest) = rest.split_at_checked(control + 1).ok_or(Unfit::DAMAGED)?;
@@ -37,7 +55,7 @@ pub fn unpack_into(mut packed: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(
             return Err(Unfit::DAMAGED);
         }
     }
-    if out.len() == len { Ok(()) } else { Err(Unfit::DAMAGED) }
+    Ok(packed)
 }
 
 /// So many zero bytes, packed.

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use slotcast_wire::number::{parse_i64, write_i64};
 
-use crate::rdb::lzf::{packed_zeros, unpack, unpack_into};
+use crate::rdb::lzf::{MAX_TOKEN, WINDOW, packed_zeros, unpack, unpack_into, unpack_more};
 use crate::rdb::unfit::Unfit;
 use crate::types::value::{Typed, Value};
 
@@ -107,10 +107,11 @@ pub fn read_string(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
     read_behind(read_begin(from)?, from)
 }
 
-/// A string that is a key's value, and so may be read in parts. A packed one is always whole.
+/// A string that is a key's value, and so may be read in parts.
 pub fn read_string_value(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
     let mut left = match read_begin(from)? {
         Begin::Length(length @ ..=MAX_STRING) if from.take_part.is_some() => length,
+        Begin::Form(3) if from.take_part.is_some() => return unpack_in_parts(from),
         begin => return read_behind(begin, from),
     };
     while left > PART_BYTES as u64 {
@@ -119,6 +120,30 @@ pub fn read_string_value(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
         left -= PART_BYTES as u64;
     }
     read_bytes(from, left)
+}
+
+/// Hands over the same parts as for a plain string, and holds neither form of it whole.
+fn unpack_in_parts(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
+    let (mut unread, len @ ..=MAX_STRING) = (read_length(from)?, read_length(from)?) else {
+        return Err(Unfit::DAMAGED);
+    };
+    let (mut packed, mut out, mut left) = (Vec::new(), Vec::new(), len as usize);
+    while unread > 0 {
+        let (there, more) = (packed.len(), unread.min(ADVANCE as u64));
+        packed.resize(there + more as usize, 0);
+        from.from.read_exact(&mut packed[there..])?;
+        unread -= more;
+        // Before the end, the last token may be cut off, and later ones refer to the window.
+        let (spared, window) = if unread > 0 { (MAX_TOKEN, WINDOW) } else { (0, 0) };
+        packed = unpack_more(&packed, spared, left, &mut out)?.to_vec();
+        while out.len() > PART_BYTES + window {
+            let rest = out.split_off(PART_BYTES);
+            let part = Value::Bytes(std::mem::replace(&mut out, rest));
+            from.take_part.as_mut().map_or(Ok(()), |take| take(part))?;
+            left -= PART_BYTES;
+        }
+    }
+    if out.len() == left { Ok(out) } else { Err(Unfit::DAMAGED) }
 }
 
 fn read_behind(begin: Begin, from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
@@ -257,6 +282,28 @@ mod tests {
                     && (0..form.len()).all(|cut| short_string(&mut &form[..cut], spare).is_none())
             );
         }
+    }
+
+    #[test]
+    fn a_long_packed_string_is_read_in_parts() {
+        // Runs of 32 bytes, and then also references of 264 bytes to the far end of the window.
+        let run = |n: usize| [&[31], format!("{n:032}").as_bytes()].concat();
+        let mixed = (0..30_000).flat_map(|n| [run(n), vec![0xff; 3]].concat());
+        let (packed, len) = (Vec::from_iter((0..256).flat_map(run).chain(mixed)), WINDOW + 30_000 * 296);
+        let parts = |len: usize| {
+            let (mut bytes, mut parts) = (vec![0xc3], Vec::new());
+            [packed.len(), len].into_iter().for_each(|length| put_length(&mut bytes, length as u64));
+            bytes.extend(&packed);
+            let take = &mut |part| {
+                let Value::Bytes(part) = part else { return Err(Unfit::DAMAGED) };
+                parts.push(part);
+                Ok(())
+            };
+            let last = read_string_value(&mut Source::in_parts(&mut &bytes[..], take));
+            last.map(|last| [parts, vec![last]].concat())
+        };
+        assert!(parts(len).unwrap().iter().eq(unpack(&packed, len).unwrap().chunks(PART_BYTES)));
+        assert!(parts(len - 1).is_err() && parts(len + 1).is_err());
     }
 
     #[test]
