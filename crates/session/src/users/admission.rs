@@ -153,7 +153,7 @@ mod tests {
         });
         // SCRIPT and FUNCTION are about texts.
         let on_keys = on_keys.filter(|entry| entry.command.group != "scripting");
-        let (for_admins, on_keys): (Vec<_>, Vec<_>) =
+        let (for_admins, on_keys): (Vec<&crate::entry::Entry>, Vec<_>) =
             on_keys.partition(|entry| entry.name.starts_with("import|"));
         assert!(
             for_admins
