@@ -148,7 +148,8 @@ MOVE = [
     Check("to-write 99", "slotcast goes on counting", has_key("-p 7101", "visits", "3")),
     Check("to-write 99", "Redis keeps its keys", has_key("-p 7030", "visits", "2")),
     Check("--by-scan --finish", "Redis has slotcast's write", has_key("-p 7030", "visits", "3")),
-    Check("--by-scan --finish", "Redis has no other key", prints("redis-cli -p 7030 dbsize", "1")),
+    Check("--by-scan --finish", "Redis keeps the mark", prints("redis-cli -p 7030 exists slotcast:follow:mark", "1")),
+    Check("--by-scan --finish", "Redis has no other key", prints("redis-cli -p 7030 dbsize", "2")),
 ]
 
 CHECKS = {
