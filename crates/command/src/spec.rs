@@ -37,6 +37,10 @@ pub enum Beside {
 /// The length that a request may give a string, or its refusal if that is too long: its arguments, how long the string is, the limit.
 pub type GrowFn = for<'a> fn(Args<'a>, usize, usize) -> Result<usize, CommandError>;
 
+/// About the bytes that a request would add to its keys, beyond what is in proportion to its own length; 0 if it will be refused.
+/// The last argument is the most items that requests ahead of it may add to its key first.
+pub type AllocateFn = for<'a> fn(&Locked<'_>, Args<'a>, u64) -> u64;
+
 /// Who executes a command.
 #[derive(Clone, Copy)]
 pub enum Run {
@@ -174,6 +178,10 @@ pub struct Command {
     pub alone: bool,
     /// It makes a string longer in place, within limits.
     pub grows: Option<GrowFn>,
+    /// A short request may take much memory, so it is admitted only if that fits under `maxmemory`.
+    pub allocates: Option<AllocateFn>,
+    /// The standalone port executes it slot by slot if its keys are in several shards.
+    pub splits: bool,
     /// Since which version nodes know it ([`since`]): it is refused until all of them do.
     pub version: u16,
     /// Who executes it.
@@ -253,6 +261,8 @@ impl Command {
             reads_logs: false,
             alone: false,
             grows: None,
+            allocates: None,
+            splits: false,
             version: since(name),
             run,
         }
@@ -330,6 +340,18 @@ impl Command {
         self
     }
 
+    /// Says how much memory a request would take.
+    pub const fn allocates(mut self, bytes: AllocateFn) -> Self {
+        self.allocates = Some(bytes);
+        self
+    }
+
+    /// Lets the standalone port split it by slot. Its keys are one range, and its reply is OK, a count or an element for each key.
+    pub const fn splits(mut self) -> Self {
+        self.splits = true;
+        self
+    }
+
     /// Gives it ACL categories in place of the group's; those that follow from its flags stay.
     pub const fn categories(mut self, categories: &'static [&'static str]) -> Self {
         self.categories = categories;
@@ -391,6 +413,8 @@ impl Command {
             "bitmap" => Some("@bitmap"),
             "hyperloglog" => Some("@hyperloglog"),
             "stream" => Some("@stream"),
+            "json" => Some("@json"),
+            "bf" => Some("@bloom"),
             "scripting" => Some("@scripting"),
             "connection" => Some("@connection"),
             "transactions" => Some("@transaction"),

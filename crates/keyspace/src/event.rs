@@ -24,6 +24,8 @@ pub enum Class {
     List,
     /// Commands on sorted sets.
     SortedSet,
+    /// Commands on the types that are modules in Redis.
+    Module,
     /// A key's time came.
     Expired,
     /// A key went because memory was short.
@@ -45,6 +47,7 @@ impl Class {
             Class::Set => b's',
             Class::List => b'l',
             Class::SortedSet => b'z',
+            Class::Module => b'd',
             Class::Expired => b'x',
             Class::Evicted => b'e',
             Class::New => b'n',
