@@ -11,6 +11,7 @@
 //! A part of the slotcast server, without a stable API.
 
 pub mod access;
+pub mod allocation;
 pub mod argument;
 pub mod blocking;
 pub mod error;

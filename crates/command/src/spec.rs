@@ -38,7 +38,8 @@ pub enum Beside {
 pub type GrowFn = for<'a> fn(Args<'a>, usize, usize) -> Result<usize, CommandError>;
 
 /// About the bytes that a request would add to its keys, beyond what is in proportion to its own length; 0 if it will be refused.
-/// The last argument is the most items that requests ahead of it may add to its key first.
+/// The last argument is the most items that requests ahead of it may add to its key first. If there are any, it may answer
+/// `u64::MAX`: that cannot be told until they have executed. A request with several keys is asked about one at a time.
 pub type AllocateFn = for<'a> fn(&Locked<'_>, Args<'a>, u64) -> u64;
 
 /// Who executes a command.
@@ -428,6 +429,20 @@ impl Command {
     pub fn is_write(&self) -> bool {
         matches!(self.run, Run::Write(_) | Run::Across(..) | Run::Import)
             || self.runs_scripts() && !self.flags.has(Flags::READONLY)
+    }
+
+    /// Whether it may take much more memory than its length tells, itself or by the requests in it.
+    #[inline]
+    pub fn may_allocate(&self) -> bool {
+        self.allocates.is_some() || matches!(self.run, Run::Import)
+    }
+
+    /// The arguments that belong to each of its keys, the key included.
+    pub fn key_step(&self) -> usize {
+        match self.keys {
+            [KeySpec { find: Find::Range { step, .. }, .. }] => *step,
+            _ => 1,
+        }
     }
 
     /// Whether it runs a script.

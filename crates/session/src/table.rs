@@ -19,7 +19,7 @@ use crate::commands::{
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::introspection::categories::categories;
-use crate::introspection::{details, docs, keys};
+use crate::introspection::{details, docs, keys, modules};
 use crate::row::{Refused, Row};
 use crate::users::vocabulary::Vocabulary;
 use crate::verdict::Verdict;
@@ -251,7 +251,10 @@ fn list(
     }
     let wanted = args.at(4);
     match args.at(3).to_ascii_lowercase().as_slice() {
-        b"module" => write_names(std::iter::empty(), reply),
+        b"module" => write_names(
+            deep.filter(|entry| modules::name_of(entry.command.group).map(str::as_bytes) == Some(wanted)),
+            reply,
+        ),
         b"aclcat" => write_names(
             deep.filter(|entry| {
                 let mut categories = categories(entry.command).into_iter();

@@ -19,7 +19,9 @@ pub fn estimate(locked: &Locked<'_>, command: &Command, args: Args<'_>) -> usize
         let Some(record) = locked.live(args.at(*position as usize)) else { return 0 };
         let (bytes, elements) = (record.memory(), record.value().len());
         match bytes.checked_div(elements) {
-            _ if is_fast && matches!(command.group, "generic" | "bitmap") => 0,
+            _ if is_fast && matches!(command.group, "generic" | "bitmap" | "bf") => 0,
+            // Each path may match the whole document.
+            _ if command.name == "json.get" => bytes.saturating_mul(args.len().saturating_sub(2).max(1)),
             Some(each) if DRAWS.contains(&command.name) => {
                 let count = args.get(2).and_then(parse_i64).unwrap_or(1);
                 let count =

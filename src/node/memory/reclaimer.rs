@@ -129,8 +129,8 @@ impl Reclaimer {
         self.follow_leadership(replicas, now);
         self.survey.listen(replicas, now);
         let peers = budget.peers.load_full();
-        let short = replicas.fills(live.maxmemory, &peers).filter(|fill| fill.to_evict() > 0);
-        let mut full: Vec<Fill<'_>> = short.collect();
+        let fills = replicas.fills(live.maxmemory, &peers).map(|fill| self.survey.with_demand(fill));
+        let mut full = Vec::from_iter(fills.filter(|fill| fill.to_evict() > 0));
         if server.context.is_paused() {
             // The data stands still. But in a cluster other nodes' writes go on, and may need the room.
             (self.rests, self.caught_up) = (now + live.upkeep_interval(), now);

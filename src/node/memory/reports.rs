@@ -18,6 +18,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::server::memory::budget::Report;
+use crate::server::memory::demand::LIFETIME;
 use crate::server::memory::pressure::Pressure;
 
 /// The bus's service number.
@@ -39,6 +40,11 @@ pub struct Heard {
 }
 
 impl Heard {
+    /// Whether the demands in it still count.
+    pub fn is_recent(&self, now: Instant) -> bool {
+        now - self.at < LIFETIME
+    }
+
     /// Whether the node has stopped reporting.
     pub fn is_silent(&self, now: Instant) -> bool {
         now - self.at >= SILENCE

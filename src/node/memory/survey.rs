@@ -51,14 +51,19 @@ pub struct Survey {
     shares: BTreeMap<Database, f64>,
     /// Of the evictions that another node asks of a shard.
     within_shards: BTreeMap<Database, f64>,
+    /// The room that requests wait for on this node, by shard.
+    own_demands: BTreeMap<GroupId, u64>,
+    /// The same, with those at other leaders of this node's replicas.
+    demands: BTreeMap<GroupId, u64>,
 }
 
 impl Survey {
     /// None was made yet.
     pub fn new(bus: Option<Bus>, budget: &Budget) -> Self {
         let reports = bus.map(|bus| Reports::begin(bus, budget.changed.clone()));
-        let (made, limit, changed, used, coldness, shares, within_shards) = Default::default();
-        Self { reports, made, limit, changed, used, coldness, shares, within_shards }
+        let (made, limit, changed, used, coldness, shares, within_shards, own_demands, demands) =
+            Default::default();
+        Self { reports, made, limit, changed, used, coldness, shares, within_shards, own_demands, demands }
     }
 
     /// Takes in what other nodes have said.
@@ -67,6 +72,26 @@ impl Survey {
         {
             self.conclude(replicas, now);
         }
+        self.own_demands = replicas.budget.demands.lock().largest(now);
+        let recent = self.reports.iter().flat_map(Reports::heard).filter(|heard| heard.is_recent(now));
+        let heard = recent.flat_map(|heard| &heard.report.shards).filter_map(|(id, replica)| {
+            Some((*id, unmet(replica.demand?, replica.bytes, replicas.counted(replicas.sizes(*id)?, None))))
+        });
+        let demands = BTreeMap::from_iter(heard.chain(self.own_demands.clone()));
+        if !demands.keys().eq(self.demands.keys()) {
+            self.hasten();
+        }
+        self.demands = demands;
+    }
+
+    /// How full a node will be when the largest request that waits for its room has executed.
+    pub fn with_demand<'a>(&self, fill: Fill<'a>) -> Fill<'a> {
+        let known = self.demands.iter().filter(|(id, _)| fill.holds(**id)).map(|(_, bytes)| *bytes);
+        let reported = fill.peer.and_then(|peer| {
+            let then = peer.shards.values().map(|replica| replica.bytes).fold(0, u64::saturating_add);
+            Some(unmet(peer.demand?, then, fill.used))
+        });
+        Fill { used: fill.used.saturating_add(known.chain(reported).max().unwrap_or(0)), ..fill }
     }
 
     /// The next is due at once.
@@ -104,10 +129,21 @@ impl Survey {
         let Some((reports, view)) = self.reports.as_ref().zip(replicas.view) else { return };
         let shards = replicas.shards.iter().map(|(id, shard)| {
             let (share, coldness) = (share_of(&self.shares, *id), self.coldness_of(*id));
-            (*id, Replica { bytes: replicas.counted(shard, None), share, coldness })
+            (
+                *id,
+                Replica {
+                    bytes: replicas.counted(shard, None),
+                    share,
+                    coldness,
+                    demand: self.own_demands.get(id).copied(),
+                },
+            )
         });
         let obeys = !replicas.budget.peers.load().is_empty();
-        reports.send(view, &Report { limit, obeys, shards: shards.collect() });
+        reports.send(
+            view,
+            &Report { limit, obeys, shards: shards.collect(), demand: self.demands.values().max().copied() },
+        );
     }
 
     /// The part of a node's evictions that falls to a keyspace here.
@@ -163,6 +199,11 @@ impl Survey {
     }
 }
 
+/// What is left of a demand that was reported beside a size: its request may have executed before the next report comes.
+fn unmet(demand: u64, then: u64, now: u64) -> u64 {
+    demand.saturating_sub(now.saturating_sub(then))
+}
+
 fn databases_of(shard: GroupId) -> RangeInclusive<Database> {
     (shard, 0)..=(shard, u32::MAX)
 }
@@ -193,5 +234,6 @@ fn peer(heard: &Heard, view: &View, known: &[(Database, &Coldness)], now: Instan
             replica.bytes = (replica.bytes as f64 * scale) as u64;
         }
     }
-    Peer { report: Report { shards, ..heard.report }, pressure: heard.pressure.clone() }
+    let demand = heard.report.demand.filter(|_| heard.is_recent(now));
+    Peer { report: Report { shards, demand, ..heard.report }, pressure: heard.pressure.clone() }
 }

@@ -23,6 +23,18 @@ impl Dispatch<'_> {
         requests: &[Resolved<'_>],
         at: Position,
     ) -> Result<(), Refusal> {
+        self.admit_among(shard, requests, None, at)
+    }
+
+    /// The same with the database of each, unless all are about the shard's.
+    #[inline]
+    pub(crate) fn admit_among(
+        &mut self,
+        shard: &Shard,
+        requests: &[Resolved<'_>],
+        databases: Option<&[u32]>,
+        at: Position,
+    ) -> Result<(), Refusal> {
         if shard.keyspace.reserved.is_any() {
             self.wait_for_reservations(shard, requests)?;
         }
@@ -37,10 +49,19 @@ impl Dispatch<'_> {
                 growth = Some(self.growth(shard, (command, args))?.saturating_add(growth.unwrap_or(0)));
             }
         }
-        match growth.filter(|_| self.limits_memory) {
-            Some(growth) => self.take_room(shard, requests, growth),
-            None => Ok(()),
+        if !self.limits_memory {
+            return Ok(());
         }
+        growth.map_or(Ok(()), |growth| self.take_room(shard, requests, growth))?;
+        // Only the leader knows what a forwarded write will find, and only EXEC what a queued one will.
+        if requests.iter().any(|(command, _)| command.may_allocate())
+            && !self.is_standalone()
+            && !self.session.transaction.is_open()
+        {
+            return self.admit_allocations(shard, requests, databases);
+        }
+        self.intake.may_remove |= requests.iter().any(|(command, _)| command.is_write());
+        Ok(())
     }
 
     /// Whether a script that runs for long has their keys.
@@ -85,7 +106,8 @@ impl Dispatch<'_> {
 
     /// What the admitted batch may take beyond its own bytes. To be held until it is applied.
     pub(crate) fn charge(&mut self) -> Option<Charge> {
-        self.server.budget.charge(std::mem::take(&mut self.intake.growth))
+        self.server.budget.add_to(&mut self.intake.charge, std::mem::take(&mut self.intake.growth), &[]);
+        self.intake.charge.take()
     }
 
     /// What becomes of a request that is not admitted.

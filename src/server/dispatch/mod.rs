@@ -6,6 +6,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod afar;
+mod allocating;
 mod databases;
 mod fills;
 mod import;

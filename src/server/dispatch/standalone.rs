@@ -28,8 +28,6 @@ use crate::server::dispatch::step::{Obstacle, Step};
 /// A replica that is further behind than this is passed over: after a night away it would keep its node's clients waiting.
 pub const FRESH: Duration = Duration::from_secs(2);
 
-/// The commands with keys of several slots that are split by slot.
-const SPLIT: [&str; 6] = ["mget", "mset", "del", "unlink", "exists", "touch"];
 /// The reads without keys that are about all keys.
 const WALKS: [&str; 4] = ["scan", "keys", "dbsize", "randomkey"];
 
@@ -183,7 +181,7 @@ impl<'a> Dispatch<'a> {
             return Some(Afar::Kill);
         }
         match needs(command, args).ok().filter(|_| self.is_divided() && !command.alone)? {
-            Needs::Slots(_) if SPLIT.contains(&command.name) => Some(Afar::Split),
+            Needs::Slots(_) if command.splits => Some(Afar::Split),
             Needs::Nothing if WALKS.contains(&command.name) => Some(Afar::Walk),
             // EVAL leaves its text in one shard.
             Needs::Nothing if matches!(command.name, "exists" | "show") => Some(Afar::Walk),
@@ -216,7 +214,11 @@ impl<'a> Dispatch<'a> {
             (Needs::Nothing, _) if !WALKS.contains(&command.name) => self.holder_of(0),
             _ => Err(self.cross_slot()),
         };
-        Ok((Some(holder?), needs))
+        let holder = holder?;
+        if self.is_too_new(command, args) {
+            return Err(self.error(&CommandError::too_new(command.name)));
+        }
+        Ok((Some(holder), needs))
     }
 
     /// What stands in front of a request's unit.

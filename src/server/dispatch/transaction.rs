@@ -64,14 +64,15 @@ impl<'a> Dispatch<'a> {
             self.put_together(queued, (&[], Some(&[])), &Times::default());
             return Err(Step::Done);
         };
+        let selections = self.selections(queued);
         let admitted = self.wait_for_script(shard, &slot.map_or(Needs::Nothing, Needs::Slot));
-        let admitted = admitted.and_then(|()| self.admit(shard, data, Position::First));
+        let admitted =
+            admitted.and_then(|()| self.admit_among(shard, data, selections.as_deref(), Position::First));
         admitted.map_err(|refusal| self.discard(refusal))?;
         let watched = Vec::from_iter(queued.watched.iter().map(|watched| (&*watched.key, watched.stamp)));
         let scripted =
             Scripted { requests: data, watched: Some(&watched), slot: slot.filter(|_| self.view.is_some()) };
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
-        let selections = self.selections(queued);
         if has_scripts && watched.is_empty() && selections.is_none() {
             // Nothing can keep them from executing now, and they are to stand before their scripts' calls.
             let all = entries(queued).zip(queued.requests.iter().map(OwnedArgs::as_args)).enumerate();

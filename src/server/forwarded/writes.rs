@@ -19,10 +19,12 @@ use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, Piece, PieceStep};
 use slotcast_shard::log::proposal::{Unit, Units, put_tag};
-use slotcast_shard::log::request::parse_logged;
+use slotcast_shard::log::request::{may_allocate, parse_logged};
+use slotcast_shard::log::selection::Sorted;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::renewal::ReadsBetween;
 use slotcast_wire::request::Request;
+use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -148,12 +150,14 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
         if let Some(outcome) = known(shard, &tag) {
             return Taken::Over(outcome);
         }
-        // A sender with a replica has admitted it, and knows all but what scripts have reserved here.
+        // A sender with a replica has admitted it, and knows all but what scripts have reserved here, and what it will allocate.
         let is_plain = write.scripts.is_empty() && !shard.keyspace.reserved.is_any() && tag.kept.is_none();
         let mut charge = None;
         let steps = match ReadsBetween::take(&mut write.units) {
             None => Err(Refusal::Lasting(UNREADABLE)),
-            Some(_) if is_plain => Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units)),
+            Some(_) if is_plain && !(is_limited && allocates(write.units)) => {
+                Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units))
+            }
             Some(reads) => {
                 write.tag.units = reads.first_reserved(shard).unwrap_or(tag.units);
                 examine(server, shard, &write, &mut charge)
@@ -184,6 +188,14 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
     let taken = Errand::all_of(message).ok()?.1.into_iter().map(each).collect();
     proposer.submit_all(pieces);
     Some(taken)
+}
+
+fn allocates(units: &[u8]) -> bool {
+    Units::of(units).map_while(Result::ok).any(|unit| match unit {
+        Unit::Request(request) => may_allocate(request),
+        Unit::Transaction { requests, .. } => requests.into_iter().any(may_allocate),
+        _ => false,
+    })
 }
 
 /// Steps and their units behind a tag.
@@ -218,21 +230,20 @@ pub(super) fn examine<'w>(
         for place in 0..write.tag.units {
             let step = match scripts.next_if(|(at, _)| *at == place) {
                 Some((_, script)) => {
-                    let database = script.databases.as_ref().and_then(|databases| databases.requests.first());
-                    check(
-                        dispatch,
-                        shard.database(database.copied().unwrap_or(0)),
-                        &script.requests,
-                        is_relayed,
-                    )
-                    .and_then(|()| job(dispatch, shard, script))
+                    let databases =
+                        script.databases.iter().flat_map(|databases| &databases.requests).copied();
+                    let requests = databases.chain(std::iter::repeat(0)).zip(script.requests.iter().copied());
+                    check(dispatch, shard, &Vec::from_iter(requests), is_relayed)
+                        .and_then(|()| job(dispatch, shard, script))
                 }
                 None => match units.next_whole() {
                     Some((_, (_, at), Ok(Unit::Request(request)))) => {
-                        check(dispatch, shard.database(at.database), &[request], is_relayed)
+                        check(dispatch, shard, &[(at.database, request)], is_relayed)
                     }
                     Some((_, (_, at), Ok(Unit::Transaction { requests, .. }))) => {
-                        check(dispatch, shard.database(at.database), &requests, is_relayed)
+                        Sorted::of(at, &[], &requests)
+                            .map_err(|_| Refusal::Lasting(UNREADABLE))
+                            .and_then(|sorted| check(dispatch, shard, &sorted.requests, is_relayed))
                     }
                     _ => Err(Refusal::Lasting(UNREADABLE)),
                 }
@@ -254,14 +265,17 @@ const UNKNOWN_USER: CommandError = CommandError::text("NOPERM The shard's leader
 const UNREADABLE: CommandError =
     CommandError::text("ERR The shard's leader does not understand this request");
 
-/// Admits requests that execute as one. Of those whose sender has a replica, only scripts' reservations are left to ask.
+/// Admits requests that execute as one, each in its database. Of those whose sender has a replica, only scripts' reservations and
+/// allocations are left to ask.
 fn check(
     dispatch: &mut Dispatch<'_>,
-    shard: &Shard,
-    requests: &[&[u8]],
+    shard: &Arc<Shard>,
+    requests: &[(u32, &[u8])],
     is_relayed: bool,
 ) -> Result<(), Refusal> {
-    let parse = |encoded| {
+    let databases = SmallVec::<[u32; 4]>::from_iter(requests.iter().map(|(database, _)| *database));
+    let shard = shard.database(databases.first().copied().unwrap_or(0));
+    let parse = |(_, encoded)| {
         let mut request = Request::default();
         Some((parse_logged(encoded, &mut request)?, request, encoded))
     };
@@ -269,8 +283,10 @@ fn check(
     let requests =
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
     match is_relayed {
-        true => dispatch.admit(shard, &requests, Position::Further),
-        false => dispatch.wait_for_reservations(shard, &requests),
+        true => dispatch.admit_among(shard, &requests, Some(&databases), Position::Further),
+        false => dispatch
+            .wait_for_reservations(shard, &requests)
+            .and_then(|()| dispatch.admit_allocations(shard, &requests, Some(&databases))),
     }
 }
 

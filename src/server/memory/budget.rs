@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::GroupId;
 use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
@@ -18,6 +19,7 @@ use slotcast_topology::view::View;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
+use crate::server::memory::demand::Demands;
 use crate::server::memory::pressure::Pressure;
 
 /// Eviction begins this part of the limit below it, and goes as far again: writes find room while it is under way.
@@ -25,6 +27,8 @@ const MARGIN_PART: u64 = 256;
 const MAX_MARGIN: u64 = 4 << 20;
 /// Evictions are divided among a node's shards as this coldest part of its evictable bytes is.
 const COLDEST_PART: u64 = 32;
+/// Counters of the items that admitted writes add. Keys that share one only make an estimate larger.
+const ITEM_COUNTERS: usize = 4096;
 
 /// What a node tells those with which it shares a shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +39,9 @@ pub struct Report {
     pub obeys: bool,
     /// Its replicas.
     pub shards: BTreeMap<GroupId, Replica>,
+    /// The room that it is to have free, for a request that waits at the leader of one of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub demand: Option<u64>,
 }
 
 /// One replica in a [`Report`].
@@ -46,6 +53,9 @@ pub struct Replica {
     pub share: f64,
     /// Of a shard that the node leads.
     pub coldness: Option<Coldness>,
+    /// Likewise: the room that a request waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub demand: Option<u64>,
 }
 
 /// Another node whose limit may be reached before this one's.
@@ -73,8 +83,27 @@ pub struct Budget {
     pub changed: Arc<Notify>,
     /// Wakes the writes that wait.
     pub freed: Arc<Notify>,
-    /// The bytes of all [`Charge`]s.
-    charged: Arc<AtomicU64>,
+    /// What requests wait for in the shards that this node leads.
+    pub demands: Mutex<Demands>,
+    charged: Arc<Charged>,
+}
+
+/// The sums of all [`Charge`]s.
+struct Charged {
+    bytes: AtomicU64,
+    items: Box<[AtomicU64]>,
+}
+
+impl Default for Charged {
+    fn default() -> Self {
+        Self { bytes: AtomicU64::new(0), items: (0..ITEM_COUNTERS).map(|_| AtomicU64::new(0)).collect() }
+    }
+}
+
+impl Charged {
+    fn items(&self, hash: u64) -> &AtomicU64 {
+        &self.items[hash as usize % ITEM_COUNTERS]
+    }
 }
 
 /// What has been admitted to one write batch of a cluster.
@@ -90,18 +119,32 @@ pub struct Intake {
     pub grown: BTreeMap<Box<[u8]>, u64>,
     /// The part of `bytes` that may end up in a value which a later request copies.
     pub values: u64,
+    /// Of its requests that allocate; on a single node too.
+    pub charge: Option<Charge>,
+    /// It has other writes, which may remove a key that a later request would then create.
+    pub may_remove: bool,
 }
 
 /// Memory that admitted writes may take beyond their own bytes. It counts as taken until this is dropped.
 pub struct Charge {
     bytes: u64,
-    charged: Arc<AtomicU64>,
+    /// The hashes of keys, and the items that are added to each.
+    items: Vec<(u64, u64)>,
+    charged: Arc<Charged>,
     freed: Arc<Notify>,
+}
+
+impl Charge {
+    /// How much it is.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.charged.fetch_sub(self.bytes, Relaxed);
+        self.charged.bytes.fetch_sub(self.bytes, Relaxed);
+        self.items.iter().for_each(|(hash, count)| _ = self.charged.items(*hash).fetch_sub(*count, Relaxed));
         self.freed.notify_waiters();
     }
 }
@@ -197,17 +240,33 @@ impl<'a> Replicas<'a> {
 }
 
 impl Budget {
-    /// Counts bytes as taken, if they are any.
-    pub fn charge(&self, bytes: u64) -> Option<Charge> {
+    /// Counts bytes as taken, and items as added to the keys with these hashes.
+    pub fn add_to(&self, charge: &mut Option<Charge>, bytes: u64, items: &[(u64, u64)]) {
+        if bytes == 0 && items.is_empty() {
+            return;
+        }
+        let charge = charge.get_or_insert_with(|| Charge {
+            bytes: 0,
+            items: Vec::new(),
+            charged: self.charged.clone(),
+            freed: self.freed.clone(),
+        });
         // More than any machine has, and little enough for the sum not to overflow.
-        let bytes = Some(bytes.min(1 << 44)).filter(|bytes| *bytes > 0)?;
-        self.charged.fetch_add(bytes, Relaxed);
-        Some(Charge { bytes, charged: self.charged.clone(), freed: self.freed.clone() })
+        let bytes = bytes.min(1 << 44);
+        self.charged.bytes.fetch_add(bytes, Relaxed);
+        items.iter().for_each(|(hash, count)| _ = self.charged.items(*hash).fetch_add(*count, Relaxed));
+        charge.bytes += bytes;
+        charge.items.extend_from_slice(items);
+    }
+
+    /// The most items that admitted writes have yet to add to the key with this hash.
+    pub fn items_ahead(&self, hash: u64) -> u64 {
+        self.charged.items(hash).load(Relaxed)
     }
 
     /// The bytes that count as taken so.
     pub fn charged(&self) -> u64 {
-        self.charged.load(Relaxed)
+        self.charged.bytes.load(Relaxed)
     }
 
     /// Has the task that evicts look, unless it does anyway.
@@ -273,7 +332,7 @@ mod tests {
         let (shards, budget) = (&BTreeMap::from([shard(1), shard(2)]), &Budget::default());
         let can_evict = |share| {
             let held = [1, 2].map(|id| (GroupId(id), Replica { share, ..Replica::default() }));
-            let report = Report { limit: 9, obeys: false, shards: held.into() };
+            let report = Report { limit: 9, obeys: false, shards: held.into(), demand: None };
             let fill = Fill { limit: 9, used: 10, peer: Some(&report), pressure: &budget.pressure };
             Replicas { shards, view: None, budget }
                 .can_evict(fill, Policy { volatile: false, first: First::Random })
@@ -296,7 +355,7 @@ mod tests {
         let each = shards[&GroupId(1)].keyspace.usage().bytes as u64;
         let held = [2, 3, 4].map(|id| (GroupId(id), Replica { bytes: 7000, ..Replica::default() }));
         let peers = [Peer {
-            report: Report { limit: 9, obeys: false, shards: held.into() },
+            report: Report { limit: 9, obeys: false, shards: held.into(), demand: None },
             pressure: Arc::default(),
         }];
         let budget = &Budget::default();

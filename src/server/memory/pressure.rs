@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const GRACE_PART: u64 = 64;
 const MAX_GRACE: u64 = 32 << 20;
 /// Writes that have waited so long without any room being made are refused. Longer than a failover takes.
-const PATIENCE: Duration = Duration::from_secs(3);
+pub const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Of one limit: the task that evicts observes, and writes ask.
 #[derive(Debug, Default)]

@@ -30,7 +30,7 @@ use crate::server::memory::policy::policy;
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
 /// write waits for another node's limit instead of being refused for it. Long enough for two reports in a row to be lost.
-const REPORTS_FOLLOW: Millis = 1500;
+pub(super) const REPORTS_FOLLOW: Millis = 1500;
 /// A write-behind queue takes no more writes beyond this part of `maxmemory`: one name's queues leave half of it to the cache.
 const QUEUE_PART: u64 = 2 * QUEUES as u64;
 

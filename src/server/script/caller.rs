@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::sync::Arc;
 
 use slotcast_base::metrics::calls::Calls;
+use slotcast_command::allocation::Allocation;
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::script::run::{Caller, FOREIGN_KEY, NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
 use slotcast_command::script::tally::Statistics;
@@ -19,13 +20,16 @@ use slotcast_session::renames::unrenamed;
 use slotcast_session::table::{entry_of, find, find_full};
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
+use slotcast_shard::log::proposal::FORWARDING_SINCE;
 use slotcast_topology::route::{Route, route};
+use slotcast_topology::view::View;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
-use crate::server::Server;
+use crate::server::memory::fit::Fit;
 use crate::server::push::amendments::Amendment;
+use crate::server::{SINGLE, Server};
 
 /// Borrows both for a script that runs at once, and owns them for one that runs later.
 pub struct Client<N, S> {
@@ -92,6 +96,14 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         if entry.command.flags.has(Flags::NOSCRIPT) && !entry.command.flags.has(Flags::BLOCKING) {
             return Err(NOT_ALLOWED);
         }
+        // Its writes go into the log, where every node must understand them.
+        let is_too_new = |view: &View| view.topology.version < entry.command.version;
+        if entry.command.version > FORWARDING_SINCE
+            && entry.session.is_none()
+            && server.context.view().as_deref().is_some_and(is_too_new)
+        {
+            return Err(CommandError::too_new(entry.name));
+        }
         session.admit_in_script(&server.context, entry, args).map_err(|denied| denied.script_error())?;
         server.show_call(database, &"lua", entry, args);
         Ok((entry.command, entry.name))
@@ -153,6 +165,12 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
 
     fn used_bytes(&self) -> i64 {
         used_bytes(self.server.borrow())
+    }
+
+    fn can_allocate(&self, slot: u16, allocation: Allocation) -> bool {
+        let server = self.server.borrow();
+        let owner = server.context.view().and_then(|view| view.topology.slots.owner(slot));
+        server.fit(owner.unwrap_or(SINGLE), allocation) < Fit::Outdated
     }
 
     fn publish(&self, args: Args<'_>) {

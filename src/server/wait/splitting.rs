@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use slotcast_command::error::CommandError;
+use slotcast_command::table::row_of;
 use slotcast_session::Replies;
 use slotcast_session::state::tracking::Scope;
 use slotcast_wire::args::{OwnedArgs, encode};
@@ -15,6 +17,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::connection::Connection;
 use crate::server::recorder::Recorded;
+use crate::server::script::attendant::bytes_of;
 use crate::server::wait::frames::{elements, number, replies};
 use crate::server::wait::pending::Deferred;
 
@@ -24,34 +27,40 @@ const PARTLY: &str =
 impl Connection {
     /// The reply to a request, out of those to its parts.
     pub(super) async fn split(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
-        let (args, name) = (request.as_args(), request.as_args().name().to_ascii_lowercase());
-        let step = if name == b"mset" { 2 } else { 1 };
-        if (args.len() - 1) % step != 0 {
-            return Ok(b"-ERR wrong number of arguments for 'mset' command\r\n".into());
+        let args = request.as_args();
+        let command = row_of(args).ok_or(Deferred::Close)?;
+        let (step, last) = (command.key_step(), command.key_positions(args).unwrap_or_default().pop());
+        // What stands behind the keys goes with every part.
+        let behind = last.map_or(1, |last| last as usize + step);
+        if behind > args.len() {
+            return Ok(bytes_of(&CommandError::arity(command.name)));
         }
         let mut places = BTreeMap::<u16, Vec<usize>>::new();
-        (1..args.len()).step_by(step).for_each(|at| places.entry(slot_of(args.at(at))).or_default().push(at));
+        (1..behind).step_by(step).for_each(|at| places.entry(slot_of(args.at(at))).or_default().push(at));
         // Slots in their order would ask one shard after the other.
         let mut parts = Vec::from_iter(places.into_values());
         parts.sort_unstable();
         let mut requests = Vec::new();
         for part in &parts {
-            let words =
-                [0].into_iter().chain(part.iter().flat_map(|at| *at..at + step)).map(|at| args.at(at));
+            let words = [0]
+                .into_iter()
+                .chain(part.iter().flat_map(|at| *at..at + step))
+                .chain(behind..args.len())
+                .map(|at| args.at(at));
             encode(Vec::from_iter(words).into_iter(), &mut requests);
         }
         let written = self.execute_all(requests).await.ok_or(Deferred::Close)?;
         let (answers, mut bytes) = (Vec::from_iter(replies(&written)), Vec::new());
         let (reply, is_error) =
             (&mut Reply::new(&mut bytes, self.session.proto), |answer: &&&[u8]| answer.starts_with(b"-"));
-        let writes = !matches!(&name[..], b"mget" | b"exists" | b"touch");
-        match (answers.iter().find(is_error), &name[..]) {
+        let writes = command.is_write();
+        match (answers.iter().find(is_error), written.first()) {
             (Some(error), _) if writes && answers.iter().any(|answer| answer != error) => {
                 reply.error(&format!("{PARTLY} {}", String::from_utf8_lossy(&error[1..]).trim_end()));
             }
             (Some(error), _) => reply.raw(error),
-            (None, b"mset") => reply.ok(),
-            (None, b"mget") => {
+            (None, Some(b'+')) => reply.ok(),
+            (None, Some(b'*')) => {
                 let mut values = Vec::from_iter(
                     parts.iter().flatten().zip(answers.iter().flat_map(|answer| elements(answer))),
                 );

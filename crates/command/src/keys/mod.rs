@@ -24,13 +24,13 @@ pub const fn second_key(flags: &'static str) -> KeySpec {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("del", -2, del).keys(&[all_keys("RM DELETE", 1)]).tips(SUM_OF_SHARDS).docs(
+    Command::write("del", -2, del).splits().keys(&[all_keys("RM DELETE", 1)]).tips(SUM_OF_SHARDS).docs(
         "generic",
         "1.0.0",
         "O(N) where N is the number of keys that will be removed, and of the elements they hold.",
         "Deletes one or more keys.",
     ),
-    Command::write("unlink", -2, del)
+    Command::write("unlink", -2, del).splits()
         .flags(Flags::FAST)
         .keys(&[all_keys("RM DELETE", 1)])
         .tips(SUM_OF_SHARDS)
@@ -40,7 +40,7 @@ pub const ROWS: &[Command] = &[
             "O(N) where N is the number of keys that will be removed, and of the elements they hold.",
             "Deletes one or more keys; here the same as DEL.",
         ),
-    Command::read("exists", -2, exists)
+    Command::read("exists", -2, exists).splits()
         .flags(Flags::FAST)
         .keys(&[all_keys("RO", 1)])
         .tips(SUM_OF_SHARDS)
@@ -50,7 +50,7 @@ pub const ROWS: &[Command] = &[
             "O(N) where N is the number of keys to check.",
             "Determines whether one or more keys exist.",
         ),
-    Command::read("touch", -2, touch)
+    Command::read("touch", -2, touch).splits()
         .flags(Flags::FAST)
         .keys(&[all_keys("RO", 1)])
         .tips(SUM_OF_SHARDS)

@@ -10,7 +10,7 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
 use crate::execute::{execute, note_misses};
-use crate::script::run::{Halt, Stage, string_length};
+use crate::script::run::{Halt, Look, Stage};
 use crate::script::source::Texts;
 use crate::spec::Command;
 
@@ -49,9 +49,9 @@ impl Stage for Locked<'_> {
         Ok(Lookups { hits: hits - before.hits, misses: misses - before.misses })
     }
 
-    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+    fn inspect(&mut self, database: Option<u32>, key: &[u8], look: Look<'_>) -> Result<(), Halt> {
         let is_here = database.is_none() && self.reach(&Needs::Slot(slot_of(key)));
-        is_here.then(|| string_length(self, key)).ok_or(Halt::Elsewhere)
+        is_here.then(|| look(self)).ok_or(Halt::Elsewhere)
     }
 
     fn bytes(&self) -> i64 {

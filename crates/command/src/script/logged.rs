@@ -113,6 +113,8 @@ const OF_ONE_COPY: [&str; 4] = ["encoding", "freq", "idletime", "usage"];
 
 /// The first [version](slotcast_base::version) in which scripts may call BLPOP and its kin.
 const BLOCKING_SINCE: u16 = 3;
+/// `redis.acl_check_cmd` knows the commands up to this version under any rules, as it did when those entries were written.
+const CHECKS_ALL_UP_TO: u16 = 5;
 /// Reading so many bytes of a permit counts as an instruction.
 const PERMIT_BYTES: u64 = 4;
 
@@ -137,7 +139,8 @@ fn check_without_keys(keys: &Locked<'_>, args: Args<'_>) -> Option<Outcome> {
 
 /// `redis.acl_check_cmd`: whether the script's user may call this.
 fn is_permitted(keys: &Locked<'_>, args: Args<'_>) -> Result<bool, CommandError> {
-    let Some(named) = table::find(args.name()) else {
+    let Some(named) = table::find(args.name()).filter(|row| row.version <= keys.rules.max(CHECKS_ALL_UP_TO))
+    else {
         let invalid = CommandError::text("ERR Invalid command passed to redis.acl_check_cmd()");
         return Ok(check_without_keys(keys, args).ok_or(invalid)?.is_ok());
     };

@@ -18,6 +18,7 @@ use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::slot_of;
 use smallvec::SmallVec;
 
+use crate::allocation::{Allocation, SMALL_ALLOCATION, by_key};
 use crate::argument::MAX_STRING;
 use crate::error::{CommandError, Outcome};
 use crate::execute::refusal;
@@ -81,6 +82,9 @@ pub struct Among {
     pub named: Option<Vec<u32>>,
 }
 
+/// What [`Stage::inspect`] shows a locked key to.
+pub type Look<'a> = &'a mut dyn FnMut(&Locked<'_>);
+
 /// Where commands on keys are executed.
 pub trait Stage: Texts {
     /// Executes one that needs these slots; what it has looked up, if it is a read.
@@ -100,8 +104,8 @@ pub trait Stage: Texts {
     ) -> Result<Lookups, Halt> {
         Err(Halt::Elsewhere)
     }
-    /// See [`string_length`]. `database`: as [`Among::selected`], where [`Stage::execute_among`] would be asked.
-    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt>;
+    /// Shows a key as a call would find it. `database`: as [`Among::selected`], where [`Stage::execute_among`] would be asked.
+    fn inspect(&mut self, database: Option<u32>, key: &[u8], look: Look<'_>) -> Result<(), Halt>;
     /// Tells other drafts that it is about to add so many bytes more; the bytes that they will add.
     fn claim(&mut self, _bytes: i64) -> i64 {
         0
@@ -139,6 +143,10 @@ pub trait Caller: Statistics {
     /// Bytes of all keys on the node.
     fn used_bytes(&self) -> i64 {
         0
+    }
+    /// Whether a slot's shard has room for so much, or can evict enough for it.
+    fn can_allocate(&self, _slot: u16, _: Allocation) -> bool {
+        true
     }
     /// Adds to a refusal that is due to the number of shards what the caller's user can do about it.
     fn with_remedy(&self, error: CommandError) -> CommandError {
@@ -485,6 +493,7 @@ impl Running<'_, '_> {
         let Some(most) = most else { return Ok(()) };
         let bytes = self.stage.bytes();
         let before = *self.progress.bytes_before.get_or_insert(bytes);
+        let growth = growth + self.allocation(command, args, bytes - before)?;
         let added = bytes + growth - before;
         if added > i64::try_from(most).unwrap_or(i64::MAX) {
             return Err(Halt::Failed(TOO_MUCH).into());
@@ -500,6 +509,34 @@ impl Running<'_, '_> {
         if is_crowded { Err(Halt::Crowded.into()) } else { Ok(()) }
     }
 
+    /// Bytes that a short call allocates, after the script has `added` so many. It is refused if they can never fit.
+    fn allocation(&mut self, command: &Command, args: Args<'_>, added: i64) -> Result<i64, Unanswered> {
+        let Some(allocates) = command.allocates else { return Ok(0) };
+        let database = self.among(command, args).map(|among| among.selected);
+        let (mut bytes, mut held, mut halt) = (0_i64, 0, None);
+        by_key(command, args, |args| {
+            let look = &mut |keys: &Locked<'_>| {
+                let one = Allocation::of(allocates, keys, args, 0);
+                (bytes, held) = (bytes.saturating_add_unsigned(one.bytes), one.held.max(held));
+            };
+            halt = halt.take().or_else(|| self.stage.inspect(database, args.at(1), look).err());
+        });
+        halt.map_or(Ok(()), Err)?;
+        // What a draft has added is not in the keyspace yet.
+        let whole = match self.stage.is_draft() {
+            true => Allocation {
+                bytes: bytes.saturating_add(added).max(0) as u64,
+                held: held.saturating_sub(added.max(0) as u64),
+            },
+            false => Allocation { bytes: bytes as u64, held: held.max(added.max(0) as u64) },
+        };
+        match bytes as u64 <= SMALL_ALLOCATION || self.setting.caller.can_allocate(slot_of(args.at(1)), whole)
+        {
+            true => Ok(bytes),
+            false => Err(CommandError::OUT_OF_MEMORY.into()),
+        }
+    }
+
     /// Bytes by which a call makes a string longer in place, if any limit asks for that. Beyond `proto-max-bulk-len` it is refused
     /// here, and so never comes into the log, where that setting has no say.
     fn string_growth(&mut self, command: &Command, args: Args<'_>) -> Result<i64, Unanswered> {
@@ -509,7 +546,9 @@ impl Running<'_, '_> {
             return Ok(0);
         }
         let database = self.among(command, args).map(|among| among.selected);
-        let Some(length) = self.stage.length(database, args.at(1))? else { return Ok(0) };
+        let mut length = None;
+        self.stage.inspect(database, args.at(1), &mut |keys| length = string_length(keys, args.at(1)))?;
+        let Some(length) = length else { return Ok(0) };
         Ok(within(args, length, limit.min(MAX_STRING))?.saturating_sub(length) as i64)
     }
 
@@ -589,7 +628,7 @@ impl Running<'_, '_> {
 }
 
 /// Bytes of the string at a key, 0 if there is none; `None`: it has another type. Nothing is counted.
-pub fn string_length(keys: &Locked<'_>, key: &[u8]) -> Option<usize> {
+fn string_length(keys: &Locked<'_>, key: &[u8]) -> Option<usize> {
     keys.live(key).map_or(Some(0), |record| record.string().map(<[u8]>::len))
 }
 

@@ -31,7 +31,7 @@ pub const ROWS: &[Command] = &[
         "O(1)",
         "Returns the string value of a key.",
     ),
-    Command::read("mget", -2, mget)
+    Command::read("mget", -2, mget).splits()
         .flags(Flags::FAST)
         .keys(&[all_keys("RO ACCESS", 1)])
         .tips(&["request_policy:multi_shard"])

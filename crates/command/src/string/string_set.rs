@@ -72,7 +72,7 @@ pub const ROWS: &[Command] = &[
         "O(1)",
         "Returns the string value of a key after deleting the key.",
     ),
-    Command::write("mset", -3, mset).event(Class::String, "set")
+    Command::write("mset", -3, mset).splits().event(Class::String, "set")
         .flags(Flags::DENYOOM)
         .keys(&[all_keys("OW UPDATE", 2)])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])

@@ -12,6 +12,7 @@ use slotcast_wire::reply::Reply;
 use crate::Session;
 use crate::context::Context;
 use crate::introspection::categories::ORDER;
+use crate::introspection::modules::MODULES;
 use crate::row::Row;
 use crate::users::DEFAULT;
 use crate::users::absent;
@@ -261,9 +262,10 @@ fn save(_: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 fn denies_absent_category(wish: &Wish) -> bool {
+    let was_absent = |name: &str| absent::knows(name) || MODULES.iter().any(|module| module.category == name);
     let denies = |rule: &Vec<u8>| {
         let rule = String::from_utf8_lossy(rule).to_ascii_lowercase();
-        rule.split([' ', '(', ')']).any(|word| word.starts_with("-@") && absent::knows(&word[1..]))
+        rule.split([' ', '(', ')']).any(|word| word.starts_with("-@") && was_absent(&word[1..]))
     };
     match wish {
         Wish::Set { rules, .. } => rules.iter().any(denies),

@@ -9,6 +9,7 @@ use slotcast_wire::reply::{Proto, Reply};
 
 use crate::commands::{client, pubsub};
 use crate::context::Context;
+use crate::introspection::modules;
 use crate::remedy::with_remedy;
 use crate::row::Row;
 use crate::state::tracking::Tracking;
@@ -144,7 +145,7 @@ fn describe(session: &Session, context: &Context, reply: &mut Reply<'_>) {
         reply.bulk(text.as_bytes());
     }
     reply.bulk(b"modules");
-    reply.array(0);
+    modules::write_all(reply);
     if !zone.is_empty() {
         reply.bulk(b"availability_zone");
         reply.bulk(zone.as_bytes());

@@ -13,6 +13,7 @@ use slotcast_wire::reply::Reply;
 use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::info::statistics::memory_statistics;
+use crate::introspection::modules;
 use crate::row::{Refused, Row};
 use crate::shared::copies::Followed;
 use crate::state::migration::Migration;
@@ -51,7 +52,7 @@ pub const ROWS: &[Row] = &[
         .refuses(&[Refused { names: &["malloc-stats"], why: "the allocator looks after itself" }])
         .docs("server", "4.0.0", "Depends on subcommand.", "A container for commands about memory."),
     Row::container("module", MODULE)
-        .refuses(&[Refused { names: &["load", "loadex", "unload"], why: "there are no modules" }])
+        .refuses(&[Refused { names: &["load", "loadex", "unload"], why: "JSON and Bloom filters are built in, and no module can be loaded" }])
         .docs("server", "4.0.0", "Depends on subcommand.", "A container for commands about modules."),
     Row::new("migrate", -6, migrate).flags(Flags::WRITE.or(Flags::MOVABLEKEYS)).keys(&[MIGRATED])
         .categories(&["@keyspace", "@dangerous"]).tips(&["nondeterministic_output"])
@@ -83,7 +84,7 @@ const MEMORY: &[Row] = &[
 #[rustfmt::skip]
 const MODULE: &[Row] = &[
     Row::new("list", 2, modules).flags(Flags::ADMIN.or(Flags::NOSCRIPT)).tips(&["nondeterministic_output_order"])
-        .docs("server", "4.0.0", "O(1)", "Returns an empty list: there are no modules."),
+        .docs("server", "4.0.0", "O(1)", "Returns the modules of Redis whose commands are built in."),
 ];
 
 const REPLICA: Flags = Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::STALE).or(Flags::NO_ASYNC_LOADING);
@@ -99,7 +100,7 @@ fn modules(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    reply.array(0);
+    modules::write_all(reply);
     Ok(Verdict::Replied)
 }
 

@@ -4,6 +4,7 @@ use slotcast_base::metrics::calls::Sums;
 
 use crate::info::facts::Facts;
 use crate::info::memory::{Allocator, ratio};
+use crate::introspection::modules::{self, MODULES};
 use crate::shared::copies::{Followed, Replica};
 use crate::{REDIS_VERSION, VERSION};
 
@@ -20,6 +21,7 @@ pub const SECTIONS: &[(&str, Lines)] = &[
     ("Replication", replication),
     ("Import", import),
     ("CPU", cpu),
+    ("Modules", modules),
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
     ("Latencystats", latency_stats),
@@ -217,6 +219,12 @@ fn import(facts: &Facts) -> Vec<(String, String)> {
     lines.extend(import.percent.into_iter().flat_map(|percent| lines! { "import_copied_percent": percent }));
     lines.extend(import.lag.into_iter().flat_map(|lag| lines! { "import_lag_ms": lag }));
     lines
+}
+
+fn modules(_: &Facts) -> Vec<(String, String)> {
+    let line =
+        |name| format!("name={name},ver={},api=1,filters=0,usedby=[],using=[],options=[]", modules::VERSION);
+    MODULES.iter().map(|module| ("module".to_owned(), line(module.name))).collect()
 }
 
 fn cpu(facts: &Facts) -> Vec<(String, String)> {

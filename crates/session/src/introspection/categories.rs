@@ -25,6 +25,8 @@ pub const ORDER: &[&str] = &[
     "@connection",
     "@transaction",
     "@scripting",
+    "@json",
+    "@bloom",
 ];
 
 /// A command's ACL categories, in Redis's order.

@@ -4,7 +4,7 @@
 use slotcast_wire::reply::Reply;
 
 use crate::entry::Entry;
-use crate::introspection::arguments;
+use crate::introspection::{arguments, modules};
 
 /// Writes the documentation of some commands.
 pub fn write_all<'a>(entries: impl Iterator<Item = &'a Entry>, reply: &mut Reply<'_>) {
@@ -23,6 +23,7 @@ fn write(entry: &Entry, reply: &mut Reply<'_>) {
         ("since", command.since),
         ("group", command.group),
         ("complexity", command.complexity),
+        ("module", modules::name_of(command.group).unwrap_or_default()),
     ];
     let fields = fields.iter().filter(|(_, text)| !text.is_empty());
     let deprecated = if command.deprecated.is_some() { 3 } else { 0 };

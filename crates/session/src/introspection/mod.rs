@@ -6,3 +6,4 @@ pub mod categories;
 pub(crate) mod details;
 pub(crate) mod docs;
 pub(crate) mod keys;
+pub mod modules;

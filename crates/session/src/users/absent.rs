@@ -16,11 +16,12 @@ const NAMES: &[&str] = &[
     "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert", "arlastitems", "arlen", "armget", "armset",
     "arnext", "arop", "arring", "arscan", "arseek", "arset",
     "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks", "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
-    "@array", "@bloom", "@cms", "@cuckoo", "@json", "@search", "@tdigest", "@timeseries", "@topk",
+    "bf.debug", "bf.load", "json.numpowby", "json.debug|depth", "json.debug|fields",
+    "@array", "@cms", "@cuckoo", "@search", "@tdigest", "@timeseries", "@topk",
 ];
 
-/// How the commands of the modules begin that come with Redis 8.
-const MODULES: &[&str] = &["bf.", "cf.", "cms.", "ft.", "json.", "tdigest.", "topk.", "ts."];
+/// How the commands of the other modules begin that come with Redis 8.
+const MODULES: &[&str] = &["cf.", "cms.", "ft.", "tdigest.", "topk.", "ts."];
 
 /// Whether this whole name in lower case is one of them.
 pub fn knows(name: &str) -> bool {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use slotcast_command::spec::{Find, KeySpec};
 use slotcast_session::entry::Entry;
 use slotcast_session::introspection::categories::{categories, legacy_range};
+use slotcast_session::introspection::modules;
 use slotcast_session::table;
 
 /// Where a row differs on purpose: the command, the column, our value.
@@ -105,7 +106,10 @@ fn rows_say_what_redis_says() {
         .collect();
     let mut findings = Vec::new();
     let mut unknown = Vec::new();
-    for entry in every_entry().into_iter().filter(|entry| !OWN.contains(&entry.name)) {
+    // The servers that the facts come from have no modules.
+    let has_facts =
+        |entry: &&Entry| !OWN.contains(&entry.name) && modules::name_of(entry.command.group).is_none();
+    for entry in every_entry().into_iter().filter(has_facts) {
         let Some(facts) = facts.get(entry.name) else {
             unknown.push(format!("'{}'", entry.name));
             continue;

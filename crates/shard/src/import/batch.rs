@@ -23,7 +23,7 @@ use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
 use crate::asker::Occasion;
-use crate::unit::seed_of;
+use crate::unit::{Resolved, seed_of};
 
 /// A batch with more slots locks all of them, which costs less than to search among the locked ones for each key.
 const MAX_LISTED_SLOTS: usize = 1024;
@@ -131,11 +131,16 @@ impl<'a> Batch<'a> {
 
     /// Whether a full shard must refuse it. A new copy begins with a flush, which makes room for the keys behind it.
     pub fn needs_room(&self) -> bool {
+        self.before_flush().any(|(_, (command, _))| command.flags.has(Flags::DENYOOM))
+    }
+
+    /// The requests ahead of the first such flush, each with its database.
+    pub fn before_flush(&self) -> impl Iterator<Item = (u32, Resolved<'_>)> {
         let empties = |write: &Write<'_>| {
             ["flushall", "flushslots"].iter().any(|name| is_word(write.args().name(), name))
         };
-        let mut before_flush = self.writes.iter().take_while(|write| !empties(write));
-        before_flush.any(|write| write.command.is_some_and(|command| command.flags.has(Flags::DENYOOM)))
+        let writes = self.writes.iter().take_while(move |write| !empties(write));
+        writes.filter_map(|write| Some((write.database, (write.command?, write.args()))))
     }
 
     /// What to lock in each database, given those that hold keys.

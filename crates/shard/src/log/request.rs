@@ -12,3 +12,10 @@ pub fn parse_logged(encoded: &[u8], request: &mut Request) -> Option<&'static Co
     };
     table::row_of(request.args(encoded)).filter(|command| command.version <= understood())
 }
+
+/// Whether such a request [may allocate](Command::may_allocate). Only its name is read, which is on its third line.
+pub fn may_allocate(encoded: &[u8]) -> bool {
+    let named =
+        encoded.split(|byte| *byte == b'\n').nth(2).and_then(|name| table::find(name.trim_ascii_end()));
+    named.is_some_and(|row| row.may_allocate() || row.subcommands.iter().any(Command::may_allocate))
+}

@@ -16,7 +16,7 @@ use slotcast_command::error::CommandError;
 use slotcast_command::execute::{answer_nowhere, execute};
 use slotcast_command::keys::scan::{Walked, walked};
 use slotcast_command::needs::needs;
-use slotcast_command::script::run::{Among, FOREIGN_KEY, Halt, Memory, Progress, Setting, Stage};
+use slotcast_command::script::run::{Among, FOREIGN_KEY, Halt, Look, Memory, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::{Lookups, Needs};
@@ -525,9 +525,12 @@ impl Stage for Everywhere<'_> {
         self.check_size(request).map(|()| Lookups::default())
     }
 
-    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+    fn inspect(&mut self, database: Option<u32>, key: &[u8], look: Look<'_>) -> Result<(), Halt> {
         database.map(|database| self.select(database)).transpose()?;
-        Ok(self.draft_of(slot_of(key))?.and_then(|draft| draft.length(key)))
+        if let Some(draft) = self.draft_of(slot_of(key))? {
+            draft.inspect(key, look);
+        }
+        Ok(())
     }
 
     fn claim(&mut self, bytes: i64) -> i64 {

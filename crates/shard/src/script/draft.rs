@@ -8,7 +8,7 @@ use slotcast_base::codec::put_bytes;
 use slotcast_command::argument::is_word;
 use slotcast_command::execute::{execute, execute_across};
 use slotcast_command::keys::sort::{read_for_by, read_for_get};
-use slotcast_command::script::run::string_length;
+use slotcast_command::script::run::Look;
 use slotcast_command::spec::{Find, Run};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
@@ -158,10 +158,10 @@ impl Draft {
         (overlay.is_written(slot) && !overlay.is_whole(slot)).then_some(overlay)
     }
 
-    /// See [`string_length`].
-    pub fn length(&self, key: &[u8]) -> Option<usize> {
+    /// Shows a key as the script has left it.
+    pub fn inspect(&self, key: &[u8], look: Look<'_>) {
         let slot = slot_of(key);
-        string_length(&self.lock(self.keyspace_of(slot, key), &Needs::Slot(slot), 0), key)
+        look(&self.lock(self.keyspace_of(slot, key), &Needs::Slot(slot), 0));
     }
 
     /// Whether keys of databases are as WATCH has seen them. Another one may be selected afterwards.

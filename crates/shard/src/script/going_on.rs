@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use slotcast_command::script::run::{Among, Halt, Progress, Setting, Stage, killed, perform, string_length};
+use slotcast_command::script::run::{Among, Halt, Look, Progress, Setting, Stage, killed, perform};
 use slotcast_command::script::source::Texts;
 use slotcast_keyspace::journal::unit::Open;
 use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
@@ -160,13 +160,11 @@ impl Stage for Reserving<'_, '_> {
         Ok(Lookups::default())
     }
 
-    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+    fn inspect(&mut self, database: Option<u32>, key: &[u8], look: Look<'_>) -> Result<(), Halt> {
         let number = database.unwrap_or(self.own.keyspace.number);
         self.reserve(number);
-        Ok(string_length(
-            &self.first.database(number).lock_for(&Needs::Slot(slot_of(key)), self.occasion),
-            key,
-        ))
+        look(&self.first.database(number).lock_for(&Needs::Slot(slot_of(key)), self.occasion));
+        Ok(())
     }
 
     fn bytes(&self) -> i64 {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use slotcast_command::error::CommandError;
-use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage, perform};
+use slotcast_command::script::run::{Among, Caller, Halt, Look, Progress, Setting, Stage, perform};
 use slotcast_command::script::source::Texts;
 use slotcast_command::script::tally::Tally;
 use slotcast_keyspace::journal::unit::suspend;
@@ -160,8 +160,8 @@ impl Stage for Locking<'_, '_> {
         }
     }
 
-    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
-        self.locked.length(database, key)
+    fn inspect(&mut self, database: Option<u32>, key: &[u8], look: Look<'_>) -> Result<(), Halt> {
+        self.locked.inspect(database, key, look)
     }
 
     fn bytes(&self) -> i64 {

@@ -14,7 +14,7 @@ use foldhash::HashSet;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Millis;
 use slotcast_command::needs::needs;
-use slotcast_command::script::run::{Among, Caller, Halt, Progress, Setting, Stage};
+use slotcast_command::script::run::{Among, Caller, Halt, Look, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
 use slotcast_command::vacancy;
 use slotcast_keyspace::locked::{Execution, Lookups, Needs};
@@ -483,10 +483,11 @@ impl Stage for InSlot<'_> {
         Ok(self.draft.execute(request, needs, self.asker, reply))
     }
 
-    fn length(&mut self, database: Option<u32>, key: &[u8]) -> Result<Option<usize>, Halt> {
+    fn inspect(&mut self, database: Option<u32>, key: &[u8], look: Look<'_>) -> Result<(), Halt> {
         self.check(&Needs::Slot(slot_of(key)))?;
         database.into_iter().for_each(|database| self.select(database));
-        Ok(self.draft.length(key))
+        self.draft.inspect(key, look);
+        Ok(())
     }
 
     fn execute_among(

@@ -1,0 +1,212 @@
+//! Admits short requests that take much memory ([`Command::allocates`](slotcast_command::spec::Command::allocates)). Other writes may
+//! pass the limit by their own size. These wait until their room is made, and are refused at once if it cannot be.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use slotcast_base::id::GroupId;
+use slotcast_base::time::Millis;
+use slotcast_command::allocation::{Allocation, SMALL_ALLOCATION, by_key};
+use slotcast_command::error::CommandError;
+use slotcast_command::execute::execute_imported;
+use slotcast_command::import::Action;
+use slotcast_command::needs::{named_keys, needs};
+use slotcast_command::spec::{AllocateFn, Run};
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::effect::Nobody;
+use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_keyspace::overlay::Overlay;
+use slotcast_shard::Shard;
+use slotcast_shard::import::batch::Batch;
+use slotcast_shard::unit::Resolved;
+use slotcast_wire::args::Args;
+use slotcast_wire::reply::{Proto, Reply};
+use slotcast_wire::slot::{SLOTS, slot_of};
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Refusal};
+use crate::server::memory::fit::Fit;
+
+/// A write and its database.
+type Write<'a> = (&'a Keyspace, Resolved<'a>);
+/// The hashes of keys, each with the items that a request adds to it.
+type Items = SmallVec<[(u64, u64); 2]>;
+
+const WAIT: Refusal = Refusal::Passing(Obstacle::Room);
+
+impl Dispatch<'_> {
+    /// Of requests that execute as one. `databases`: that of each, unless all are about the shard's.
+    #[inline(never)]
+    pub(crate) fn admit_allocations(
+        &mut self,
+        shard: &Shard,
+        requests: &[Resolved<'_>],
+        databases: Option<&[u32]>,
+    ) -> Result<(), Refusal> {
+        let shards = self.shards;
+        let Some(first) = shards.get(&shard.id).filter(|_| self.limits_memory) else { return Ok(()) };
+        let keyspace = |database: u32| &*first.database(database).keyspace;
+        if let [(command, args)] = *requests
+            && matches!(command.run, Run::Import)
+        {
+            let Ok(Action::Apply(_, advance)) = Action::parse(command, args) else { return Ok(()) };
+            let bytes = advance.requests();
+            let Ok(batch) = Batch::parse(&bytes, self.importable_databases()) else { return Ok(()) };
+            let writes = batch.before_flush().map(|(database, request)| (keyspace(database), request));
+            // Imported requests see nothing as expired.
+            return self.allocate(shard.id, &Vec::from_iter(writes), 0);
+        }
+        let database = |at| databases.and_then(|all| all.get(at).copied()).unwrap_or(shard.keyspace.number);
+        let writes = requests.iter().enumerate().filter(|(_, (command, _))| command.is_write());
+        let writes: SmallVec<[_; 2]> =
+            writes.map(|(at, request)| (keyspace(database(at)), *request)).collect();
+        self.allocate(shard.id, &writes, shard.stamp.for_read(self.now))
+    }
+
+    fn allocate(&mut self, shard: GroupId, writes: &[Write<'_>], now: Millis) -> Result<(), Refusal> {
+        let (budget, is_first) =
+            (&self.server.budget, self.intake.charge.is_none() && !self.intake.may_remove);
+        let (bound, items) = self.upper_bound(writes, now);
+        // A single node executes them before it admits the next.
+        if items.is_empty() || self.view.is_none() && bound.bytes <= SMALL_ALLOCATION {
+            return Ok(());
+        }
+        let before = self.intake.charge.as_ref().map_or(0, |charge| charge.bytes());
+        if bound.bytes == 0 || bound.bytes.saturating_add(before) <= SMALL_ALLOCATION {
+            budget.add_to(&mut self.intake.charge, bound.bytes, &items);
+            return Ok(());
+        }
+        let fit = |allocation: Allocation| match allocation.bytes > SMALL_ALLOCATION || !is_first {
+            true => self.server.fit(shard, allocation),
+            false => Fit::Now,
+        };
+        let [least, most] = match bound.bytes < u64::MAX && fit(bound) == Fit::Now {
+            true => [bound; 2],
+            // It begins the next batch, where it is known what this one has left.
+            false if !is_first => return Err(WAIT),
+            false => self.try_out(writes, now, |allocation| fit(allocation) == Fit::Now),
+        };
+        // Held until the charge is made, so that no two threads are given the same room.
+        let (mut demands, demand) = (budget.demands.lock(), (shard, least.bytes));
+        let admitted = match fit(least) {
+            Fit::Now if most.bytes == least.bytes || fit(most) == Fit::Now => {
+                budget.add_to(&mut self.intake.charge, most.bytes, &items);
+                Ok(())
+            }
+            Fit::AfterEvicting(missing) if demands.renew(demand, missing, Instant::now()) => {
+                budget.wake();
+                return Err(WAIT);
+            }
+            Fit::Now | Fit::Undecided | Fit::Outdated => Err(WAIT),
+            Fit::AfterEvicting(_) | Fit::Never => Err(Refusal::Lasting(CommandError::OUT_OF_MEMORY)),
+        };
+        if demands.withdraw(demand) {
+            budget.changed.notify_one();
+        }
+        admitted
+    }
+
+    /// What writes take at most, judged without executing any; `u64::MAX` bytes if that cannot be told.
+    fn upper_bound(&mut self, writes: &[Write<'_>], now: Millis) -> (Allocation, Items) {
+        static EMPTY: LazyLock<Keyspace> = LazyLock::new(Keyspace::new);
+        let (mut sum, mut items) = (Allocation::default(), Items::new());
+        let mut added = BTreeMap::<u64, u64>::new();
+        for &(keyspace, (command, args)) in writes {
+            let Some(allocates) = command.allocates else {
+                self.intake.may_remove = true;
+                continue;
+            };
+            by_key(command, args, |args| {
+                let (hash, count) = (keyspace.hash(args.at(1)), args.len() as u64);
+                let own = added.get(&hash).copied().unwrap_or(0);
+                let ahead = own + self.server.budget.items_ahead(hash);
+                let mut one = measure((keyspace, now), allocates, args, ahead);
+                if self.intake.may_remove {
+                    one.bytes = one.bytes.max(measure((&EMPTY, now), allocates, args, 0).bytes);
+                }
+                sum = Allocation { bytes: sum.bytes.saturating_add(one.bytes), held: sum.held.max(one.held) };
+                items.push((hash, count));
+                if writes.len() > 1 {
+                    added.insert(hash, own + count);
+                }
+            });
+        }
+        (sum, items)
+    }
+
+    /// What writes take if they execute next, and behind what other connections have had admitted. Each is measured on an overlay
+    /// on which those before it have executed, as long as it all `fits`.
+    #[cold]
+    fn try_out(
+        &self,
+        writes: &[Write<'_>],
+        now: Millis,
+        fits: impl Fn(Allocation) -> bool,
+    ) -> [Allocation; 2] {
+        let last = writes.iter().rposition(|(_, (command, _))| command.allocates.is_some()).unwrap_or(0);
+        let allocating = writes.iter().filter(|(_, (command, _))| command.allocates.is_some());
+        let keys = BTreeSet::from_iter(
+            allocating.filter_map(|(_, (command, args))| named_keys(command, *args)).flatten(),
+        );
+        let (mut overlays, mut peaks) = (BTreeMap::<u32, Overlay>::new(), [Allocation::default(); 2]);
+        for (at, &(beneath, (command, args))) in writes.iter().enumerate().take(last + 1) {
+            let mut sums = [overlays.values().map(Overlay::growth).sum::<i64>(); 2];
+            if let Some(allocates) = command.allocates {
+                by_key(command, args, |args| {
+                    let (key, overlay) = (args.at(1), overlays.get(&beneath.number));
+                    overlay.iter().for_each(|overlay| overlay.take(beneath, slot_of(key), key));
+                    let place = (overlay.map_or(beneath, Overlay::keyspace), now);
+                    let ahead = self.server.budget.items_ahead(beneath.hash(key));
+                    let next = measure(place, allocates, args, 0);
+                    // Waiting until nothing is under way for a key might take for ever.
+                    let later = (ahead > 0).then(|| measure(place, allocates, args, ahead));
+                    let later =
+                        later.filter(|later| (next.bytes..u64::MAX).contains(&later.bytes)).unwrap_or(next);
+                    for (which, one) in [next, later].into_iter().enumerate().filter(|(_, one)| one.bytes > 0)
+                    {
+                        sums[which] = sums[which].saturating_add_unsigned(one.bytes);
+                        let held = measure((beneath, now), |_, _, _| 0, args, 0).held;
+                        peaks[which] =
+                            peaks[which].max(Allocation { bytes: sums[which].max(0) as u64, held });
+                    }
+                });
+            }
+            if at == last || sums[0] >= peaks[0].bytes as i64 && !fits(peaks[0]) {
+                break;
+            }
+            if named_keys(command, args).is_none_or(|mut named| named.any(|key| keys.contains(key))) {
+                let overlay = overlays.entry(beneath.number).or_insert_with(|| Overlay::over(beneath));
+                execute_on(overlay, (beneath, (command, args)), now);
+            }
+        }
+        peaks
+    }
+}
+
+/// Of a request with one key.
+fn measure(
+    (keyspace, now): (&Keyspace, Millis),
+    allocates: AllocateFn,
+    args: Args<'_>,
+    ahead: u64,
+) -> Allocation {
+    Allocation::of(
+        allocates,
+        &Locked::new(keyspace, &Needs::Slot(slot_of(args.at(1))), now, 0, &Nobody),
+        args,
+        ahead,
+    )
+}
+
+/// Scripts are left out: they ask for room at each call.
+fn execute_on(overlay: &Overlay, (beneath, (command, args)): Write<'_>, now: Millis) {
+    if let (Some(keys), Ok(needs)) = (named_keys(command, args), needs(command, args)) {
+        keys.for_each(|key| overlay.take(beneath, slot_of(key), key));
+        let locked = Locked::new(overlay.keyspace(), &needs, now, 0, &Nobody);
+        execute_imported(command, &mut [locked], args, &mut Reply::new(&mut Vec::new(), Proto::Resp2));
+    } else if matches!(command.name, "flushall" | "flushdb") {
+        (0..SLOTS as u16).for_each(|slot| overlay.hide_all(beneath, slot));
+    }
+}

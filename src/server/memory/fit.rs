@@ -1,0 +1,93 @@
+//! Whether an allocation fits under the limits of all nodes that hold a shard: now, after evictions, or never.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use slotcast_base::id::GroupId;
+use slotcast_command::allocation::Allocation;
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::brief_wait::BriefWait;
+use slotcast_keyspace::memory::record::Record;
+use slotcast_wire::slot::SLOTS;
+
+use crate::server::Server;
+use crate::server::memory::budget::{Fill, Replicas};
+use crate::server::memory::policy::policy;
+use crate::server::memory::room::REPORTS_FOLLOW;
+
+/// An allocation must leave this part of the limit free. Eviction begins below the limit, and would take the new value itself.
+const SPARE_PART: u64 = 64;
+/// Records of a keyspace that tell how large its keys with a deadline are.
+const SAMPLED: usize = 4096;
+
+/// The worst of several is the greatest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fit {
+    Now,
+    /// That depends on admitted writes which have yet to execute.
+    Undecided,
+    /// When so many bytes are evicted.
+    AfterEvicting(u64),
+    /// Not under a limit that may be about to rise.
+    Outdated,
+    Never,
+}
+
+impl Server {
+    /// Waits for no slot's lock, so a script may ask.
+    #[cold]
+    pub(crate) fn fit(&self, shard: GroupId, Allocation { bytes, held }: Allocation) -> Fit {
+        let (budget, live) = (&self.budget, self.context.config.live());
+        let (shards, view, peers) = (self.shards.load(), self.context.view(), budget.peers.load());
+        let replicas = Replicas { shards: &shards, view: view.as_deref(), budget };
+        let imports = shards.get(&shard).is_some_and(|shard| shard.keyspace.import.is_active());
+        let (policy, charged) = (policy(live.maxmemory_policy).filter(|_| !imports), budget.charged());
+        let fit = |fill: Fill<'_>| {
+            let end = fill.used.saturating_add(bytes);
+            let ceiling = fill.limit - policy.map_or(0, |_| fill.limit / SPARE_PART);
+            let staying = || match policy.filter(|policy| replicas.can_evict(fill, *policy)) {
+                Some(policy) if policy.volatile => persistent_bytes(replicas, fill).max(held),
+                Some(_) => held,
+                None => fill.used,
+            };
+            let may_be_outdated = budget.is_provisional.load(Relaxed)
+                || fill.peer.is_some()
+                    && self.context.clock.now() < budget.configured.load(Relaxed) + REPORTS_FOLLOW;
+            let limit = policy.and(fill.pressure.hard_limit(fill.limit)).unwrap_or(fill.limit);
+            match end > ceiling && staying().saturating_add(bytes) > ceiling {
+                true if may_be_outdated => Fit::Outdated,
+                true => Fit::Never,
+                false if end > limit => Fit::AfterEvicting(end - limit),
+                false if end.saturating_add(charged) > limit => Fit::Undecided,
+                false => Fit::Now,
+            }
+        };
+        let fills = replicas.fills(live.maxmemory, &peers).filter(|fill| fill.holds(shard));
+        fills.map(fit).max().unwrap_or(Fit::Now)
+    }
+}
+
+/// About the bytes of a node's keys without a deadline, as far as this node has them too.
+fn persistent_bytes(replicas: Replicas<'_>, fill: Fill<'_>) -> u64 {
+    let shards = replicas.shards.values().filter(|shard| fill.holds(shard.id));
+    let keyspaces = shards.flat_map(|shard| shard.keyspace.databases());
+    keyspaces.map(|keyspace| (keyspace.usage().bytes - volatile_bytes(keyspace)).max(0) as u64).sum()
+}
+
+/// By a sample. The average key would not do: one large value without a deadline may outweigh all the others.
+fn volatile_bytes(keyspace: &Keyspace) -> i64 {
+    let (usage, mut wait) = (keyspace.usage(), BriefWait::default());
+    if usage.volatile <= 0 || usage.volatile >= usage.keys {
+        return if usage.volatile > 0 { usage.bytes } else { 0 };
+    }
+    let (mut left, mut keys, mut bytes) = (SAMPLED, 0, 0);
+    for number in (0..SLOTS).filter(|number| keyspace.occupied(number / 64) >> (number % 64) & 1 == 1) {
+        let Some(slot) = wait.lock(keyspace, number as u16) else { continue };
+        for record in slot.iter().take(left).map(Record::usage) {
+            (left, keys, bytes) = (left - 1, keys + record.volatile, bytes + record.bytes * record.volatile);
+        }
+        if left == 0 {
+            break;
+        }
+    }
+    usage.volatile.saturating_mul(if keys > 0 { bytes / keys } else { usage.bytes_per_key() as i64 })
+}
