@@ -1,7 +1,7 @@
 //! The data structures that the value types are built from.
 
 mod counts;
-mod index;
+pub(crate) mod index;
 pub(crate) mod packed;
 pub(crate) mod paged;
 pub(crate) mod ranking;

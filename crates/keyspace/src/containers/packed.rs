@@ -49,6 +49,12 @@ impl Packed {
         &self.bytes
     }
 
+    /// The bytes of one that has no elements, for a type that lies in a record with a framing of its own.
+    pub(crate) fn unframed_mut(&mut self) -> &mut Vec<u8> {
+        debug_assert!(self.is_empty());
+        self.bytes.to_mut()
+    }
+
     /// Number of elements.
     pub fn len(&self) -> usize {
         self.len as usize

@@ -2,6 +2,7 @@
 
 pub mod collection;
 pub mod consumer_group;
+pub mod document;
 mod fields;
 pub mod hash;
 pub mod list;

@@ -19,6 +19,7 @@ use typed_arena::Arena;
 use crate::containers::packed::Packed;
 use crate::memory::discard::discard;
 use crate::types::collection::Collection;
+use crate::types::document::root::Document;
 use crate::types::fields::Fields;
 use crate::types::hash::Hash;
 use crate::types::list::List;
@@ -99,6 +100,7 @@ types! {
     4 since 2 Set "Members.",
     5 since 2 List "Elements in order.",
     6 since 2 SortedSet "Members with scores.",
+    8 since 6 Document "A JSON value.",
 }
 
 /// A value as a reader sees it.
@@ -161,6 +163,7 @@ impl Value {
             Value::Hash(Hash::Plain(Fields::Small(packed))) => Some((1, packed)),
             Value::Set(Set::Small(packed)) => Some((4, packed)),
             Value::List(List::Small(packed)) => Some((5, packed)),
+            Value::Document(document) => Some((8, document.packed()?)),
             Value::SortedSet(SortedSet::Small(packed)) => Some((6, packed)),
             _ => None,
         }
@@ -172,6 +175,7 @@ impl Value {
             1 => Value::Hash(Hash::Plain(Fields::Small(packed))),
             4 => Value::Set(Set::Small(packed)),
             5 => Value::List(List::Small(packed)),
+            8 => Value::Document(Document::unpack(packed)),
             _ => Value::SortedSet(SortedSet::Small(packed)),
         }
     }
