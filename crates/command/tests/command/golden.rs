@@ -19,6 +19,7 @@
 //! @alone                         the whole script is of what each server answers otherwise: only this test plays it
 //! @valkey                        the whole script is of commands that redis-server 7 lacks: its peer is Valkey 9.1
 //! @redis8                        ... that Valkey lacks too: its peer is Redis 8.8
+//! @nopeer                        ... that all of them lack without modules: of the servers, only slotcast plays it
 //! @rules 2                       from here as in a log's entry of this version
 //! ```
 
@@ -82,7 +83,7 @@ impl golden::Runner for Runner {
             ["@rules", version] => self.rules = version.parse().expect("a version"),
             ["@sleep", millis] => self.now += millis.parse::<u64>().expect("milliseconds"),
             ["@differs", _, ..] | ["@unordered"] | ["@near"] | ["@random"] => {}
-            ["@valkey" | "@redis8" | "@alone"] => {}
+            ["@valkey" | "@redis8" | "@nopeer" | "@alone"] => {}
             _ => panic!("unknown directive: {directive}"),
         }
     }
