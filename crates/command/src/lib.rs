@@ -21,6 +21,7 @@ pub mod implied_read;
 pub mod import;
 mod iteration;
 mod journaling;
+pub mod json;
 pub mod keys;
 mod known;
 mod list;

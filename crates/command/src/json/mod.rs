@@ -1,0 +1,3 @@
+//! The commands on JSON documents.
+
+pub mod path;
