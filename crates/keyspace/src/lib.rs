@@ -24,6 +24,7 @@ pub mod import;
 pub mod journal;
 pub mod locked;
 pub mod memory;
+pub mod murmur;
 pub mod overlay;
 pub mod rdb;
 pub mod reclaim;

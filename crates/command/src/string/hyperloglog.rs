@@ -13,6 +13,7 @@ use std::cell::RefCell;
 use fearless_simd::Level;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
+use slotcast_keyspace::murmur::murmur;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -279,30 +280,10 @@ fn runs(string: &[u8]) -> impl Iterator<Item = Result<(u8, usize), CommandError>
 
 /// The register that an element belongs to, and the value it gives it.
 fn observe(element: &[u8]) -> (usize, u8) {
-    let hash = murmur(element);
+    // Redis's seed: sketches of both must agree about every element.
+    let hash = murmur(element, 0xadc8_3b19);
     let rest = hash >> INDEX_BITS | 1 << (64 - INDEX_BITS);
     (hash as usize % REGISTERS, rest.trailing_zeros() as u8 + 1)
-}
-
-/// MurmurHash64A with Redis's seed: sketches of both must agree about every element.
-fn murmur(bytes: &[u8]) -> u64 {
-    const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
-    const SEED: u64 = 0xadc8_3b19;
-    let mix = |word: u64| {
-        let word = word.wrapping_mul(FACTOR);
-        (word ^ word >> 47).wrapping_mul(FACTOR)
-    };
-    let mut hash = SEED ^ (bytes.len() as u64).wrapping_mul(FACTOR);
-    let (words, rest) = bytes.as_chunks::<8>();
-    for word in words {
-        hash = (hash ^ mix(u64::from_le_bytes(*word))).wrapping_mul(FACTOR);
-    }
-    if !rest.is_empty() {
-        let tail = rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
-        hash = (hash ^ tail).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ hash >> 47).wrapping_mul(FACTOR);
-    hash ^ hash >> 47
 }
 
 fn pfadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {

@@ -201,7 +201,7 @@ pub fn kind(value: &ValueRef<'_>) -> u8 {
     let ValueRef::Collection(value) = value else { return 0 };
     match **value {
         Value::Bytes(_) => 0,
-        Value::Document(_) => 7,
+        Value::Document(_) | Value::Filter(_) => 7,
         Value::List(_) => 1,
         Value::Set(_) => 2,
         Value::Hash(Hash::Plain(_)) => 4,
@@ -219,7 +219,7 @@ pub fn put_value(out: &mut Vec<u8>, value: &ValueRef<'_>) {
     };
     match &**value {
         Value::Bytes(bytes) => put_string(out, bytes),
-        Value::Document(_) => {}
+        Value::Document(_) | Value::Filter(_) => {}
         Value::List(list) => put_list(out, list),
         Value::Set(set) => put_set(out, set),
         Value::Hash(hash) => put_hash(out, hash),
@@ -298,7 +298,7 @@ pub fn put_value_slice(out: &mut Vec<u8>, value: &ValueRef<'_>, first: usize, by
         Value::Stream(stream) => return put_stream_slice(out, stream, first, until),
         Value::List(list) => put_until(out, until, list.range(first..len), put_string),
         Value::Set(set) => put_until(out, until, (first..len).filter_map(|at| set.at(at)), put_string),
-        Value::Document(_) => None,
+        Value::Document(_) | Value::Filter(_) => None,
         Value::SortedSet(set) => put_until(out, until, set.range(first..len), put_member),
         Value::Hash(hash) => {
             let earliest = hash.next_lapse();

@@ -1,6 +1,7 @@
 //! Estimates the memory that only a cut's clone of a large collection holds. The two share their blocks until those change.
 
 use crate::memory::record::Record;
+use crate::types::filter::Filter;
 use crate::types::value::{Value, ValueRef};
 
 /// What an edit copies of the shared blocks, about.
@@ -30,7 +31,11 @@ impl Unshared {
             ValueRef::Collection(value) if matches!(*value, Value::List(_) | Value::Stream(_)) => {
                 QUEUE_EDIT_BYTES
             }
-            _ => EDIT_BYTES,
+            // An item of a filter changes a page for each of its hashes.
+            value => {
+                let last = value.of::<Filter>().and_then(|filter| filter.layers().last());
+                EDIT_BYTES * last.map_or(1, |layer| layer.head().hashes as usize)
+            }
         };
         (copied + self.before.saturating_sub(record.memory())).min(self.all - self.bytes)
     }

@@ -4,6 +4,7 @@ pub mod collection;
 pub mod consumer_group;
 pub mod document;
 mod fields;
+pub mod filter;
 pub mod hash;
 pub mod list;
 pub mod set;

@@ -21,6 +21,7 @@ use crate::memory::discard::discard;
 use crate::types::collection::Collection;
 use crate::types::document::root::Document;
 use crate::types::fields::Fields;
+use crate::types::filter::Filter;
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::set::Set;
@@ -101,6 +102,7 @@ types! {
     5 since 2 List "Elements in order.",
     6 since 2 SortedSet "Members with scores.",
     8 since 6 Document "A JSON value.",
+    9 since 6 Filter "A Bloom filter.",
 }
 
 /// A value as a reader sees it.

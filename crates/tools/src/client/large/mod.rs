@@ -44,7 +44,7 @@ pub fn fill(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Failure
         Value::Stream(last) => return stream::fill(staging, content, last),
         Value::List(_) => "LLEN",
         Value::Set(_) => "SCARD",
-        Value::Document(_) => return Ok(()),
+        Value::Document(_) | Value::Filter(_) => return Ok(()),
         Value::SortedSet(_) => "ZCARD",
         Value::Hash(_) => staging.pin_hash().map(|()| "HLEN")?,
     };
@@ -53,7 +53,7 @@ pub fn fill(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Failure
         let ValueRef::Collection(part) = part else { return Ok(()) };
         may_shrink |= part.is_dated();
         match &**part {
-            Value::Document(_) => Ok(()),
+            Value::Document(_) | Value::Filter(_) => Ok(()),
             Value::List(list) => add(staging, "RPUSH", list.iter().map(|element| [element])),
             Value::Set(set) => add(staging, "SADD", set.iter().map(|member| [member])),
             Value::SortedSet(set) => {
