@@ -28,6 +28,11 @@ pub enum Shape<'a> {
 }
 
 impl<'a> Shape<'a> {
+    /// Bytes of its text; of a container, while that is empty.
+    pub fn text_size(self) -> usize {
+        self.node(&mut [0; 8]).text_size()
+    }
+
     /// Whether JSON can express it.
     pub(super) fn is_valid(self) -> bool {
         match self {

@@ -1,0 +1,105 @@
+//! How much memory a write takes beyond its own length ([`crate::spec::AllocateFn`]): a path with many matches stores its
+//! value many times. The leader asks before it proposes the request, to make room or to refuse it.
+
+use std::collections::BTreeSet;
+
+use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::types::document::limits::MAX_TEXT;
+use slotcast_keyspace::types::document::node::{Node, Shape};
+use slotcast_keyspace::types::document::parse::parse;
+use slotcast_keyspace::types::document::root::Document;
+use slotcast_wire::args::Args;
+
+use crate::argument::is_word;
+use crate::json::number::Operation;
+use crate::json::operand::{Operand, parse_all};
+use crate::json::path::query::Path;
+use crate::json::plan::{Edit, Plan};
+
+/// Also for one triple of JSON.MSET.
+pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    if args.get(4).is_some_and(|word| is_word(word, "nx")) {
+        return 0;
+    }
+    estimate(keys, args, ahead, |path, root| {
+        let value = Operand::parse(args.at(3)).ok()?;
+        added_text(path, root, |_| Some(value.replacement()))
+    })
+}
+
+/// At most, every match gains the whole patch.
+pub fn merge(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    estimate(keys, args, ahead, |path, root| {
+        let size = parse(args.at(3)).ok()?.root().text_size();
+        let locations = BTreeSet::from_iter(path.find(root).ok()?.into_iter().map(|target| target.location));
+        size.checked_mul(locations.len()).filter(|added| *added <= MAX_TEXT)
+    })
+}
+
+pub fn strappend(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    estimate(keys, args, ahead, |path, root| {
+        let value = Operand::parse(args.at(3)).ok()?;
+        let Shape::String(more) = value.shape() else { return None };
+        added_text(path, root, |shape| matches!(shape, Shape::String(_)).then_some(Edit::Append(more)))
+    })
+}
+
+pub fn arrappend(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    estimate(keys, args, ahead, |path, root| inserted_text(path, root, args.from(3)))
+}
+
+pub fn arrinsert(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    estimate(keys, args, ahead, |path, root| inserted_text(path, root, args.from(4)))
+}
+
+pub fn numincrby(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    estimate(keys, args, ahead, |path, root| added_digits(path, root, Operation::Add, args.at(3)))
+}
+
+pub fn nummultby(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    estimate(keys, args, ahead, |path, root| added_digits(path, root, Operation::Multiply, args.at(3)))
+}
+
+/// `added` tells the bytes of text that the request adds, or `None` if it will be refused.
+fn estimate(
+    keys: &Locked<'_>,
+    args: Args<'_>,
+    ahead: u64,
+    added: impl FnOnce(&Path<'_>, Node<'_>) -> Option<usize>,
+) -> u64 {
+    // JSON.STRAPPEND may come without a path.
+    let path = args.get(3).and_then(|_| Path::parse_for_write(args.at(2)).ok());
+    let Some(path) = path.filter(|path| !path.is_plain()) else { return 0 };
+    if ahead > 0 {
+        return u64::MAX;
+    }
+    let text = keys.live(args.at(1)).and_then(|record| added(&path, record.value().of::<Document>()?.root()));
+    // A typical document takes up to one and a half times its text.
+    text.map_or(0, |text| text as u64 * 3 / 2)
+}
+
+fn inserted_text(path: &Path<'_>, root: Node<'_>, values: Args<'_>) -> Option<usize> {
+    let (values, size) = parse_all(values).ok()?;
+    added_text(path, root, |shape| {
+        (shape == Shape::Array).then_some(Edit::Insert { position: 0, values: &values, size })
+    })
+}
+
+fn added_digits(path: &Path<'_>, root: Node<'_>, operation: Operation, operand: &[u8]) -> Option<usize> {
+    let operand = Operand::parse(operand).ok()?;
+    added_text(path, root, |shape| operation.apply(shape, operand.shape()).ok()?.map(Edit::Set))
+}
+
+fn added_text<'v>(
+    path: &Path<'_>,
+    root: Node<'_>,
+    edit_for: impl Fn(Shape<'_>) -> Option<Edit<'v>>,
+) -> Option<usize> {
+    let mut plan = Plan::default();
+    for target in path.find(root).ok()? {
+        if let Some(edit) = edit_for(target.node.shape()) {
+            plan.add(target, edit);
+        }
+    }
+    plan.validate(root).ok()
+}

@@ -1,0 +1,158 @@
+//! The limits of the JSON commands, whose requests are too long for a golden script.
+
+use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::effect::Everybody;
+use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::types::document::limits::{MAX_DEPTH, MAX_TEXT};
+use slotcast_keyspace::types::document::root::Document;
+use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::reply::{Proto, Reply};
+
+use crate::execute::execute;
+use crate::needs::needs;
+use crate::reply_limit::MAX_REPLY;
+use crate::spec::Command;
+use crate::table::row_of;
+
+/// A keyspace with a document at the key `k`.
+struct Fixture(Keyspace);
+
+impl Fixture {
+    fn new(text: &str) -> Self {
+        let fixture = Self(Keyspace::new());
+        fixture.accepts(&format!("SET k $ {text}"));
+        fixture
+    }
+
+    fn locked<R>(&self, request: &str, run: impl FnOnce(&Command, &mut Locked<'_>, Args<'_>) -> R) -> R {
+        let args: OwnedArgs = format!("JSON.{request}").split(' ').collect();
+        let command = row_of(args.as_args()).expect("a command");
+        let Ok(needs) = needs(command, args.as_args()) else { panic!("no keys in {request}") };
+        run(command, &mut Locked::new(&self.0, &needs, 1, 1, &Everybody), args.as_args())
+    }
+
+    /// The reply, and whether there was an effect.
+    fn run(&self, request: &str, proto: Proto) -> (String, bool) {
+        self.locked(request, |command, keys, args| {
+            let mut out = Vec::new();
+            execute(command, keys, args, &mut Reply::new(&mut out, proto));
+            (String::from_utf8(out).expect("text"), !keys.effects().is_empty())
+        })
+    }
+
+    fn document(&self) -> Document {
+        self.locked("GET k", |_, keys, _| keys.get(b"k").ok().flatten().cloned().expect("a document"))
+    }
+
+    fn accepts(&self, request: &str) {
+        let (reply, has_effect) = self.run(request, Proto::Resp2);
+        assert!(has_effect && !reply.starts_with('-'), "{request:.60}: {reply:.100}");
+    }
+
+    fn refuses(&self, request: &str, reason: &str) {
+        let before = self.document();
+        for proto in [Proto::Resp2, Proto::Resp3] {
+            let (reply, has_effect) = self.run(request, proto);
+            assert!(reply.starts_with("-ERR") && reply.contains(reason), "{request:.60}: {reply:.100}");
+            assert!(!has_effect, "{request:.60}");
+        }
+        assert!(self.document().root().equals(before.root()), "{request:.60}");
+    }
+
+    fn growth(&self, request: &str, ahead: u64) -> u64 {
+        self.locked(request, |command, keys, args| command.allocates.expect("an estimate")(keys, args, ahead))
+    }
+}
+
+fn string(len: usize) -> String {
+    format!("\"{}\"", "x".repeat(len))
+}
+
+fn array(element: &str, len: usize) -> String {
+    format!("[{}]", vec![element; len].join(","))
+}
+
+#[test]
+fn no_write_nests_beyond_the_limit() {
+    let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
+    let writes = [
+        ("SET k $", 0),
+        ("SET k $.a", 1),
+        ("SET k $.new", 1),
+        ("MSET k $.b 1 k $.a", 1),
+        ("MERGE k $.a", 1),
+        ("MERGE k $.new", 1),
+        ("ARRAPPEND k $.a 1", 2),
+        ("ARRINSERT k $..* 0", 3),
+    ];
+    for (write, around) in writes {
+        let fixture = Fixture::new(r#"{"a":[[]]}"#);
+        fixture.refuses(&format!("{write} {}", nested(MAX_DEPTH - around + 1)), "recursion limit");
+        fixture.accepts(&format!("{write} {}", nested(MAX_DEPTH - around)));
+        assert_eq!(fixture.document().root().depth(), MAX_DEPTH, "{write}");
+    }
+}
+
+#[test]
+fn a_document_grows_to_its_limit_and_no_further() {
+    let fixture = Fixture::new(r#"{"bulk":"","n":9,"t":true,"s":"","a":[],"o":{}}"#);
+    let room = MAX_TEXT - fixture.document().root().text_size();
+    fixture.accepts(&format!("SET k $.bulk {}", string(room - 8)));
+    for write in ["ARRAPPEND k $.a 1", "SET k $.o.x 1", r#"STRAPPEND k $.s "\n""#, r#"MERGE k $.o {"x":2}"#] {
+        fixture.accepts(write);
+    }
+    assert_eq!(fixture.document().root().text_size(), MAX_TEXT);
+    let writes = [
+        "NUMINCRBY k $.n 1",
+        "TOGGLE k $.t",
+        r#"STRAPPEND k $.s "x""#,
+        "ARRAPPEND k $.a 1",
+        "SET k $.n 10",
+        "SET k $.new 1",
+        r#"MERGE k $.o {"x":10}"#,
+    ];
+    writes.iter().for_each(|write| fixture.refuses(write, "size limit"));
+    fixture.accepts("SET k $['n','t'] 10");
+}
+
+#[test]
+fn a_value_counts_once_for_each_match() {
+    let fixture = Fixture::new(&array(r#"{"s":"","a":[]}"#, 1000));
+    for write in [
+        "SET k $[*].s",
+        "MSET k $[*].s",
+        "MERGE k $[*].s",
+        "STRAPPEND k $..s",
+        "ARRAPPEND k $..a",
+        "ARRINSERT k $..a 0",
+    ] {
+        let request = format!("{write} {}", string(1000));
+        assert!((1_000_000..2_000_000).contains(&fixture.growth(&request, 0)), "{write}");
+        assert_eq!(fixture.growth(&request, 1), u64::MAX, "{write}");
+    }
+    assert_eq!(fixture.growth("SET k $[0].s 1", 1), 0);
+    for write in ["SET k $..*", "MERGE k $..*", "ARRAPPEND k $..a"] {
+        let request = format!("{write} [{}]", string(MAX_TEXT / 1000));
+        fixture.refuses(&request, "size limit");
+        assert_eq!(fixture.growth(&request, 0), 0, "nothing is evicted for a refused {write}");
+    }
+}
+
+#[test]
+fn replies_and_searches_are_bounded() {
+    let long = string(MAX_REPLY / 100);
+    let fixture = Fixture::new(&format!("[[{long}],{},{{{long}:1}}]", array("1", 200)));
+    let paths = Vec::from_iter((1..200).map(|step| format!("$[0:1:{step}]"))).join(" ");
+    let requests = [
+        format!("GET k INDENT {long}"),
+        format!("GET k NEWLINE {long} $[1][*]"),
+        format!("GET k {paths}"),
+        format!("GET k ${}", array("0", 200)),
+        format!("MGET {}$", "k ".repeat(200)),
+        format!("RESP k ${}", array("0", 200)),
+        format!("OBJKEYS k ${}", array("2", 200)),
+        format!("ARRPOP k ${}", array("0", 200)),
+    ];
+    requests.iter().for_each(|request| fixture.refuses(request, "reply exceeds"));
+    fixture.refuses(&format!("ARRINDEX k ${} 1", array("0", 1000)), "path");
+}
