@@ -14,6 +14,7 @@ pub mod access;
 pub mod allocation;
 pub mod argument;
 pub mod blocking;
+mod bloom;
 pub mod error;
 pub mod execute;
 mod hash;

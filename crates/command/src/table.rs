@@ -13,7 +13,7 @@ use crate::sorted_set::{geo, sorted_set_algebra, sorted_set_range};
 use crate::spec::Command;
 use crate::stream::{stream_claim, stream_group, stream_info, stream_removal};
 use crate::string::{bitmap, hyperloglog, lcs, string_compare, string_increx, string_number, string_set};
-use crate::{blocking, hash, import, json, keys, list, script, set, sorted_set, stream, string};
+use crate::{blocking, bloom, hash, import, json, keys, list, script, set, sorted_set, stream, string};
 
 /// The families' rows.
 pub const FAMILIES: &[&[Command]] = &[
@@ -51,6 +51,7 @@ pub const FAMILIES: &[&[Command]] = &[
     sorted_set_algebra::ROWS,
     geo::ROWS,
     json::rows::ROWS,
+    bloom::ROWS,
     import::ROWS,
 ];
 

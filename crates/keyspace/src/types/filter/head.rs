@@ -184,17 +184,19 @@ impl Growth {
         }
     }
 
-    /// Bytes of the layers that so many new items open behind `last`.
-    pub fn bytes_opened(mut self, mut last: LayerHead, mut items: u64) -> u64 {
+    /// Bytes of the layers that so many new items open behind `last`, and whether all find room.
+    pub fn foresee(mut self, mut last: LayerHead, mut items: u64) -> (u64, Result<(), Invalid>) {
         let before = self.bytes;
-        while items > last.capacity - last.items
-            && let Ok(next) = self.after(&last)
-            && self.admit(&next).is_ok()
-        {
-            items -= last.capacity - last.items;
-            last = next;
-        }
-        u64::from(self.bytes - before)
+        let mut open = || {
+            while items > last.capacity - last.items {
+                items -= last.capacity - last.items;
+                last = self.after(&last)?;
+                self.admit(&last)?;
+            }
+            Ok(())
+        };
+        let outcome = open();
+        (u64::from(self.bytes - before), outcome)
     }
 }
 
@@ -229,7 +231,7 @@ impl Head {
     /// Bytes of such a filter's bits once it has taken so many new items; 0 if it is invalid.
     pub fn bytes_with(&self, items: u64) -> u64 {
         let (Ok(growth), Some(last)) = (self.check(), self.layers.last()) else { return 0 };
-        u64::from(growth.bytes) + growth.bytes_opened(*last, items)
+        u64::from(growth.bytes) + growth.foresee(*last, items).0
     }
 
     /// The first chunk of BF.SCANDUMP.

@@ -93,7 +93,14 @@ impl Filter {
 
     /// Bytes of the layers that so many new items would open.
     pub fn bytes_opened(&self, items: u64) -> u64 {
-        self.layers().last().map_or(0, |last| self.0.growth.bytes_opened(*last.head(), items))
+        self.layers().last().map_or(0, |last| self.0.growth.foresee(*last.head(), items).0)
+    }
+
+    /// Whether so many new items would take it beyond the limit of bytes or of layers.
+    pub fn would_outgrow(&self, items: u64) -> bool {
+        let refusal =
+            self.layers().last().and_then(|last| self.0.growth.foresee(*last.head(), items).1.err());
+        refusal.is_some_and(|reason| reason != Invalid::Full)
     }
 
     /// For an offset that counts through all layers' bytes: the layer, and the offset in it.
