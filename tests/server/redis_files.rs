@@ -175,10 +175,10 @@ fn files_that_cannot_be_replayed_are_refused_with_the_cause() {
     let (dir, set) = (folder("redis-refused"), log(&["SET a 1"]));
     let start_with = |flags: &[&str]| refused(&[&["--port", "0", "--dir", &dir], &ON[..], flags].concat());
     for (rest, cause) in [
-        (log(&["JSON.SET a $ 1"]), "byte 27: the command JSON.SET cannot be replayed"),
+        (log(&["TS.ADD a 1 1"]), "byte 27: the command TS.ADD cannot be replayed"),
         (log(&["SET a 1 NOVEL"]), "syntax error"),
         (log(&["SELECT 16"]), "only 16 databases"),
-        (log(&["EVAL|pcall(redis.call, 'json.set')|0"]), "no such command"),
+        (log(&["EVAL|pcall(redis.call, 'ts.add')|0"]), "no such command"),
         ([b"\0\0", &set[..]].concat(), "cut to 27 bytes"),
     ] {
         put(&dir, "appendonly.aof", &[set.clone(), rest].concat());

@@ -9,6 +9,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::id::NodeId;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::memory::record::Record;
+use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::payload::dump;
 use slotcast_session::state::migration::Migration;
 use slotcast_session::state::transaction::{Queued, Watched};
@@ -71,7 +72,7 @@ impl Dispatch<'_> {
         Ok(locked.live(key).map(|record| Parcel {
             watched: Watched { database: self.session.database, key: key.into(), stamp: locked.stamp(key) },
             ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
-            value: match record.memory() as u64 > most {
+            value: match Content::from(record.value()).size() > most {
                 true => Packed::Large(Arc::new(record.copy_under(key))),
                 false => Packed::Payload(dump(record.value())),
             },

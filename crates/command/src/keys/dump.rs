@@ -94,11 +94,13 @@ fn restore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     }
     let ttl = u64::try_from(integer(args.at(2))?)
         .map_err(|_| CommandError::text("ERR Invalid TTL value, must be >= 0"))?;
-    let value = payload::restore(args.at(3), keys.rules).map_err(|refused| {
-        CommandError::text(match refused {
-            Refused::Foreign => "ERR DUMP payload version or checksum are wrong",
-            Refused::Unfit(_) => "ERR Bad data format",
-        })
+    let value = payload::restore(args.at(3), keys.rules).map_err(|refused| match refused {
+        Refused::Foreign => CommandError::text("ERR DUMP payload version or checksum are wrong"),
+        // A script in the log can see the text, so it changes only with the rules.
+        Refused::Unfit(why) if keys.rules >= 6 && payload::is_of_module(args.at(3)) => {
+            CommandError(format!("ERR Bad data format: {why}").into())
+        }
+        Refused::Unfit(_) => CommandError::text("ERR Bad data format"),
     })?;
     let base = if options.absolute { 0 } else { keys.now() };
     let deadline = (ttl > 0).then(|| base.saturating_add(ttl));

@@ -114,12 +114,15 @@ impl Content<'_> {
         self.stored.map_or(0, |(_, place)| place.earlier) + elements(&self.last)
     }
 
-    /// Its bytes in the file, or in memory.
+    /// Its bytes in the file, or in memory. A document's text counts if it is longer.
     pub fn size(&self) -> u64 {
         match (self.stored, &self.last) {
             (Some((_, place)), _) => place.bytes.end - place.bytes.start,
             (None, ValueRef::Bytes(bytes)) => bytes.len() as u64,
-            (None, ValueRef::Collection(value)) => value.memory() as u64,
+            (None, ValueRef::Collection(value)) => match &**value {
+                Value::Document(document) => value.memory().max(document.root().text_size()) as u64,
+                value => value.memory() as u64,
+            },
         }
     }
 

@@ -10,6 +10,7 @@ use slotcast_base::version::NEWEST;
 use crate::memory::record::Record;
 use crate::rdb::checksum::Summed;
 use crate::rdb::content::{Content, Place, Store, elements};
+use crate::rdb::module::fields::skip_fields;
 use crate::rdb::payload::{FUNCTIONS, VERSION, is_known, put_library};
 use crate::rdb::source::{
     Source, put_length, put_string, read_array, read_length, read_string, short_string,
@@ -200,12 +201,12 @@ impl<R: Read> Reader<R> {
                 FUNCTIONS => return Ok(Some(Item::Functions(read_string(from)?))),
                 MODULE => {
                     let _ = (read_length(from)?, read_length(from)?, read_length(from)?);
-                    skip_module(from)?;
+                    skip_fields(from)?;
                 }
                 KEY_REMARKS if self.version < VALKEY => {
                     for _ in 0..read_length(from)? {
                         read_array::<4>(from)?;
-                        skip_module(from)?;
+                        skip_fields(from)?;
                     }
                 }
                 TEMPLATE if (REDIS_8_10..VALKEY).contains(&self.version) => {
@@ -262,20 +263,6 @@ impl<R: Read> Reader<R> {
             }
         }
         Ok(None)
-    }
-}
-
-/// What a module has written: numbers and strings, each behind its kind.
-fn skip_module(from: &mut Source<'_>) -> Result<(), Unfit> {
-    loop {
-        match read_length(from)? {
-            0 => return Ok(()),
-            1 | 2 => _ = read_length(from)?,
-            3 => _ = read_array::<4>(from)?,
-            4 => _ = read_array::<8>(from)?,
-            5 => _ = read_string(from)?,
-            _ => return Err(Unfit::DAMAGED),
-        }
     }
 }
 
@@ -431,7 +418,10 @@ mod tests {
         let why = |bytes: &[u8]| read(bytes).unwrap_err().0;
         assert_eq!(why(b"<html></html>"), "it is no RDB file");
         assert_eq!(why(b"REDIS0099"), "it is of version 99, which isn't known here");
-        assert_eq!(why(b"REDIS0011\x07\x01k\x00"), "the key k: it is of a module's type");
+        assert_eq!(
+            why(b"REDIS0011\x07\x01k\x00"),
+            "the key k: it is of a module's type, AAAAAAAAA, which slotcast lacks"
+        );
         assert!(why(&file()[..60]).ends_with("it ends too early"));
         let mut changed = file();
         let at = changed.windows(5).position(|bytes| bytes == b"value").unwrap();

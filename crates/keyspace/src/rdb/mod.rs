@@ -17,6 +17,7 @@ pub mod file;
 pub mod import_remark;
 mod listpack;
 mod lzf;
+mod module;
 pub mod payload;
 pub mod skimmed;
 mod source;

@@ -6,7 +6,8 @@ use crate::rdb::source::{Source, put_length, put_string, put_zeros, read_array, 
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::rdb::value::{
-    REDIS_8_8, REDIS_8_10, VALKEY, VALKEY_9_2, VALKEY_HASH, kind, put_valkey_fields, put_value, read_value,
+    MODULE_VALUE, REDIS_8_8, REDIS_8_10, VALKEY, VALKEY_9_2, VALKEY_HASH, kind, put_valkey_fields, put_value,
+    read_value,
 };
 use crate::types::hash::Hash;
 use crate::types::value::{Value, ValueRef};
@@ -90,7 +91,15 @@ fn sealed(mut out: Vec<u8>, version: u16) -> Vec<u8> {
 /// The value of a payload. It is not empty. `rules`: the [version](slotcast_base::version) that says what is known.
 pub fn restore(payload: &[u8], rules: u16) -> Result<Value, Refused> {
     let (value, version) = opened(payload, rules)?;
+    if rules < 6 && is_of_module(payload) {
+        return Err(Refused::Unfit(Unfit::new("it is of a module's type")));
+    }
     read(value, version).map_err(Refused::Unfit)
+}
+
+/// Whether Redis needs a module for this payload, as for a JSON document or a Bloom filter.
+pub fn is_of_module(payload: &[u8]) -> bool {
+    payload.first() == Some(&MODULE_VALUE)
 }
 
 /// The texts of the libraries in a payload.

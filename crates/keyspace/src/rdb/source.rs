@@ -107,6 +107,18 @@ pub fn read_string(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
     read_behind(read_begin(from)?, from)
 }
 
+/// A string, unless it announces more than `most` bytes. Nothing can be read after that.
+pub fn read_string_within(from: &mut Source<'_>, most: u64) -> Result<Option<Vec<u8>>, Unfit> {
+    match read_begin(from)? {
+        Begin::Length(length) if length > most => Ok(None),
+        Begin::Form(3) => {
+            let (packed, len) = (read_length(from)?, read_length(from)?);
+            (len <= most).then(|| read_packed(from, packed, len)).transpose()
+        }
+        begin => read_behind(begin, from).map(Some),
+    }
+}
+
 /// A string that is a key's value, and so may be read in parts.
 pub fn read_string_value(from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
     let mut left = match read_begin(from)? {
@@ -154,15 +166,19 @@ fn read_behind(begin: Begin, from: &mut Source<'_>) -> Result<Vec<u8>, Unfit> {
         Begin::Form(2) => i32::from_le_bytes(read_array(from)?).into(),
         Begin::Form(3) => {
             let (packed, len) = (read_length(from)?, read_length(from)?);
-            from.unfold(len)?;
-            let packed = read_bytes(from, packed)?;
-            return if len <= MAX_STRING { unpack(&packed, len as usize) } else { Err(Unfit::DAMAGED) };
+            return read_packed(from, packed, len);
         }
         Begin::Form(_) => return Err(Unfit::DAMAGED),
     };
     let mut text = Vec::new();
     write_i64(&mut text, number);
     Ok(text)
+}
+
+fn read_packed(from: &mut Source<'_>, packed: u64, len: u64) -> Result<Vec<u8>, Unfit> {
+    from.unfold(len)?;
+    let packed = read_bytes(from, packed)?;
+    if len <= MAX_STRING { unpack(&packed, len as usize) } else { Err(Unfit::DAMAGED) }
 }
 
 /// A length below 16,384 at the start of `bytes`.

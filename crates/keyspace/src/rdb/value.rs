@@ -5,6 +5,9 @@ use slotcast_wire::number::parse_f64;
 
 use crate::rdb::compact::{read_intset, read_ziplist, read_zipmap};
 use crate::rdb::listpack::{Element, read_listpack};
+use crate::rdb::module::document::put_document_slice;
+use crate::rdb::module::filter::put_filter_slice;
+use crate::rdb::module::read_module_value;
 use crate::rdb::source::{
     Source, put_length, put_string, read_array, read_bytes, read_length, read_string, read_string_value,
 };
@@ -27,6 +30,9 @@ pub const REDIS_8_10: u16 = 15;
 /// That of Valkey 9.2.
 pub const VALKEY_9_2: u16 = 81;
 
+/// The type of all values that Redis keeps in modules.
+pub const MODULE_VALUE: u8 = 7;
+
 /// The value behind its type's number. `version`: of the format, since Redis and Valkey use some numbers for different things.
 pub fn read_value(
     kind: u8,
@@ -46,6 +52,7 @@ pub fn read_value(
         5 => read_each(from, |from, set| {
             rank(set, &read_string(from)?, f64::from_le_bytes(read_array(from)?))
         })?,
+        MODULE_VALUE => read_module_value(from)?,
         9 => hash(&read_zipmap(&read_string(from)?)?)?,
         10 => list(&read_ziplist(&read_string(from)?)?),
         11 => set(&read_intset(&read_string(from)?)?)?,
@@ -89,7 +96,7 @@ pub fn read_value(
 
 fn unsupported(kind: u8, version: u16) -> Unfit {
     match (kind, version) {
-        (6 | 7, _) => Unfit::new("it is of a module's type"),
+        (6, _) => Unfit::new("it is of a module's type"),
         (23, VALKEY_9_2..) => Unfit::new("it is a path hash, a type that slotcast lacks"),
         (28, REDIS_8_8..VALKEY) => Unfit::new("it is an array, a type that slotcast lacks"),
         _ => Unfit::new(format!("it is of type {kind} of version {version}, which isn't known here")),
@@ -201,13 +208,13 @@ pub fn kind(value: &ValueRef<'_>) -> u8 {
     let ValueRef::Collection(value) = value else { return 0 };
     match **value {
         Value::Bytes(_) => 0,
-        Value::Document(_) | Value::Filter(_) => 7,
         Value::List(_) => 1,
         Value::Set(_) => 2,
         Value::Hash(Hash::Plain(_)) => 4,
         Value::Hash(Hash::Dated(_)) => 24,
         Value::SortedSet(_) => 5,
         Value::Stream(_) => 19,
+        Value::Document(_) | Value::Filter(_) => MODULE_VALUE,
     }
 }
 
@@ -219,12 +226,13 @@ pub fn put_value(out: &mut Vec<u8>, value: &ValueRef<'_>) {
     };
     match &**value {
         Value::Bytes(bytes) => put_string(out, bytes),
-        Value::Document(_) | Value::Filter(_) => {}
         Value::List(list) => put_list(out, list),
         Value::Set(set) => put_set(out, set),
         Value::Hash(hash) => put_hash(out, hash),
         Value::SortedSet(set) => put_sorted_set(out, set),
         Value::Stream(stream) => put_stream(out, stream),
+        Value::Document(document) => _ = put_document_slice(out, document, 0, usize::MAX),
+        Value::Filter(filter) => _ = put_filter_slice(out, filter, 0, usize::MAX),
     }
 }
 
@@ -296,9 +304,10 @@ pub fn put_value_slice(out: &mut Vec<u8>, value: &ValueRef<'_>, first: usize, by
     let written = match value {
         Value::Bytes(text) => return put_string_slice(out, text, first, bytes),
         Value::Stream(stream) => return put_stream_slice(out, stream, first, until),
+        Value::Document(document) => return put_document_slice(out, document, first, until),
+        Value::Filter(filter) => return put_filter_slice(out, filter, first, until),
         Value::List(list) => put_until(out, until, list.range(first..len), put_string),
         Value::Set(set) => put_until(out, until, (first..len).filter_map(|at| set.at(at)), put_string),
-        Value::Document(_) | Value::Filter(_) => None,
         Value::SortedSet(set) => put_until(out, until, set.range(first..len), put_member),
         Value::Hash(hash) => {
             let earliest = hash.next_lapse();

@@ -32,6 +32,19 @@ pub fn first_error(replies: &[OwnedFrame]) -> Result<(), Failure> {
     })
 }
 
+/// Adds the likely cause to the error with which a server has refused a document or a filter, whole or in parts.
+pub fn with_missing_module(error: String) -> String {
+    let signs = ["ERR Bad data format", "unknown command 'JSON.", "unknown command 'BF."];
+    match signs.iter().any(|sign| error.contains(sign)) {
+        true => format!(
+            "{}. The target seems to lack the key's type: a JSON document needs a JSON module there, and a Bloom \
+             filter Redis's Bloom module",
+            error.split(", with args beginning").next().unwrap_or_default()
+        ),
+        false => error,
+    }
+}
+
 impl From<Failure> for String {
     fn from((Failure::Passing(why) | Failure::Lasting(why)): Failure) -> Self {
         why

@@ -30,6 +30,10 @@ pub fn equivalent(args: Args<'_>) -> Equivalent {
         _ if is("xadd") || is("xtrim") => without_stream_options(args),
         _ if is("hsetex") => with_fields_last(args, 2),
         _ if is("hpexpireat") => with_fields_last(args, 1),
+        // A source also passes on an item that a full filter has refused. BF.MADD tells of that without failing.
+        _ if is("bf.add") && args.len() == 3 => {
+            Some(Equivalent::Other(OwnedArgs::from_iter([b"BF.MADD", args.at(1), args.at(2)])))
+        }
         _ => None,
     };
     changed.unwrap_or(Equivalent::Same)

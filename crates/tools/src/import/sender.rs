@@ -2,10 +2,11 @@
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_keyspace::rdb::dialect::Dialect;
+use slotcast_keyspace::rdb::payload::is_of_module;
 use slotcast_keyspace::reclaim::uses::Past;
 use slotcast_wire::slot::slot_of;
 
-use crate::client::failure::Failure;
+use crate::client::failure::{Failure, with_missing_module};
 use crate::client::large;
 use crate::client::large::staging::{Destination, Expiry, Outcome};
 use crate::client::nodes::Nodes;
@@ -75,7 +76,7 @@ impl<'a> Sender<'a> {
             // One RESTORE needs no further rights, and no room beside the value that it replaces.
             Err(Failure::Lasting(why)) => match self.payload_within_limit(key) {
                 Some(payload) => self.send_instead(position, key, &payload, &why)?,
-                None => self.refuse(name, &why)?,
+                None => self.refuse(name, &with_missing_module(why))?,
             },
         }
         Ok(())
@@ -129,6 +130,9 @@ impl<'a> Sender<'a> {
                 OwnedFrame::Error(error) if error.starts_with("BUSYKEY") => {
                     let is_ours = request.is_repeat && self.has_arrived(&request)?;
                     self.count(request.tag, if is_ours { Outcome::Restored } else { Outcome::Kept });
+                }
+                OwnedFrame::Error(error) if is_of_module(request.words.as_args().at(3)) => {
+                    self.refuse(name, &with_missing_module(printable(error.as_bytes())))?;
                 }
                 OwnedFrame::Error(error) => self.refuse(name, &printable(error.as_bytes()))?,
                 _ => self.refuse(name, "an unknown reply")?,

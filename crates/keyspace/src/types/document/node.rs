@@ -181,6 +181,17 @@ impl<'a> Node<'a> {
         Children { run, rope: self.large.map(|large| &large.children), position }
     }
 
+    /// For a rank among the nodes below it: the position of the child that holds that node, and the nodes before that child.
+    pub(crate) fn child_holding(self, rank: usize) -> (usize, usize) {
+        let (mut position, mut within) =
+            self.large.map_or((0, rank), |large| large.children.locate_node(rank));
+        for child in self.children_from(position) {
+            let Some(beyond) = within.checked_sub(child.nodes()) else { break };
+            (position, within) = (position + 1, beyond);
+        }
+        (position, rank - within)
+    }
+
     #[inline]
     pub(super) fn size(self) -> Size {
         match (self.large, self.known) {

@@ -1,8 +1,9 @@
 //! Sends a value that is too large for one RESTORE, with ordinary commands that any slotcast, Redis or Valkey takes.
 //!
 //! The value grows under a temporary name and is renamed when it is complete, so no client sees a part of it. `staging` has each
-//! batch of commands applied exactly once; this file and `stream` choose the commands.
+//! batch of commands applied exactly once; this file, `document` and `stream` choose the commands.
 
+pub mod document;
 pub mod sink;
 pub mod staging;
 mod stream;
@@ -10,6 +11,7 @@ mod stream;
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::payload::dump_zeros;
+use slotcast_keyspace::types::filter::Filter;
 use slotcast_keyspace::types::hash::Hash;
 use slotcast_keyspace::types::value::{Value, ValueRef};
 
@@ -42,9 +44,10 @@ pub fn fill(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Failure
     let length_command = match &**last {
         Value::Bytes(_) => return fill_string(staging, content),
         Value::Stream(last) => return stream::fill(staging, content, last),
+        Value::Document(whole) => return document::fill(staging, whole.root()),
+        Value::Filter(whole) => return fill_filter(staging, whole),
         Value::List(_) => "LLEN",
         Value::Set(_) => "SCARD",
-        Value::Document(_) | Value::Filter(_) => return Ok(()),
         Value::SortedSet(_) => "ZCARD",
         Value::Hash(_) => staging.pin_hash().map(|()| "HLEN")?,
     };
@@ -53,7 +56,6 @@ pub fn fill(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Failure
         let ValueRef::Collection(part) = part else { return Ok(()) };
         may_shrink |= part.is_dated();
         match &**part {
-            Value::Document(_) | Value::Filter(_) => Ok(()),
             Value::List(list) => add(staging, "RPUSH", list.iter().map(|element| [element])),
             Value::Set(set) => add(staging, "SADD", set.iter().map(|member| [member])),
             Value::SortedSet(set) => {
@@ -62,7 +64,7 @@ pub fn fill(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Failure
                 add(staging, "ZADD", pairs)
             }
             Value::Hash(hash) => add_fields(staging, hash),
-            Value::Bytes(_) | Value::Stream(_) => Ok(()),
+            Value::Bytes(_) | Value::Stream(_) | Value::Document(_) | Value::Filter(_) => Ok(()),
         }
     })?;
     if may_shrink { Ok(()) } else { staging.expect_length(length_command, content.elements()) }
@@ -82,6 +84,19 @@ fn fill_string(staging: &mut dyn Sink, content: &Content<'_>) -> Result<(), Fail
         }
         Ok(())
     })
+}
+
+/// As BF.SCANDUMP would give it: the head, and then each chunk with 1 + the offset of its end.
+fn fill_filter(staging: &mut dyn Sink, filter: &Filter) -> Result<(), Failure> {
+    staging.push("BF.LOADCHUNK", &[b"1", &filter.head().encode()])?;
+    let mut offset = 0;
+    while let chunk @ [_, ..] = &filter.chunk(offset, COMMAND_BYTES)[..] {
+        offset += chunk.len();
+        if chunk.iter().any(|byte| *byte != 0) {
+            staging.push("BF.LOADCHUNK", &[(offset + 1).to_string().as_bytes(), chunk])?;
+        }
+    }
+    Ok(())
 }
 
 fn add_fields(staging: &mut dyn Sink, hash: &Hash) -> Result<(), Failure> {

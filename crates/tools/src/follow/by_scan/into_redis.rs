@@ -14,7 +14,7 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::slot::slot_of;
 
 use crate::client::connection::Connection;
-use crate::client::failure::{Failure, first_error};
+use crate::client::failure::{Failure, first_error, with_missing_module};
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, field, number, printable};
 use crate::client::target::Address;
@@ -37,6 +37,7 @@ fn of_target(failure: Failure) -> Failure {
     match failure {
         // A master that was deposed says so.
         Failure::Lasting(why) if why.contains("READONLY You") => of_target(Failure::Passing(why)),
+        Failure::Lasting(why) => about("the target", Failure::Lasting(with_missing_module(why))),
         failure => about("the target", failure),
     }
 }

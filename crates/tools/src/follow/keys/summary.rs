@@ -11,6 +11,9 @@ use slotcast_command::string::hyperloglog::registers;
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::payload::Refused;
 use slotcast_keyspace::rdb::skimmed::Skimmed;
+use slotcast_keyspace::types::document::node::{Node, Shape};
+use slotcast_keyspace::types::filter::Filter;
+use slotcast_keyspace::types::filter::head::PART_BYTES;
 use slotcast_keyspace::types::stream::Stream;
 use slotcast_keyspace::types::value::{Value, ValueRef};
 
@@ -138,8 +141,54 @@ fn unordered_aspects(value: &Value, now: Millis) -> Vec<Aspect> {
                 entries.map(|entry| (entry.id.ms, entry.id.seq, Vec::from_iter(entry.fields()))),
             )]
         }
+        Value::Document(document) => {
+            let root = document.root();
+            vec![
+                Aspect { count: root.nodes() as u64, ..aspect("JSON values", [json_digest(root, false)]) },
+                // Servers differ in the order that a removal leaves.
+                Aspect {
+                    weight: Weight::Unreplicated,
+                    ..aspect("orders of members", [json_digest(root, true)])
+                },
+            ]
+        }
+        Value::Filter(filter) => {
+            vec![Aspect { count: filter.items(), ..aspect("items", [filter_digest(filter)]) }]
+        }
         _ => Vec::new(),
     }
+}
+
+/// Of a value with its name. `is_ordered`: whether the order of an object's members counts.
+fn json_digest(node: Node<'_>, is_ordered: bool) -> u64 {
+    let shape = node.shape();
+    let content = match shape {
+        Shape::Null => 0,
+        Shape::Bool(value) => value.into(),
+        Shape::Int(number) => number as u64,
+        Shape::Uint(number) => number,
+        Shape::Float(number) => (number + 0.0).to_bits(),
+        Shape::String(text) => HASHER.hash_one(text),
+        Shape::Object if !is_ordered => {
+            node.children().map(|member| json_digest(member, false)).fold(0, u64::wrapping_add)
+        }
+        Shape::Object | Shape::Array => node
+            .children()
+            .fold(0, |earlier, child| HASHER.hash_one((earlier, json_digest(child, is_ordered)))),
+    };
+    HASHER.hash_one((node.name(), std::mem::discriminant(&shape), content))
+}
+
+/// Leaves out the bits per item: two servers' logarithms may differ in the last digit, and no answer depends on it.
+fn filter_digest(filter: &Filter) -> u64 {
+    let (mut head, mut hasher, mut offset) = (filter.head(), HASHER.build_hasher(), 0);
+    head.layers.iter_mut().for_each(|layer| layer.per_item = 0.0);
+    hasher.write(&head.encode());
+    while let chunk @ [_, ..] = &filter.chunk(offset, PART_BYTES)[..] {
+        hasher.write(chunk);
+        offset += chunk.len();
+    }
+    hasher.finish()
 }
 
 fn marks_and_groups(stream: &Stream) -> Vec<Aspect> {

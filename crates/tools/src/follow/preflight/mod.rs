@@ -2,6 +2,7 @@
 
 pub mod findings;
 mod fit;
+mod modules;
 mod replication;
 mod server;
 mod types;
@@ -110,6 +111,7 @@ impl Preflight<'_> {
         for master in masters.iter_mut() {
             if replication::check_access(master, self.source.login(), findings) {
                 replication::check_backlog(master, findings);
+                modules::check(master, findings);
             }
             if self.source.is_cluster() {
                 replication::check_slots(master, findings);

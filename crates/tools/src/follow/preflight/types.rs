@@ -12,10 +12,11 @@ use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::{Server, sum};
 
 /// What TYPE calls the types that can be imported.
-const TYPES: &[&str] = &["string", "list", "set", "zset", "hash", "stream"];
+const TYPES: &[&str] = &["string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "MBbloom--"];
 /// The histograms of Redis 8's `INFO keysizes` that count keys of those types.
 const HISTOGRAMS: &[&str] = &["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items"];
-const MODULES_WITHOUT_KEYS: &[&str] = &["lua"];
+/// Modules that have no other types. `bf` has: Cuckoo filters and sketches in Redis, and another Bloom filter in Valkey.
+const COVERED_MODULES: &[&str] = &["lua", "ReJSON", "json"];
 /// Keys that one SCAN asks for; the source's clients wait meanwhile.
 const PAGE: &str = "1000";
 /// Types that are reported.
@@ -55,7 +56,7 @@ pub fn check(master: &mut Server, deadline: Option<Instant>, findings: &mut Find
 fn can_have_other_types(master: &Server) -> bool {
     let mut modules =
         lines(&master.report, "module").into_iter().filter_map(|(_, line)| part::<String>(&line, "name"));
-    modules.any(|name| !MODULES_WITHOUT_KEYS.contains(&&*name))
+    modules.any(|name| !COVERED_MODULES.contains(&&*name))
         || match master.release() {
             // Arrays and path hashes need no module.
             Some(("Redis", version)) => version >= (8, 8),

@@ -3,14 +3,17 @@
 //! A source passes a conditional write on only if its condition held, so the parts have none. They depend on the command alone, as
 //! a restarted tool skips those that a shard has already. Only a RESTORE is sent again from its beginning.
 
+use std::collections::BTreeMap;
+
 use slotcast_base::time::Millis;
 use slotcast_command::argument::is_word;
+use slotcast_keyspace::types::document::parse::parse;
 use slotcast_keyspace::types::value::ValueRef;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 
 use crate::follow::rewrite::requests::Output;
-use crate::follow::rewrite::value::{Header, WHOLE_BYTES, send_content, send_payload};
+use crate::follow::rewrite::value::{Header, WHOLE_BYTES, send_content, send_document, send_payload};
 use crate::follow::shards::Shards;
 
 /// A slice of a long command ends with the element that gives it so many bytes.
@@ -44,6 +47,7 @@ pub fn by_key(
             let added = send(&[b"SADD", args.at(2), args.at(3)]);
             return Some(added.and_then(|()| send(&[b"SREM", args.at(1), args.at(3)])));
         }
+        "json.mset" if args.len() % 3 == 1 => return Some(by_document(args, shards, out)),
         "set" | "setnx" => (1, 3),
         "mset" | "msetnx" => (1, args.len()),
         "msetex" => (2, usize::try_from(number(args.at(1))?).ok()?.checked_mul(2)?.checked_add(2)?),
@@ -61,6 +65,28 @@ pub fn by_key(
             Expiry::Kept => out.send([b"SET", key, value, b"KEEPTTL"]),
         }
     }))
+}
+
+/// The writes of a JSON.MSET to one key stay together, because it checks all paths before it changes anything.
+fn by_document(args: Args<'_>, shards: &Shards, out: &mut Output<'_>) -> Result<(), String> {
+    let mut requests = BTreeMap::new();
+    for at in (1..args.len()).step_by(3) {
+        requests.entry(args.at(at)).or_insert_with(|| vec![args.name()]).extend(args.from(at).to(3));
+    }
+    requests.into_iter().try_for_each(|(key, words)| {
+        out.shard = shards.of_key(key);
+        by_pieces(&words, out).unwrap_or_else(|| out.send(&words))
+    })
+}
+
+/// Sends a long document that is set at its root. `None`: this is another request, and nothing was sent.
+fn by_pieces(words: &[&[u8]], out: &mut Output<'_>) -> Option<Result<(), String>> {
+    match *words {
+        [_, key, b"$" | b".", text] if text.len() > WHOLE_BYTES => {
+            Some(send_document(key, &parse(text).ok()?, out))
+        }
+        _ => None,
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -104,6 +130,17 @@ pub fn by_length(name: &str, args: Args<'_>, out: &mut Output<'_>) -> Option<Res
         "lpush" | "rpush" | "lpushx" | "rpushx" | "sadd" | "srem" | "hdel" | "zrem" | "pfadd" | "xdel" => {
             by_elements(args, 2, 1, out)
         }
+        "bf.madd" => by_elements(args, 2, 1, out),
+        "bf.loadchunk" if args.at(3).len() > SLICE_BYTES => {
+            // The cursor names the end of a chunk.
+            let mut cursor =
+                number(args.at(2))?.checked_sub(args.at(3).len() as u64).filter(|start| *start > 0)?;
+            args.at(3).chunks(SLICE_BYTES).try_for_each(|chunk| {
+                cursor += chunk.len() as u64;
+                out.send([args.name(), args.at(1), cursor.to_string().as_bytes(), chunk])
+            })
+        }
+        "json.set" => by_pieces(&Vec::from_iter(args), out)?,
         "hset" | "hmset" => by_elements(args, 2, 2, out),
         "zadd" => by_elements(args, 2 + args.from(2).iter().take_while(is_option).count(), 2, out),
         _ => return None,

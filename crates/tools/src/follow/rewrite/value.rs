@@ -6,12 +6,13 @@ use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_keyspace::rdb::payload::Refused;
 use slotcast_keyspace::rdb::skimmed::Skimmed;
 use slotcast_keyspace::reclaim::uses::Past;
+use slotcast_keyspace::types::document::root::Document;
 use slotcast_keyspace::types::value::ValueRef;
 
 use crate::client::failure::Failure;
-use crate::client::large::fill;
 use crate::client::large::sink::Sink;
 use crate::client::large::staging::temporary_name;
+use crate::client::large::{document, fill};
 use crate::follow::rewrite::requests::Output;
 
 /// Bytes of a value or a command above which it goes in slices. With the rest of its batch it fits the lowest `proto-max-bulk-len`.
@@ -97,7 +98,7 @@ fn send_restore(key: Header<'_>, payload: &[u8], out: &mut Output<'_>) -> Result
 
 /// The value grows under a temporary name, so readers see the old value until they see all of the new one.
 fn send_slices(key: Header<'_>, content: &Content<'_>, out: &mut Output<'_>) -> Result<(), String> {
-    let mut temporary = TemporaryKey { name: temporary_name(key.name, "partial"), out };
+    let mut temporary = GrowingKey { name: temporary_name(key.name, "partial"), out };
     temporary.push("DEL", &[])?;
     fill(&mut temporary, content)?;
     if let Some(deadline) = key.deadline_text() {
@@ -106,12 +107,17 @@ fn send_slices(key: Header<'_>, content: &Content<'_>, out: &mut Output<'_>) -> 
     Ok(temporary.push("RENAME", &[key.name])?)
 }
 
-struct TemporaryKey<'a, 'e> {
+/// Builds a document under its own name: RENAME would lose the key's deadline, which is not known here.
+pub(super) fn send_document(name: &[u8], whole: &Document, out: &mut Output<'_>) -> Result<(), String> {
+    Ok(document::fill(&mut GrowingKey { name: name.to_vec(), out }, whole.root())?)
+}
+
+struct GrowingKey<'a, 'e> {
     name: Vec<u8>,
     out: &'a mut Output<'e>,
 }
 
-impl Sink for TemporaryKey<'_, '_> {
+impl Sink for GrowingKey<'_, '_> {
     fn push(&mut self, command: &str, arguments: &[&[u8]]) -> Result<(), Failure> {
         let words =
             command.split(' ').map(str::as_bytes).chain([&self.name[..]]).chain(arguments.iter().copied());
