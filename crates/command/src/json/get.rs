@@ -1,6 +1,6 @@
 //! JSON.GET and JSON.MGET: values as JSON text. Formatting and repeated matches multiply it, so it is measured first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::document::node::Node;
@@ -16,6 +16,7 @@ use crate::json::answer::{bulk_text, check_size};
 use crate::json::error::no_match;
 use crate::json::operand::ROOT;
 use crate::json::path::query::Path;
+use crate::json::searches::Searches;
 use crate::reply_limit::check;
 
 pub fn get(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
@@ -28,6 +29,8 @@ pub fn get(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
             _ if is_word(word, "newline") => style.newline = value()?,
             _ if is_word(word, "space") => style.space = value()?,
             _ if is_word(word, "noescape") => {}
+            // Taken for paths, this option of Redis and its value would give a misleading reply.
+            _ if is_word(word, "format") && value().is_ok() => return Err(CommandError::SYNTAX),
             path => paths.push(path),
         }
     }
@@ -47,9 +50,13 @@ pub fn get(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
 pub fn mget(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let (last, start) = (args.len() - 1, reply.mark());
     let path = Path::parse(args.at(last))?;
+    let mut searches = BTreeMap::<_, Searches>::new();
     reply.array(last - 1);
     for key in args.to(last).from(1) {
         let document = keys.get::<Document>(key).ok().flatten();
+        if let Some(document) = document.filter(|_| !path.is_plain()) {
+            searches.entry(key).or_default().admit(&path, document.root())?;
+        }
         match document.map(|document| path.nodes(document.root())).transpose()? {
             Some(nodes) if !(path.is_legacy() && nodes.is_empty()) => {
                 bulk_text(reply, |out| {
@@ -66,9 +73,11 @@ pub fn mget(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
 /// Prints an object with a member for each distinct path.
 fn print_by_path(root: Node<'_>, paths: &[&[u8]], style: &Style<'_>, out: &mut Vec<u8>) -> Outcome {
     // Each is parsed twice rather than kept, since a path may hold compiled patterns.
-    let (mut are_legacy, mut seen) = (true, BTreeSet::new());
+    let (mut are_legacy, mut seen, mut searches) = (true, BTreeSet::new(), Searches::default());
     for text in paths {
-        are_legacy = are_legacy && Path::parse(text)?.is_legacy();
+        let path = Path::parse(text)?;
+        searches.admit(&path, root)?;
+        are_legacy &= path.is_legacy();
     }
     for (nth, text) in paths.iter().filter(|text| seen.insert(**text)).enumerate() {
         let path = Path::parse(text)?;

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 
 use crate::error::{CommandError, Outcome};
 use crate::json::error::NOT_AT_ROOT;
+use crate::json::number::is_identical;
 use crate::json::path::matches::Location;
 use crate::json::path::query::Path;
 use crate::json::plan::{check_depth, edit_document};
@@ -82,7 +83,7 @@ fn merge_all(
 fn merge_at(document: &mut Document, location: &mut Location, patch: Node<'_>) -> bool {
     let Some(target) = document.at(location) else { return false };
     if patch.shape() != Shape::Object {
-        let differs = !target.equals(patch);
+        let differs = !has_same_text(target, patch);
         if differs {
             document.replace(location, patch);
         }
@@ -96,6 +97,13 @@ fn merge_at(document: &mut Document, location: &mut Location, patch: Node<'_>) -
         changed |= merge_member(document, location, member);
     }
     changed
+}
+
+/// Stricter than [`Node::equals`]: the order of members counts.
+fn has_same_text(a: Node<'_>, b: Node<'_>) -> bool {
+    is_identical(a.shape(), b.shape())
+        && a.len() == b.len()
+        && a.children().zip(b.children()).all(|(a, b)| a.name() == b.name() && has_same_text(a, b))
 }
 
 /// Applies one member of a patch to the object at `location`; whether that has changed.

@@ -16,6 +16,7 @@ pub mod path;
 mod plan;
 mod remove;
 pub(crate) mod rows;
+mod searches;
 mod set;
 #[cfg(test)]
 mod tests;

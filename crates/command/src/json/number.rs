@@ -38,7 +38,7 @@ impl Operation {
     }
 }
 
-/// Whether two numbers have the same text: `0.0` and `-0.0` do not.
+/// Whether two scalars have the same text: `0.0` and `-0.0` do not.
 pub fn is_identical(a: Shape<'_>, b: Shape<'_>) -> bool {
     a == b && as_double(a).map(f64::to_bits) == as_double(b).map(f64::to_bits)
 }

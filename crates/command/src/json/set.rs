@@ -15,6 +15,7 @@ use crate::json::error::NOT_AT_ROOT;
 use crate::json::operand::Operand;
 use crate::json::path::query::Path;
 use crate::json::plan::{Edit, Plan, edit_document};
+use crate::json::searches::Searches;
 
 const NOT_STATIC: CommandError =
     CommandError::text("ERR wrong static path: only a path of names and indexes can add a member");
@@ -33,7 +34,8 @@ pub fn set(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
         5 if is_word(args.at(4), "xx") => Condition::IfPresent,
         _ => return Err(CommandError::SYNTAX),
     };
-    match edit_document(keys, args.at(1), |document| assign(document, args.at(2), args.at(3), condition))? {
+    let path = Path::parse_for_write(args.at(2))?;
+    match edit_document(keys, args.at(1), |document| assign(document, &path, args.at(3), condition))? {
         0 => reply.null(),
         _ => reply.ok(),
     }
@@ -48,13 +50,15 @@ pub fn mset(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Out
     let triples = (1..args.len()).step_by(3).map(|at| (args.at(at), args.at(at + 1), args.at(at + 2)));
     let mut staged = BTreeMap::new();
     for (key, path, value) in triples.clone() {
-        let stored = keys.get::<Document>(key)?;
-        let (document, changed) =
-            staged.entry(key).or_insert_with(|| (stored.cloned().unwrap_or_default(), 0));
-        *changed += assign(document, path, value, Condition::Always)?;
+        let (stored, path) = (keys.get::<Document>(key)?, Path::parse_for_write(path)?);
+        let (document, changed, searches) = staged
+            .entry(key)
+            .or_insert_with(|| (stored.cloned().unwrap_or_default(), 0, Searches::default()));
+        searches.admit(&path, document.root())?;
+        *changed += assign(document, &path, value, Condition::Always)?;
     }
     for (key, ..) in triples {
-        if let Some((document, 1..)) = staged.remove(key) {
+        if let Some((document, 1.., _)) = staged.remove(key) {
             keys.put(key, document, Deadline::Keep);
         }
     }
@@ -65,11 +69,11 @@ pub fn mset(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Out
 /// Sets the matches of a path, or adds its last name; how many values that was.
 fn assign(
     document: &mut Document,
-    path: &[u8],
+    path: &Path<'_>,
     value: &[u8],
     condition: Condition,
 ) -> Result<usize, CommandError> {
-    let (path, value) = (Path::parse_for_write(path)?, Operand::parse(value)?);
+    let value = Operand::parse(value)?;
     let forbids = |exists| condition == if exists { Condition::IfAbsent } else { Condition::IfPresent };
     if document.is_empty() || path.is_root() {
         if forbids(!document.is_empty()) {
@@ -87,7 +91,7 @@ fn assign(
     }
     if matches.is_empty() {
         drop(matches);
-        return add_member(document, &path, value.into_document().root());
+        return add_member(document, path, value.into_document().root());
     }
     let mut plan = Plan::default();
     matches.into_iter().for_each(|target| plan.add(target, value.replacement()));

@@ -156,3 +156,15 @@ fn replies_and_searches_are_bounded() {
     requests.iter().for_each(|request| fixture.refuses(request, "reply exceeds"));
     fixture.refuses(&format!("ARRINDEX k ${} 1", array("0", 1000)), "path");
 }
+
+#[test]
+fn one_request_cannot_search_a_large_document_without_end() {
+    let fixture = Fixture::new(&format!("[1,{}]", string(1 << 20)));
+    for (command, repeated, end) in
+        [("GET k", " $..x", ""), ("MGET", " k", " $..x"), ("MSET", " k $[:1] 2", "")]
+    {
+        fixture.refuses(&format!("{command}{}{end}", repeated.repeat(65)), "too many JSON paths");
+    }
+    fixture.accepts(&format!("MSET{}{}", " k $[:1] 2".repeat(64), " k $[0] 3".repeat(100)));
+    Fixture::new("[1]").accepts(&format!("MSET{}", " k $[:1] 2".repeat(1000)));
+}
