@@ -2,7 +2,9 @@
 //! the end, cannot be explained. Errors, closed connections and hangs are judged for it by its links and pulses.
 
 mod counters;
+mod documents;
 mod fills;
+mod filters;
 mod near;
 mod pipelines;
 mod pubsub;
@@ -48,7 +50,7 @@ const fn row(name: &'static str, run: Start) -> Workload {
 }
 
 /// All rows.
-pub static WORKLOADS: [Workload; 11] = [
+pub static WORKLOADS: [Workload; 13] = [
     Workload {
         audit: |case| counters::audit(case).boxed_local(),
         ..row("counters", |case| counters::run(case).boxed_local())
@@ -65,6 +67,14 @@ pub static WORKLOADS: [Workload; 11] = [
     Workload {
         audit: |case| streams::audit(case).boxed_local(),
         ..row("streams", |case| streams::run(case).boxed_local())
+    },
+    Workload {
+        audit: |case| documents::audit(case).boxed_local(),
+        ..row("documents", |case| documents::run(case).boxed_local())
+    },
+    Workload {
+        audit: |case| filters::audit(case).boxed_local(),
+        ..row("filters", |case| filters::run(case).boxed_local())
     },
     row("pubsub", |case| pubsub::run(case).boxed_local()),
     Workload { suits: tracking::suits, ..row("tracking", |case| tracking::run(case).boxed_local()) },
