@@ -13,9 +13,12 @@ from pathlib import Path
 
 import calls
 import certificates
+import documents
+import filters
 import growth
 from clusters import SlotcastCluster
 from measure import Case, Load
+from paired import Request
 from replicated import Eval
 from resp import Connection, encode
 from servers import Kind, Server, free_port
@@ -29,6 +32,13 @@ LOAD_S = 1.0
 COMMAND_S = 0.03
 JOBS = 2_000
 PLAIN = [Case(op, 64, pipeline) for op in ("set", "get") for pipeline in (1, 16)]
+DOCUMENT_REQUESTS = [
+    "JSON.GET product:####",
+    "JSON.GET product:#### $.variants[?(@.stock>40)].colour",
+    "JSON.NUMINCRBY product:#### $.stock 1",
+    "JSON.ARRAPPEND product:#### $.tags 1##",
+    'JSON.MERGE product:#### $ {"size":{"height":1##}}',
+]
 
 
 @dataclass(frozen=True)
@@ -66,6 +76,15 @@ def large_values(server: Server) -> None:
                 filled.cost_us(filled.requests(case), COMMAND_S)
 
 
+def documents_and_filters(load: Load, port: int) -> None:
+    documents.fill(load, port)
+    filters.fill(load, port)
+    # The baselines too, or the benchmark would compare trained commands with untrained ones.
+    requests = [request for pair in documents.PAIRS + filters.PAIRS for request in (pair.measured, pair.baseline)]
+    for request in requests + [Request("training", text) for text in DOCUMENT_REQUESTS]:
+        load.run(port, request, KEYS, LOAD_S / 5)
+
+
 def tracked_writes(generator: Path, port: int) -> None:
     for mode in (["reads", "--again"], ["bcast"], ["stream"]):
         words = [str(generator), "--server", f"127.0.0.1:{port}", "--op", "track", "--connections", "4", "--mode", *mode]
@@ -97,6 +116,7 @@ def single_node(binary: Path, generator: Path) -> None:
         with Server(Kind("slotcast", binary), CORES, extra=flags) as server:
             large_values(server)
             small_values(load, server.port)
+            documents_and_filters(load, server.port)
             get_and_set(Load(generator, CORES, ["--tls", f"{folder}/ca.crt"]), secure_port)
             server.call("SAVE")
             server.call("CONFIG", "SET", "appendonly", "yes")
