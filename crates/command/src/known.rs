@@ -72,6 +72,7 @@ const fn is_same(a: &[u8], b: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spec::Command;
     use crate::table::rows;
 
     #[test]
@@ -81,7 +82,11 @@ mod tests {
         let is_gone = |name: &&&str| !known().any(|row| row.name == **name);
         let gone: Vec<_> = VERSION_1.iter().chain(VERSION_2).chain(VERSION_3).filter(is_gone).collect();
         assert!(gone.is_empty(), "logs may hold {gone:?}");
-        let new: Vec<_> = known().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
+        let (of_modules, others): (Vec<&Command>, Vec<_>) =
+            known().partition(|row| matches!(row.group, "json" | "bf"));
+        assert!(of_modules.iter().all(|row| row.version == NEWEST || row.name == "help"));
+        let new: Vec<_> =
+            others.into_iter().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
         assert_eq!(
             new,
             ["import", "begin", "status", "apply", "end", "abort"],

@@ -42,6 +42,9 @@ pub type GrowFn = for<'a> fn(Args<'a>, usize, usize) -> Result<usize, CommandErr
 /// `u64::MAX`: that cannot be told until they have executed. A request with several keys is asked about one at a time.
 pub type AllocateFn = for<'a> fn(&Locked<'_>, Args<'a>, u64) -> u64;
 
+/// Finds the faults of a request that depend on no key.
+pub type ValidateFn = for<'a> fn(Args<'a>) -> Outcome;
+
 /// Who executes a command.
 #[derive(Clone, Copy)]
 pub enum Run {
@@ -183,6 +186,8 @@ pub struct Command {
     pub allocates: Option<AllocateFn>,
     /// The standalone port executes it slot by slot if its keys are in several shards.
     pub splits: bool,
+    /// Asked before it is split, so that a fault in one part keeps all from executing.
+    pub validates: Option<ValidateFn>,
     /// Since which version nodes know it ([`since`]): it is refused until all of them do.
     pub version: u16,
     /// Who executes it.
@@ -264,6 +269,7 @@ impl Command {
             grows: None,
             allocates: None,
             splits: false,
+            validates: None,
             version: since(name),
             run,
         }
@@ -350,6 +356,18 @@ impl Command {
     /// Lets the standalone port split it by slot. Its keys are one range, and its reply is OK, a count or an element for each key.
     pub const fn splits(mut self) -> Self {
         self.splits = true;
+        self
+    }
+
+    /// Says which requests are refused whole instead of being split.
+    pub const fn validates(mut self, validate: ValidateFn) -> Self {
+        self.validates = Some(validate);
+        self
+    }
+
+    /// Gives a subcommand its container's version: older commands have one of the same name.
+    pub const fn as_new_as(mut self, container: &str) -> Self {
+        self.version = since(container);
         self
     }
 

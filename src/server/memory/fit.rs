@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use slotcast_base::id::GroupId;
-use slotcast_command::allocation::Allocation;
+use slotcast_command::allocation::{Allocation, SMALL_ALLOCATION};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::brief_wait::BriefWait;
 use slotcast_keyspace::memory::record::Record;
@@ -53,7 +53,7 @@ impl Server {
                 || fill.peer.is_some()
                     && self.context.clock.now() < budget.configured.load(Relaxed) + REPORTS_FOLLOW;
             let limit = policy.and(fill.pressure.hard_limit(fill.limit)).unwrap_or(fill.limit);
-            match end > ceiling && staying().saturating_add(bytes) > ceiling {
+            match bytes > SMALL_ALLOCATION && end > ceiling && staying().saturating_add(bytes) > ceiling {
                 true if may_be_outdated => Fit::Outdated,
                 true => Fit::Never,
                 false if end > limit => Fit::AfterEvicting(end - limit),

@@ -35,6 +35,9 @@ impl Connection {
         if behind > args.len() {
             return Ok(bytes_of(&CommandError::arity(command.name)));
         }
+        if let Some(Err(error)) = command.validates.map(|validate| validate(args)) {
+            return Ok(bytes_of(&error));
+        }
         let mut places = BTreeMap::<u16, Vec<usize>>::new();
         (1..behind).step_by(step).for_each(|at| places.entry(slot_of(args.at(at))).or_default().push(at));
         // Slots in their order would ask one shard after the other.

@@ -29,6 +29,7 @@ pub const ROWS: &[Command] = &[
         .flags(Flags::DENYOOM)
         .allocates(growth::set)
         .splits()
+        .validates(set::validate_mset)
         .keys(&[all_keys("RW UPDATE", 3)])
         .docs("json", "2.6.0", BY_SIZE, "Sets JSON values in one or more keys."),
     Command::write("json.merge", -4, merge::merge)
@@ -161,6 +162,7 @@ pub const ROWS: &[Command] = &[
 
 const DEBUG: &[Command] = &[
     Command::read("memory", -3, inspect::memory)
+        .as_new_as("json.debug")
         .keys(&[KeySpec { begin: 2, ..one_key("RO ACCESS") }])
         .tips(&["nondeterministic_output"])
         .docs("json", "1.0.0", BY_SIZE, "Returns the bytes that the JSON values at a path take."),

@@ -66,6 +66,14 @@ pub fn mset(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Out
     Ok(())
 }
 
+pub fn validate_mset(args: Args<'_>) -> Outcome {
+    for at in (1..args.len()).step_by(3) {
+        Path::parse_for_write(args.at(at + 1))?;
+        Operand::parse(args.at(at + 2))?;
+    }
+    Ok(())
+}
+
 /// Sets the matches of a path, or adds its last name; how many values that was.
 fn assign(
     document: &mut Document,

@@ -16,7 +16,7 @@ const NAMES: &[&str] = &[
     "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert", "arlastitems", "arlen", "armget", "armset",
     "arnext", "arop", "arring", "arscan", "arseek", "arset",
     "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks", "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
-    "bf.debug", "bf.load", "json.numpowby", "json.debug|depth", "json.debug|fields",
+    "bf.load", "json.numpowby", "json.debug|depth", "json.debug|fields",
     "@array", "@cms", "@cuckoo", "@search", "@tdigest", "@timeseries", "@topk",
 ];
 
