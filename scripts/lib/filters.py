@@ -33,6 +33,8 @@ def fill(load: Load, port: int) -> None:
     ask(port, "BF.RESERVE", "added:filter", 0.01, ADDED_CAPACITY)
     load.run(port, Filling(["BF.ADD", "known:filter", "item:#####"]), ITEMS, 0)
     load.run(port, Filling(["SADD", "known:set", "item:#####"]), ITEMS, 0)
+    # Touches every page, which the first round would else pay for.
+    count_yes(port, "BF.MADD", "added:filter", range(BATCH))
 
 
 def count_yes(port: int, command: str, key: str, items: range) -> int:
