@@ -54,6 +54,8 @@ pub(super) fn evaluate<'d>(
     };
     evaluation.follow(root, selectors, &mut |evaluation, node| {
         evaluation.budget.charge_match(evaluation.location.len())?;
+        // A command that measures the match may have to read its name.
+        evaluation.budget.charge_bytes(node.name().len())?;
         report(node, &evaluation.location);
         Ok(false)
     })?;

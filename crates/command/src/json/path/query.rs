@@ -316,6 +316,7 @@ mod tests {
             (deepest(), format!("${}", "[0,0]".repeat(60))),
             (array("1", 1000), "$[?$[*]==2]".to_owned()),
             (array(&array("1", 1000), 1), often("@==@")),
+            (format!("{{\"{}\":1}}", "a".repeat(100_000)), format!("${}", array("*", 500))),
             (long_string.clone(), often("@<=@")),
             (long_string, "$[?@=~'(a?){500}b']".to_owned()),
         ] {

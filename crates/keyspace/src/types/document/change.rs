@@ -15,8 +15,8 @@ use crate::types::document::scalar::string_size;
 pub enum Change<'a> {
     /// Another value under the same name.
     Replace(Node<'a>),
-    /// Another value under the name that it brings.
-    Supplant(Node<'a>),
+    /// Another value under the name that it brings, and a leaf with only that value: a large one moves without a copy.
+    Supplant(Node<'a>, &'a Rope),
     /// A further child, under the name that it brings.
     Insert(Node<'a>),
     /// More bytes for a string.
@@ -27,7 +27,7 @@ pub enum Change<'a> {
 impl<'a> Change<'a> {
     fn value(self) -> Option<Node<'a>> {
         match self {
-            Change::Replace(value) | Change::Supplant(value) | Change::Insert(value) => Some(value),
+            Change::Replace(value) | Change::Supplant(value, _) | Change::Insert(value) => Some(value),
             Change::Append(_) | Change::Remove => None,
         }
     }
@@ -36,7 +36,7 @@ impl<'a> Change<'a> {
     fn growth(self, body: usize) -> usize {
         match self {
             Change::Replace(value) => value.entry.body.len().saturating_sub(body),
-            Change::Supplant(value) | Change::Insert(value) => value.entry.width(),
+            Change::Supplant(value, _) | Change::Insert(value) => value.entry.width(),
             Change::Append(more) => more.len(),
             Change::Remove => 0,
         }
@@ -80,7 +80,7 @@ pub fn change_flat(
             splice(bytes, end - old_body..end, value.entry.body);
             set_head(bytes, start, value.entry.kind, value.entry.body.len());
         }
-        Change::Supplant(value) | Change::Insert(value) => {
+        Change::Supplant(value, _) | Change::Insert(value) => {
             let gone = if inserts { comma } else { Node::flat(old).size_with_label() };
             *size = *size + value.size_with_label() - gone;
             value.entry.put_over(bytes, start..end);
@@ -146,6 +146,7 @@ fn change_child(leaf: &mut Rope, position: usize, change: &Change) -> Vec<Rope> 
     let mut old = leaf.split_off(position);
     let rest = old.split_off(if matches!(change, Change::Insert(_)) { 0 } else { 1 });
     let new = match change {
+        Change::Supplant(_, moved) => return vec![Rope::clone(moved), rest],
         Change::Replace(value) => Some(value.named(Node::of_leaf(&old).entry.name)),
         _ => change.value(),
     };

@@ -70,23 +70,25 @@ pub struct Node<'a> {
     pub(super) large: Option<&'a Container>,
     /// Its nodes and its text's bytes; zero if they have to be counted.
     known: (u32, u32),
+    /// Whether those bytes include its label. Measuring that reads the whole name, so it waits until the size is asked for.
+    includes_label: bool,
 }
 
 impl<'a> Node<'a> {
     #[inline]
     pub(super) fn flat(entry: Entry<'a>) -> Self {
-        Node { entry, large: None, known: (0, 0) }
+        Node { entry, large: None, known: (0, 0), includes_label: false }
     }
 
     #[inline]
     pub(super) fn sized(entry: Entry<'a>, size: Size) -> Self {
-        Node { entry, large: None, known: (size.nodes as u32, size.text as u32) }
+        Node { entry, large: None, known: (size.nodes as u32, size.text as u32), includes_label: false }
     }
 
     #[inline]
     pub(super) fn of_container(container: &'a Container) -> Self {
         let entry = Entry { name: container.name(), kind: container.kind, body: &[] };
-        Node { entry, large: Some(container), known: (0, 0) }
+        Node { entry, large: Some(container), known: (0, 0), includes_label: false }
     }
 
     /// The child of a leaf that has only one.
@@ -95,12 +97,13 @@ impl<'a> Node<'a> {
             return Node::of_container(container);
         }
         let entry = leaf.entries().next().unwrap_or_default();
-        Node::sized(entry, leaf.size - Size::of_label(entry.name))
+        Node { includes_label: true, ..Node::sized(entry, leaf.size) }
     }
 
     /// The same value as a member, or as an element.
     pub(super) fn named(self, name: Option<&'a [u8]>) -> Self {
-        Node { entry: Entry { name, ..self.entry }, ..self }
+        let entry = Entry { name, ..self.entry };
+        if self.includes_label { Node::sized(entry, self.size()) } else { Node { entry, ..self } }
     }
 
     /// What it is.
@@ -197,7 +200,10 @@ impl<'a> Node<'a> {
         match (self.large, self.known) {
             (Some(large), _) => large.size(),
             (None, (0, _)) => self.entry.size(),
-            (None, (nodes, text)) => Size { nodes: nodes as usize, text: text as usize },
+            (None, (nodes, text)) => {
+                let size = Size { nodes: nodes as usize, text: text as usize };
+                if self.includes_label { size - Size::of_label(self.entry.name) } else { size }
+            }
         }
     }
 
@@ -209,11 +215,12 @@ impl<'a> Node<'a> {
     pub fn nodes(self) -> usize {
         match (self.large, self.known) {
             (None, (0, _)) => 1 + self.children().map(Node::nodes).sum::<usize>(),
-            _ => self.size().nodes,
+            (None, (nodes, _)) => nodes as usize,
+            (Some(large), _) => large.size().nodes,
         }
     }
 
-    /// Bytes of its compact text, without its name. Only a value of a few kilobytes at most is walked for that.
+    /// Bytes of its compact text, without its name. That reads at most the name, or a few kilobytes of the value.
     #[inline]
     pub fn text_size(self) -> usize {
         self.size().text

@@ -147,11 +147,13 @@ impl Document {
     /// Removes a value. An array's later elements move up, and an object's last member moves into the gap.
     pub fn remove(&mut self, location: &[usize]) {
         let [parent @ .., position] = location else { return *self = Document::default() };
-        match self.container(parent, Kind::Object).and_then(Node::last) {
+        let object = self.container(parent, Kind::Object);
+        match object.and_then(Node::last) {
             Some((last, member)) if *position < last => {
-                let moved = leaf_of(member);
+                let leaf = object.and_then(|object| object.large).map(|large| large.children.locate(last).0);
+                let moved = leaf.filter(|leaf| leaf.len == 1).map_or_else(|| leaf_of(member), Rope::clone);
                 self.change_child(parent, last, &Change::Remove);
-                self.change(location, &Change::Supplant(Node::of_leaf(&moved)));
+                self.change(location, &Change::Supplant(Node::of_leaf(&moved), &moved));
             }
             Some((last, _)) if *position > last => {}
             _ => self.change(location, &Change::Remove),

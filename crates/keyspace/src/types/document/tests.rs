@@ -383,3 +383,23 @@ proptest! {
         prop_assert_eq!(parts(&document, 2), accepted);
     }
 }
+
+#[test]
+fn a_large_member_moves_into_a_gap_without_a_copy() {
+    let mut document = parse(format!(r#"{{"a":1,"b":2,"c":"{}"}}"#, "x".repeat(10_000)).as_bytes()).unwrap();
+    let before = document.clone();
+    document.remove(&[0]);
+    assert!(std::ptr::eq(document.at(&[0]).unwrap().entry.body, before.at(&[2]).unwrap().entry.body));
+}
+
+#[test]
+fn passing_a_member_does_not_read_its_name() {
+    let document = parse(format!(r#"{{"{}":123,"b":2}}"#, "x".repeat(4 << 20)).as_bytes()).unwrap();
+    assert_eq!(document.at(&[0]).unwrap().text_size(), 3);
+    // Milliseconds, where reading the name each time would come to 2 TB.
+    let start = std::time::Instant::now();
+    for _ in 0..500_000 {
+        assert_eq!(std::hint::black_box(document.root()).member(b"b").unwrap().0, 1);
+        assert!(start.elapsed().as_secs() < 30);
+    }
+}
