@@ -14,7 +14,7 @@ use crate::argument::is_word;
 use crate::json::number::Operation;
 use crate::json::operand::{Operand, parse_all};
 use crate::json::path::query::Path;
-use crate::json::plan::{Edit, Plan};
+use crate::json::plan::{Edit, Plan, check_repeats};
 
 /// Also for one triple of JSON.MSET.
 pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
@@ -30,9 +30,10 @@ pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
 /// At most, every match gains the whole patch.
 pub fn merge(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
     estimate(keys, args, ahead, |path, root| {
-        let size = parse(args.at(3)).ok()?.root().text_size();
+        let patch = parse(args.at(3)).ok()?;
         let locations = BTreeSet::from_iter(path.find(root).ok()?.into_iter().map(|target| target.location));
-        size.checked_mul(locations.len()).filter(|added| *added <= MAX_TEXT)
+        check_repeats(locations.iter().rev(), patch.root().nodes()).ok()?;
+        patch.root().text_size().checked_mul(locations.len()).filter(|added| *added <= MAX_TEXT)
     })
 }
 

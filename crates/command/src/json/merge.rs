@@ -15,7 +15,7 @@ use crate::json::error::NOT_AT_ROOT;
 use crate::json::number::is_identical;
 use crate::json::path::matches::Location;
 use crate::json::path::query::Path;
-use crate::json::plan::{check_depth, edit_document};
+use crate::json::plan::{check_depth, check_repeats, edit_document};
 use crate::json::set::add_member;
 
 const TOO_MANY: CommandError =
@@ -64,7 +64,7 @@ fn merge_all(
     patch: Node<'_>,
 ) -> Result<usize, CommandError> {
     check_depth(locations.iter().map(Location::len).max().unwrap_or(0) + patch.depth())?;
-    // This bounds the work too: a patch of nulls adds nothing, but takes its time at every match.
+    check_repeats(locations.iter(), patch.nodes())?;
     let most_added = patch.text_size().saturating_mul(locations.len());
     if most_added > MAX_TEXT {
         return Err(TOO_MANY);

@@ -12,8 +12,14 @@ use slotcast_keyspace::types::document::root::Document;
 use slotcast_keyspace::types::document::scalar::string_size;
 use smallvec::SmallVec;
 
-use crate::error::CommandError;
+use crate::error::{CommandError, Outcome};
 use crate::json::path::matches::{Location, Match};
+
+/// Values that a write may put one by one into its matches, apart from the first value and the first match. Their number is
+/// a product, which neither the request's length nor the path's budget bounds.
+const MAX_REPEATED: usize = 1 << 20;
+/// Reaching a match through so many levels takes the time of another value.
+const LEVELS_PER_VALUE: usize = 16;
 
 /// What happens to one match.
 #[derive(Clone)]
@@ -99,7 +105,15 @@ impl Edit<'_> {
 struct Step<'v> {
     location: Location,
     edit: Edit<'v>,
-    saved: usize,
+    /// Measured at once only for the first match: the others may turn out to be duplicates.
+    saved: Option<usize>,
+}
+
+impl Step<'_> {
+    fn saved(&self, root: Node<'_>) -> usize {
+        let target = || self.location.iter().copied().try_fold(root, Node::child);
+        self.saved.or_else(|| Some(self.edit.saved(target()?))).unwrap_or(0)
+    }
 }
 
 /// Edits that borrow from the request, and not from the document.
@@ -110,23 +124,27 @@ pub struct Plan<'v> {
 
 impl<'v> Plan<'v> {
     pub fn add(&mut self, target: Match<'_>, edit: Edit<'v>) {
-        self.steps.push(Step { saved: edit.saved(target.node), location: target.location, edit });
+        let saved = self.steps.is_empty().then(|| edit.saved(target.node));
+        self.steps.push(Step { saved, location: target.location, edit });
     }
 
     /// Drops the needless edits and checks the others; by how many bytes the document's text will grow.
-    pub fn validate(&mut self, root: Node<'_>) -> Result<usize, Invalid> {
+    pub fn validate(&mut self, root: Node<'_>) -> Result<usize, CommandError> {
         self.steps.sort_unstable_by(|a, b| a.location.cmp(&b.location));
         self.steps.dedup_by(|step, kept| {
             step.location == kept.location
                 || kept.edit.overwrites() && step.location.starts_with(&kept.location)
         });
+        if let Some(Step { edit: Edit::Insert { values, .. }, .. }) = self.steps.first() {
+            check_repeats(self.steps.iter().map(|step| &step.location), values.len())?;
+        }
         let before = root.text_size();
-        let mut size = before.saturating_sub(self.steps.iter().map(|step| step.saved).sum());
+        let mut size = before.saturating_sub(self.steps.iter().map(|step| step.saved(root)).sum());
         for step in &self.steps {
             // Stopping at the limit also bounds the time spent on measuring one value for many matches.
             size += step.edit.added();
             if size > MAX_TEXT {
-                return Err(Invalid::TooLarge);
+                return Err(Invalid::TooLarge.into());
             }
             check_depth(step.location.len() + step.edit.depth())?;
         }
@@ -134,11 +152,20 @@ impl<'v> Plan<'v> {
     }
 
     /// Applies all edits or none; how many values it has changed.
-    pub fn apply(&mut self, document: &mut Document) -> Result<usize, Invalid> {
+    pub fn apply(&mut self, document: &mut Document) -> Result<usize, CommandError> {
         self.validate(document.root())?;
         self.steps.iter().rev().for_each(|step| step.edit.apply(document, &step.location));
         Ok(self.steps.len())
     }
+}
+
+/// Fails if so many values at each of these locations exceed [`MAX_REPEATED`].
+pub fn check_repeats<'a>(locations: impl Iterator<Item = &'a Location>, values: usize) -> Outcome {
+    let matches: usize = locations.skip(1).map(|location| 1 + location.len() / LEVELS_PER_VALUE).sum();
+    if matches.saturating_mul(values.saturating_sub(1)) > MAX_REPEATED {
+        return Err(CommandError::text("ERR too many values for so many matches; send fewer at a time"));
+    }
+    Ok(())
 }
 
 pub fn check_depth(depth: usize) -> Result<(), Invalid> {

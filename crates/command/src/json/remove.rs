@@ -48,7 +48,7 @@ pub fn clear(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Ou
             };
             plan.add(target, Edit::Set(empty));
         }
-        Ok(plan.apply(document)?)
+        plan.apply(document)
     })?;
     reply.integer(cleared as i64);
     Ok(())

@@ -11,6 +11,8 @@ use crate::json::path::query::Path;
 const FREE_SEARCHES: usize = 64;
 /// Beyond those, a request is refused once it has searched so many bytes of text in one document.
 const MAX_SEARCHED: usize = MAX_TEXT;
+/// A smaller document counts as this, because a path may take many steps in any document.
+const MIN_SIZE: usize = 256 << 10;
 
 const TOO_MANY: CommandError =
     CommandError::text("ERR too many JSON paths search one document; send fewer at a time");
@@ -26,7 +28,7 @@ impl Searches {
     pub fn admit(&mut self, path: &Path<'_>, root: Node<'_>) -> Outcome {
         if !path.is_plain() {
             self.count += 1;
-            self.bytes += root.text_size();
+            self.bytes += root.text_size().max(MIN_SIZE);
         }
         if self.count > FREE_SEARCHES && self.bytes > MAX_SEARCHED { Err(TOO_MANY) } else { Ok(()) }
     }

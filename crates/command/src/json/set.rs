@@ -103,7 +103,7 @@ fn assign(
     }
     let mut plan = Plan::default();
     matches.into_iter().for_each(|target| plan.add(target, value.replacement()));
-    Ok(plan.apply(document)?)
+    plan.apply(document)
 }
 
 /// Adds the last name of a path that matches nothing, if the rest of it leads to an object; 1 if it did.
@@ -116,5 +116,5 @@ pub fn add_member(document: &mut Document, path: &Path<'_>, value: Node<'_>) -> 
     }
     let mut plan = Plan::default();
     plan.add(object, Edit::Add(name, value));
-    Ok(plan.apply(document)?)
+    plan.apply(document)
 }

@@ -130,6 +130,8 @@ fn a_value_counts_once_for_each_match() {
         assert!((1_000_000..2_000_000).contains(&fixture.growth(&request, 0)), "{write}");
         assert_eq!(fixture.growth(&request, 1), u64::MAX, "{write}");
     }
+    fixture.refuses(&format!("ARRAPPEND k $..a{}", " 0".repeat(2000)), "too many values");
+    fixture.refuses(&format!("MERGE k $[*] {}", array("0", 2000)), "too many values");
     assert_eq!(fixture.growth("SET k $[0].s 1", 1), 0);
     for write in ["SET k $..*", "MERGE k $..*", "ARRAPPEND k $..a"] {
         let request = format!("{write} [{}]", string(MAX_TEXT / 1000));
@@ -166,5 +168,6 @@ fn one_request_cannot_search_a_large_document_without_end() {
         fixture.refuses(&format!("{command}{}{end}", repeated.repeat(65)), "too many JSON paths");
     }
     fixture.accepts(&format!("MSET{}{}", " k $[:1] 2".repeat(64), " k $[0] 3".repeat(100)));
-    Fixture::new("[1]").accepts(&format!("MSET{}", " k $[:1] 2".repeat(1000)));
+    Fixture::new("[1]").accepts(&format!("MSET{}", " k $[:1] 2".repeat(256)));
+    Fixture::new("[1]").refuses(&format!("GET k{}", " $..x".repeat(257)), "too many JSON paths");
 }

@@ -61,7 +61,7 @@ fn update<'v>(
         // The answers borrow from the document, so they come first. An error takes them back.
         (kind.write)(&answers, path.is_legacy(), reply)?;
         drop(answers);
-        Ok(plan.apply(document)?)
+        plan.apply(document)
     });
     changed.map(drop)
 }
