@@ -5,6 +5,7 @@
 
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::rdb::payload::is_of_module;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
@@ -493,11 +494,14 @@ impl Command {
         args.iter().position(|arg| arg == pattern)
     }
 
-    /// Since which version nodes know such a request: SET has got further options.
+    /// Since which version nodes know such a request: SET has got further options, and RESTORE further types.
     #[cold]
     pub fn version_of(&self, args: Args<'_>) -> u16 {
         if vacancy::version_position(args).is_some_and(|at| vacancy::is_confirmed(args.at(at))) {
             return vacancy::SINCE;
+        }
+        if matches!(self.name, "restore" | "restore-asking") && is_of_module(args.at(3)) {
+            return 6;
         }
         let compares = || args.from(3).iter().any(|word| Comparison::named(word).is_some());
         if self.name == "set" && compares() { 2 } else { self.version }

@@ -34,10 +34,11 @@ pub fn first_error(replies: &[OwnedFrame]) -> Result<(), Failure> {
 
 /// Adds the likely cause to the error with which a server has refused a document or a filter, whole or in parts.
 pub fn with_missing_module(error: String) -> String {
-    let signs = ["ERR Bad data format", "unknown command 'JSON.", "unknown command 'BF."];
-    match signs.iter().any(|sign| error.contains(sign)) {
+    let signs = ["unknown command 'JSON.", "unknown command 'BF."];
+    // slotcast gives a reason behind these words, and needs no module.
+    match error.ends_with("ERR Bad data format") || signs.iter().any(|sign| error.contains(sign)) {
         true => format!(
-            "{}. The target seems to lack the key's type: a JSON document needs a JSON module there, and a Bloom \
+            "{}. The target may lack the key's type: a JSON document needs a JSON module there, and a Bloom \
              filter Redis's Bloom module",
             error.split(", with args beginning").next().unwrap_or_default()
         ),
