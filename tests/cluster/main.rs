@@ -3,6 +3,7 @@
 mod blocking;
 mod commands;
 mod disks;
+mod document_filter_cases;
 mod failover;
 mod forming;
 mod full_cache;

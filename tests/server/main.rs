@@ -9,6 +9,9 @@ mod blocking;
 mod configuration;
 mod console;
 mod databases;
+#[path = "../cluster/document_filter_cases.rs"]
+mod document_filter_cases;
+mod documents_filters;
 mod figures;
 mod full_cache;
 #[path = "../cluster/full_cache_cases.rs"]

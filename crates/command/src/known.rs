@@ -84,7 +84,7 @@ mod tests {
         assert!(gone.is_empty(), "logs may hold {gone:?}");
         let (of_modules, others): (Vec<&Command>, Vec<_>) =
             known().partition(|row| matches!(row.group, "json" | "bf"));
-        assert!(of_modules.iter().all(|row| row.version == NEWEST || row.name == "help"));
+        assert!(of_modules.iter().all(|row| row.version == NEWEST));
         let new: Vec<_> =
             others.into_iter().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
         assert_eq!(

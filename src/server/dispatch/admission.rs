@@ -60,7 +60,10 @@ impl Dispatch<'_> {
         {
             return self.admit_allocations(shard, requests, databases);
         }
-        self.intake.may_remove |= requests.iter().any(|(command, _)| command.is_write());
+        if self.view.is_some() && !self.is_standalone() {
+            let writes = requests.iter().filter(|(command, _)| command.is_write());
+            writes.for_each(|write| self.note_other_write(&shard.keyspace, *write));
+        }
         Ok(())
     }
 

@@ -108,6 +108,18 @@ impl Dispatch<'_> {
         admitted
     }
 
+    /// Notes what a write that allocates nothing may do to the keys of those behind it.
+    #[inline]
+    pub(super) fn note_other_write(&mut self, keyspace: &Keyspace, (command, args): Resolved<'_>) {
+        self.intake.may_remove = true;
+        if matches!(command.run, Run::Across(..)) || command.keys.is_empty() {
+            self.intake.replaces_any = true;
+        } else if command.runs_scripts() || command.group == "generic" && !command.name.contains("expire") {
+            let positions = command.key_positions(args).unwrap_or_default();
+            self.intake.replaced.extend(positions.iter().map(|at| keyspace.hash(args.at(*at as usize))));
+        }
+    }
+
     /// What writes take at most, judged without executing any; `u64::MAX` bytes if that cannot be told.
     fn upper_bound(&mut self, writes: &[Write<'_>], now: Millis) -> (Allocation, Items) {
         static EMPTY: LazyLock<Keyspace> = LazyLock::new(Keyspace::new);
@@ -115,7 +127,7 @@ impl Dispatch<'_> {
         let mut added = BTreeMap::<u64, u64>::new();
         for &(keyspace, (command, args)) in writes {
             let Some(allocates) = command.allocates else {
-                self.intake.may_remove = true;
+                self.note_other_write(keyspace, (command, args));
                 continue;
             };
             by_key(command, args, |args| {
@@ -124,7 +136,9 @@ impl Dispatch<'_> {
                 let ahead = own + self.server.budget.items_ahead(hash);
                 let mut one = measure((keyspace, now), allocates, args, ahead);
                 if self.intake.may_remove {
-                    one.bytes = one.bytes.max(measure((&EMPTY, now), allocates, args, 0).bytes);
+                    let is_unknown = self.intake.replaces_any || self.intake.replaced.contains(&hash);
+                    one.bytes =
+                        one.bytes.max(measure((&EMPTY, now), allocates, args, is_unknown.into()).bytes);
                 }
                 sum = Allocation { bytes: sum.bytes.saturating_add(one.bytes), held: sum.held.max(one.held) };
                 items.push((hash, count));
@@ -146,7 +160,9 @@ impl Dispatch<'_> {
         fits: impl Fn(Allocation) -> bool,
     ) -> [Allocation; 2] {
         let last = writes.iter().rposition(|(_, (command, _))| command.allocates.is_some()).unwrap_or(0);
-        let allocating = writes.iter().filter(|(_, (command, _))| command.allocates.is_some());
+        // RENAME and COPY may bring a value from any key that they name.
+        let allocating =
+            writes.iter().filter(|(_, (command, _))| command.allocates.is_some() || command.keys.len() > 1);
         let keys = BTreeSet::from_iter(
             allocating.filter_map(|(_, (command, args))| named_keys(command, *args)).flatten(),
         );

@@ -4,7 +4,7 @@
 //! that of every node with a replica. It sees for itself how large the shards are of which it has replicas too, which as a rule
 //! are all: the reports may be slow, and the check of a write is local.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -123,6 +123,10 @@ pub struct Intake {
     pub charge: Option<Charge>,
     /// It has other writes, which may remove a key that a later request would then create.
     pub may_remove: bool,
+    /// The hashes of the keys that those may give another value of any type. A run's requests bound them.
+    pub replaced: BTreeSet<u64>,
+    /// They may do so to any key.
+    pub replaces_any: bool,
 }
 
 /// Memory that admitted writes may take beyond their own bytes. It counts as taken until this is dropped.

@@ -1,5 +1,6 @@
 //! Clients that know no clusters, at any node's `standalone-port`.
 
+mod documents_filters;
 mod failovers;
 mod fills;
 mod import_command;

@@ -167,6 +167,7 @@ const DEBUG: &[Command] = &[
         .tips(&["nondeterministic_output"])
         .docs("json", "1.0.0", BY_SIZE, "Returns the bytes that the JSON values at a path take."),
     Command::read("help", 2, inspect::help)
+        .as_new_as("json.debug")
         .without(Flags::READONLY)
         .flags(Flags::LOADING.or(Flags::STALE))
         .docs("json", "1.0.0", "O(1)", "Returns helpful text about the different subcommands."),

@@ -336,6 +336,18 @@ impl Running<'_, '_> {
             reply.error(&refusal(command, args).0);
             return Ok(());
         };
+        // Its transaction was admitted without knowing what the scripts in it would leave.
+        if command.allocates.is_some() && self.setting.memory.most.is_some() {
+            let added = self.progress.bytes_before.map_or(0, |before| self.stage.bytes() - before);
+            match self.allocation(command, args, added) {
+                Ok(_) => {}
+                Err(Unanswered::Halted(halt)) => return Err(halt),
+                Err(Unanswered::Refused(error)) => {
+                    reply.error(&error.0);
+                    return Ok(());
+                }
+            }
+        }
         self.execute((command, args), &needs, reply)
     }
 

@@ -16,12 +16,12 @@ const NAMES: &[&str] = &[
     "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert", "arlastitems", "arlen", "armget", "armset",
     "arnext", "arop", "arring", "arscan", "arseek", "arset",
     "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks", "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
-    "bf.load", "json.numpowby", "json.debug|depth", "json.debug|fields",
     "@array", "@cms", "@cuckoo", "@search", "@tdigest", "@timeseries", "@topk",
 ];
 
-/// How the commands of the other modules begin that come with Redis 8.
-const MODULES: &[&str] = &["cf.", "cms.", "ft.", "tdigest.", "topk.", "ts."];
+/// How the commands of the modules begin that come with Redis 8. Those of `bf.` and `json.` that slotcast has take effect; any
+/// other such name is still accepted, since existing configurations may hold it.
+const MODULES: &[&str] = &["bf.", "cf.", "cms.", "ft.", "json.", "tdigest.", "topk.", "ts."];
 
 /// Whether this whole name in lower case is one of them.
 pub fn knows(name: &str) -> bool {
