@@ -39,9 +39,9 @@ async fn edit(case: &Case, lane: usize) {
     while case.goes_on() {
         let began = Instant::now();
         let incremented = writer.call(&key, &["JSON.NUMINCRBY", &key, COUNTS, "1"]).await;
-        case.check(&key, common_count(&incremented).and_then(|outcome| count.incremented(&outcome)));
+        case.check(&key, agreed_count(&incremented).and_then(|outcome| count.incremented(&outcome)));
         let read = reader.call(&key, &["JSON.GET", &key, COUNTS]).await;
-        case.check(&key, common_count(&read).and_then(|outcome| count.read(&outcome)));
+        case.check(&key, agreed_count(&read).and_then(|outcome| count.read(&outcome)));
         case.scene.think(lane).await;
         let appended = writer.call(&key, &append).await;
         case.check(&key, length.incremented(&appended));
@@ -89,7 +89,7 @@ fn figures(found: &str, body: &str) -> Option<[i64; 2]> {
 }
 
 /// Turns the reply `[7,7]` into the integer that a [`Tally`] takes.
-fn common_count(outcome: &Outcome) -> Result<Outcome, String> {
+fn agreed_count(outcome: &Outcome) -> Result<Outcome, String> {
     let Outcome::Done(reply) = outcome else { return Ok(outcome.clone()) };
     let found = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
     match found.split(['[', ',']).nth(1).and_then(|first| first.parse().ok()) {
