@@ -50,10 +50,16 @@ enum Taken {
 /// The outcome of each batch.
 pub async fn take(server: &Arc<Server>, shard: &Arc<Shard>, message: &Bytes) -> Option<Vec<Bytes>> {
     let until = Instant::now() + patience(message.len());
+    // Measuring takes slots' locks and may search a large document, which must not hold up the bus.
+    let measures = server.limits_memory(&server.context.config.live()) && has_allocations(message);
     let taken = loop {
         let (there, shard, bytes) = (server.clone(), shard.clone(), message.clone());
-        let submit = move || submit(&there, &shard, &bytes);
-        let taken = if message.len() > PART_BYTES { server.workers.call(submit).await?? } else { submit()? };
+        let submit = move || submit(&there, &shard, &bytes, measures);
+        let taken = match message.len() > PART_BYTES {
+            true => server.workers.call(submit).await??,
+            false if measures => spawn_joined(Class::Client, async move { submit() }).await.ok()??,
+            false => submit()?,
+        };
         if !matches!(taken[..], [Taken::Waits]) || Instant::now() >= until {
             break taken;
         }
@@ -136,7 +142,7 @@ async fn run_aside_later(
 }
 
 /// Hands a message's batches to the proposer, together.
-fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Vec<Taken>> {
+fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bool) -> Option<Vec<Taken>> {
     let (proposer, mut pieces) = (shard.proposer()?, Vec::new());
     let is_limited = server.limits_memory(&server.context.config.live());
     if is_limited {
@@ -155,7 +161,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
         let mut charge = None;
         let steps = match ReadsBetween::take(&mut write.units) {
             None => Err(Refusal::Lasting(UNREADABLE)),
-            Some(_) if is_plain && !(is_limited && allocates(write.units)) => {
+            Some(_) if is_plain && !(measures && allocates(write.units)) => {
                 Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units))
             }
             Some(reads) => {
@@ -188,6 +194,14 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Ve
     let taken = Errand::all_of(message).ok()?.1.into_iter().map(each).collect();
     proposer.submit_all(pieces);
     Some(taken)
+}
+
+fn has_allocations(message: &[u8]) -> bool {
+    let Ok((_, errands)) = Errand::all_of(message) else { return false };
+    errands.into_iter().any(|errand| match errand {
+        Errand::Write(mut write) => ReadsBetween::take(&mut write.units).is_some() && allocates(write.units),
+        _ => false,
+    })
 }
 
 fn allocates(units: &[u8]) -> bool {
