@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from harness import Side
+from harness import Side, undisturbed
 
 MARK = "slotcast:follow:mark"
 READS = {"string": ["GET"], "list": ["LRANGE", 0, -1], "set": ["SMEMBERS"], "hash": ["HGETALL"],
@@ -15,8 +15,11 @@ def contents(side: Side, db: int = 0) -> dict[str, tuple[str, Any, int]]:
     def call(*words: object) -> Any:
         return side.call(*words, db=db) if db else side.call(*words)
 
+    def listed() -> set[str]:
+        return {key for master in side.masters() for key in master.call("KEYS", "*")}
+
     found = {}
-    for key in call("KEYS", "*") if db else {key for master in side.masters() for key in master.call("KEYS", "*")}:
+    for key in call("KEYS", "*") if db else undisturbed(side, listed):
         if key == MARK or (kind := call("TYPE", key)) == "none":
             continue
         value = call(READS[kind][0], key, *READS[kind][1:])

@@ -3,7 +3,7 @@
 from typing import Any
 
 from contents import READS
-from harness import PATIENCE_S, Server, Side, SlotcastCluster, wait
+from harness import PATIENCE_S, Server, Side, SlotcastCluster, undisturbed
 from resp import Connection, ReplyError, encode
 
 
@@ -72,16 +72,7 @@ def read_details(side: Side, db: int) -> dict[bytes, Any]:
 
 
 def details(side: Side, db: int = 0) -> dict[bytes, Any]:
-    """Reads again if a leadership moves meanwhile."""
-    attempts = []
-
-    def is_undisturbed() -> bool:
-        masters = side.masters()
-        attempts.append(read_details(side, db))
-        return side.masters() == masters
-
-    wait("all keys are read", is_undisturbed)
-    return attempts[-1]
+    return undisturbed(side, lambda: read_details(side, db))
 
 
 def assert_same_details(source: Side, target: Side, db: int = 0) -> None:

@@ -106,7 +106,10 @@ class Process:
         self.process.wait(PATIENCE_S)
 
     def pause(self) -> None:
+        """Returns once all its threads stand still, which is some time after the signal."""
         self.process.send_signal(signal.SIGSTOP)
+        if self.is_running():
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def resume(self) -> None:
         self.process.send_signal(signal.SIGCONT)
@@ -175,6 +178,12 @@ class Redis(Server):
         return replica
 
 
+def replicated(master: Server, replica: Server) -> None:
+    """Waits until the replica has all writes so far. After a diskless copy its link is "up" for up to a second before the first comes."""
+    offset = int(master.info("replication")["master_repl_offset"])
+    wait("the replica has the writes", lambda: int(replica.info("replication")["master_repl_offset"]) >= offset)
+
+
 class Sentinel:
     """A `master`, its `replica`, and one `sentinel`, which `url` names. `call` asks the master."""
 
@@ -198,7 +207,9 @@ class Sentinel:
         return [self.master]
 
     def fail_over(self, kill: bool = True) -> None:
-        """Kills the master, or has Sentinel depose it alive. Afterwards `master` and `replica` have changed places."""
+        """Kills the master, or has Sentinel depose it alive. Afterwards `master` and `replica` have changed places.
+        Writes that the old master takes during this call may be lost."""
+        replicated(self.master, self.replica)
         if kill:
             self.master.kill()
         else:
@@ -273,6 +284,7 @@ class RedisCluster(Cluster):
 
     def fail_over(self, kill: bool = True) -> None:
         """`nodes[3]` replaces `nodes[0]`, which is killed, or else hands over in order."""
+        replicated(self.nodes[0], self.nodes[3])
         if kill:
             self.nodes[0].kill()
         self.nodes[3].call("CLUSTER", "FAILOVER", *(["TAKEOVER"] if kill else []))
@@ -308,6 +320,26 @@ class SlotcastCluster(Cluster):
 
 
 Side = Server | Sentinel | Cluster
+
+
+def undisturbed(side: Side, read: Callable[[], Any]) -> Any:
+    """Reads from a side's masters while its nodes agree who those are: the keys of a shard whose leadership moves may be listed by none."""
+    results = []
+
+    def views() -> set[frozenset[tuple[int, int, int]]]:
+        if not isinstance(side, Cluster):
+            return {frozenset([(0, SLOTS - 1, side.port)])}
+        return {frozenset((first, last, master[1]) for first, last, master, *_ in node.call("CLUSTER", "SLOTS")) for node in side.running()}
+
+    def is_read() -> bool:
+        view, *others = views()
+        if others or sum(last - first + 1 for first, last, _ in view) < SLOTS:
+            return False
+        results.append(read())
+        return views() == {view}
+
+    wait("all masters are read", is_read)
+    return results[-1]
 
 
 def slotcast(*words: object, env: dict[str, str] | None = None) -> Process:

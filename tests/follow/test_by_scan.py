@@ -84,11 +84,24 @@ def test_between_clusters_and_back_through_kills() -> None:
 
 def test_a_source_behind_sentinel_fails_over() -> None:
     source, target = Sentinel(), Slotcast()
+    # More than the workload has, so that most keys outlast the failover however many writes it loses.
+    source.master.pipeline(["SET", f"old:{n}", n] for n in range(300))
+    source.call("DEBUG", "POPULATE", 10, "unreplicated")
     with Workload(source) as goes_on:
         tool = following(source, target)
         source.fail_over(kill=False)
         goes_on()
     finish(source, target, tool)
+
+
+def test_a_failover_that_loses_most_keys_is_not_copied() -> None:
+    source, target = Sentinel(), Slotcast()
+    source.call("SET", "replicated", 1)
+    source.call("DEBUG", "POPULATE", 10, "unreplicated")
+    tool = following(source, target)
+    source.fail_over(kill=False)
+    tool.ends(1, "LOST ITS KEYS", "with 1 keys where there were 11")
+    assert target.call("DBSIZE") == 11
 
 
 def test_a_source_without_tracking_is_scanned_again_and_aborted() -> None:

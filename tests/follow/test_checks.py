@@ -128,6 +128,7 @@ def test_a_reshard_is_refused_before_and_between_runs() -> None:
 def test_a_mistyped_source_leaves_the_import_alone() -> None:
     source, other, target = Redis(), Redis(), Slotcast()
     caught_up(source, target, tool := follow(source, target))
+    tool.wait_for("following")  # The marks may have come within the first copy.
     tool.kill()
     for flags in ([], ["--finish"], ["--by-scan"]):
         follow(other, target, *flags).ends(1, f"importing from another source, {HOST}:{source.port}")

@@ -8,7 +8,21 @@ from pathlib import Path
 from contents import assert_same, contents
 from details import dump
 from gate import Batch, Gate, no_batch
-from harness import HOST, Process, Redis, RedisCluster, Server, Side, Slotcast, SlotcastCluster, caught_up, follow, new_port, wait
+from harness import (
+    HOST,
+    Process,
+    Redis,
+    RedisCluster,
+    Server,
+    Side,
+    Slotcast,
+    SlotcastCluster,
+    caught_up,
+    follow,
+    new_port,
+    replicated,
+    wait,
+)
 
 RESYNC = "WARNING: full resync"
 
@@ -332,6 +346,7 @@ def test_a_cluster_replaces_a_frozen_master_and_is_resharded() -> None:
     tool = following(source, target)
     assert_exact(source, target, tool)
     frozen, *source.nodes = source.nodes
+    replicated(frozen, source.nodes[-1])
     frozen.pause()
     source.nodes[-1].call("CLUSTER", "FAILOVER", "TAKEOVER")
     wait("all know the new master", lambda: all(min(node.call("CLUSTER", "SLOTS"))[2][1] != frozen.port for node in source.nodes))

@@ -1,5 +1,6 @@
 """`slotcast follow --verify`."""
 
+from gate import Gate
 from harness import Redis, Server, Slotcast, SlotcastCluster, caught_up, follow, wait
 from workload import Workload, library
 
@@ -85,8 +86,17 @@ def test_a_key_that_changes_back_is_not_compared() -> None:
     source, target = Redis(), Slotcast()
     target.call("SET", "lock", "held")
     source.call("SET", "still", 1)
-    with Workload(source, lambda _: ["EVAL", "redis.call('SET', KEYS[1], 'held') redis.call('DEL', KEYS[1])", 1, "lock"]):
-        follow(source, target, "--verify").ends(1, 'not compared: key "lock"', 'different: key "still"', "1 different, 1 not compared")
+
+    class Locker(Gate):
+        """Writes during each look at the target. A thread of its own could miss some on a busy machine."""
+
+        def replacement(self, words: list[bytes]) -> bytes:
+            if words == [b"DUMP", b"lock"]:
+                source.call("EVAL", "redis.call('SET', KEYS[1], 'held') redis.call('DEL', KEYS[1])", 1, "lock")
+            return super().replacement(words)
+
+    verifying = follow(source, Locker(target.port).url, "--verify")
+    verifying.ends(1, 'not compared: key "lock"', 'different: key "still"', "1 different, 1 not compared")
 
 
 def test_the_lag_of_an_import_is_no_difference() -> None:

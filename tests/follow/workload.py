@@ -4,12 +4,10 @@ import itertools
 import random
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 from harness import Side, wait
 from resp import ReplyError
-
-Requests = Callable[[int], Sequence[object]]
 
 
 def library(name: str, result: int = 1) -> str:
@@ -31,8 +29,8 @@ def mixed(step: int) -> list[str]:
 class Workload:
     """Writes while its `with` block runs. A write may fail: the tests compare the target with whatever the source has."""
 
-    def __init__(self, side: Side, request: Requests = mixed) -> None:
-        self.side, self.request, self.acknowledged, self.is_stopped = side, request, 0, False
+    def __init__(self, side: Side) -> None:
+        self.side, self.acknowledged, self.is_stopped = side, 0, False
         self.thread = threading.Thread(target=self.write, daemon=True)
 
     def __enter__(self) -> Callable[[], None]:
@@ -47,7 +45,7 @@ class Workload:
     def write(self) -> None:
         for step in itertools.takewhile(lambda _: not self.is_stopped, itertools.count()):
             try:
-                self.side.call(*self.request(step))
+                self.side.call(*mixed(step))
                 self.acknowledged += 1
             except (OSError, ReplyError):
                 pass
