@@ -15,6 +15,7 @@ use crate::matrix::scene::{Case, GLANCE, NEAR_PREFIX};
 use crate::matrix::setup::State;
 use crate::matrix::workloads::near::checks;
 use crate::matrix::workloads::near::rounds::Rounds;
+use crate::matrix::workloads::near::slow_loads::SlowLoads;
 use crate::source::Source;
 
 /// Keys of one slot that are loaded at once.
@@ -29,9 +30,14 @@ pub struct Clients<'a> {
     pub case: &'a Case,
     pub language: Language,
     pub caches: [Cache; 2],
+    pub slow_loads: RefCell<SlowLoads>,
 }
 
 impl Clients<'_> {
+    fn rounds(&self, name: &str) -> Rounds<'_> {
+        Rounds::new(self.case, &self.slow_loads, name)
+    }
+
     fn key(&self, lane: usize, name: &str) -> String {
         format!("{NEAR_PREFIX}{:?}:{}", self.language, self.case.scene.tagged(lane, name))
     }
@@ -40,7 +46,7 @@ impl Clients<'_> {
     /// the nodes are at rest, serve it from memory.
     pub async fn follow_changes(&self, lane: usize) {
         let (case, key) = (self.case, self.key(lane, "followed"));
-        let mut rounds = Rounds::new(case, &format!("the reader of lane {lane}, which waits for a hit"));
+        let mut rounds = self.rounds(&format!("the reader of lane {lane}, which waits for a hit"));
         let (mut writer, mut writes) = (Link::operator(case).elsewhere(1), Writes::default());
         while rounds.begin().await {
             let (began, value) = (Instant::now(), case.scene.value(lane, writes.begin().into()));
@@ -67,7 +73,7 @@ impl Clients<'_> {
 
     /// The first cache writes a key twice, removes it, and so on, and reads it after each step.
     pub async fn read_own_writes(&self) {
-        let (cache, mut rounds) = (&self.caches[0], Rounds::new(self.case, "the reader of its own writes"));
+        let (cache, mut rounds) = (&self.caches[0], self.rounds("the reader of its own writes"));
         let (mut key, mut round) = (self.key(0, "own"), 0);
         while rounds.begin().await {
             round += 1;
@@ -92,8 +98,7 @@ impl Clients<'_> {
 
     /// Both caches want the same new keys of one slot. An event or an eviction may cost a second load, but not in every round.
     pub async fn load(&self) {
-        let (mut rounds, mut round) =
-            (Rounds::new(self.case, "the loader, which waits for one load a key"), 0);
+        let (mut rounds, mut round) = (self.rounds("the loader, which waits for one load a key"), 0);
         while rounds.begin().await {
             round += 1;
             let keys = Vec::from_iter((0..LOADED).map(|nth| self.key(0, &format!("loaded:{round}:{nth}"))));
@@ -118,7 +123,7 @@ impl Clients<'_> {
 
     /// Each key is written by one cache and at once by the other, and then never again, so that no later write hides a loss.
     pub async fn write_behind(&self, source: &RefCell<Source>) {
-        let (mut rounds, mut round) = (Rounds::new(self.case, "the writer behind"), 0);
+        let (mut rounds, mut round) = (self.rounds("the writer behind"), 0);
         while rounds.begin().await {
             round += 1;
             let key = self.key(0, &format!("behind:{round}"));

@@ -5,6 +5,7 @@
 mod checks;
 mod clients;
 mod rounds;
+mod slow_loads;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -36,7 +37,8 @@ async fn work(case: &Case, language: Language) -> Result<(), String> {
     let mut open = async |offset| -> Result<Cache, String> {
         application.open(&settings(case, language, offset, &mut balancers).await?).await
     };
-    let clients = Clients { case, language, caches: [open(0).await?, open(1).await?] };
+    let caches = [open(0).await?, open(1).await?];
+    let clients = Clients { case, language, caches, slow_loads: RefCell::default() };
     drop(starting);
     tokio::join!(
         clients.follow_changes(0),

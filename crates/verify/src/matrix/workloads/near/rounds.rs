@@ -1,6 +1,6 @@
 //! The rounds of one client of the near caches: their pace, and when a call may fail.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use crate::application::Cache;
 use crate::application::calls::{Call, Failed, Reply, Served};
 use crate::matrix::scene::{Case, GLANCE, Pulse};
 use crate::matrix::setup::Event;
+use crate::matrix::workloads::near::slow_loads::SlowLoads;
 
 /// Between two rounds, unless clients hurry.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -17,6 +18,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// One client, whose keys are all in one slot.
 pub struct Rounds<'a> {
     case: &'a Case,
+    slow_loads: &'a RefCell<SlowLoads>,
     pulse: Rc<Pulse>,
     began: Instant,
     /// Whether a call of this round has failed, or was served without the cluster.
@@ -26,9 +28,9 @@ pub struct Rounds<'a> {
 }
 
 impl<'a> Rounds<'a> {
-    pub fn new(case: &'a Case, name: &str) -> Rounds<'a> {
+    pub fn new(case: &'a Case, slow_loads: &'a RefCell<SlowLoads>, name: &str) -> Rounds<'a> {
         let (pulse, now) = (case.pulse(name.into()), Instant::now());
-        Rounds { case, pulse, began: now, is_spoiled: Cell::new(false), completed: now }
+        Rounds { case, slow_loads, pulse, began: now, is_spoiled: Cell::new(false), completed: now }
     }
 
     /// Pauses; whether another round begins.
@@ -55,13 +57,23 @@ impl<'a> Rounds<'a> {
 
     /// Makes a call, and fails the cell if nothing excuses its failure.
     pub async fn call(&self, cache: &Cache, key: &str, call: Call<'_>) -> Result<Reply, Failed> {
+        let (began, is_load) = (Instant::now(), matches!(call, Call::Load(_)));
+        if is_load {
+            self.slow_loads.borrow_mut().begin(began);
+        }
         let result = cache.call(key, call).await;
+        if is_load {
+            self.slow_loads.borrow_mut().end(began, Instant::now());
+        }
         let why = match &result {
             Ok(reply) if reply.served != Served::Degraded => return result,
             Ok(_) => "it is served without the cluster",
             Err(failed) => &failed.why,
         };
         self.is_spoiled.set(true);
+        if result.is_ok() && self.slow_loads.borrow().explain(began, Instant::now()) {
+            return result;
+        }
         // In these no node ends. A library cannot tell a connection that a stopping node closes from one that breaks.
         if self.is_calm() || matches!(self.case.scene.setup.event, Event::Add | Event::Reshard) {
             self.case.fail(format!("{key}: {why}"));
