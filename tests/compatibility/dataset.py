@@ -1,6 +1,7 @@
 """What a fixture holds: the writes for each format version, and the requests that read all of it back."""
 
 import hashlib
+import json
 import shlex
 
 YEAR_2200_MS = 7258118400000
@@ -89,6 +90,30 @@ WRITES = {
         EVAL "redis.call('SADD', KEYS[1], 'a', 'b', 'c'); redis.call('SET', KEYS[2], redis.call('SPOP', KEYS[1]))" 2 {@}:drawn {@}:won
         EVAL "redis.call('SET', KEYS[1], redis.call('GET', KEYS[2]), 'EX', 3000000000)" 2 {@}:copied:by:script {@}:one
     """,
+    6: """
+        JSON.SET {@}:document $ '{"z":null,"a":[1,-2.5,1e300,true],"text":"caf\\u00e9","inner":{"n":0.1,"on":false},"deleted":{}}'
+        JSON.NUMINCRBY {@}:document $..n 0.2
+        JSON.NUMMULTBY {@}:document $.a[0:2] 3
+        JSON.STRAPPEND {@}:document .text '" au lait"'
+        JSON.TOGGLE {@}:document $.inner.on
+        JSON.ARRAPPEND {@}:document $.a 18446744073709551615 [] '"popped"'
+        JSON.ARRINSERT {@}:document $.a 1 '{"inserted":1.0}'
+        JSON.ARRPOP {@}:document $.a
+        JSON.DEL {@}:document $.deleted
+        COPY {@}:document {@}:document:copied
+        JSON.MERGE {@}:document:copied $ '{"z":null,"inner":{"merged":[1]}}'
+        JSON.ARRTRIM {@}:document:copied $.a 1 2
+        JSON.CLEAR {@}:document:copied $.inner.*
+        JSON.MSET {@}:document $.added 1 {@}:document:deadline $ {}
+        EXPIRE {@}:document:deadline 3000000000
+        EVAL "redis.call('JSON.SET', KEYS[1], '$', cjson.encode({time = redis.call('TIME')}))" 1 @:document:scripted
+        BF.ADD {@}:filter item0
+        BF.MADD {@}:filter item1 '' \xfe\x80\x01
+        COPY {@}:filter {@}:filter:deadline
+        EXPIRE {@}:filter:deadline 3000000000
+        BF.RESERVE @:filter:empty 0.001 50
+        BF.INSERT @:filter:fixed CAPACITY 20 ERROR 0.05 NONSCALING ITEMS item0 item2
+    """,
 }
 
 # From version 5, sent to each node's standalone port, so that most are forwarded. `@` stands for the round and the node.
@@ -125,6 +150,12 @@ LONG_WRITES = {
         ["XTRIM", "@:stream:long", "MAXLEN", 220],
         ["PFADD", "@:hyperloglog:dense", *range(3000)],
     ],
+    6: [
+        ["JSON.SET", "@:document:long", "$", json.dumps({"rows": [{"n": n / 8} for n in MANY], **{f"member{n}": n for n in MANY}})],
+        ["JSON.DEL", "@:document:long", "$.rows[100:200]"],
+        ["BF.INSERT", "@:filter:grown", "CAPACITY", 10, "EXPANSION", 3, "ITEMS", *(f"item{n}" for n in MANY)],
+        ["BF.INSERT", "@:filter:long", "CAPACITY", 200_000, "ITEMS", *(f"item{n}" for n in MANY)],
+    ],
 }
 
 # A write to a key of each type that keeps the key and does not depend on the time. `@` stands for a number.
@@ -135,6 +166,8 @@ CHANGES = {
     "set": ["SADD", "changed@"],
     "zset": ["ZADD", "2.5", "changed@"],
     "stream": ["XADD", "900000000000@-0", "changed", "yes"],
+    "ReJSON-RL": ["JSON.SET", "$.changed@", "true"],
+    "MBbloom--": ["BF.ADD", "changed@"],
 }
 CONTENTS = {
     "string": [["GET"]],
@@ -143,6 +176,8 @@ CONTENTS = {
     "set": [["SMEMBERS"]],
     "zset": [["ZRANGE", "0", "-1", "WITHSCORES"]],
     "stream": [["XRANGE", "-", "+"]],
+    "ReJSON-RL": [["JSON.GET"]],
+    "MBbloom--": [["BF.DEBUG"], ["BF.MEXISTS", "item0", "item1", "item2", "item599", "", "changed1", "changed2", "absent"]],
 }
 
 
@@ -180,6 +215,10 @@ def reads(key, kind, version, call):
         requests.append(["HPEXPIRETIME", key, "FIELDS", str(len(names)), *names])
     if kind == "stream":
         requests.append(["XINFO", "STREAM", key, "FULL"])
+    if kind == "MBbloom--":
+        requests.append(["BF.SCANDUMP", key, "0"])
+        while cursor := call(*requests[-1])[0]:
+            requests.append(["BF.SCANDUMP", key, str(cursor)])
     if "hyperloglog" in key:
         requests.append(["PFCOUNT", key])
     return requests
