@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::containers::index::Spot;
 use crate::types::document::entry::{Entries, FLAT_BYTES, FLAT_CHILDREN, Kind, Size, set_head, splice};
 use crate::types::document::node::Node;
 use crate::types::document::packer::{is_small, leaf_of, needs_leaf, reindex, unfold};
@@ -16,7 +17,8 @@ pub enum Change<'a> {
     /// Another value under the same name.
     Replace(Node<'a>),
     /// Another value under the name that it brings, and a leaf with only that value: a large one moves without a copy.
-    Supplant(Node<'a>, &'a Rope),
+    /// A long name comes with its hash.
+    Supplant(Node<'a>, &'a Rope, Option<Spot>),
     /// A further child, under the name that it brings.
     Insert(Node<'a>),
     /// More bytes for a string.
@@ -27,7 +29,7 @@ pub enum Change<'a> {
 impl<'a> Change<'a> {
     fn value(self) -> Option<Node<'a>> {
         match self {
-            Change::Replace(value) | Change::Supplant(value, _) | Change::Insert(value) => Some(value),
+            Change::Replace(value) | Change::Supplant(value, ..) | Change::Insert(value) => Some(value),
             Change::Append(_) | Change::Remove => None,
         }
     }
@@ -36,7 +38,7 @@ impl<'a> Change<'a> {
     fn growth(self, body: usize) -> usize {
         match self {
             Change::Replace(value) => value.entry.body.len().saturating_sub(body),
-            Change::Supplant(value, _) | Change::Insert(value) => value.entry.width(),
+            Change::Supplant(value, ..) | Change::Insert(value) => value.entry.width(),
             Change::Append(more) => more.len(),
             Change::Remove => 0,
         }
@@ -80,7 +82,7 @@ pub fn change_flat(
             splice(bytes, end - old_body..end, value.entry.body);
             set_head(bytes, start, value.entry.kind, value.entry.body.len());
         }
-        Change::Supplant(value, _) | Change::Insert(value) => {
+        Change::Supplant(value, ..) | Change::Insert(value) => {
             let gone = if inserts { comma } else { Node::flat(old).size_with_label() };
             *size = *size + value.size_with_label() - gone;
             value.entry.put_over(bytes, start..end);
@@ -146,7 +148,7 @@ fn change_child(leaf: &mut Rope, position: usize, change: &Change) -> Vec<Rope> 
     let mut old = leaf.split_off(position);
     let rest = old.split_off(if matches!(change, Change::Insert(_)) { 0 } else { 1 });
     let new = match change {
-        Change::Supplant(_, moved) => return vec![Rope::clone(moved), rest],
+        Change::Supplant(_, moved, _) => return vec![Rope::clone(moved), rest],
         Change::Replace(value) => Some(value.named(Node::of_leaf(&old).entry.name)),
         _ => change.value(),
     };
@@ -192,13 +194,14 @@ fn change_nested(leaf: &mut Rope, location: &[usize], change: &Change) {
 fn change_names(object: &mut Container, position: usize, change: &Change) {
     let Container { children, index, .. } = object;
     if let Some(index) = index.as_mut().filter(|_| !matches!(change, Change::Insert(_))) {
-        index.remove(children.spot(position), |found| *found as usize == position);
+        index.remove(position, children.name(position));
     }
     change_rope(children, position, &[], change);
     if let Some(index) = index.as_mut().filter(|_| !matches!(change, Change::Remove)) {
-        index.insert(children.spot(position), position as u32, |other| children.spot(*other as usize));
+        let known = if let Change::Supplant(.., known) = change { *known } else { None };
+        index.insert(position, known, |other| children.name(other));
     }
-    if index.as_ref().map_or(children.len >= INDEXED, |index| index.is_sparse()) {
+    if index.as_ref().map_or(children.len >= INDEXED, |index| index.positions.is_sparse()) {
         reindex(object);
     }
 }

@@ -5,6 +5,7 @@ pub mod builder;
 mod change;
 mod entry;
 pub mod limits;
+mod names;
 pub mod node;
 mod packer;
 pub mod parse;

@@ -154,7 +154,7 @@ impl<'a> Node<'a> {
             None => self.entry.children().map(Node::flat).enumerate().find(is_it),
             Some(None) => self.children().enumerate().find(is_it),
             Some(Some(index)) => {
-                let positions = index.candidates(Spot::of(name)).map(|position| *position as usize);
+                let positions = index.positions.candidates(Spot::of(name)).map(|position| *position as usize);
                 positions.filter_map(|position| Some((position, self.child(position)?))).find(is_it)
             }
         }

@@ -2,9 +2,10 @@
 
 use hashbrown::HashTable;
 
-use crate::containers::index::{Index, Spot, hash};
+use crate::containers::index::{Spot, hash};
 use crate::containers::text::Text;
 use crate::types::document::entry::{Entry, FLAT_BYTES, FLAT_CHILDREN, Kind, Size};
+use crate::types::document::names::Names;
 use crate::types::document::node::Node;
 use crate::types::document::rope::{Container, INDEXED, Page, Rope, fits_run};
 
@@ -69,13 +70,13 @@ impl Packer {
 /// Gives an object the index that its length calls for; false if a name is repeated.
 pub fn reindex(object: &mut Container) -> bool {
     let names: Vec<&[u8]> = Node::of_container(object).children().map(Node::name).collect();
-    let mut index = Index::<u32>::default();
-    for (position, name) in (0..).zip(&names) {
+    let mut index = Names::default();
+    for (position, name) in names.iter().enumerate() {
         let spot = Spot::of(name);
-        if index.find(spot, |other| names[*other as usize] == *name).is_some() {
+        if index.positions.find(spot, |other| names[*other as usize] == *name).is_some() {
             return false;
         }
-        index.insert(spot, position, |other| Spot::of(names[*other as usize]));
+        index.insert(position, Some(spot), |other| names[other]);
     }
     object.index = (names.len() >= INDEXED).then(|| Box::new(index));
     true

@@ -152,8 +152,9 @@ impl Document {
             Some((last, member)) if *position < last => {
                 let leaf = object.and_then(|object| object.large).map(|large| large.children.locate(last).0);
                 let moved = leaf.filter(|leaf| leaf.len == 1).map_or_else(|| leaf_of(member), Rope::clone);
+                let known = object.and_then(|object| object.large?.index.as_ref()?.known(last));
                 self.change_child(parent, last, &Change::Remove);
-                self.change(location, &Change::Supplant(Node::of_leaf(&moved), &moved));
+                self.change(location, &Change::Supplant(Node::of_leaf(&moved), &moved, known));
             }
             Some((last, _)) if *position > last => {}
             _ => self.change(location, &Change::Remove),

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::containers::index::{Index, Spot};
 use crate::containers::text::Text;
 use crate::types::document::entry::{Entries, FLAT_BYTES, Kind, Size};
+use crate::types::document::names::Names;
 
 /// Pages below a fork.
 const FANOUT: usize = 16;
@@ -53,7 +53,7 @@ pub struct Container {
     pub kind: Kind,
     pub children: Rope,
     /// Positions by name.
-    pub index: Option<Box<Index<u32>>>,
+    pub index: Option<Box<Names>>,
 }
 
 impl Page {
@@ -132,14 +132,14 @@ impl Rope {
         (position, rank)
     }
 
-    /// Where the member at a position belongs in an index.
-    pub fn spot(&self, position: usize) -> Spot {
+    /// The name of the member at a position.
+    pub fn name(&self, position: usize) -> &[u8] {
         let (leaf, within) = self.locate(position);
         let name = match &*leaf.page {
             Page::Nested(container) => container.name(),
             _ => leaf.entries().nth(within).and_then(|entry| entry.name),
         };
-        Spot::of(name.unwrap_or_default())
+        name.unwrap_or_default()
     }
 
     /// The entries of a run; none of any other page.
@@ -246,7 +246,7 @@ impl Container {
     }
 
     pub fn memory(&self) -> usize {
-        let index = self.index.as_ref().map_or(0, |index| size_of::<Index<u32>>() + index.memory());
+        let index = self.index.as_ref().map_or(0, |index| index.memory());
         size_of::<Container>() + self.name.as_ref().map_or(0, Text::memory) + self.children.memory + index
     }
 }

@@ -6,6 +6,7 @@ use crate::memory::record::Record;
 use crate::types::collection::Collection;
 use crate::types::document::builder::Builder;
 use crate::types::document::limits::{Invalid, MAX_DEPTH, MAX_TEXT};
+use crate::types::document::names::HASHED;
 use crate::types::document::node::{Node, Shape};
 use crate::types::document::parse::parse;
 use crate::types::document::root::Document;
@@ -401,5 +402,26 @@ fn passing_a_member_does_not_read_its_name() {
     for _ in 0..500_000 {
         assert_eq!(std::hint::black_box(document.root()).member(b"b").unwrap().0, 1);
         assert!(start.elapsed().as_secs() < 30);
+    }
+}
+
+#[test]
+fn long_names_move_into_gaps_without_being_hashed() {
+    let long = "x".repeat(100_000);
+    let fresh = parsed(&object(1003, |n| match n {
+        ..1000 => format!(r#""{n}":1"#),
+        1000 => format!(r#""{long}":{}"#, array(200, |n| n.to_string())),
+        _ => format!(r#""{long}{n}":2"#),
+    }));
+    for mut document in [restored(&fresh, 100), fresh] {
+        HASHED.set(0);
+        for position in (0..1000).rev() {
+            document.remove(&[position]);
+            if position % 250 == 0 {
+                audit(document.root());
+            }
+        }
+        assert!((1..long.len()).contains(&HASHED.get()), "{}", HASHED.get());
+        assert_eq!(document.root().len(), 3);
     }
 }
