@@ -1,5 +1,7 @@
 //! The memory that a short request would take ([`Command::allocates`]), for whoever admits it.
 
+use std::iter::once;
+
 use slotcast_keyspace::locked::Locked;
 use slotcast_wire::args::{Args, OwnedArgs};
 
@@ -26,15 +28,17 @@ impl Allocation {
     }
 }
 
-/// Visits a request as one request for each of its keys.
+/// Visits a request as one request for each of its keys. What it does to one key stays together and in order, because
+/// the later parts see what the earlier ones have done.
 pub fn by_key(command: &Command, args: Args<'_>, mut visit: impl FnMut(Args<'_>)) {
     if only_key(command).is_some() {
         return visit(args);
     }
     let step = command.key_step();
-    for first in (1..=args.len().saturating_sub(step)).step_by(step) {
-        visit(
-            OwnedArgs::from_iter([0].into_iter().chain(first..first + step).map(|at| args.at(at))).as_args(),
-        );
+    let mut firsts = Vec::from_iter((1..=args.len().saturating_sub(step)).step_by(step));
+    firsts.sort_by_key(|first| args.at(*first));
+    for firsts in firsts.chunk_by(|one, other| args.at(*one) == args.at(*other)) {
+        let positions = once(0).chain(firsts.iter().flat_map(|first| *first..first + step));
+        visit(OwnedArgs::from_iter(positions.map(|at| args.at(at))).as_args());
     }
 }

@@ -50,14 +50,14 @@ pub fn get(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
 pub fn mget(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let (last, start) = (args.len() - 1, reply.mark());
     let path = Path::parse(args.at(last))?;
-    let mut searches = BTreeMap::<_, Searches>::new();
+    let (mut searches, mut steps) = (BTreeMap::<_, Searches>::new(), 0);
     reply.array(last - 1);
     for key in args.to(last).from(1) {
         let document = keys.get::<Document>(key).ok().flatten();
         if let Some(document) = document.filter(|_| !path.is_plain()) {
             searches.entry(key).or_default().admit(&path, document.root())?;
         }
-        match document.map(|document| path.nodes(document.root())).transpose()? {
+        match document.map(|document| path.nodes_after(document.root(), &mut steps)).transpose()? {
             Some(nodes) if !(path.is_legacy() && nodes.is_empty()) => {
                 bulk_text(reply, |out| {
                     print_matches(&path, &nodes, path.is_legacy(), (&Style::default(), 0), out)

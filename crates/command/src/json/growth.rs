@@ -15,8 +15,9 @@ use crate::json::number::Operation;
 use crate::json::operand::{Operand, parse_all};
 use crate::json::path::query::Path;
 use crate::json::plan::{Edit, Plan, check_repeats};
+use crate::json::searches::Searches;
+use crate::json::set::{Condition, assign};
 
-/// Also for one triple of JSON.MSET.
 pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
     if args.get(4).is_some_and(|word| is_word(word, "nx")) {
         return 0;
@@ -25,6 +26,39 @@ pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
         let value = Operand::parse(args.at(3)).ok()?;
         added_text(path, root, |_| Some(value.replacement()))
     })
+}
+
+/// Of all triples of one key. Those behind the last path that searches cannot multiply anything.
+pub fn mset(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
+    let searches = |at: &usize| Path::parse_for_write(args.at(*at)).is_ok_and(|path| !path.is_plain());
+    let Some(last) = (2..args.len() - 1).step_by(3).rfind(searches) else { return 0 };
+    if ahead > 0 {
+        return u64::MAX;
+    }
+    let document = match keys.live(args.at(1)) {
+        Some(record) => record.value().of::<Document>().cloned(),
+        None => Some(Document::default()),
+    };
+    document.and_then(|document| multiplied_text(document, args.to(last + 2))).map_or(0, memory_for)
+}
+
+/// Measures each triple that searches on what those before it have made of the document.
+fn multiplied_text(mut document: Document, args: Args<'_>) -> Option<usize> {
+    let (mut added, mut largest, mut searches) = (0, 0, Searches::default());
+    for at in (2..args.len()).step_by(3) {
+        let (path, text) = (Path::parse_for_write(args.at(at)).ok()?, args.at(at + 1));
+        searches.admit(&path, document.root()).ok()?;
+        if !path.is_plain() {
+            let value = Operand::parse(text).ok()?;
+            let more = added_text(&path, document.root(), |_| Some(value.replacement()))?;
+            (added, largest) = (added + more, largest.max(document.root().text_size() + more));
+        }
+        if at + 2 < args.len() {
+            assign(&mut document, &path, text, Condition::Always).ok()?;
+        }
+    }
+    // A triple may overwrite what another has added.
+    Some(added.min(largest))
 }
 
 /// At most, every match gains the whole patch.
@@ -75,8 +109,12 @@ fn estimate(
         return u64::MAX;
     }
     let text = keys.live(args.at(1)).and_then(|record| added(&path, record.value().of::<Document>()?.root()));
-    // A typical document takes up to one and a half times its text.
-    text.map_or(0, |text| text as u64 * 3 / 2)
+    text.map_or(0, memory_for)
+}
+
+/// A typical document takes up to one and a half times its text.
+fn memory_for(text: usize) -> u64 {
+    text as u64 * 3 / 2
 }
 
 fn inserted_text(path: &Path<'_>, root: Node<'_>, values: Args<'_>) -> Option<usize> {

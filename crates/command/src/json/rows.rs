@@ -27,7 +27,7 @@ pub const ROWS: &[Command] = &[
     Command::write("json.mset", -4, set::mset)
         .event(Class::Module, "json.mset")
         .flags(Flags::DENYOOM)
-        .allocates(growth::set)
+        .allocates(growth::mset)
         .splits()
         .validates(set::validate_mset)
         .keys(&[all_keys("RW UPDATE", 3)])

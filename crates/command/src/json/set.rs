@@ -21,7 +21,7 @@ const NOT_STATIC: CommandError =
     CommandError::text("ERR wrong static path: only a path of names and indexes can add a member");
 
 #[derive(Clone, Copy, PartialEq)]
-enum Condition {
+pub enum Condition {
     Always,
     IfAbsent,
     IfPresent,
@@ -75,7 +75,7 @@ pub fn validate_mset(args: Args<'_>) -> Outcome {
 }
 
 /// Sets the matches of a path, or adds its last name; how many values that was.
-fn assign(
+pub fn assign(
     document: &mut Document,
     path: &Path<'_>,
     value: &[u8],

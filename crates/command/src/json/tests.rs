@@ -8,6 +8,7 @@ use slotcast_keyspace::types::document::root::Document;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::{Proto, Reply};
 
+use crate::allocation::by_key;
 use crate::execute::execute;
 use crate::needs::needs;
 use crate::reply_limit::MAX_REPLY;
@@ -60,7 +61,11 @@ impl Fixture {
     }
 
     fn growth(&self, request: &str, ahead: u64) -> u64 {
-        self.locked(request, |command, keys, args| command.allocates.expect("an estimate")(keys, args, ahead))
+        self.locked(request, |command, keys, args| {
+            let (allocates, mut sum) = (command.allocates.expect("an estimate"), 0_u64);
+            by_key(command, args, |args| sum = sum.saturating_add(allocates(keys, args, ahead)));
+            sum
+        })
     }
 }
 
@@ -170,4 +175,35 @@ fn one_request_cannot_search_a_large_document_without_end() {
     fixture.accepts(&format!("MSET{}{}", " k $[:1] 2".repeat(64), " k $[0] 3".repeat(100)));
     Fixture::new("[1]").accepts(&format!("MSET{}", " k $[:1] 2".repeat(256)));
     Fixture::new("[1]").refuses(&format!("GET k{}", " $..x".repeat(257)), "too many JSON paths");
+}
+
+#[test]
+fn a_triple_is_measured_on_what_earlier_ones_have_set() {
+    let (fixture, zeros, long) = (Fixture::new("[0]"), array("0", 1000), string(1000));
+    for triples in [
+        format!("k $ {zeros} k $[*] {long}"),
+        format!("{{k}}new $ {zeros} k $ 1 {{k}}new $[*] {long} {{k}}new $[0] 1"),
+        format!("k $[*] {zeros} k $[0][*] {long} k $[0][*] 0 k $[0][*] {long}"),
+    ] {
+        let growth = fixture.growth(&format!("MSET {triples}"), 0);
+        assert!((1_000_000..2_000_000).contains(&growth), "{triples:.20}: {growth}");
+    }
+    assert_eq!(fixture.growth(&format!("MSET k $ {zeros} k $[0] {long}"), 1), 0);
+    for refused in [" k $[*] 10".repeat(257), format!(" k $ {{ k $[*] {long}")] {
+        assert_eq!(fixture.growth(&format!("MSET{refused}"), 0), 0);
+    }
+    assert_eq!(fixture.document().root().text_size(), "[0]".len());
+}
+
+#[test]
+fn the_keys_of_one_request_share_a_budget() {
+    let (fixture, keys) = (Fixture::new("1"), Vec::from_iter((0..600).map(|n| format!("{{k}}{n}"))));
+    keys.iter().for_each(|key| fixture.accepts(&format!("SET {key} $ [{}]", string(2000))));
+    // It matches at once, but is charged about 125,000 steps for each key.
+    let costly = r#"$[?(@=~"x|y{1000}")].a"#;
+    fixture.refuses(&format!("MGET {} {costly}", keys.join(" ")), "so many keys");
+    for (count, path) in [(500, costly), (600, "$..a")] {
+        let (reply, _) = fixture.run(&format!("MGET {} {path}", keys[..count].join(" ")), Proto::Resp2);
+        assert_eq!(reply.matches("[]").count(), count, "{reply:.100}");
+    }
 }

@@ -12,10 +12,10 @@ const BASE_STEPS: usize = 1 << 17;
 const STEPS_PER_NODE: usize = 16;
 const STEPS_PER_BYTE: usize = 4;
 /// The shard waits meanwhile, so even the largest document allows no more.
-const MAX_STEPS: usize = 1 << 26;
+pub(super) const MAX_STEPS: usize = 1 << 26;
 
 /// Bytes that one step compares or hashes.
-const BYTES_PER_STEP: usize = 16;
+pub(super) const BYTES_PER_STEP: usize = 16;
 
 const BASE_MATCHES: usize = 1 << 14;
 const MATCHES_PER_NODE: usize = 4;
@@ -37,6 +37,10 @@ impl Budget {
             steps: MAX_STEPS.min(BASE_STEPS + STEPS_PER_NODE * nodes + STEPS_PER_BYTE * bytes),
             matches: MAX_MATCHES.min(BASE_MATCHES + MATCHES_PER_NODE * nodes),
         }
+    }
+
+    pub(super) fn steps(&self) -> usize {
+        self.steps
     }
 
     pub(super) fn charge_step(&mut self) -> Result<(), PathError> {

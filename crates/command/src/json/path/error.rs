@@ -30,6 +30,8 @@ pub enum PathError {
     PatternInWrite,
     /// It has used up its budget on this document.
     TooCostly,
+    /// It has used up the budget that the documents of one request share.
+    TooManyDocuments,
 }
 
 impl fmt::Display for PathError {
@@ -46,6 +48,9 @@ impl fmt::Display for PathError {
             }
             Self::PatternInWrite => f.write_str("=~ is not allowed in the JSON path of a write command"),
             Self::TooCostly => f.write_str("JSON path takes too many steps or has too many matches"),
+            Self::TooManyDocuments => {
+                f.write_str("JSON path takes too many steps for so many keys; send fewer at a time")
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::btree_map::Entry;
 use slotcast_keyspace::types::document::limits::MAX_DEPTH;
 use slotcast_keyspace::types::document::node::{Node, Shape};
 
-use crate::json::path::budget::Budget;
+use crate::json::path::budget::{BYTES_PER_STEP, Budget};
 use crate::json::path::comparison::{Term, compare};
 use crate::json::path::error::PathError;
 use crate::json::path::matches::Location;
@@ -39,12 +39,12 @@ pub(super) fn plain_child<'d>(node: Node<'d>, selector: &Selector<'_>) -> Option
     }
 }
 
-/// Reports each match with its location.
+/// Reports each match with its location. Returns the steps taken, with those for compiling stored expressions.
 pub(super) fn evaluate<'d>(
     selectors: &[Selector<'_>],
     root: Node<'d>,
     report: &mut dyn FnMut(Node<'d>, &[usize]),
-) -> Result<(), PathError> {
+) -> Result<usize, PathError> {
     let mut evaluation = Evaluation {
         root,
         location: Location::new(),
@@ -52,6 +52,7 @@ pub(super) fn evaluate<'d>(
         compiler: Compiler::default(),
         stored_patterns: BTreeMap::new(),
     };
+    let allowed = evaluation.budget.steps();
     evaluation.follow(root, selectors, &mut |evaluation, node| {
         evaluation.budget.charge_match(evaluation.location.len())?;
         // A command that measures the match may have to read its name.
@@ -59,7 +60,7 @@ pub(super) fn evaluate<'d>(
         report(node, &evaluation.location);
         Ok(false)
     })?;
-    Ok(())
+    Ok(allowed - evaluation.budget.steps() + evaluation.compiler.charged() / BYTES_PER_STEP)
 }
 
 struct Evaluation<'d> {

@@ -73,6 +73,10 @@ impl Compiler {
         Err(PathError::PatternTooLarge)
     }
 
+    pub(super) fn charged(&self) -> usize {
+        self.charged
+    }
+
     fn charge(&mut self, cost: usize) -> Result<(), PathError> {
         self.charged += cost;
         if self.charged > ALLOWANCE { Err(PathError::PatternTooLarge) } else { Ok(()) }

@@ -6,6 +6,7 @@
 use slotcast_keyspace::types::document::node::{Node, Shape};
 use smallvec::SmallVec;
 
+use crate::json::path::budget::MAX_STEPS;
 use crate::json::path::error::{MAX_PATH, PathError};
 use crate::json::path::evaluation::{evaluate, plain_child};
 use crate::json::path::matches::{Location, Match, Matches};
@@ -84,10 +85,23 @@ impl<'a> Path<'a> {
     /// Its matches without their locations.
     #[inline]
     pub fn nodes<'d>(&self, root: Node<'d>) -> Result<SmallVec<[Node<'d>; 1]>, PathError> {
+        self.nodes_after(root, &mut 0)
+    }
+
+    /// The same in one of several documents, which together may take as many `steps` as the largest one could.
+    #[inline]
+    pub fn nodes_after<'d>(
+        &self,
+        root: Node<'d>,
+        steps: &mut usize,
+    ) -> Result<SmallVec<[Node<'d>; 1]>, PathError> {
         let mut nodes = SmallVec::new();
         let child = |node, selector| plain_child(node, selector).map(|(_, child)| child);
         if !self.is_plain() {
-            evaluate(&self.selectors, root, &mut |node, _| nodes.push(node))?;
+            if *steps > MAX_STEPS {
+                return Err(PathError::TooManyDocuments);
+            }
+            *steps += evaluate(&self.selectors, root, &mut |node, _| nodes.push(node))?;
         } else if let Some(node) = self.selectors.iter().try_fold(root, child) {
             nodes.push(node);
         }
