@@ -199,7 +199,11 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
 fn has_allocations(message: &[u8]) -> bool {
     let Ok((_, errands)) = Errand::all_of(message) else { return false };
     errands.into_iter().any(|errand| match errand {
-        Errand::Write(mut write) => ReadsBetween::take(&mut write.units).is_some() && allocates(write.units),
+        Errand::Write(mut write) => {
+            // A transaction that has a script is not among the units.
+            write.scripts.iter().flat_map(|(_, script)| &script.requests).copied().any(may_allocate)
+                || ReadsBetween::take(&mut write.units).is_some() && allocates(write.units)
+        }
         _ => false,
     })
 }
