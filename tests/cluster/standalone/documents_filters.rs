@@ -17,6 +17,7 @@ fn at(cluster: &Cluster, node: usize) -> Client {
 fn limited(name: &str, flags: &[&str]) -> Cluster {
     let cluster = start(name, &[&LIMITED, &["--durability", "memory"], flags].concat());
     cluster.eventually("it is arranged", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_led_at_home();
     cluster
 }
 
@@ -76,6 +77,7 @@ fn their_commands_wait_for_the_end_of_an_upgrade() {
     };
     (0..3).for_each(|n| run(&mut cluster, n, (n == 2).then_some(5)));
     cluster.serves();
+    cluster.is_led_at_home();
     cluster.eventually("version 5 holds", || (0..3).all(|n| at(&cluster, n).ask("DEL k") == "0"));
     let script = "EVAL return~redis.pcall('bf.add',KEYS[1],'x') 1 k";
     for port in [cluster.ports[leader(&cluster, "k")], cluster.ports[0] + OFFSET, cluster.ports[1] + OFFSET] {
