@@ -327,3 +327,33 @@ fn job(dispatch: &mut Dispatch<'_>, shard: &Shard, script: &Script<'_>) -> Resul
         ..dispatch.job(scripted, memory)
     })))
 }
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::id::GroupId;
+    use slotcast_wire::args::OwnedArgs;
+    use slotcast_wire::reply::Proto;
+
+    use super::*;
+
+    #[test]
+    fn allocations_are_found_in_a_transaction_that_has_a_script() {
+        for (request, expected) in [("JSON.SET k $[*] 1", true), ("SET k 1", false)] {
+            let requests = ["EVAL return 0", request].map(|text| OwnedArgs::from_iter(text.split(' ')));
+            let requests = requests.iter().map(OwnedArgs::encoded).collect();
+            let write = Write {
+                tag: Tag { life: 1, number: 1, floor: 0, units: 1, kept: None, is_stamped: false },
+                proto: Proto::Resp2,
+                is_tracked: false,
+                may_fail: false,
+                user: b"",
+                units: b"",
+                scripts: vec![(
+                    0,
+                    Script { requests, watched: Some(Vec::new()), slot: None, databases: None },
+                )],
+            };
+            assert_eq!(has_allocations(&Errand::Write(write).bytes(GroupId(1))), expected, "{request}");
+        }
+    }
+}
