@@ -46,9 +46,10 @@ const SEEDS: u64 = 6;
 /// With `SIMULATION_SEEDS` also these, which have failed once: a member that came back when its life was over; a follower with
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
 /// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; two whose deposed
-/// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage.
-const ONCE_FAILED: [u64; 15] =
-    [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010, 1_000_103];
+/// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage; one whose refused removals
+/// of expired keys were repeated without a pause.
+const ONCE_FAILED: [u64; 16] =
+    [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010, 1_000_103, 1_000_109];
 /// Always these, for one shard and for nodes that lack a copy, both with logs on disks.
 const LAYOUTS: [u64; 2] = [11, 13];
 /// Those that are run twice, to see that they replay: one of each durability. The second has a full cache under the adaptive

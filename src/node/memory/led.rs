@@ -19,6 +19,8 @@ use tokio::time::Instant;
 pub const EXPIRED_AT_ONCE: usize = 512;
 /// And at most.
 const MAX_EXPIRED: usize = 1 << 15;
+/// After a removal that was not applied. A replica that is losing its lead refuses each at once, and each costs a new sweep.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// A keyspace's part of an eviction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,6 +39,8 @@ pub struct Led {
     sampler: Sampler,
     /// The answer to its removal, and when that was begun.
     under_way: Option<(oneshot::Receiver<PieceReply>, Instant)>,
+    /// See [`RETRY_PAUSE`].
+    paused_until: Option<Instant>,
     /// What was found last; the keys are still to be removed.
     lapsed: Lapsed,
     /// The keys that it was to have after that.
@@ -46,25 +50,31 @@ pub struct Led {
 impl Led {
     /// From `now` on.
     pub fn new(shard: Arc<Shard>, now: Instant) -> Self {
-        let (sampler, under_way, lapsed, left) = Default::default();
-        Self { shard, since: now, sampler, under_way, lapsed, left }
+        let (sampler, under_way, paused_until, lapsed, left) = Default::default();
+        Self { shard, since: now, sampler, under_way, paused_until, lapsed, left }
     }
 
     /// Ready when its removal has come back, with the time it took. If it was not applied, the keys that it named have to be found
     /// again.
     pub fn poll_removal(&mut self, task: &mut Context<'_>) -> Poll<Duration> {
-        let Some((answer, begun)) = &mut self.under_way else { return Poll::Pending };
+        let Some((ref mut answer, begun)) = self.under_way else { return Poll::Pending };
         let (answer, took) = (ready!(answer.poll_unpin(task)), begun.elapsed());
         self.under_way = None;
         if !matches!(answer, Ok(PieceReply::Applied { .. })) {
             self.shard.keyspace.deadlines.outdate();
+            self.paused_until = Some(begun + took + RETRY_PAUSE);
         }
         Poll::Ready(took)
     }
 
-    /// Whether a removal is under way.
+    /// Ends a pause whose time is over.
+    pub fn resume(&mut self, now: Instant) {
+        self.paused_until.take_if(|until| *until <= now);
+    }
+
+    /// Whether a removal is under way, or has just failed.
     pub fn is_busy(&self) -> bool {
-        self.under_way.is_some()
+        self.under_way.is_some() || self.paused_until.is_some()
     }
 
     /// Whether more keys have expired than were taken.

@@ -127,6 +127,7 @@ impl Reclaimer {
         let is_settled = !budget.is_provisional.load(Relaxed);
         let policy = policy(live.maxmemory_policy).filter(|_| is_settled);
         self.follow_leadership(replicas, now);
+        self.led.values_mut().for_each(|led| led.resume(now));
         self.survey.listen(replicas, now);
         let peers = budget.peers.load_full();
         let fills = replicas.fills(live.maxmemory, &peers).map(|fill| self.survey.with_demand(fill));
