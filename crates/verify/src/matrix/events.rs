@@ -164,7 +164,8 @@ impl Director<'_> {
             true => {
                 (fleet.field(victim, "persistence", "aof_last_write_status").await? == "err").then_some(())
             }
-            false => node.logged_since(0).contains("Input/output error").then_some(()),
+            // Only the log's failure takes the node out. A snapshot that fails first is written again later.
+            false => node.logged_since(0).contains("the disk below dir has failed").then_some(()),
         };
         fleet.scene.avoided.borrow_mut().insert(victim);
         let pid = node.pid().ok_or("the node does not run")?;
