@@ -1,6 +1,7 @@
 //! Values of the greatest length are carried without an election, while others go on; what is longer is refused.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,8 +30,16 @@ fn leader(cluster: &Cluster, key: &str) -> u16 {
     *cluster.ports.iter().find(leads).unwrap()
 }
 
+/// Each term of a shard counts once, however late the other nodes hear of it.
 pub fn elections(cluster: &Cluster) -> usize {
-    (0..NODES).map(|n| cluster.log(n).matches("leads now").count()).sum()
+    let logs = String::from_iter((0..NODES).map(|n| cluster.log(n)));
+    let terms = logs.lines().filter_map(|line| {
+        let (before, after) = line.split_once(" leads now (term ")?;
+        Some((before.split(' ').rfind(|word| word.ends_with(':'))?, after.split_once(')')?.0))
+    });
+    let count = BTreeSet::from_iter(terms).len();
+    assert!(count > 0, "no log names a leader");
+    count
 }
 
 /// A request of long arguments, sent to the end before anything is read; the reply's first line.
