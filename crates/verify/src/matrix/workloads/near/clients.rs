@@ -14,8 +14,7 @@ use crate::matrix::link::{Link, Outcome};
 use crate::matrix::scene::{Case, GLANCE, NEAR_PREFIX};
 use crate::matrix::setup::State;
 use crate::matrix::workloads::near::checks;
-use crate::matrix::workloads::near::rounds::Rounds;
-use crate::matrix::workloads::near::slow_loads::SlowLoads;
+use crate::matrix::workloads::near::rounds::{Loads, Rounds};
 use crate::source::Source;
 
 /// Keys of one slot that are loaded at once.
@@ -30,7 +29,7 @@ pub struct Clients<'a> {
     pub case: &'a Case,
     pub language: Language,
     pub caches: [Cache; 2],
-    pub slow_loads: RefCell<SlowLoads>,
+    pub slow_loads: Loads,
 }
 
 impl Clients<'_> {

@@ -1,9 +1,12 @@
 //! The rounds of one client of the near caches: their pace, and when a call may fail.
 
 use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::ptr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use slotcast_wire::slot::slot_of;
 use tokio::time::sleep;
 
 use crate::application::Cache;
@@ -15,10 +18,13 @@ use crate::matrix::workloads::near::slow_loads::SlowLoads;
 /// Between two rounds, unless clients hurry.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// By cache and slot.
+pub type Loads = RefCell<HashMap<(*const Cache, u16), SlowLoads>>;
+
 /// One client, whose keys are all in one slot.
 pub struct Rounds<'a> {
     case: &'a Case,
-    slow_loads: &'a RefCell<SlowLoads>,
+    slow_loads: &'a Loads,
     pulse: Rc<Pulse>,
     began: Instant,
     /// Whether a call of this round has failed, or was served without the cluster.
@@ -28,7 +34,7 @@ pub struct Rounds<'a> {
 }
 
 impl<'a> Rounds<'a> {
-    pub fn new(case: &'a Case, slow_loads: &'a RefCell<SlowLoads>, name: &str) -> Rounds<'a> {
+    pub fn new(case: &'a Case, slow_loads: &'a Loads, name: &str) -> Rounds<'a> {
         let (pulse, now) = (case.pulse(name.into()), Instant::now());
         Rounds { case, slow_loads, pulse, began: now, is_spoiled: Cell::new(false), completed: now }
     }
@@ -58,12 +64,13 @@ impl<'a> Rounds<'a> {
     /// Makes a call, and fails the cell if nothing excuses its failure.
     pub async fn call(&self, cache: &Cache, key: &str, call: Call<'_>) -> Result<Reply, Failed> {
         let (began, is_load) = (Instant::now(), matches!(call, Call::Load(_)));
+        let place = (ptr::from_ref(cache), slot_of(key.as_bytes()));
         if is_load {
-            self.slow_loads.borrow_mut().begin(began);
+            self.slow_loads.borrow_mut().entry(place).or_default().begin(began);
         }
         let result = cache.call(key, call).await;
         if is_load {
-            self.slow_loads.borrow_mut().end(began, Instant::now());
+            self.slow_loads.borrow_mut().entry(place).or_default().end(began, Instant::now());
         }
         let why = match &result {
             Ok(reply) if reply.served != Served::Degraded => return result,
@@ -71,7 +78,9 @@ impl<'a> Rounds<'a> {
             Err(failed) => &failed.why,
         };
         self.is_spoiled.set(true);
-        if result.is_ok() && self.slow_loads.borrow().explain(began, Instant::now()) {
+        if result.is_ok()
+            && self.slow_loads.borrow_mut().entry(place).or_default().explain(began, Instant::now())
+        {
             return result;
         }
         // In these no node ends. A library cannot tell a connection that a stopping node closes from one that breaks.

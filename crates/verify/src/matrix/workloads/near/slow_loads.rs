@@ -7,7 +7,7 @@ const SOFT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The longest pause of an open breaker before it asks again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The loads of a cell's caches.
+/// One cache's loads in one slot. They are timed whole, because only the cache sees their single replies.
 #[derive(Default)]
 pub struct SlowLoads {
     /// The starts of those under way.
