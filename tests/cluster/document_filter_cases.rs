@@ -98,14 +98,16 @@ pub fn room_is_given_once(ports: &[u16]) {
     client.says("BF.EXISTS k one; IMPORT ABORT 0 one", "1; OK");
 }
 
-/// Under `volatile-lru`, at a port that takes all keys.
-pub fn room_is_made_first(port: u16) {
+/// Under `volatile-lru`, at a port that takes all keys. `catch_up` waits until every replica has the writes so far.
+pub fn room_is_made_first(port: u16, catch_up: impl FnOnce()) {
     let (client, text) = (&mut Client::at(port), "x".repeat(10_000));
     let pair = |n| {
         format!("JSON.SET d{n} $ \"{text}\"; EXPIRE d{n} 3600; BF.RESERVE f{n} 0.01 7000; EXPIRE f{n} 3600")
     };
     let replies = client.ask(&Vec::from_iter((0..160).map(pair)).join("; "));
     assert!(!replies.contains('-') && figure_at(port, "used_memory") > 2 * MB, "{replies}");
+    // The leader of `k` sizes the other shards by its own replicas, which may lag.
+    catch_up();
     let replies = client.ask(&format!("BF.RESERVE k {OVER_HALF}; DBSIZE"));
     let left: usize = replies.strip_prefix("OK; ").expect(&replies).parse().unwrap();
     assert!((60..200).contains(&left), "{left} keys are left");

@@ -41,7 +41,7 @@ fn short_requests_keep_to_maxmemory() {
         choose(policy);
         what_never_fits_is_refused(node.port);
     }
-    room_is_made_first(node.port);
+    room_is_made_first(node.port, || ());
 }
 
 #[test]

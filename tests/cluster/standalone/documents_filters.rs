@@ -64,7 +64,7 @@ fn all_leaders_evict_for_a_filter_before_it_is_made() {
     let cluster = limited("filters-room", &["--maxmemory-policy", "volatile-lru"]);
     let port = cluster.ports[(leader(&cluster, "k") + 1) % 3] + OFFSET;
     what_never_fits_is_refused(port);
-    room_is_made_first(port);
+    room_is_made_first(port, || cluster.has_equal_copies());
     cluster.has_equal_copies();
 }
 
