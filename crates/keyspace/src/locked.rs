@@ -309,6 +309,12 @@ impl<'k> Locked<'k> {
         self.keyspace
     }
 
+    /// Lets others see how the numbers of keys have changed, before the locks are released.
+    #[inline]
+    pub fn publish_counts(&mut self) {
+        self.tally.publish();
+    }
+
     /// What happened so far that the audience cares for, in order; the locks are still held.
     pub fn effects(&self) -> &[Effect] {
         &self.effects

@@ -31,8 +31,8 @@ pub trait Observer: Audience + Send + Sync {
     fn announce(&self, _database: u32, _here: bool, _events: &[Occurrence]) {}
     /// A script has published these messages, on these channels. `here`: as above.
     fn publish(&self, _here: bool, _messages: &[Publication]) {}
-    /// So many keys went since their time came, or since memory was short; for the counters.
-    fn removed(&self, change: Change, keys: usize);
+    /// A key went since its time came, or since memory was short; for the counters.
+    fn removed(&self, change: Change);
     /// A read that waited for the log has looked keys up; for the counters.
     fn looked_up(&self, lookups: Lookups);
     /// A connection has read this key and wants to hear of its next change.
@@ -46,7 +46,7 @@ impl Observer for Nobody {
 
     fn replaced(&self, _: u64, _: u64) {}
 
-    fn removed(&self, _: Change, _: usize) {}
+    fn removed(&self, _: Change) {}
 
     fn looked_up(&self, _: Lookups) {}
 

@@ -76,7 +76,7 @@ impl Shard {
         occasion: Occasion,
         mut changed: impl FnMut(&'k [u8], Cause),
     ) {
-        let (keyspace, mut expired, mut evicted) = (&*self.keyspace, 0, 0);
+        let keyspace = &*self.keyspace;
         let mut wait = BriefWait::default();
         loop {
             let next: SmallVec<[_; FETCHED_AT_ONCE]> = keys.by_ref().take(FETCHED_AT_ONCE).collect();
@@ -117,18 +117,15 @@ impl Shard {
                     note(&Entry::Removal { now: locked.now(), database: keyspace.number, key, is_eviction });
                     locked.has_noted = true;
                 }
+                if let Some(change) = gone.filter(|_| occasion.repeated.is_none()) {
+                    self.observer.removed(change);
+                }
                 self.conclude(&mut locked, occasion);
                 drop(locked);
-                expired += usize::from(gone == Some(Change::Expired));
-                evicted += usize::from(gone == Some(Change::Evicted));
                 if gone.is_some() || matches!(cause, Cause::Expiry) {
                     changed(key, cause);
                 }
             }
-        }
-        if occasion.repeated.is_none() {
-            self.observer.removed(Change::Expired, expired);
-            self.observer.removed(Change::Evicted, evicted);
         }
     }
 
@@ -146,5 +143,70 @@ impl Shard {
             self.take_time_again(&mut locked);
             locked
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+    use std::sync::{Arc, Weak};
+
+    use parking_lot::Mutex;
+    use slotcast_base::id::GroupId;
+    use slotcast_base::time::Clock;
+    use slotcast_keyspace::effect::{Audience, Effect};
+    use slotcast_keyspace::event::Occurrence;
+    use slotcast_keyspace::locked::Lookups;
+    use slotcast_wire::args::OwnedArgs;
+
+    use super::*;
+    use crate::observer::Observer;
+
+    /// A subscriber that asks for the number of keys, and of removed keys, the moment it is notified.
+    #[derive(Default)]
+    struct Subscriber {
+        shard: Weak<Shard>,
+        removed: AtomicUsize,
+        seen: Mutex<Vec<(i64, usize)>>,
+    }
+
+    impl Audience for Subscriber {
+        fn cares_for(&self, _: &[u8]) -> bool {
+            false
+        }
+    }
+
+    impl Observer for Subscriber {
+        fn wants_events(&self, _: bool) -> bool {
+            true
+        }
+
+        fn announce(&self, _: u32, _: bool, _: &[Occurrence]) {
+            let keys = self.shard.upgrade().unwrap().keyspace.usage().keys;
+            self.seen.lock().push((keys, self.removed.load(Relaxed)));
+        }
+
+        fn removed(&self, _: Change) {
+            self.removed.fetch_add(1, Relaxed);
+        }
+
+        fn observe(&self, _: u64, _: Option<u64>, _: &[Effect]) {}
+        fn applied(&self, _: u64) {}
+        fn replaced(&self, _: u64, _: u64) {}
+        fn looked_up(&self, _: Lookups) {}
+        fn remember(&self, _: u64, _: &[u8]) {}
+    }
+
+    #[test]
+    fn a_change_is_counted_before_it_is_announced() {
+        let mut subscriber = Arc::<Subscriber>::default();
+        let shard = Arc::new_cyclic(|shard| {
+            subscriber = Arc::new(Subscriber { shard: shard.clone(), ..Subscriber::default() });
+            Shard::new(GroupId(1), subscriber.clone(), Clock::System, 1)
+        });
+        shard.put_back(&OwnedArgs::from_iter(["SET", "key", "value", "PX", "60000"]));
+        let later = Occasion::local(shard.stamp.now() + 120_000, 1, Asker::default());
+        shard.remove([(&b"key"[..], Cause::Expiry)].into_iter(), later, |_, _| ());
+        assert_eq!(*subscriber.seen.lock(), [(1, 0), (0, 1)]);
     }
 }

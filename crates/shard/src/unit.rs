@@ -210,6 +210,8 @@ impl Shard {
         if locked.has_noted {
             commit(&self.keyspace.journal);
         }
+        // DBSIZE and INFO take no locks, and a client may ask them as soon as it hears of the change.
+        locked.publish_counts();
         let events = locked.events.take();
         if !events.is_empty() {
             self.observer.announce(self.keyspace.number, occasion.here, &events);

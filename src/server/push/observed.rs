@@ -120,10 +120,10 @@ impl Observer for Observed {
         self.notifications.note_skipped();
     }
 
-    fn removed(&self, change: Change, keys: usize) {
+    fn removed(&self, change: Change) {
         match change {
-            Change::Expired => self.metrics.expired_keys.add(keys as u64),
-            Change::Evicted => self.metrics.evicted_keys.add(keys as u64),
+            Change::Expired => self.metrics.expired_keys.add(1),
+            Change::Evicted => self.metrics.evicted_keys.add(1),
             Change::Set | Change::Removed | Change::Missed => {}
         }
     }

@@ -116,8 +116,8 @@ impl Totals {
     }
 }
 
-/// What one write adds to the totals. Bytes count at once. Numbers of keys count when it is dropped, so that nobody sees half of a
-/// RENAME or of a transaction.
+/// What one write adds to the totals. Bytes count at once. Numbers of keys count when it is published or dropped, so that nobody sees
+/// half of a RENAME or of a transaction.
 pub(crate) struct Tally<'t> {
     totals: &'t Totals,
     keys: i64,

@@ -529,7 +529,7 @@ mod tests {
             self.0.lock().push((lineage, index));
         }
 
-        fn removed(&self, _change: Change, _keys: usize) {}
+        fn removed(&self, _change: Change) {}
 
         fn remember(&self, _reader: u64, _key: &[u8]) {}
 
