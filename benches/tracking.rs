@@ -105,7 +105,7 @@ impl Observer for Told {
 
     fn replaced(&self, _lineage: u64, _index: u64) {}
 
-    fn removed(&self, _change: Change, _keys: usize) {}
+    fn removed(&self, _change: Change) {}
 
     fn looked_up(&self, _lookups: Lookups) {}
 
