@@ -1,10 +1,12 @@
 //! The clients of two near caches, one for each promise.
 
 use std::cell::RefCell;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use slotcast_verify::writes::{Fate, Writes};
+use slotcast_wire::slot::slot_of;
 use tokio::time::sleep;
 
 use crate::application::calls::{Call, Reply, Served};
@@ -15,12 +17,15 @@ use crate::matrix::scene::{Case, GLANCE, NEAR_PREFIX};
 use crate::matrix::setup::State;
 use crate::matrix::workloads::near::checks;
 use crate::matrix::workloads::near::rounds::{Loads, Rounds};
+use crate::slots;
 use crate::source::Source;
 
 /// Keys of one slot that are loaded at once.
 const LOADED: usize = 2;
 /// Reads of each of them at once, at the caches in turn.
 const READERS: usize = 3;
+/// Within this all nodes know of a new leader.
+const ANNOUNCEMENT: Duration = Duration::from_millis(200);
 /// The worker gets so long to empty the queue at the end. After a failure it may have to outwait a lease of 30 seconds.
 const DRAINING: Duration = Duration::from_secs(45);
 
@@ -101,13 +106,35 @@ impl Clients<'_> {
         while rounds.begin().await {
             round += 1;
             let keys = Vec::from_iter((0..LOADED).map(|nth| self.key(0, &format!("loaded:{round}:{nth}"))));
+            let leader = self.early_leader(&rounds, &keys[0]).await;
             let reads = join_all(keys.iter().map(|key| self.read_together(&rounds, key))).await;
             match reads.iter().flatten().try_for_each(|reads| checks::one_load(reads)) {
                 Ok(()) => rounds.complete(),
                 Err(_) if !rounds.is_calm() || self.case.scene.setup.has(State::Full) => {}
-                Err(why) => return self.case.fail(format!("a new key: {why}")),
+                Err(why) => {
+                    sleep(ANNOUNCEMENT).await;
+                    let leaders = leader.zip(self.early_leader(&rounds, &keys[0]).await);
+                    let has_moved = leaders.is_some_and(|(before, after)| before != after);
+                    if !(has_moved || leader.is_some() && !rounds.is_calm()) {
+                        return self.case.fail(format!("a new key: {why}"));
+                    }
+                }
             }
         }
+    }
+
+    /// A key's leader, with early fills and nodes at rest. Each new leader voids the loads under way, also when the leadership
+    /// goes home, seconds after an event.
+    async fn early_leader(&self, rounds: &Rounds<'_>, key: &str) -> Option<SocketAddr> {
+        let scene = &self.case.scene;
+        if !scene.setup.has(State::Early) || !rounds.is_calm() {
+            return None;
+        }
+        let leads = slots::leads(scene.nodes[scene.balanced(0)]).await?;
+        leads
+            .into_iter()
+            .find(|(slots, _)| slots.contains(&slot_of(key.as_bytes())))
+            .map(|(_, leader)| leader)
     }
 
     /// Concurrent reads with loaders, and one more after them. `None`: one has failed.
