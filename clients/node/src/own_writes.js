@@ -85,7 +85,7 @@ export class OwnWrites {
   /** @param {string} key @param {number} madeAt @param {{ written(): void, unanswered(): void, answered(): void }} on @returns {Observer} */
   #observer(key, madeAt, on) {
     return (reply, wait) => {
-      const isLate = this.#recovery.waiting(key, 0) !== undefined;
+      const isLate = this.#recovery.isLate(key);
       let [isAnswered, isDoubted] = [false, false];
       const answered = (/** @type {Outcome} */ { isWritten, from, version, reply }) => {
         isAnswered = true;

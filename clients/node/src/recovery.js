@@ -33,10 +33,11 @@ const explained = ({ own, heardBefore }) => Math.max(own.acknowledged - heardBef
 /**
  * `text` is null for a removal; `until` is when the value would expire; so many `changes` of the key are known since, and without end
  * where nobody can tell; `sent` counts writes of the key that may yet arrive. It is late once nobody waits for one of them any more: it
- * may be written after what is sent now. An heir has taken the place of another one.
+ * may be written after what is sent now. An heir has taken the place of another one. `deferredAt` is when an earlier write was
+ * made that was deferred, while the cluster may have an older value than that.
  * @typedef {{ text: string | null, until: number, since: number, log?: import("./l1.js").Log, index: number, changes: number,
  *   isHeir: boolean, isWaiting: boolean, sent: { count: number, isLate: boolean }, own: Own, heardBefore: number,
- *   stamp?: import("./newest.js").Stamp }} Intent
+ *   deferredAt?: number, stamp?: import("./newest.js").Stamp }} Intent
  */
 
 /** Is told what has become of an intent that had to wait. @typedef {(key: string, how: "recovered" | "overtaken" | "dropped") => void} Ended */
@@ -76,7 +77,8 @@ export class Recovery {
     if (text && text.length > MAX_LENGTH) text = null;
     const own = this.track(key, log);
     const known = { log, index: log?.index ?? 0, changes: log ? 0 : Infinity, own, heardBefore: own.heard };
-    const intent = { text, until, since: now, ...known, isHeir: before !== undefined, isWaiting: false, sent };
+    const deferredAt = before?.isWaiting ? before.since : before?.deferredAt;
+    const intent = { text, until, since: now, ...known, isHeir: before !== undefined, isWaiting: false, deferredAt, sent };
     this.#remove(key);
     if (!this.#maxIntents) return intent;
     this.#intents.set(key, intent);
@@ -143,7 +145,9 @@ export class Recovery {
     intent.isWaiting = true;
     intent.sent.isLate = true;
     // One that came later takes its place.
-    return this.#intents.has(key);
+    const last = this.#intents.get(key);
+    if (last) last.deferredAt = Math.max(last.deferredAt ?? intent.since, intent.since);
+    return last !== undefined;
   }
 
   /** The cluster doesn't want it, and the caller is told. @param {string} key @param {Intent} intent */
@@ -160,7 +164,9 @@ export class Recovery {
       this.counts[how]++;
       this.#ended(key, how);
     }
-    if (this.holds(key, intent)) this.#remove(key);
+    const last = this.#intents.get(key);
+    if (last === intent) this.#remove(key);
+    else if (last?.deferredAt !== undefined && how === "recovered" && intent.since >= last.deferredAt) last.deferredAt = undefined;
     this.#tidy(key);
   }
 
@@ -175,8 +181,15 @@ export class Recovery {
    */
   waiting(key, now) {
     const intent = this.#intents.size ? this.#intents.get(key) : undefined; // every hit asks
-    if (!intent?.isWaiting) return undefined;
+    if (!intent) return undefined;
+    // A first attempt may yet be refused, so behind a deferred write the key reads as absent.
+    if (!intent.isWaiting) return intent.deferredAt === undefined ? undefined : { text: null, isOvertaken: true };
     return { text: now < intent.until ? intent.text : null, isOvertaken: intent.changes > explained(intent) && intent.log !== undefined };
+  }
+
+  /** Whether the key's last write has outlived its caller. @param {string} key */
+  isLate(key) {
+    return Boolean(this.#intents.get(key)?.isWaiting);
   }
 
   /** A key has changed. @param {import("./l1.js").Log} log @param {string} key @param {number} index */

@@ -44,7 +44,7 @@ test("where nobody can tell, the source decides", () => {
 test("of a key the last write counts, and there is an end to what is remembered", () => {
   const { recovery, log, intent } = start("first");
   const next = recovery.intend("k", "second", 1_000, log, 1);
-  assert.equal(recovery.waiting("k", 2), undefined, "it is being tried");
+  assert.equal(recovery.waiting("k", 2)?.text, null, "it is being tried");
   recovery.wait("k", next);
   assert.equal(recovery.waiting("k", 2)?.text, "second");
   assert.deepEqual([recovery.holds("k", intent), recovery.holds("k", next)], [false, true]);
@@ -127,4 +127,18 @@ test("an unanswered write from before its log was followed is still known", () =
   recovery.uncertain(recovery.intend("k", "first", Infinity, undefined, 0));
   recovery.intend("k", "second", Infinity, { index: 0 }, 1);
   assert.equal(recovery.unanswered("k").length, 1);
+});
+
+test("the value before a deferred write stays hidden until a later write is acknowledged", () => {
+  const { recovery, log } = start();
+  const writes = [1, 2, 3, 4, 5].map((now) => recovery.intend("k", `v${now}`, 1_000, log, now));
+  const read = () => recovery.waiting("k", 6)?.text;
+  assert.equal(read(), null);
+  recovery.end("k", writes[0]);
+  assert.equal(read(), undefined);
+  recovery.wait("k", writes[2]);
+  recovery.end("k", writes[1]);
+  assert.equal(read(), null);
+  recovery.end("k", writes[3]);
+  assert.equal(read(), undefined);
 });

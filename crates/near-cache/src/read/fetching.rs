@@ -33,7 +33,7 @@ use crate::write::recovery::Recovery;
 /// What the cluster has answered.
 #[derive(Clone, Debug)]
 pub struct Fetched {
-    /// What it has, or what this process wants to write: the newer of the two.
+    /// What it has, or what this process wants to write: the newer of the two. Absent if nobody can tell.
     found: Found,
     /// What this process wants to write, if nobody can tell which is newer.
     own: Option<Found>,
@@ -170,7 +170,8 @@ impl Fetching {
                 Coming::Away(Place::Join(join), missed, fallback) => Err((join, missed, fallback)),
                 Coming::Away(Place::Lead(lead), missed, fallback) => {
                     requests.push((slot_of(lead.key()), request(&[b"GET", &lead.key()[..]])));
-                    leads.push(Some((at, lead, missed, fallback)));
+                    let was_deferred = self.is_deferred(lead.key());
+                    leads.push(Some((at, lead, missed, was_deferred, fallback)));
                     Ok((None, Some(missed)))
                 }
             });
@@ -178,10 +179,12 @@ impl Fetching {
         let can_do_without = leads.iter().flatten().all(|(.., fallback)| fallback.is_some());
         let mut failed = None;
         let land = |place: usize, answer| {
-            let Some((at, lead, missed, fallback)) = leads.get_mut(place).and_then(Option::take) else {
+            let Some((at, lead, missed, was_deferred, fallback)) =
+                leads.get_mut(place).and_then(Option::take)
+            else {
                 return;
             };
-            let outcome = self.take_in(lead.key(), answer);
+            let outcome = self.take_in(lead.key(), was_deferred, answer);
             lead.land(outcome.clone());
             match (outcome, fallback, reads.get_mut(at)) {
                 (Ok(fetched), _, Some(read)) => *read = Ok(self.told(fetched, missed)),
@@ -197,7 +200,7 @@ impl Fetching {
         if let Some(error) = failed {
             return Err(error);
         }
-        for (at, lead, _, fallback) in leads.into_iter().flatten() {
+        for (at, lead, .., fallback) in leads.into_iter().flatten() {
             self.breaker.failed(self.shard_of(lead.key()), self.now());
             if let (Some(found), Some(read)) = (fallback, reads.get_mut(at)) {
                 *read = Ok(self.without_cluster(found));
@@ -325,12 +328,21 @@ impl Fetching {
     }
 
     async fn ask(&self, key: &Bytes) -> Outcome {
-        let words = [b"GET".as_slice(), key];
-        let answer = self.cluster.request(slot_of(key), Kind::Read, &words).await;
-        self.take_in(key, answer)
+        let (words, was_deferred) = ([b"GET".as_slice(), key], self.is_deferred(key));
+        let get = || self.cluster.request(slot_of(key), Kind::Read, &words);
+        let answer = get().await;
+        if was_deferred && answer.is_ok() && !self.is_deferred(key) {
+            return self.take_in(key, false, get().await);
+        }
+        self.take_in(key, was_deferred, answer)
     }
 
-    fn take_in(&self, key: &Bytes, answer: Result<(Answer, Instant), Error>) -> Outcome {
+    fn is_deferred(&self, key: &[u8]) -> bool {
+        self.recovery.lock().waiting(key, self.now()).is_some()
+    }
+
+    /// `was_deferred`: a write of the key waited when the request began. If that is over, the answer may be from before it.
+    fn take_in(&self, key: &Bytes, was_deferred: bool, answer: Result<(Answer, Instant), Error>) -> Outcome {
         let shard = self.shard_of(key);
         let (answer, asked) = self.noted(shard, answer)?;
         let there = match answer.frame {
@@ -356,7 +368,13 @@ impl Fetching {
             }
             let unheard = taken_at.saturating_sub(self.max_staleness + Duration::from_micros(1));
             let own = Found { verified_at: Some(unheard), ..own };
-            return Ok(Fetched { found: found(there, None), own: Some(own) });
+            // Any other value may be the very one that this process has replaced.
+            let agreed =
+                there.filter(|there| own.content.as_ref().map(Content::bytes) == Some(there.bytes()));
+            return Ok(Fetched { found: found(agreed, None), own: Some(own) });
+        }
+        if was_deferred {
+            return Ok(Fetched { found: found(None, None), own: None });
         }
         let value = self.value(there.clone(), answer.stamp, asked);
         let expires_at = value.as_ref().and_then(|value| value.expires_at);
@@ -452,8 +470,12 @@ mod tests {
     }
 
     fn read(fetching: &Fetching) -> Read {
-        let answer = Answer { frame: Frame::Bulk(b"theirs".to_vec()), stamp: Some((AT, -1)) };
-        let fetched = fetching.take_in(&Bytes::from_static(b"k"), Ok((answer, Instant::now())));
+        read_as(fetching, fetching.is_deferred(b"k"), "older")
+    }
+
+    fn read_as(fetching: &Fetching, was_deferred: bool, there: &str) -> Read {
+        let answer = Answer { frame: Frame::Bulk(there.into()), stamp: Some((AT, -1)) };
+        let fetched = fetching.take_in(&Bytes::from_static(b"k"), was_deferred, Ok((answer, Instant::now())));
         fetching.told(fetched.unwrap(), Missed::Unverified)
     }
 
@@ -463,7 +485,7 @@ mod tests {
         let fetching = Fetching { coarse, origin, ..fetching(Duration::ZERO) };
         let vouch = |at| fetching.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(at)).unwrap();
         let answer = Answer { frame: Frame::Bulk(b"v".to_vec()), stamp: Some((AT, -1)) };
-        fetching.take_in(&Bytes::from_static(b"read"), Ok((answer, Instant::now()))).unwrap();
+        fetching.take_in(&Bytes::from_static(b"read"), false, Ok((answer, Instant::now()))).unwrap();
         // The bound is shorter than a tick of that clock, so most rounds lie within one.
         for _ in 0..20 {
             let at = fetching.now();
@@ -478,9 +500,35 @@ mod tests {
     }
 
     #[test]
+    fn the_value_before_a_deferred_write_stays_hidden_until_a_later_write_is_acknowledged() {
+        let (fetching, key) = (fetching(Duration::ZERO), Bytes::from_static(b"k"));
+        let Fetching { recovery, l1, .. } = &fetching;
+        let begin = || recovery.lock().intend(l1, &key, None, (Duration::MAX, None), Duration::ZERO).unwrap();
+        let is_hidden_after = |number, attempt| {
+            recovery.lock().tried(l1, &key, number, attempt, false);
+            read(&fetching).0.is_none()
+        };
+        let writes = [(); 5].map(|()| begin());
+        assert_eq!(read(&fetching).0, None);
+        assert!(!is_hidden_after(writes[0], Attempt::Written));
+        assert!(is_hidden_after(writes[2], Attempt::Failed));
+        assert!(is_hidden_after(writes[1], Attempt::Written));
+        assert!(!is_hidden_after(writes[3], Attempt::Written));
+    }
+
+    #[test]
+    fn a_reply_that_a_deferred_write_has_overtaken_is_not_served() {
+        let fetching = fetching(Duration::ZERO);
+        fetching.recovery.lock().supersede(b"k", fetching.now());
+        assert_eq!(read_as(&fetching, true, "older").0, None);
+        assert_eq!(read_as(&fetching, false, "own").0, Some("own".into()));
+    }
+
+    #[test]
     fn ones_own_waiting_value_is_marked_unless_it_is_known_to_be_the_newest() {
         let (strict, lenient) = (fetching(Duration::ZERO), fetching(Duration::from_secs(60)));
-        assert_eq!(read(&strict), (Some("theirs".into()), Some(Missed::Unverified)));
+        assert_eq!(read(&strict), (None, Some(Missed::Unverified)));
+        assert_eq!(read_as(&strict, true, "own"), (Some("own".into()), Some(Missed::Unverified)));
         assert_eq!(read(&lenient), (Some("own".into()), Some(Missed::Away)));
         let soon = strict.now() + Duration::from_secs(3600);
         strict.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(soon)).unwrap();

@@ -65,6 +65,8 @@ pub struct Intent {
     loaded_since: Option<Duration>,
     /// It has taken the place of another one: see the fifth rule.
     is_heir: bool,
+    /// The number of an earlier write that was deferred, while the cluster may have an older value than that.
+    deferred: Option<u64>,
     /// It competes by its time, `since`, under newest wins.
     pub(crate) is_timed: bool,
     /// An attempt may have reached the cluster.
@@ -89,6 +91,15 @@ enum Stage {
 }
 
 impl Intent {
+    /// A write that it has taken the place of has been tried.
+    fn note_earlier(&mut self, number: u64, attempt: Attempt) {
+        match attempt {
+            Attempt::Failed if !self.is_loaded => self.deferred = self.deferred.max(Some(number)),
+            Attempt::Written => self.deferred = self.deferred.filter(|deferred| *deferred > number),
+            _ => {}
+        }
+    }
+
     fn bytes(&self) -> usize {
         self.content.as_ref().map_or(0, |content| content.bytes().len())
     }
@@ -210,6 +221,10 @@ impl Recovery {
         let content = content.filter(|_| !is_too_large);
         let replaced = self.remove(key);
         let is_heir = replaced.is_some();
+        let deferred = replaced.as_ref().and_then(|replaced| match replaced.stage {
+            Stage::First => replaced.deferred,
+            Stage::Waits | Stage::Again => Some(replaced.number),
+        });
         let mut earlier = replaced.map(Intent::unanswered).unwrap_or_default();
         earlier.extend(self.sets.remove(key).unwrap_or_default().digests);
         let intent = Intent {
@@ -219,6 +234,7 @@ impl Recovery {
             is_loaded: loaded_at.is_some(),
             loaded_since: None,
             is_heir,
+            deferred,
             is_timed: false,
             may_arrive: true,
             earlier,
@@ -390,6 +406,9 @@ impl Recovery {
 
     /// It has been tried, for the first time or `again`. What has to wait is what this process reads meanwhile.
     pub fn tried(&mut self, l1: &L1, key: &Bytes, number: u64, attempt: Attempt, again: bool) {
+        if let Some(heir) = self.intents.get_mut(key).filter(|heir| heir.number > number) {
+            heir.note_earlier(number, attempt);
+        }
         // If it isn't here another change was heard of, or the echo of this one.
         let intent = self.intents.get(key).filter(|intent| intent.number == number).cloned();
         let has_to_wait = |intent: &Intent| match attempt {
@@ -451,7 +470,11 @@ impl Recovery {
     /// What this process wants a key to be that the cluster hasn't taken yet, and whether somebody else has had a say since;
     /// none: nothing.
     pub fn waiting(&self, key: &[u8], now: Duration) -> Option<(Option<Content>, bool)> {
-        let intent = self.intents.get(key).filter(|intent| intent.stage != Stage::First)?;
+        let intent = self.intents.get(key)?;
+        if intent.stage == Stage::First {
+            // It may yet be refused, so the key reads as absent.
+            return intent.deferred.map(|_| (None, true));
+        }
         Some((intent.content.clone().filter(|_| now < intent.expires_at), intent.changes > 0))
     }
 
