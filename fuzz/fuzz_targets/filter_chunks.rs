@@ -7,10 +7,14 @@
 #[allow(dead_code, reason = "each target uses one of the checks")]
 #[path = "../../crates/command/tests/command/decoder_checks.rs"]
 mod checks;
+mod damage;
 
 use libfuzzer_sys::fuzz_target;
+
+use crate::damage::{damaged, filter};
 
 fuzz_target!(|input: (Vec<(i64, Vec<u8>)>, &[u8])| {
     let (chunks, head) = input;
     checks::filter_chunks(head, &chunks);
+    checks::filter_chunks(&damaged(&filter().head().encode(), head), &chunks);
 });
