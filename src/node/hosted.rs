@@ -15,6 +15,7 @@ use slotcast_cluster::shards::{Factory, OpenShards};
 use slotcast_config::Config;
 use slotcast_config::setting::{FillAck, Live};
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::reclaim::uses::Uses;
 use slotcast_raft::group::Group;
 use slotcast_raft::workers::Workers;
 use slotcast_shard::Shard;
@@ -23,6 +24,8 @@ use slotcast_shard::log::proposer::Proposer;
 use slotcast_shard::observer::Observer;
 use slotcast_topology::view::View;
 use tokio::sync::watch;
+
+use crate::server::memory::policy::uses_following;
 
 /// Shards by group.
 pub type Shards = Arc<ArcSwap<BTreeMap<GroupId, Arc<Shard>>>>;
@@ -53,6 +56,8 @@ pub struct Hosted {
     pub workers: Workers,
     /// The next shard's seed.
     seed: Arc<AtomicU64>,
+    /// Every keyspace gets a sibling of it.
+    uses: Arc<Uses>,
     /// The shards made last. Their groups' machines hold them, from before they run until they have ended.
     made: Arc<Mutex<BTreeMap<GroupId, Weak<Shard>>>>,
     /// The shards that run.
@@ -65,10 +70,11 @@ pub struct Hosted {
 
 impl Hosted {
     /// None yet. `seed`: of all the shards' lots; random, except in a simulation.
-    pub fn new(observers: Observers, clock: Clock, seed: u64) -> Self {
+    pub fn new(config: &Config, observers: Observers, clock: Clock, seed: u64) -> Self {
         let (seed, made) = (Arc::new(AtomicU64::new(seed)), Arc::default());
         let (shards, keyspaces, groups) = Default::default();
-        Self { observers, clock, workers: Workers::default(), seed, made, shards, keyspaces, groups }
+        let uses = Arc::new(uses_following(config));
+        Self { observers, clock, workers: Workers::default(), seed, uses, made, shards, keyspaces, groups }
     }
 
     /// The shard made last for a group, whether it runs already or not.
@@ -158,7 +164,9 @@ impl Hosted {
 
     fn make(&self, group: GroupId) -> Arc<Shard> {
         let seed = self.seed.fetch_add(1, Ordering::Relaxed);
-        let shard = Arc::new(Shard::new(group, (self.observers)(group), self.clock, seed));
+        let keyspace = Arc::new(Keyspace::with_uses(self.uses.sibling()));
+        let shard =
+            Arc::new(Shard::with_keyspace(group, keyspace, (self.observers)(group), self.clock, seed));
         let former = self.made.lock().insert(group, Arc::downgrade(&shard));
         if let Some(former) = former.and_then(|former| former.upgrade()) {
             former.detach();

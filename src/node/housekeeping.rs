@@ -32,7 +32,6 @@ pub async fn keep(server: Arc<Server>) {
     let (mut vouching, mut stalls) = (Vouching::default(), StallWatch::default());
     let started = Instant::now();
     let (mut clients_seen, mut looked) = (started, started);
-    server.follow_memory_settings();
     loop {
         let interval = server.context.config.live().upkeep_interval();
         tokio::select! {
@@ -40,7 +39,6 @@ pub async fn keep(server: Arc<Server>) {
             () = server.invalidation.slots_move() => {}
         }
         follow_clocks(&server);
-        server.count_uses();
         let begun = Instant::now();
         begin_histories(&server);
         expect_fills(&server.shards, &server.context.config.live());

@@ -128,7 +128,7 @@ impl Node {
         };
         let _pid_file = PidFile::write(&config.startup);
         let (rooms, traffic) = Rooms::new(config.clone(), first_metrics());
-        let hosted = Hosted::new(rooms.observers(), Clock::System, rand::random());
+        let hosted = Hosted::new(&config, rooms.observers(), Clock::System, rand::random());
         let mut saved = 0;
         let cluster = match traffic {
             Some(traffic) => {
@@ -153,6 +153,15 @@ impl Node {
         keep_memory(&server, cluster.as_ref());
         let rings = server.context.rings.clone();
         spawn(Class::Client, async move { rings.wake_many().await });
+        tokio::spawn(housekeeping::keep(server.clone()));
+        tokio::spawn(server.console.keep());
+        tokio::spawn(saving::save_when_asked(server.clone()));
+        if cluster.is_none() {
+            server.context.saves.cover(saved);
+            tokio::spawn(single::save_when_due(server.clone()));
+            journal::upkeep::start(&server);
+        }
+        // Last: a request may be waiting already, and it may be a CONFIG SET.
         for (listener, port) in listeners {
             spawn(Class::Client, listener::accept(listener, port, server.clone()));
         }
@@ -163,14 +172,6 @@ impl Node {
             tokio::spawn(scraping::answer(listener, server.clone()));
         }
         info!(port = config.startup.port, tls_port = config.startup.tls_port, "ready to accept connections");
-        tokio::spawn(housekeeping::keep(server.clone()));
-        tokio::spawn(server.console.keep());
-        tokio::spawn(saving::save_when_asked(server.clone()));
-        if cluster.is_none() {
-            server.context.saves.cover(saved);
-            tokio::spawn(single::save_when_due(server.clone()));
-            tokio::spawn(journal::upkeep::keep(server.clone()));
-        }
         tell_ready(&config.startup);
         Node { server, cluster }.until_stopped(signals).await;
         info!("bye");
@@ -224,6 +225,7 @@ fn start_event_loop(config: &Arc<Config>) -> Result<EventLoop, String> {
 
 /// Starts expiry and eviction. On a single node each thread that may set deadlines may have to help with expiry too.
 fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) {
+    server.follow_memory_settings();
     let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
     tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), behind.clone()));
     match bus {

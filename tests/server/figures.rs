@@ -19,7 +19,7 @@ pub fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
 
 #[test]
 fn requests_begin_and_end_once() {
-    let node = Node::start(&["--maxmemory-policy", "allkeys-lfu"]);
+    let node = Node::start(&["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", "0"]);
     request_cases::all(node.port);
     request_cases::a_monitor_names_the_database_that_a_transaction_has_selected(node.port);
     request_cases::reads_in_a_transaction_are_hits_and_misses(node.port);

@@ -182,7 +182,8 @@ fn less_memory_is_given_back_without_a_write_and_exec_keeps_to_it() {
 
 #[test]
 fn uses_are_counted_while_a_policy_looks_at_them() {
-    let node = Node::start(&[]);
+    // With decay, a frequency falls whenever the clock's minute changes.
+    let node = Node::start(&["--lfu-decay-time", "0"]);
     let mut client = node.connect();
     assert_eq!(client.ask("SET k 1"), "OK");
     assert!(client.ask("OBJECT FREQ k").contains("An LFU maxmemory policy is not selected"));

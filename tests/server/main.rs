@@ -13,6 +13,7 @@ mod databases;
 mod document_filter_cases;
 mod documents_filters;
 mod figures;
+mod first_requests;
 mod full_cache;
 #[path = "../cluster/full_cache_cases.rs"]
 mod full_cache_cases;

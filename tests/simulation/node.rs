@@ -125,7 +125,7 @@ impl Node {
             let (rooms, _) = Rooms::new(config.clone(), Arc::default());
             // Shards count on from it, and no two senders may get the same.
             let first = SmallRng::seed_from_u64(seed).random();
-            let hosted = Hosted::new(rooms.observers(), setup.machines.clock(setup.node), first);
+            let hosted = Hosted::new(&config, rooms.observers(), setup.machines.clock(setup.node), first);
             let starting = Cluster::start(options(setup, seed), factory(setup, &hosted, seed));
             let cluster = Arc::new(timeout(STANDS_STILL, starting).await??);
             let users = Users::new(&config, vocabulary(), Rules::new());
@@ -146,6 +146,7 @@ impl Node {
             tokio::spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus().clone()));
             let mover = cluster.clone();
             tokio::spawn(async move { migrate(&mover, &hosted, config).await });
+            server.follow_memory_settings();
             tokio::spawn(keep(server.clone()));
             tokio::spawn(reclaim(server.clone(), Some(cluster.bus().clone()), Arc::default()));
             tokio::spawn(share(server.clone(), cluster.bus().clone()));

@@ -164,19 +164,24 @@ impl Keyspace {
     /// An empty keyspace. Its hash seed is drawn at random, against crafted collisions; nothing that replicas must
     /// agree on depends on it.
     pub fn new() -> Self {
+        Self::with_uses(Uses::default())
+    }
+
+    /// The same, for a keyspace that [counts as others do](Uses::sibling).
+    pub fn with_uses(uses: Uses) -> Self {
         // From the system's entropy, which the simulation replaces. foldhash's own seeds come from addresses and the time.
         let draw = || RandomState::new().hash_one(0);
         static SHARED: OnceLock<foldhash::SharedSeed> = OnceLock::new();
         let shared = SHARED.get_or_init(|| foldhash::SharedSeed::from_u64(draw()));
-        Self::with_hasher(foldhash::fast::SeedableRandomState::with_seed(draw(), shared))
+        Self::with_hasher(foldhash::fast::SeedableRandomState::with_seed(draw(), shared), uses)
     }
 
-    fn with_hasher(hasher: foldhash::fast::SeedableRandomState) -> Self {
+    fn with_hasher(hasher: foldhash::fast::SeedableRandomState, uses: Uses) -> Self {
         Self {
             slots: (0..SLOTS).map(|_| Guarded::default()).collect(),
             occupancy: Occupancy::default(),
             hasher,
-            uses: Uses::default(),
+            uses,
             deadlines: Deadlines::default(),
             absences: Absences::default(),
             removals: Removals::default(),
@@ -200,7 +205,7 @@ impl Keyspace {
 
     /// An empty keyspace that can take this one's place.
     pub fn successor(&self) -> Self {
-        Self::with_hasher(self.hasher.clone())
+        Self::with_hasher(self.hasher.clone(), self.uses.sibling())
     }
 
     /// Takes over what a [`Keyspace::successor`] holds, in all databases. Readers see slot after slot change; nobody else may write

@@ -120,7 +120,18 @@ impl Audience for Shard {
 impl Shard {
     /// A shard with an empty keyspace. `seed` starts its random choices.
     pub fn new(id: GroupId, observer: Arc<dyn Observer>, clock: Clock, seed: u64) -> Self {
-        Self::around(Arc::default(), Outbound::new(id, seed, false), (id, observer), (clock, seed))
+        Self::with_keyspace(id, Arc::default(), observer, clock, seed)
+    }
+
+    /// The same with a given keyspace, which must be empty.
+    pub fn with_keyspace(
+        id: GroupId,
+        keyspace: Arc<Keyspace>,
+        observer: Arc<dyn Observer>,
+        clock: Clock,
+        seed: u64,
+    ) -> Self {
+        Self::around(keyspace, Outbound::new(id, seed, false), (id, observer), (clock, seed))
     }
 
     /// What stands for a shard of which this node has no replica that could serve: all is relayed to the leader. Its keyspace stays

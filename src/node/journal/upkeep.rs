@@ -22,17 +22,21 @@ const LOOK: Duration = Duration::from_secs(1);
 /// What has failed is not tried again earlier than so many milliseconds, unless a client asks.
 const RETRY: Millis = 5_000;
 
-/// For ever.
-pub async fn keep(server: Arc<Server>) {
-    let (context, journal, mut not_before) = (&server.context, &server.journal, 0);
+/// Follows CONFIG SET from this call on, and keeps the journal in a task of its own.
+pub fn start(server: &Arc<Server>) {
     let was_stopped = Arc::new(AtomicBool::new(false));
     let (watching, stopping) = (server.clone(), was_stopped.clone());
-    context.config.on_change(move |live| {
+    server.context.config.on_change(move |live| {
         stopping.fetch_or(stop_if_failing(&watching, live), SeqCst);
         if live.appendonly && !watching.journal.is_on() {
             watching.context.rewrites.ask(watching.context.clock.now());
         }
     });
+    tokio::spawn(keep(server.clone(), was_stopped));
+}
+
+async fn keep(server: Arc<Server>, was_stopped: Arc<AtomicBool>) {
+    let (context, journal, mut not_before) = (&server.context, &server.journal, 0);
     loop {
         let is_asked = timeout(LOOK, context.rewrites.asked()).await.is_ok();
         if was_stopped.swap(false, SeqCst) | stop_if_failing(&server, &context.config.live()) {

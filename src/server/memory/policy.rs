@@ -1,7 +1,9 @@
 //! `maxmemory-policy` in the terms of the keyspace.
 
-use slotcast_config::setting::EvictionPolicy;
+use slotcast_config::Config;
+use slotcast_config::setting::{EvictionPolicy, Live};
 use slotcast_keyspace::reclaim::eviction::{First, Policy};
+use slotcast_keyspace::reclaim::uses::{Counting, Uses};
 
 /// What a setting of `maxmemory-policy` lets go; `None`: nothing.
 pub fn policy(configured: EvictionPolicy) -> Option<Policy> {
@@ -18,4 +20,23 @@ pub fn policy(configured: EvictionPolicy) -> Option<Policy> {
         EvictionPolicy::VolatileTtl => (true, First::Soonest),
     };
     Some(Policy { volatile, first })
+}
+
+/// Counts what `maxmemory-policy` looks at, now and after each CONFIG SET.
+pub fn uses_following(config: &Config) -> Uses {
+    let uses = Uses::default();
+    uses.count(counting(&config.live()));
+    let sibling = uses.sibling();
+    config.on_change(move |live| sibling.count(counting(live)));
+    uses
+}
+
+fn counting(live: &Live) -> Counting {
+    match policy(live.maxmemory_policy).map(|policy| policy.first) {
+        Some(First::LeastFrequent) => {
+            Counting::Frequency { log_factor: live.lfu_log_factor, decay: live.lfu_decay_time }
+        }
+        Some(First::LeastUseful) => Counting::Adaptive,
+        _ => Counting::Recency,
+    }
 }

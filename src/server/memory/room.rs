@@ -1,6 +1,5 @@
 //! What a write meets when memory is short: it goes on, waits for evictions, or is refused. It never evicts itself.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -12,8 +11,6 @@ use slotcast_config::setting::Live;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::record::Record;
-use slotcast_keyspace::reclaim::eviction::First;
-use slotcast_keyspace::reclaim::uses::Counting;
 use slotcast_keyspace::reclaim::write_behind::{QUEUES, is_queue, queue_number};
 use slotcast_keyspace::types::value::ValueRef;
 use slotcast_shard::Shard;
@@ -61,25 +58,12 @@ impl Server {
         let _ = tokio::time::timeout(LOOK_AGAIN, self.budget.freed.notified()).await;
     }
 
-    /// Has keys remember of their uses what `maxmemory-policy` looks at, from now on and whenever it changes. To be called
-    /// again when there are further shards.
-    pub fn count_uses(&self) {
-        let counting = counting(&self.context.config.live());
-        let keyspaces = self.context.keyspaces.load();
-        let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
-        databases.for_each(|keyspace| keyspace.uses.count(counting));
-    }
-
-    /// Follows CONFIG SET.
-    pub fn follow_memory_settings(self: &Arc<Self>) {
-        self.count_uses();
-        let (keyspaces, changed) = (self.context.keyspaces.clone(), self.budget.changed.clone());
+    /// Follows CONFIG SET. To be called before clients are served.
+    pub fn follow_memory_settings(&self) {
+        let changed = self.budget.changed.clone();
         let (configured, clock) = (self.budget.configured.clone(), self.context.clock);
-        self.context.config.on_change(move |live| {
+        self.context.config.on_change(move |_| {
             configured.store(clock.now(), Relaxed);
-            let keyspaces = keyspaces.load();
-            let databases = keyspaces.values().flat_map(|keyspace| keyspace.databases());
-            databases.for_each(|keyspace| keyspace.uses.count(counting(live)));
             changed.notify_one();
         });
     }
@@ -233,14 +217,4 @@ impl Dispatch<'_> {
 /// Whether a write only reads these keys.
 fn is_source(keys: &KeySpec) -> bool {
     keys.flags.starts_with("RO")
-}
-
-fn counting(live: &Live) -> Counting {
-    match policy(live.maxmemory_policy).map(|policy| policy.first) {
-        Some(First::LeastFrequent) => {
-            Counting::Frequency { log_factor: live.lfu_log_factor, decay: live.lfu_decay_time }
-        }
-        Some(First::LeastUseful) => Counting::Adaptive,
-        _ => Counting::Recency,
-    }
 }

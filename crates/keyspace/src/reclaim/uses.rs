@@ -4,6 +4,7 @@
 //! after a change of that it takes a while until it is right. For LFU it rises the more slowly the higher it is and falls with
 //! time (Morris's approximate counting), as in Redis. For the adaptive policies it is the number of uses, up to a few.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use slotcast_base::time::Millis;
@@ -126,13 +127,17 @@ pub(crate) fn mixed(lot: u64) -> u64 {
 /// What a keyspace knows of uses besides what its records do.
 #[derive(Default)]
 pub struct Uses {
-    /// A [`Counting`], which many threads read and few change.
-    counting: AtomicU64,
+    /// A [`Counting`], which all keyspaces of a node share. Many threads read it, so it has a cache line of its own.
+    counting: Arc<Packed>,
     /// Some record was read since this was last taken.
     has_unshared: AtomicBool,
     /// Of evicted keys.
     pub ghosts: Ghosts,
 }
+
+#[derive(Default)]
+#[repr(align(64))]
+struct Packed(AtomicU64);
 
 /// Beside it stand the two numbers of [`Counting::Frequency`], 31 bits each.
 const FREQUENCY: u64 = 1 << 63;
@@ -141,10 +146,15 @@ const NUMBER_BITS: u32 = 31;
 const NUMBER: u32 = (1 << NUMBER_BITS) - 1;
 
 impl Uses {
+    /// For another keyspace, which always counts the same as this one.
+    pub fn sibling(&self) -> Self {
+        Self { counting: self.counting.clone(), ..Self::default() }
+    }
+
     /// What is counted now.
     #[inline]
     pub fn counting(&self) -> Counting {
-        match self.counting.load(Relaxed) {
+        match self.counting.0.load(Relaxed) {
             0 => Counting::Recency,
             ADAPTIVE => Counting::Adaptive,
             packed => Counting::Frequency {
@@ -154,10 +164,10 @@ impl Uses {
         }
     }
 
-    /// Counts something else from now on.
+    /// Counts something else from now on, and so do its siblings.
     pub fn count(&self, counting: Counting) {
         if self.counting() != counting {
-            self.counting.store(
+            self.counting.0.store(
                 match counting {
                     Counting::Recency => 0,
                     Counting::Adaptive => ADAPTIVE,
