@@ -147,6 +147,7 @@ impl Node {
             }
         };
         let server = Arc::new(server(users, rooms, &hosted, cluster.as_ref(), certificates));
+        server.follow_memory_settings();
         if let Some(cluster) = &cluster {
             attach(&server, &hosted, cluster);
         }
@@ -225,7 +226,6 @@ fn start_event_loop(config: &Arc<Config>) -> Result<EventLoop, String> {
 
 /// Starts expiry and eviction. On a single node each thread that may set deadlines may have to help with expiry too.
 fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) {
-    server.follow_memory_settings();
     let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
     tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), behind.clone()));
     match bus {

@@ -175,3 +175,11 @@ fn what_a_script_s_user_might_not_do_when_it_asked_is_done_on_no_copy() {
     cluster.has_equal_copies();
     assert_eq!([cluster.ask(&["GET", "{a}mine"]), cluster.ask(&["GET", "{a}secret"])], ["2", "1"]);
 }
+
+#[test]
+fn a_key_that_a_script_has_written_is_counted_by_the_policy() {
+    let cluster =
+        Cluster::start("script-lfu", &["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", "0"]);
+    let script = "redis.call('del', 'k') redis.call('set', 'k', 1) return redis.call('object', 'freq', 'k')";
+    assert_eq!(cluster.ask(&["EVAL", script, "1", "k"]), ":5");
+}

@@ -8,7 +8,7 @@ use slotcast_testkit::client::LIMIT;
 
 use crate::node::Node;
 
-/// Each start is one race between the request and the node's background tasks.
+/// A request gets ahead of the node's background tasks in only some starts.
 const STARTS: usize = 20;
 const LFU: [&str; 4] = ["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", "0"];
 

@@ -203,7 +203,7 @@ impl Keyspace {
         }
     }
 
-    /// An empty keyspace that can take this one's place.
+    /// An empty keyspace that can take this one's place, and counts uses as it does.
     pub fn successor(&self) -> Self {
         Self::with_hasher(self.hasher.clone(), self.uses.sibling())
     }

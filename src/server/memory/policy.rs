@@ -22,7 +22,7 @@ pub fn policy(configured: EvictionPolicy) -> Option<Policy> {
     Some(Policy { volatile, first })
 }
 
-/// Counts what `maxmemory-policy` looks at, now and after each CONFIG SET.
+/// Counts what `maxmemory-policy` looks at, now and whenever that changes.
 pub fn uses_following(config: &Config) -> Uses {
     let uses = Uses::default();
     uses.count(counting(&config.live()));

@@ -127,7 +127,7 @@ pub(crate) fn mixed(lot: u64) -> u64 {
 /// What a keyspace knows of uses besides what its records do.
 #[derive(Default)]
 pub struct Uses {
-    /// A [`Counting`], which all keyspaces of a node share. Many threads read it, so it has a cache line of its own.
+    /// A [`Counting`], shared with its siblings. Many threads read it, so it has a cache line of its own.
     counting: Arc<Packed>,
     /// Some record was read since this was last taken.
     has_unshared: AtomicBool,
