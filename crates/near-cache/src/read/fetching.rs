@@ -167,7 +167,7 @@ impl Fetching {
         for (at, key) in keys.iter().enumerate() {
             reads.push(match self.look(key.as_ref()) {
                 Coming::Here(read) => Ok(read),
-                Coming::Away(Place::Join(join), missed, fallback) => Err((join, missed, fallback)),
+                Coming::Away(Place::Join(join), missed, fallback) => Err((Some(join), missed, fallback)),
                 Coming::Away(Place::Lead(lead), missed, fallback) => {
                     requests.push((slot_of(lead.key()), request(&[b"GET", &lead.key()[..]])));
                     let was_deferred = self.is_deferred(lead.key());
@@ -184,7 +184,11 @@ impl Fetching {
             else {
                 return;
             };
-            let outcome = self.take_in(lead.key(), was_deferred, answer);
+            let Some(outcome) = self.take_in(lead.key(), was_deferred, answer).transpose() else {
+                // The lead is given up: two callers that kept theirs could wait for each other below.
+                reads[at] = Err((None, missed, fallback));
+                return;
+            };
             lead.land(outcome.clone());
             match (outcome, fallback, reads.get_mut(at)) {
                 (Ok(fetched), _, Some(read)) => *read = Ok(self.told(fetched, missed)),
@@ -211,20 +215,23 @@ impl Fetching {
         for (key, read) in keys.iter().zip(reads) {
             all.push(match read {
                 Ok(read) => read,
-                Err((join, missed, fallback)) => self.joined(key.as_ref(), (join, missed), fallback).await?,
+                Err((join, missed, fallback)) => {
+                    self.read_late(key.as_ref(), (join, missed), fallback).await?
+                }
             });
         }
         Ok(all)
     }
 
-    /// What another's read brings, or in time what there is without it.
-    async fn joined(
+    /// What another's read brings, else a new one; or in time what there is without it.
+    async fn read_late(
         &self,
         key: &[u8],
-        (join, missed): (Join<Outcome>, Missed),
+        (join, missed): (Option<Join<Outcome>>, Missed),
         fallback: Option<Found>,
     ) -> Result<Read, Error> {
-        let obtained = self.obtain(key, Place::Join(join));
+        let place = join.map_or_else(|| self.flights.place(key, self.now(), 0), Place::Join);
+        let obtained = self.obtain(key, place);
         let Some(found) = fallback else { return Ok(self.told(obtained.await?, missed)) };
         match self.in_time(self.shard_of(key), &self.policy, obtained).await {
             Some(Ok(fetched)) => Ok(self.told(fetched, missed)),
@@ -314,13 +321,16 @@ impl Fetching {
         }
     }
 
-    /// What is known of a key once the cluster has answered. Kept if it may be.
+    /// What is known of a key once the cluster has answered. Kept if it may be. It fails where a deferred write hides the value.
     pub async fn fetch(&self, key: &Bytes) -> Result<Found, Error> {
         let Fetched { found, own } = self.ask(key).await?;
+        if own.as_ref().is_some_and(|own| own.content.is_none()) {
+            return Err(Error::Unserved("a write of the key is still deferred".into()));
+        }
         Ok(own.unwrap_or(found))
     }
 
-    /// The same, and what it is good for. The cluster's answer is current for who asked, however long it took.
+    /// What is known of a key, and what it is good for. The cluster's answer is current for who asked, however long it took.
     pub(crate) async fn fetch_aged(&self, key: &Bytes, policy: &Policy) -> Result<(Age, Found), Error> {
         let Fetched { found, own } = self.ask(key).await?;
         let (found, bound) = own.map_or((found, Duration::MAX), |own| (own, self.max_staleness));
@@ -328,21 +338,29 @@ impl Fetching {
     }
 
     async fn ask(&self, key: &Bytes) -> Outcome {
-        let (words, was_deferred) = ([b"GET".as_slice(), key], self.is_deferred(key));
-        let get = || self.cluster.request(slot_of(key), Kind::Read, &words);
-        let answer = get().await;
-        if was_deferred && answer.is_ok() && !self.is_deferred(key) {
-            return self.take_in(key, false, get().await);
+        let mut was_deferred = self.is_deferred(key);
+        loop {
+            let answer = self.cluster.request(slot_of(key), Kind::Read, &[b"GET", key]).await;
+            match self.take_in(key, was_deferred, answer)? {
+                Some(fetched) => return Ok(fetched),
+                // The second answer is always taken: a write that is deferred from now on is later than this read.
+                None => was_deferred = false,
+            }
         }
-        self.take_in(key, was_deferred, answer)
     }
 
     fn is_deferred(&self, key: &[u8]) -> bool {
         self.recovery.lock().waiting(key, self.now()).is_some()
     }
 
-    /// `was_deferred`: a write of the key waited when the request began. If that is over, the answer may be from before it.
-    fn take_in(&self, key: &Bytes, was_deferred: bool, answer: Result<(Answer, Instant), Error>) -> Outcome {
+    /// `was_deferred`: a write of the key waited when the request began. If that is over, the answer may be from before it:
+    /// then this gives none, and the key must be asked for again.
+    fn take_in(
+        &self,
+        key: &Bytes,
+        was_deferred: bool,
+        answer: Result<(Answer, Instant), Error>,
+    ) -> Result<Option<Fetched>, Error> {
         let shard = self.shard_of(key);
         let (answer, asked) = self.noted(shard, answer)?;
         let there = match answer.frame {
@@ -358,23 +376,25 @@ impl Fetching {
             spared_until: Duration::ZERO,
             verified_at: Some(taken_at),
         };
+        // Held through the fill, which would else replace a write that another thread defers meanwhile.
+        let recovery = self.recovery.lock();
         // What this process wants to write is newer than what the cluster has, unless others may have changed the key since:
         // then only the source knows, and this is as good as something that nobody vouches for.
-        if let Some((content, is_overtaken)) = self.recovery.lock().waiting(key, self.now()) {
+        if let Some((content, is_overtaken)) = recovery.waiting(key, self.now()) {
             let own = found(content, None);
             let heard = Found { verified_at: self.l1.verified_at(shard), ..own.clone() };
             if !is_overtaken && self.l1.is_vouched_for(&heard, self.now()) {
-                return Ok(Fetched { found: own, own: None });
+                return Ok(Some(Fetched { found: own, own: None }));
             }
             let unheard = taken_at.saturating_sub(self.max_staleness + Duration::from_micros(1));
             let own = Found { verified_at: Some(unheard), ..own };
             // Any other value may be the very one that this process has replaced.
             let agreed =
                 there.filter(|there| own.content.as_ref().map(Content::bytes) == Some(there.bytes()));
-            return Ok(Fetched { found: found(agreed, None), own: Some(own) });
+            return Ok(Some(Fetched { found: found(agreed, None), own: Some(own) }));
         }
         if was_deferred {
-            return Ok(Fetched { found: found(None, None), own: None });
+            return Ok(None);
         }
         let value = self.value(there.clone(), answer.stamp, asked);
         let expires_at = value.as_ref().and_then(|value| value.expires_at);
@@ -383,7 +403,7 @@ impl Fetching {
             // What is here may be older than what this read returns.
             None => self.l1.forget(key),
         }
-        Ok(Fetched { found: found(there, expires_at), own: None })
+        Ok(Some(Fetched { found: found(there, expires_at), own: None }))
     }
 
     /// Tells the breaker whether a shard has answered.
@@ -395,12 +415,17 @@ impl Fetching {
         outcome
     }
 
-    /// A write is acknowledged: it is what this cache reads from now on.
+    /// A write is acknowledged: it is what this cache reads from now on, unless a deferred write hides it.
     pub fn wrote(&self, key: &[u8], content: Option<Content>, (answer, asked): (&Answer, Instant)) {
-        match self.value(content, answer.stamp, asked) {
+        let recovery = self.recovery.lock();
+        // With no time to live it only keeps older replies out.
+        let is_hidden = recovery.hides(key, content.as_ref());
+        let stamp = answer.stamp.map(|(position, pttl)| (position, if is_hidden { 0 } else { pttl }));
+        match self.value(content, stamp, asked) {
             Some(value) => self.l1.written(key, value),
             None => self.l1.forget(key),
         }
+        drop(recovery);
         self.flights.part(key);
     }
 
@@ -434,7 +459,11 @@ fn bytes(found: Found) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicBool;
+
     use slotcast_wire::invalidation::Push;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
 
     use super::*;
     use crate::memory::told::{Start, Subscribed};
@@ -442,6 +471,8 @@ mod tests {
     use crate::write::recovery::Attempt;
 
     const AT: Position = Position { shard: 1, lineage: 7, index: 100 };
+    const HOUR: Duration = Duration::from_secs(3600);
+    static KEY: Bytes = Bytes::from_static(b"k");
 
     /// This process wants to write "own", and the stream hasn't been heard of for long.
     fn fetching(stale_for: Duration) -> Fetching {
@@ -469,6 +500,49 @@ mod tests {
         }
     }
 
+    fn vouched_for() -> Fetching {
+        let fetching = fetching(Duration::ZERO);
+        fetching.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(HOUR)).unwrap();
+        fetching
+    }
+
+    /// In front of a single node that answers GET with what `get` says.
+    async fn with_node(get: fn(&mut Recovery) -> &'static str) -> Arc<Fetching> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let cluster = Arc::new(Cluster::new(Options::new([listener.local_addr().unwrap().to_string()])));
+        let fetching = Fetching { cluster, flights: Flights::new(HOUR), ..fetching(Duration::ZERO) };
+        let recovery = fetching.recovery.clone();
+        tokio::spawn(async move {
+            let (requests, mut replies) = listener.accept().await.unwrap().0.into_split();
+            let mut lines = BufReader::new(requests).lines();
+            while let Ok(Some(line)) = lines.next_line().await {
+                let reply = match line.as_str() {
+                    "HELLO" | "CLIENT" => "+OK\r\n".to_owned(),
+                    "CLUSTER" => "-ERR This instance has cluster support disabled\r\n".to_owned(),
+                    "GET" => {
+                        let value = get(&mut recovery.lock());
+                        format!("${}\r\n{value}\r\n", value.len())
+                    }
+                    _ => continue,
+                };
+                replies.write_all(reply.as_bytes()).await.unwrap();
+            }
+        });
+        Arc::new(fetching)
+    }
+
+    fn content(value: &'static str) -> Option<Content> {
+        Some(Bytes::from(value).into())
+    }
+
+    fn begin(fetching: &Fetching, value: &'static str) -> u64 {
+        fetching
+            .recovery
+            .lock()
+            .intend(&fetching.l1, &KEY, content(value), (HOUR, None), Duration::ZERO)
+            .unwrap()
+    }
+
     fn read(fetching: &Fetching) -> Read {
         read_as(fetching, fetching.is_deferred(b"k"), "older")
     }
@@ -476,7 +550,7 @@ mod tests {
     fn read_as(fetching: &Fetching, was_deferred: bool, there: &str) -> Read {
         let answer = Answer { frame: Frame::Bulk(there.into()), stamp: Some((AT, -1)) };
         let fetched = fetching.take_in(&Bytes::from_static(b"k"), was_deferred, Ok((answer, Instant::now())));
-        fetching.told(fetched.unwrap(), Missed::Unverified)
+        fetching.told(fetched.unwrap().unwrap(), Missed::Unverified)
     }
 
     #[test]
@@ -516,12 +590,63 @@ mod tests {
         assert!(!is_hidden_after(writes[3], Attempt::Written));
     }
 
+    #[tokio::test]
+    async fn a_reply_that_a_deferred_write_has_overtaken_is_asked_for_again() {
+        let settles_behind_the_first_get = |recovery: &mut Recovery| {
+            let there = if recovery.holds(&KEY) { "older" } else { "own" };
+            recovery.supersede(&KEY, Duration::MAX);
+            there
+        };
+        let one = with_node(settles_behind_the_first_get).await.read(&KEY).await.unwrap();
+        assert_eq!(one.0, Some("own".into()));
+        let many = with_node(settles_behind_the_first_get).await.read_many(&[&KEY, &KEY]).await.unwrap();
+        assert_eq!(many, [one.clone(), one]);
+    }
+
+    #[tokio::test]
+    async fn a_hidden_token_is_not_taken_for_none() {
+        let fetching = with_node(|_| "next").await;
+        let next = begin(&fetching, "next");
+        assert!(matches!(fetching.fetch(&KEY).await, Err(Error::Unserved(_))));
+        fetching.recovery.lock().tried(&fetching.l1, &KEY, next, Attempt::Written, false);
+        assert_eq!(bytes(fetching.fetch(&KEY).await.unwrap()), Some("next".into()));
+    }
+
     #[test]
-    fn a_reply_that_a_deferred_write_has_overtaken_is_not_served() {
-        let fetching = fetching(Duration::ZERO);
-        fetching.recovery.lock().supersede(b"k", fetching.now());
-        assert_eq!(read_as(&fetching, true, "older").0, None);
-        assert_eq!(read_as(&fetching, false, "own").0, Some("own".into()));
+    fn a_late_acknowledgement_does_not_replace_a_deferred_write() {
+        let fetching = vouched_for();
+        let here_after = |value, index| {
+            let answer = Answer { frame: Frame::Null, stamp: Some((Position { index, ..AT }, -1)) };
+            fetching.wrote(&KEY, content(value), (&answer, Instant::now()));
+            fetching.l1.find(&KEY, fetching.now()).and_then(bytes)
+        };
+        assert_eq!(here_after("older", 101), None);
+        begin(&fetching, "next");
+        assert_eq!(here_after("older", 102), None);
+        assert_eq!(here_after("next", 103), Some("next".into()));
+    }
+
+    #[test]
+    fn a_reply_on_another_thread_does_not_replace_a_deferred_write() {
+        let (fetching, is_deferred) = (vouched_for(), AtomicBool::new(false));
+        let read_on = || {
+            while !is_deferred.load(Ordering::Relaxed) {
+                read_as(&fetching, false, "older");
+            }
+        };
+        for _ in 0..100 {
+            fetching.recovery.lock().supersede(&KEY, Duration::MAX);
+            is_deferred.store(false, Ordering::Relaxed);
+            let number = begin(&fetching, "own");
+            std::thread::scope(|threads| {
+                (0..4).for_each(|_| drop(threads.spawn(read_on)));
+                // Waking up interrupts the readers wherever they are.
+                std::thread::sleep(Duration::from_millis(1));
+                fetching.recovery.lock().tried(&fetching.l1, &KEY, number, Attempt::Failed, false);
+                is_deferred.store(true, Ordering::Relaxed);
+            });
+            assert_eq!(fetching.hit(&KEY), Some(Some("own".into())));
+        }
     }
 
     #[test]

@@ -36,8 +36,9 @@ pub async fn write_now(
         _ => Err(too_late()),
     };
     if let Ok(Some(answer)) = &outcome {
-        recovery.lock().supersede(&key, made);
+        // In this order: a deferred write keeps older replies out until the stamp does.
         loading.recovering.wrote(&key, content, answer);
+        recovery.lock().supersede(&key, made);
         ticket.supersede(Some(Turn::Overwritten));
     }
     if !matches!(outcome, Err(Error::Uncertain(_))) {

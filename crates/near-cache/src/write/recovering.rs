@@ -78,12 +78,15 @@ impl Trying<'_> {
 impl Drop for Trying<'_> {
     fn drop(&mut self) {
         let Recovering { fetching, left, .. } = self.recovering;
+        // Under one lock, so that no reply brings the older value back in between.
+        let mut recovery = fetching.recovery.lock();
         if self.attempt == Attempt::Failed {
             fetching.doubt(self.key);
         }
         if let Some(number) = self.number {
-            fetching.recovery.lock().tried(&fetching.l1, self.key, number, self.attempt, false);
+            recovery.tried(&fetching.l1, self.key, number, self.attempt, false);
         }
+        drop(recovery);
         // Also if it was refused: then the key may have to go.
         if matches!(self.attempt, Attempt::Failed | Attempt::Refused) {
             left.notify_one();

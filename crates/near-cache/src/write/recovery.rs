@@ -478,6 +478,14 @@ impl Recovery {
         Some((intent.content.clone().filter(|_| now < intent.expires_at), intent.changes > 0))
     }
 
+    /// Whether this value must not be read, because it may be older than a deferred write of its key.
+    pub(crate) fn hides(&self, key: &[u8], value: Option<&Content>) -> bool {
+        self.intents.get(key).is_some_and(|intent| {
+            (intent.stage != Stage::First || intent.deferred.is_some())
+                && intent.content.as_ref().map(Content::bytes) != value.map(Content::bytes)
+        })
+    }
+
     /// When the load began whose value waits for this key.
     pub(crate) fn loaded_since(&self, key: &[u8]) -> Option<Duration> {
         self.intents.get(key)?.loaded_since
