@@ -15,6 +15,7 @@ import { within } from "./within.js";
 /** While something waits to be written, that is looked at so often, and so many are written at once. */
 const LOOKS_MS = 100;
 const AT_ONCE = 64;
+const REMOVAL = { text: null, ttlMs: Infinity };
 
 /** @typedef {"recovered" | "overtaken" | "dropped"} How */
 
@@ -78,7 +79,7 @@ export class Writer {
       if (!this.#own.isStep(key, from, there.version, begunAt) && !isUnanswered(there.text)) return;
       isKept = (await fenced.setVersion(there.version, text, ttlMs)).isWritten;
     };
-    const sent = from && (await this.#write(key, "keep", (intent) => keep(intent, from)).catch((error) => {
+    const sent = from && (await this.#write(key, "keep", (intent) => keep(intent, from), REMOVAL, () => isKept).catch((error) => {
       if (isRefused(error) && !(error instanceof MisdirectedError)) report(error, "a value was not cached");
     }));
     if (sent && (isKept || sent === "later")) return sent;
@@ -131,9 +132,11 @@ export class Writer {
    * Sends a write in its turn. If that fails the key is written later: with a text, or without one it is removed. Reads from now on
    * give this or something newer, also if it isn't known whether the write took place.
    * @param {string} key @param {"replace" | "keep"} kind @param {(intent: Intent) => Promise<unknown>} send
-   * @param {{ text: string | null, ttlMs: number, stamp?: Stamp }} later @returns {Promise<"now" | "later">}
+   * @param {{ text: string | null, ttlMs: number, stamp?: Stamp }} later
+   * @param {() => boolean} isWritten If not, the intent stays to hide older values, and the caller must write the key again.
+   * @returns {Promise<"now" | "later">}
    */
-  async #write(key, kind, send, { text, ttlMs, stamp } = { text: null, ttlMs: Infinity }) {
+  async #write(key, kind, send, { text, ttlMs, stamp } = REMOVAL, isWritten = () => true) {
     const { remote, follower, recovery, options, closed, written } = this.#parts;
     const [now, slot] = [performance.now(), slotOf(key)];
     const log = follower.logAt(key, slot);
@@ -144,7 +147,7 @@ export class Writer {
       if (intent.sent.isLate || (log && !log.breaker.admits(now))) throw new Error("the cluster doesn't answer");
       intent.sent.count++;
       await this.#turns.take(key, kind, () => send(intent)).finally(() => intent.sent.count--);
-      recovery.end(key, intent);
+      if (isWritten()) recovery.end(key, intent);
       return "now";
     } catch (error) {
       const hasEnded = closed.aborted || remote.client.status === "end"; // there is no later

@@ -4,7 +4,8 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { after, before, test } from "node:test";
-import { FENCE } from "../src/fence.js";
+import { FENCE, FencedWrite } from "../src/fence.js";
+import { Recovery } from "../src/recovery.js";
 import { within } from "../src/within.js";
 import { eventually, startNode } from "./cluster.js";
 import { become, behindLine, cacheOver, clientAt, heldLoader } from "./setup.js";
@@ -200,6 +201,26 @@ test("a write-through is kept when an earlier own write lands meanwhile", async 
   await mend();
   await cache.writeThrough("through", 4, deliver);
   assert.equal(await direct.get("through"), "4");
+});
+
+test("a write-through that is not kept leaves the value before a deferred write hidden", async (t) => {
+  const [{ cache, cut, mend }, direct] = [await behindRelay(t, HASTY), plain(t)];
+  await direct.set("hidden", '"old"');
+  await become(cache, "hidden", "old");
+  const replays = t.mock.method(Recovery.prototype, "due", () => []);
+  cut();
+  assert.equal(await cache.set("hidden", "deferred"), "later");
+  await mend();
+  const [reads, remove] = [[], FencedWrite.prototype.delete];
+  t.mock.method(FencedWrite.prototype, "delete", async function () {
+    reads.push(await cache.get("hidden"));
+    return remove.call(this);
+  });
+  await cache.writeThrough("hidden", "through", () => direct.pexpire("hidden", 600_000));
+  assert.deepEqual(reads, [undefined]);
+  replays.mock.restore();
+  await settled(cache);
+  assert.equal(await direct.get("hidden"), null);
 });
 
 test("a deferred removal of an absent key counts as a change even if its version is refused", async (t) => {
