@@ -416,8 +416,17 @@ impl Fetching {
     }
 
     /// A write is acknowledged: it is what this cache reads from now on, unless a deferred write hides it.
-    pub fn wrote(&self, key: &[u8], content: Option<Content>, (answer, asked): (&Answer, Instant)) {
-        let recovery = self.recovery.lock();
+    pub fn wrote(&self, key: &[u8], content: Option<Content>, answer: (&Answer, Instant)) {
+        self.wrote_locked(&self.recovery.lock(), key, content, answer);
+    }
+
+    pub(crate) fn wrote_locked(
+        &self,
+        recovery: &Recovery,
+        key: &[u8],
+        content: Option<Content>,
+        (answer, asked): (&Answer, Instant),
+    ) {
         // With no time to live it only keeps older replies out.
         let is_hidden = recovery.hides(key, content.as_ref());
         let stamp = answer.stamp.map(|(position, pttl)| (position, if is_hidden { 0 } else { pttl }));
@@ -425,7 +434,6 @@ impl Fetching {
             Some(value) => self.l1.written(key, value),
             None => self.l1.forget(key),
         }
-        drop(recovery);
         self.flights.part(key);
     }
 
@@ -621,9 +629,11 @@ mod tests {
             fetching.l1.find(&KEY, fetching.now()).and_then(bytes)
         };
         assert_eq!(here_after("older", 101), None);
-        begin(&fetching, "next");
+        let next = begin(&fetching, "next");
         assert_eq!(here_after("older", 102), None);
         assert_eq!(here_after("next", 103), Some("next".into()));
+        fetching.recovery.lock().intent(&KEY, next).unwrap().note_sent(b"through");
+        assert_eq!(here_after("through", 104), Some("through".into()));
     }
 
     #[test]

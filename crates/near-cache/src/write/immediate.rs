@@ -36,9 +36,11 @@ pub async fn write_now(
         _ => Err(too_late()),
     };
     if let Ok(Some(answer)) = &outcome {
-        // In this order: a deferred write keeps older replies out until the stamp does.
-        loading.recovering.wrote(&key, content, answer);
-        recovery.lock().supersede(&key, made);
+        // Under one lock: a deferred write keeps older replies out until the stamp does.
+        let mut recovery = recovery.lock();
+        recovery.supersede(&key, made);
+        loading.recovering.wrote_locked(&mut recovery, &key, content, answer);
+        drop(recovery);
         ticket.supersede(Some(Turn::Overwritten));
     }
     if !matches!(outcome, Err(Error::Uncertain(_))) {

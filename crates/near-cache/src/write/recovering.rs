@@ -20,7 +20,7 @@ use crate::policy::Policy;
 use crate::read::fetching::Fetching;
 use crate::write::fence::FencedWrite;
 use crate::write::newest::{Newest, Over, Timed, record_of};
-use crate::write::recovery::{Attempt, Intent};
+use crate::write::recovery::{Attempt, Intent, Recovery};
 use crate::write::turns::{Class, Ticket, Turn, Turns};
 
 /// Intents written at once.
@@ -81,12 +81,13 @@ impl Drop for Trying<'_> {
         // Under one lock, so that no reply brings the older value back in between.
         let mut recovery = fetching.recovery.lock();
         if self.attempt == Attempt::Failed {
-            fetching.doubt(self.key);
+            fetching.l1.forget(self.key);
         }
         if let Some(number) = self.number {
             recovery.tried(&fetching.l1, self.key, number, self.attempt, false);
         }
         drop(recovery);
+        fetching.flights.part(self.key);
         // Also if it was refused: then the key may have to go.
         if matches!(self.attempt, Attempt::Failed | Attempt::Refused) {
             left.notify_one();
@@ -311,17 +312,22 @@ impl Recovering {
         })
     }
 
-    pub(super) fn wrote(
+    fn wrote(&self, key: &[u8], content: Option<&Content>, answer: &(Answer, Instant)) -> Attempt {
+        self.wrote_locked(&mut self.fetching.recovery.lock(), key, content, answer);
+        Attempt::Written
+    }
+
+    pub(super) fn wrote_locked(
         &self,
+        recovery: &mut Recovery,
         key: &[u8],
         content: Option<&Content>,
         (answer, asked): &(Answer, Instant),
-    ) -> Attempt {
-        self.fetching.wrote(key, content.cloned(), (answer, *asked));
+    ) {
+        self.fetching.wrote_locked(recovery, key, content.cloned(), (answer, *asked));
         if let Some((at, _)) = answer.stamp {
-            self.fetching.recovery.lock().acknowledged(key, content, at);
+            recovery.acknowledged(key, content, at);
         }
-        Attempt::Written
     }
 
     /// A key's version, and as of when.

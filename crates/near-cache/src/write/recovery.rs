@@ -73,6 +73,8 @@ pub struct Intent {
     pub(crate) may_arrive: bool,
     /// Digests of the values that it has taken the place of, and that may have reached the cluster.
     earlier: Vec<u64>,
+    /// The digest of the value that a write-through sends on its behalf.
+    through: Option<u64>,
     known: Position,
     pub(crate) since: Duration,
     number: u64,
@@ -116,7 +118,8 @@ impl Intent {
 
     /// This value is sent on its behalf.
     pub(crate) fn note_sent(&mut self, value: &[u8]) {
-        self.earlier.push(digest(value));
+        self.through = Some(digest(value));
+        self.earlier.extend(self.through);
     }
 
     /// What an intent that takes its place must reckon with. No removal: it can't be told from another's.
@@ -238,6 +241,7 @@ impl Recovery {
             is_timed: false,
             may_arrive: true,
             earlier,
+            through: None,
             known,
             since: now,
             number: 0,
@@ -483,6 +487,7 @@ impl Recovery {
         self.intents.get(key).is_some_and(|intent| {
             (intent.stage != Stage::First || intent.deferred.is_some())
                 && intent.content.as_ref().map(Content::bytes) != value.map(Content::bytes)
+                && value.is_none_or(|value| intent.through != Some(digest(value.bytes())))
         })
     }
 
