@@ -1,4 +1,4 @@
-//! Brings writes to the cluster, now or later: does what [`Recovery`](crate::recovery::Recovery) decides.
+//! Brings writes to the cluster, now or later: does what [`Recovery`] decides.
 
 use std::sync::Arc;
 use std::time::Duration;
