@@ -1,0 +1,200 @@
+//! Reads beside deferred writes, and at the bound of staleness.
+
+use std::sync::atomic::AtomicBool;
+
+use slotcast_wire::invalidation::Push;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::memory::told::{Start, Subscribed};
+use crate::options::Options;
+use crate::write::recovery::Attempt;
+
+const AT: Position = Position { shard: 1, lineage: 7, index: 100 };
+const HOUR: Duration = Duration::from_secs(3600);
+static KEY: Bytes = Bytes::from_static(b"k");
+
+/// This process wants to write "own", and the stream hasn't been heard of for long.
+fn fetching(stale_for: Duration) -> Fetching {
+    let options = Options { max_staleness: Duration::from_millis(1), ..Options::new(["a:1"]) };
+    let l1 = Arc::new(L1::new(options.limits()));
+    l1.subscribed(&Subscribed { start: Start::Fresh, position: AT, epoch: 1, slots: vec![(0, 16383)] });
+    let (mut recovery, key) = (Recovery::new(options.recovery), Bytes::from_static(b"k"));
+    let (own, until) = (Content::from(Bytes::from_static(b"own")), Duration::from_secs(3600));
+    let number = recovery.intend(&l1, &key, Some(own), (until, None), Duration::ZERO).unwrap();
+    recovery.tried(&l1, &key, number, Attempt::Failed, false);
+    Fetching {
+        l1,
+        cluster: Arc::new(Cluster::new(options.clone())),
+        breaker: Breaker::default(),
+        recovery: Arc::new(Mutex::new(recovery)),
+        awaited: Arc::default(),
+        flights: Flights::new(options.max_staleness),
+        policy: Policy { stale_for, ..options.policy },
+        max_staleness: options.max_staleness,
+        origin: Instant::now() - Duration::from_secs(1),
+        coarse: CoarseClock::start(),
+        timeout: options.timeout,
+        unheard: mpsc::channel(1).0,
+        counts: Counts::default(),
+    }
+}
+
+fn vouched_for() -> Fetching {
+    let fetching = fetching(Duration::ZERO);
+    fetching.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(HOUR)).unwrap();
+    fetching
+}
+
+/// In front of a single node that answers GET with what `get` says.
+async fn with_node(get: fn(&mut Recovery) -> &'static str) -> Arc<Fetching> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = Arc::new(Cluster::new(Options::new([listener.local_addr().unwrap().to_string()])));
+    let fetching = Fetching { cluster, flights: Flights::new(HOUR), ..fetching(Duration::ZERO) };
+    let recovery = fetching.recovery.clone();
+    tokio::spawn(async move {
+        let (requests, mut replies) = listener.accept().await.unwrap().0.into_split();
+        let mut lines = BufReader::new(requests).lines();
+        while let Ok(Some(line)) = lines.next_line().await {
+            let reply = match line.as_str() {
+                "HELLO" | "CLIENT" => "+OK\r\n".to_owned(),
+                "CLUSTER" => "-ERR This instance has cluster support disabled\r\n".to_owned(),
+                "GET" => {
+                    let value = get(&mut recovery.lock());
+                    format!("${}\r\n{value}\r\n", value.len())
+                }
+                _ => continue,
+            };
+            replies.write_all(reply.as_bytes()).await.unwrap();
+        }
+    });
+    Arc::new(fetching)
+}
+
+fn content(value: &'static str) -> Option<Content> {
+    Some(Bytes::from(value).into())
+}
+
+fn begin(fetching: &Fetching, value: &'static str) -> u64 {
+    fetching.recovery.lock().intend(&fetching.l1, &KEY, content(value), (HOUR, None), Duration::ZERO).unwrap()
+}
+
+fn read(fetching: &Fetching) -> Read {
+    read_as(fetching, fetching.is_deferred(b"k"), "older")
+}
+
+fn read_as(fetching: &Fetching, was_deferred: bool, there: &str) -> Read {
+    let answer = Answer { frame: Frame::Bulk(there.into()), stamp: Some((AT, -1)) };
+    let fetched = fetching.take_in(&Bytes::from_static(b"k"), was_deferred, Ok((answer, Instant::now())));
+    fetching.told(fetched.unwrap().unwrap(), Missed::Unverified)
+}
+
+#[test]
+fn the_coarse_clock_makes_no_hit_of_what_is_past_the_bound() {
+    let (coarse, origin) = (CoarseClock::start(), Instant::now());
+    let fetching = Fetching { coarse, origin, ..fetching(Duration::ZERO) };
+    let vouch = |at| fetching.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(at)).unwrap();
+    let answer = Answer { frame: Frame::Bulk(b"v".to_vec()), stamp: Some((AT, -1)) };
+    fetching.take_in(&Bytes::from_static(b"read"), false, Ok((answer, Instant::now()))).unwrap();
+    // The bound is shorter than a tick of that clock, so most rounds lie within one.
+    for _ in 0..20 {
+        let at = fetching.now();
+        vouch(at);
+        while fetching.now() <= at + fetching.max_staleness {
+            std::hint::spin_loop();
+        }
+        assert_eq!(fetching.hit(b"read"), None);
+    }
+    vouch(fetching.now() + Duration::from_secs(3600));
+    assert_eq!(fetching.hit(b"read"), Some(Some("v".into())), "it was kept");
+}
+
+#[test]
+fn the_value_before_a_deferred_write_stays_hidden_until_a_later_write_is_acknowledged() {
+    let (fetching, key) = (fetching(Duration::ZERO), Bytes::from_static(b"k"));
+    let Fetching { recovery, l1, .. } = &fetching;
+    let begin = || recovery.lock().intend(l1, &key, None, (Duration::MAX, None), Duration::ZERO).unwrap();
+    let is_hidden_after = |number, attempt| {
+        recovery.lock().tried(l1, &key, number, attempt, false);
+        read(&fetching).0.is_none()
+    };
+    let writes = [(); 5].map(|()| begin());
+    assert_eq!(read(&fetching).0, None);
+    assert!(!is_hidden_after(writes[0], Attempt::Written));
+    assert!(is_hidden_after(writes[2], Attempt::Failed));
+    assert!(is_hidden_after(writes[1], Attempt::Written));
+    assert!(!is_hidden_after(writes[3], Attempt::Written));
+}
+
+#[tokio::test]
+async fn a_reply_that_a_deferred_write_has_overtaken_is_asked_for_again() {
+    let settles_behind_the_first_get = |recovery: &mut Recovery| {
+        let there = if recovery.holds(&KEY) { "older" } else { "own" };
+        recovery.supersede(&KEY, Duration::MAX);
+        there
+    };
+    let one = with_node(settles_behind_the_first_get).await.read(&KEY).await.unwrap();
+    assert_eq!(one.0, Some("own".into()));
+    let many = with_node(settles_behind_the_first_get).await.read_many(&[&KEY, &KEY]).await.unwrap();
+    assert_eq!(many, [one.clone(), one]);
+}
+
+#[tokio::test]
+async fn a_hidden_token_is_not_taken_for_none() {
+    let fetching = with_node(|_| "next").await;
+    let next = begin(&fetching, "next");
+    assert!(matches!(fetching.fetch(&KEY).await, Err(Error::Unserved(_))));
+    fetching.recovery.lock().tried(&fetching.l1, &KEY, next, Attempt::Written, false);
+    assert_eq!(bytes(fetching.fetch(&KEY).await.unwrap()), Some("next".into()));
+}
+
+#[test]
+fn a_late_acknowledgement_does_not_replace_a_deferred_write() {
+    let fetching = vouched_for();
+    let here_after = |value, index| {
+        let answer = Answer { frame: Frame::Null, stamp: Some((Position { index, ..AT }, -1)) };
+        fetching.wrote(&KEY, content(value), (&answer, Instant::now()));
+        fetching.l1.find(&KEY, fetching.now()).and_then(bytes)
+    };
+    assert_eq!(here_after("older", 101), None);
+    let next = begin(&fetching, "next");
+    assert_eq!(here_after("older", 102), None);
+    assert_eq!(here_after("next", 103), Some("next".into()));
+    fetching.recovery.lock().intent(&KEY, next).unwrap().note_sent(b"through");
+    assert_eq!(here_after("through", 104), Some("through".into()));
+}
+
+#[test]
+fn a_reply_on_another_thread_does_not_replace_a_deferred_write() {
+    let (fetching, is_deferred) = (vouched_for(), AtomicBool::new(false));
+    let read_on = || {
+        while !is_deferred.load(Ordering::Relaxed) {
+            read_as(&fetching, false, "older");
+        }
+    };
+    for _ in 0..100 {
+        fetching.recovery.lock().supersede(&KEY, Duration::MAX);
+        is_deferred.store(false, Ordering::Relaxed);
+        let number = begin(&fetching, "own");
+        std::thread::scope(|threads| {
+            (0..4).for_each(|_| drop(threads.spawn(read_on)));
+            // Waking up interrupts the readers wherever they are.
+            std::thread::sleep(Duration::from_millis(1));
+            fetching.recovery.lock().tried(&fetching.l1, &KEY, number, Attempt::Failed, false);
+            is_deferred.store(true, Ordering::Relaxed);
+        });
+        assert_eq!(fetching.hit(&KEY), Some(Some("own".into())));
+    }
+}
+
+#[test]
+fn ones_own_waiting_value_is_marked_unless_it_is_known_to_be_the_newest() {
+    let (strict, lenient) = (fetching(Duration::ZERO), fetching(Duration::from_secs(60)));
+    assert_eq!(read(&strict), (None, Some(Missed::Unverified)));
+    assert_eq!(read_as(&strict, true, "own"), (Some("own".into()), Some(Missed::Unverified)));
+    assert_eq!(read(&lenient), (Some("own".into()), Some(Missed::Away)));
+    let soon = strict.now() + Duration::from_secs(3600);
+    strict.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(soon)).unwrap();
+    assert_eq!(read(&strict), (Some("own".into()), Some(Missed::Unverified)));
+}
