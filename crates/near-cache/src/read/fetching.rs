@@ -239,10 +239,15 @@ impl Fetching {
         }
     }
 
+    /// A key's entry, else its deferred write: that outlasts an eviction, and the late acknowledgement of an earlier write.
+    pub(crate) fn find(&self, key: &[u8], now: Duration) -> Option<Found> {
+        self.l1.find(key, now).or_else(|| self.recovery.lock().find(&self.l1, key, now))
+    }
+
     /// What is here, or how it is to be had; counted.
     fn look(&self, key: &[u8]) -> Coming {
         let now = self.now();
-        let (missed, found) = match self.l1.find(key, now) {
+        let (missed, found) = match self.find(key, now) {
             Some(found) if self.l1.is_vouched_for(&found, now) => {
                 count(&self.counts.hits);
                 return Coming::Here((bytes(found), None));
@@ -281,9 +286,18 @@ impl Fetching {
 
     /// What is read where the cluster has answered: what this process wants to write only marked, and if it may be stale.
     fn told(&self, Fetched { found, own }: Fetched, missed: Missed) -> Read {
-        match own.filter(|own| self.policy.age(own, self.max_staleness, self.now()).is_stale()) {
+        match own.filter(|own| self.age_of_own(own, &self.policy).is_stale()) {
             Some(own) => self.without_cluster(own),
             None => (bytes(found), Some(missed)),
+        }
+    }
+
+    /// A deferred write that may be overtaken is never fresh. Its date cannot say so in a cache younger than the bound.
+    fn age_of_own(&self, own: &Found, policy: &Policy) -> Age {
+        match policy.age(own, self.max_staleness, self.now()) {
+            Age::Fresh | Age::Due if policy.stale_for.is_zero() => Age::Gone,
+            Age::Fresh | Age::Due => Age::Unheard,
+            age => age,
         }
     }
 
@@ -333,8 +347,11 @@ impl Fetching {
     /// What is known of a key, and what it is good for. The cluster's answer is current for who asked, however long it took.
     pub(crate) async fn fetch_aged(&self, key: &Bytes, policy: &Policy) -> Result<(Age, Found), Error> {
         let Fetched { found, own } = self.ask(key).await?;
-        let (found, bound) = own.map_or((found, Duration::MAX), |own| (own, self.max_staleness));
-        Ok((policy.age(&found, bound, self.now()), found))
+        // Beside a deferred write, a value is found only if both agree.
+        Ok(match own.filter(|_| found.content.is_none()) {
+            Some(own) => (self.age_of_own(&own, policy), own),
+            None => (policy.age(&found, Duration::MAX, self.now()), found),
+        })
     }
 
     async fn ask(&self, key: &Bytes) -> Outcome {
@@ -383,7 +400,8 @@ impl Fetching {
         if let Some((content, is_overtaken)) = recovery.waiting(key, self.now()) {
             let own = found(content, None);
             let heard = Found { verified_at: self.l1.verified_at(shard), ..own.clone() };
-            if !is_overtaken && self.l1.is_vouched_for(&heard, self.now()) {
+            if !is_overtaken && recovery.is_told(&self.l1, key) && self.l1.is_vouched_for(&heard, self.now())
+            {
                 return Ok(Some(Fetched { found: own, own: None }));
             }
             let unheard = taken_at.saturating_sub(self.max_staleness + Duration::from_micros(1));
@@ -439,6 +457,7 @@ impl Fetching {
 
     /// What is here of a key may be overtaken: a write of it has an unknown outcome.
     pub fn doubt(&self, key: &[u8]) {
+        self.recovery.lock().doubt(key);
         self.l1.forget(key);
         self.flights.part(key);
     }

@@ -200,7 +200,7 @@ impl Loading {
     /// What is here; that the cluster has no such key says nothing of the source.
     fn look(&self, key: &[u8], policy: &Policy, readable: Readable, now: Duration) -> Here {
         let l1 = &self.fetching.l1;
-        let Some(found) = l1.find(key, now) else {
+        let Some(found) = self.fetching.find(key, now) else {
             return Here { content: None, age: Age::Gone, vouched_for: false };
         };
         let (age, vouched_for) =

@@ -83,11 +83,12 @@ impl Drop for Trying<'_> {
         if self.attempt == Attempt::Failed {
             fetching.l1.forget(self.key);
         }
+        // Before the write can be read. A fetch that begins now waits for the lock.
+        fetching.flights.part(self.key);
         if let Some(number) = self.number {
             recovery.tried(&fetching.l1, self.key, number, self.attempt, false);
         }
         drop(recovery);
-        fetching.flights.part(self.key);
         // Also if it was refused: then the key may have to go.
         if matches!(self.attempt, Attempt::Failed | Attempt::Refused) {
             left.notify_one();

@@ -27,7 +27,7 @@ use slotcast_wire::position::Position;
 
 use crate::events::{End, Event, Events};
 use crate::memory::content::Content;
-use crate::memory::l1::{L1, Value};
+use crate::memory::l1::{Found, L1, Value};
 
 /// How much is remembered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +65,8 @@ pub struct Intent {
     loaded_since: Option<Duration>,
     /// It has taken the place of another one: see the fifth rule.
     is_heir: bool,
+    /// Another write of the key has an unknown outcome.
+    is_doubted: bool,
     /// The number of an earlier write that was deferred, while the cluster may have an older value than that.
     deferred: Option<u64>,
     /// It competes by its time, `since`, under newest wins.
@@ -211,7 +213,9 @@ impl Recovery {
         (expires_at, loaded_at): (Duration, Option<Position>),
         now: Duration,
     ) -> Option<u64> {
-        let here = l1.position_of(key).filter(|_| self.bounds.max_intents > 0 && l1.covers(key))?;
+        // A moving slot has no owner for a moment; an earlier intent must still be replaced.
+        let here = l1.position_of(key).or_else(|| Some(self.intents.get(key)?.known));
+        let here = here.filter(|_| self.bounds.max_intents > 0 && l1.covers(key))?;
         // What this process has written or read before is older, also where the stream has yet to tell of it.
         let known = loaded_at.unwrap_or(Position { index: here.index.max(l1.changed(key)), ..here });
         let is_too_large =
@@ -237,6 +241,7 @@ impl Recovery {
             is_loaded: loaded_at.is_some(),
             loaded_since: None,
             is_heir,
+            is_doubted: false,
             deferred,
             is_timed: false,
             may_arrive: true,
@@ -480,6 +485,33 @@ impl Recovery {
             return intent.deferred.map(|_| (None, true));
         }
         Some((intent.content.clone().filter(|_| now < intent.expires_at), intent.changes > 0))
+    }
+
+    /// The application's deferred write of a key as an entry, unless the stream would have invalidated one.
+    pub(crate) fn find(&self, l1: &L1, key: &[u8], now: Duration) -> Option<Found> {
+        let intent =
+            self.intents.get(key).filter(|intent| intent.stage != Stage::First && !intent.is_loaded)?;
+        let is_valid =
+            intent.changes == 0 && !intent.is_doubted && now < intent.expires_at && self.is_told(l1, key);
+        is_valid.then(|| Found {
+            content: intent.content.clone(),
+            expires_at: Some(intent.expires_at),
+            taken_at: intent.since,
+            spared_until: Duration::ZERO,
+            verified_at: l1.verified_at(intent.known.shard),
+        })
+    }
+
+    /// Whether the key's intent has counted every change: not so after its slot was moved or invalidated as a whole.
+    pub(crate) fn is_told(&self, l1: &L1, key: &[u8]) -> bool {
+        self.intents.get(key).is_some_and(|intent| l1.is_told_since(key, intent.known))
+    }
+
+    /// The key's intent no longer [stands in](Recovery::find) for its entry.
+    pub(crate) fn doubt(&mut self, key: &[u8]) {
+        if let Some(intent) = self.intents.get_mut(key) {
+            intent.is_doubted = true;
+        }
     }
 
     /// Whether this value must not be read, because it may be older than a deferred write of its key.

@@ -2,16 +2,23 @@
 
 use std::sync::atomic::AtomicBool;
 
-use slotcast_wire::invalidation::Push;
+use slotcast_wire::invalidation::{Push, Reason};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::events::Events;
 use crate::memory::told::{Start, Subscribed};
 use crate::options::Options;
+use crate::read::loading::Loading;
+use crate::write::fence::FencedWrite;
+use crate::write::immediate::write_now;
+use crate::write::recovering::Recovering;
 use crate::write::recovery::Attempt;
+use crate::write::turns::Class;
 
 const AT: Position = Position { shard: 1, lineage: 7, index: 100 };
+const LATER: Position = Position { index: 101, ..AT };
 const HOUR: Duration = Duration::from_secs(3600);
 static KEY: Bytes = Bytes::from_static(b"k");
 
@@ -74,6 +81,10 @@ async fn with_node(get: fn(&mut Recovery) -> &'static str) -> Arc<Fetching> {
 
 fn content(value: &'static str) -> Option<Content> {
     Some(Bytes::from(value).into())
+}
+
+fn slot_has_left() -> Push {
+    Push::Slots { to: LATER, epoch: 2, slots: vec![], reason: Reason::Moved }
 }
 
 fn begin(fetching: &Fetching, value: &'static str) -> u64 {
@@ -163,6 +174,77 @@ fn a_late_acknowledgement_does_not_replace_a_deferred_write() {
     assert_eq!(here_after("next", 103), Some("next".into()));
     fetching.recovery.lock().intent(&KEY, next).unwrap().note_sent(b"through");
     assert_eq!(here_after("through", 104), Some("through".into()));
+}
+
+#[test]
+fn a_deferred_write_outlasts_its_entry_until_the_stream_reports_a_change() {
+    let acknowledge: fn(&Fetching) = |fetching| {
+        let answer = Answer { frame: Frame::Null, stamp: Some((LATER, -1)) };
+        fetching.wrote(&KEY, content("older"), (&answer, Instant::now()));
+    };
+    let named = Push::Keys { from: AT.index, to: LATER, keys: vec![(KEY.to_vec(), LATER.index)] };
+    for lose in [acknowledge, |fetching| fetching.l1.forget(&KEY)] {
+        for push in [&named, &slot_has_left()] {
+            let fetching = vouched_for();
+            lose(&fetching);
+            assert!(matches!(fetching.look(&KEY), Coming::Here((Some(own), None)) if own == "own"));
+            fetching.l1.take(push, None).unwrap();
+            fetching.recovery.lock().heard(push);
+            assert!(matches!(fetching.look(&KEY), Coming::Away(_, Missed::Absent, None)));
+        }
+    }
+}
+
+#[test]
+fn a_write_of_unknown_outcome_takes_a_deferred_one_out_of_the_cache() {
+    let fetching = vouched_for();
+    fetching.doubt(&KEY);
+    assert!(matches!(fetching.look(&KEY), Coming::Away(_, Missed::Absent, None)));
+}
+
+#[test]
+fn another_shards_stream_does_not_confirm_a_deferred_write() {
+    let (fetching, position) = (vouched_for(), Position { shard: 2, ..AT });
+    fetching.l1.subscribed(&Subscribed { start: Start::Fresh, position, epoch: 2, slots: vec![(0, 16383)] });
+    fetching.l1.take(&Push::Heartbeat(vec![(position, 0)]), Some(HOUR)).unwrap();
+    assert_eq!(read_as(&fetching, true, "another's").0, None);
+}
+
+#[tokio::test]
+async fn a_deferred_value_that_the_cluster_has_needs_no_load() {
+    let (age, found) = with_node(|_| "own").await.fetch_aged(&KEY, &Policy::default()).await.unwrap();
+    assert_eq!((age, bytes(found)), (Age::Fresh, Some("own".into())));
+}
+
+#[test]
+fn a_write_replaces_a_deferred_one_while_its_slot_moves() {
+    let fetching = vouched_for();
+    fetching.l1.take(&slot_has_left(), None).unwrap();
+    assert_eq!(fetching.l1.position_of(&KEY), None);
+    let next = begin(&fetching, "next");
+    fetching.recovery.lock().tried(&fetching.l1, &KEY, next, Attempt::Written, false);
+    assert_eq!(read_as(&fetching, false, "next").0, Some("next".into()));
+}
+
+#[tokio::test]
+async fn a_doubtful_deferred_write_is_not_fresh_in_a_young_cache() {
+    let mut fetching = with_node(|_| "another's").await;
+    Arc::get_mut(&mut fetching).unwrap().max_staleness = HOUR;
+    for (stale_for, age) in [(Duration::ZERO, Age::Gone), (HOUR, Age::Unheard)] {
+        let policy = Policy { stale_for, ..Policy::default() };
+        assert_eq!(fetching.fetch_aged(&KEY, &policy).await.unwrap().0, age);
+    }
+}
+
+#[tokio::test]
+async fn the_set_that_ends_a_deferred_write_is_cached() {
+    let fetching = Arc::new(vouched_for());
+    let loading = Loading::new(Arc::new(Recovering::new(fetching.clone())), Events::default());
+    let answer = Answer { frame: Frame::Null, stamp: Some((LATER, -1)) };
+    let (fenced, send) = (FencedWrite::new(&fetching, &KEY), async { Ok((answer, Instant::now())) });
+    write_now(&loading, fenced, Class::Set, content("next").as_ref(), send).await.unwrap();
+    read_as(&fetching, false, "older");
+    assert_eq!(fetching.l1.hit(&KEY, fetching.now()), Some(Some("next".into())));
 }
 
 #[test]
