@@ -130,6 +130,7 @@ impl Examiner {
             software: VERSION.to_owned(),
             disk_trouble,
             disk: free.map(|free| (free, largest + LOG_BYTES)),
+            refuses_growth: false,
             memory: refuses.then(|| (context.used_memory(), limit)),
             // A leader that no majority has backed lately serves nobody.
             led: context.led().into_iter().filter(|(shard, _)| !stale.contains(shard)).collect(),

@@ -22,6 +22,8 @@ pub struct Report {
     pub disk_trouble: Option<String>,
     /// Bytes free on its disk, and how many it may need soon; none: it keeps nothing there.
     pub disk: Option<(u64, u64)>,
+    /// Whether it refuses writes that add data, for lack of room on a disk.
+    pub refuses_growth: bool,
     /// Bytes of its fullest copy of a shard, and how many that may take; none: no limit, or keys go when it is reached.
     pub memory: Option<(u64, u64)>,
     /// The shards it leads.
