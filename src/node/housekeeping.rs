@@ -126,7 +126,8 @@ pub fn limit_logs(context: &Context, uptime: Duration) {
 /// Adds up how long shards have no leader; `time` has passed since the last look.
 fn note_leaderless(context: &Context, time: Duration) {
     let Some(view) = context.view() else { return };
-    let leaderless = view.topology.shards.keys().filter(|shard| view.leader(**shard).is_none()).count();
+    let leaderless =
+        view.topology.shards.keys().filter(|shard| context.is_leaderless(&view, **shard)).count();
     context.metrics.leaderless_millis.add(leaderless as u64 * time.as_millis() as u64);
 }
 

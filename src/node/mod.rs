@@ -8,6 +8,7 @@ mod descriptors;
 mod dump;
 mod first_keys;
 pub mod forwarding;
+mod health;
 pub mod hosted;
 pub mod housekeeping;
 mod journal;
@@ -62,6 +63,7 @@ use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::backup::relay::BackupRelay;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
+use crate::server::admin::health::readings::Readings;
 use crate::server::admin::refusals::Refusals;
 use crate::server::admin::scraping;
 use crate::server::connection::handshakes::Handshakes;
@@ -152,6 +154,7 @@ impl Node {
             attach(&server, &hosted, cluster);
         }
         keep_memory(&server, cluster.as_ref());
+        check_health(&server, cluster.as_ref())?;
         let rings = server.context.rings.clone();
         spawn(Class::Client, async move { rings.wake_many().await });
         tokio::spawn(housekeeping::keep(server.clone()));
@@ -222,6 +225,12 @@ fn start_event_loop(config: &Arc<Config>) -> Result<EventLoop, String> {
     let is_always_wide = Box::new(move || config.live().io_threads_always_active);
     let started = EventLoop::start(Options { threads, stack: STACK, is_always_wide });
     started.inspect(EventLoop::install).map_err(|error| format!("cannot start a thread: {error}"))
+}
+
+/// Starts the background checks that health reads.
+fn check_health(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(), String> {
+    tokio::spawn(health::progress::watch(server.clone()));
+    health::files::start(server, cluster.map(|cluster| cluster.inspector.clone()))
 }
 
 /// Starts expiry and eviction. On a single node each thread that may set deadlines may have to help with expiry too.
@@ -353,6 +362,7 @@ impl Rooms {
             saves: Saves::new(clock.now()),
             rewrites: Saves::new(clock.now()),
             import_watch: Default::default(),
+            lost_majorities: Default::default(),
             keyspaces: hosted.keyspaces.clone(),
             groups: hosted.groups.clone(),
             rings: self.rings.clone(),
@@ -382,6 +392,7 @@ impl Rooms {
             routes: None,
             handshakes: None,
             examiner: None,
+            readings: Arc::default(),
             all_nodes: None,
             backups: None,
             redirects: None,
@@ -409,10 +420,16 @@ fn server(
     cluster: Option<&ClusterTask>,
     certificates: Option<Arc<Certificates>>,
 ) -> Server {
+    let readings = Arc::new(Readings { certificates: certificates.clone(), ..Readings::default() });
     let handshakes = certificates.map(Handshakes::new);
     let Some(cluster) = cluster else {
         let context = rooms.context(NodeId::random(&mut rand::rng()), users, hosted);
-        return Server { handshakes, workers: script_workers(), ..rooms.server(Arc::new(context), hosted) };
+        return Server {
+            handshakes,
+            readings,
+            workers: script_workers(),
+            ..rooms.server(Arc::new(context), hosted)
+        };
     };
     let context = Arc::new(Context {
         homes: Some(cluster.homes.clone()),
@@ -437,7 +454,9 @@ fn server(
             disk.clone(),
             inspector.clone(),
             refusals,
+            readings.clone(),
         )),
+        readings,
         all_nodes: Some(AllNodes::begin(context.clone(), bus.clone())),
         backups: Some(BackupRelay::begin(context.clone(), hosted.shards.clone(), bus.clone())),
         redirects: Some(Redirects::begin(

@@ -42,6 +42,7 @@ use crate::server::admin::all_nodes::AllNodes;
 use crate::server::admin::backup::relay::BackupRelay;
 use crate::server::admin::caches::Census;
 use crate::server::admin::examining::Examiner;
+use crate::server::admin::health::readings::Readings;
 use crate::server::connection::handshakes::Handshakes;
 use crate::server::console::Console;
 use crate::server::drain::Drain;
@@ -77,6 +78,8 @@ pub struct Server {
     pub handshakes: Option<Handshakes>,
     /// Asks all nodes how they are; `None` in single-node mode.
     pub examiner: Option<Arc<Examiner>>,
+    /// What this node's background checks have found.
+    pub readings: Arc<Readings>,
     /// Asks all nodes which near caches follow them.
     pub census: Census,
     /// Asks all nodes for what the console shows.

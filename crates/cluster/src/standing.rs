@@ -23,7 +23,7 @@ const STALE: Duration = Duration::from_secs(1);
 pub struct Inspector(pub(crate) Arc<NodeIdentity>);
 
 impl Inspector {
-    /// How it stands now. Looks at the disk: blocking.
+    /// How it stands now.
     pub fn standing(&self) -> Standing {
         let identity = &self.0;
         let topology = identity.topology().borrow().clone();
@@ -36,9 +36,7 @@ impl Inspector {
                  and start it with an empty dir."
             ));
         }
-        let remark =
-            |aside| format!("has set files aside in {aside}. Remove them once you need nothing of them.");
-        let mut remarks: Vec<String> = identity.aside().map(remark).into_iter().collect();
+        let mut remarks = Vec::new();
         for (GroupId(shard), difference) in self.differences() {
             match difference {
                 Difference::Undecided => troubles.push(format!(
@@ -57,6 +55,11 @@ impl Inspector {
         let groups = topology.shards.keys().filter_map(|id| identity.member_of(*id)).chain(identity.group());
         let voters = groups.filter_map(|group| Some((group.id(), settled_voters(&group)?))).collect();
         Standing { is_governed, troubles, remarks, positions: positions.collect(), voters }
+    }
+
+    /// The folder with files that were set aside, if there are any. Looks at the disk: blocking.
+    pub fn aside(&self) -> Option<String> {
+        self.0.aside()
     }
 
     /// Lets the planner ask for the nodes' reports. Until then it moves nothing.

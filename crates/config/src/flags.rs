@@ -1,12 +1,12 @@
 //! The command line: `slotcast [FILE] [--directive value …]`, as redis-server takes it. Every directive is a flag,
 //! built from its row. Reads the file; prints nothing and ends nothing.
 
+use crate::source::Source;
 use crate::syntax::{self, Line, Origin};
 use crate::table::{self, DIRECTIVES, Directive};
-use crate::{Config, ConfigError, file, unused};
+use crate::{Config, ConfigError, unused};
 use clap::{Arg, ArgAction, Command};
 use std::ffi::OsString;
-use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
 
@@ -53,15 +53,11 @@ pub fn parse<A: Into<OsString> + Clone>(
     if let Some(folder) = matches.get_one::<PathBuf>(SALVAGE) {
         return Ok(Invocation::Salvage(folder.clone()));
     }
-    let mut settings = match matches.get_one::<String>(FILE) {
-        Some(name) if name == "-" => file::read("<stdin>", Ok(stdin))?,
-        Some(name) => file::read(name, File::open(name))?,
-        None => Vec::new(),
-    };
     let user =
         flags.iter().rfind(|line| line.words[0] == "user").and_then(|line| line.words.get(1)).map(Into::into);
-    settings.extend(flags);
-    let mut config = Box::new(Config::from_lines(&settings)?);
+    let source = Source::new(matches.get_one::<String>(FILE).map(String::as_str), stdin, flags)?;
+    let mut config = Box::new(Config::from_lines(&source.lines()?)?);
+    config.source = Some(source);
     let (load, to) = (matches.get_one::<PathBuf>(LOAD).cloned(), matches.get_one::<String>(TO).cloned());
     if matches.get_flag(CHECK) {
         return Ok(Invocation::Checked(config));

@@ -25,6 +25,7 @@ pub mod renames;
 pub mod setting;
 pub mod shared;
 pub mod shutdown;
+pub mod source;
 mod substitutes;
 pub mod syntax;
 mod table;
@@ -41,6 +42,7 @@ use slotcast_base::glob;
 
 use crate::checks::{check, cluster_secret};
 use crate::setting::{Live, Startup, Supervisor};
+use crate::source::{Source, includes_stream};
 use crate::substitutes::substitute;
 use crate::syntax::{Line, Origin};
 use crate::table::{DIRECTIVES, Directive, SECRETS, Value};
@@ -55,6 +57,8 @@ pub struct Config {
     pub load: Option<PathBuf>,
     /// The live settings as the file and the flags have them.
     pub configured: Live,
+    /// `None`: it was not read from a command line.
+    source: Option<Source>,
     live: Arc<ArcSwap<Live>>,
     /// The directives that CONFIG SET has named.
     named: Mutex<BTreeSet<&'static str>>,
@@ -179,6 +183,16 @@ impl Config {
         Config::from_lines(&file::lines(file, text.as_bytes())?)
     }
 
+    /// What the same command line would give now; `None`: that cannot be known. Reads files: blocking.
+    pub fn reread(&self) -> Result<Option<Config>, ConfigError> {
+        let Some(source) = &self.source else { return Ok(None) };
+        let lines = source.lines()?;
+        if lines.iter().any(includes_stream) {
+            return Ok(None);
+        }
+        Config::from_lines(&lines).map(Some)
+    }
+
     fn new(startup: Startup, live: Live) -> Config {
         Config {
             startup,
@@ -187,6 +201,7 @@ impl Config {
             live: Arc::new(ArcSwap::from_pointee(live)),
             remarks: Vec::new(),
             load: None,
+            source: None,
             watchers: Mutex::default(),
             guards: Mutex::default(),
         }

@@ -1,6 +1,6 @@
 //! What session commands may look at: the node around the session. Shared by all its connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -62,6 +62,8 @@ pub struct Context {
     pub rewrites: Saves,
     /// See [`Context::imports`].
     pub import_watch: ImportWatch,
+    /// The shards whose leaders have [lacked a majority](Context::lacks_majority) for seconds.
+    pub lost_majorities: ArcSwap<BTreeSet<GroupId>>,
     /// The keyspaces of the shards with a copy here; in single-node mode one, of shard 1, with
     /// its databases.
     pub keyspaces: Arc<ArcSwap<BTreeMap<GroupId, Arc<Keyspace>>>>,

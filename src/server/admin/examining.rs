@@ -2,29 +2,28 @@
 //! wants to know, so it costs nothing while nobody does.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use nix::sys::statvfs::statvfs;
 use slotcast_base::id::NodeId;
 use slotcast_cluster::standing::Inspector;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
-use slotcast_raft::wal::disk::is_shortage;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::VERSION;
 use slotcast_session::context::Context;
 use slotcast_topology::Node;
-use slotcast_topology::health::report::{Known, Report, Standing};
-use slotcast_topology::health::{Health, examine};
+use slotcast_topology::health::impact::Impact;
+use slotcast_topology::health::report::{Known, Report};
+use slotcast_topology::health::{Health, Summary, examine};
 use slotcast_topology::view::View;
-use tokio::sync::{Mutex, Semaphore, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::server::admin::health::readings::Readings;
 use crate::server::admin::refusals::{Refusals, evicts_nothing};
 use crate::server::admin::settings_report::SettingsReport;
 use crate::server::memory::policy::policy;
@@ -33,18 +32,19 @@ use crate::server::memory::policy::policy;
 const HEALTH_SERVICE: u8 = 4;
 /// For an answer. The bus knows within half a second that a node is silent.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// For a look at the disk, which may hang. There is one at a time: others wait for it as long.
-const DISK_PATIENCE: Duration = Duration::from_millis(500);
+/// The body of a call that asks for a [`Summary`]. Earlier releases ignore it and answer with their report, which is no summary.
+const SUMMARY: &[u8] = b"summary";
+/// For a summary, whose maker may have to wait for a silent node.
+const SUMMARY_PATIENCE: Duration = Duration::from_millis(1500);
+/// Scrapes share an examination for so long per node of the cluster, up to a limit.
+const SUMMARY_AGE_PER_NODE: Duration = Duration::from_millis(200);
+const MAX_SUMMARY_AGE: Duration = Duration::from_secs(5);
 /// After a handover a replica needs some heartbeats to show that it is up to date. A node waits so long before it says otherwise.
 const PROOF_PATIENCE: Duration = Duration::from_millis(300);
 /// Between two looks for that proof, and between two examinations, however many clients ask.
 const PACE: Duration = Duration::from_millis(20);
 /// What a log may need beside the largest snapshot, however small that is.
 const LOG_BYTES: u64 = 128 << 20;
-
-/// Of a node that has run out of descriptors.
-const NO_FILES: &str =
-    "can open no more files: it takes no new clients and writes no snapshots. Raise its limit (ulimit -n).";
 
 /// See the module's documentation.
 pub struct Examiner {
@@ -56,8 +56,7 @@ pub struct Examiner {
     refusals: Refusals,
     /// What this node has found of its settings.
     pub settings: Arc<SettingsReport>,
-    /// Held while a thread looks at the disk.
-    look: Arc<Semaphore>,
+    readings: Arc<Readings>,
     /// The last answer, and when its examination began. Held while the next is found out.
     last: Mutex<Option<(Instant, Health)>>,
 }
@@ -70,15 +69,31 @@ impl Examiner {
         disk: Option<watch::Receiver<Condition>>,
         inspector: Inspector,
         refusals: Refusals,
+        readings: Arc<Readings>,
     ) -> Arc<Self> {
-        let (look, last) = (Arc::new(Semaphore::new(1)), Mutex::default());
-        let examiner =
-            Arc::new(Self { context, bus, disk, inspector, refusals, settings: Arc::default(), look, last });
+        let last = Mutex::default();
+        let examiner = Arc::new(Self {
+            context,
+            bus,
+            disk,
+            inspector,
+            refusals,
+            settings: Arc::default(),
+            readings,
+            last,
+        });
         let asked = Arc::downgrade(&examiner);
-        let answer = move |_: NodeId, _: Bytes| {
+        let runtime = Handle::current();
+        let answer = move |_: NodeId, body: Bytes| {
+            let runtime = runtime.clone();
             let asked = asked.upgrade();
             let answered = async move {
                 let Some(examiner) = asked else { return Bytes::new() };
+                if body == SUMMARY {
+                    // Judging a large cluster takes a while, and the bus's tasks also carry the heartbeats.
+                    let summary = runtime.spawn(async move { examiner.own_summary().await });
+                    return serde_json::to_vec(&summary.await.ok()).unwrap_or_default().into();
+                }
                 let report = examiner.report().await;
                 // Names and numbers only: it cannot fail.
                 serde_json::to_vec(&report).unwrap_or_default().into()
@@ -112,18 +127,24 @@ impl Examiner {
         let limit = context.config.live().maxmemory;
         let refuses = limit > 0 && evicts_nothing(context);
         let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
-        let looked = timeout(DISK_PATIENCE, self.look()).await;
-        let is_silent = looked.is_err();
-        let (free, mut standing) = looked.ok().flatten().unzip();
-        standing.iter_mut().for_each(|standing| standing.troubles.extend(self.refusals.troubles(context)));
+        let mut found = self.readings.findings(context, Instant::now());
+        found.merge(self.refusals.findings(context));
+        let mut standing = self.inspector.standing();
+        standing.troubles.extend(found.troubles);
+        standing.remarks.extend(found.remarks);
         let (view, stale) = (context.view(), self.inspector.stale());
-        let free = free.flatten().filter(|_| condition.is_some());
+        let free = self.readings.files.load().free;
         let disk_trouble = match condition {
             Some(Condition::Full) => Some("it is full".to_owned()),
             Some(Condition::Failed(why)) => {
                 Some(format!("it has failed ({why}); see to it and start the node again"))
             }
-            _ => is_silent.then(|| "it does not answer".to_owned()),
+            _ => self
+                .readings
+                .writes
+                .load()
+                .hung_for()
+                .map(|time| format!("it has not answered for {} s", time.as_secs())),
         };
         Report {
             clock: context.clock.machine(),
@@ -136,7 +157,8 @@ impl Examiner {
             led: context.led().into_iter().filter(|(shard, _)| !stale.contains(shard)).collect(),
             refused_slots: view.as_ref().map(|view| self.refusals.slots(view)).unwrap_or_default(),
             unreached: view.map(|view| view.unreachable.clone()).unwrap_or_default(),
-            standing,
+            standing: Some(standing),
+            impacts: found.impacts,
             durability: context.config.matching(&["durability"]).pop().map(|(_, setting)| setting),
             maxmemory: limit,
             evicts: evicts(context) && !context.is_importing(),
@@ -146,27 +168,42 @@ impl Examiner {
         }
     }
 
-    /// What may have to wait for the disk: bytes free below `dir`, and how this node stands.
-    async fn look(&self) -> Option<(Option<u64>, Standing)> {
-        let turn = self.look.clone().acquire_owned().await.ok()?;
-        let (dir, inspector) = (self.context.config.startup.dir.clone(), self.inspector.clone());
-        let look = move || {
-            let (_turn, mut standing) = (turn, inspector.standing());
-            if File::open(&dir).is_err_and(|error| is_shortage(&error)) {
-                standing.troubles.push(NO_FILES.to_owned());
-            }
-            let room = statvfs(Path::new(&dir)).ok();
-            (room.map(|room| room.blocks_available().saturating_mul(room.fragment_size())), standing)
-        };
-        tokio::task::spawn_blocking(look).await.ok()
+    /// The verdict for a scrape. All nodes are scraped, so they share the examination of one, or each would ask all the others.
+    pub async fn summary(&self) -> Summary {
+        match self.shared_summary().await {
+            // A node that misses a leader may be cut off from it, so each node judges that for itself.
+            Some(summary) if !summary.impacts.contains(&Impact::NoRequests) => summary,
+            _ => self.own_summary().await,
+        }
+    }
+
+    /// The summary of the first node that answers, unless that is this one.
+    async fn shared_summary(&self) -> Option<Summary> {
+        let view = self.context.view()?;
+        let first = view.topology.nodes.iter().find(|(id, _)| !view.unreachable.contains(id));
+        let (id, node) = first.filter(|(id, _)| **id != view.me)?;
+        let peer = Peer { node: Some(*id), addr: node.bus };
+        let answer =
+            self.bus.call(peer, Lane::Control, HEALTH_SERVICE, SUMMARY.into(), SUMMARY_PATIENCE).await;
+        serde_json::from_slice(&answer.ok()?).ok()
+    }
+
+    async fn own_summary(&self) -> Summary {
+        let nodes = self.context.view().map_or(0, |view| view.topology.nodes.len());
+        self.health_within(MAX_SUMMARY_AGE.min(SUMMARY_AGE_PER_NODE * nodes as u32)).await.summary()
     }
 
     /// How the cluster is. Clients share an examination only if it began after they asked: one may have just stopped a node.
     pub async fn health(&self) -> Health {
+        self.health_within(Duration::ZERO).await
+    }
+
+    /// The result of an examination that began at most `age` ago.
+    async fn health_within(&self, age: Duration) -> Health {
         let asked = Instant::now();
         let mut last = self.last.lock().await;
         match &*last {
-            Some((began, health)) if *began > asked => return health.clone(),
+            Some((began, health)) if *began + age > asked => return health.clone(),
             Some((began, _)) => sleep_until(*began + PACE).await,
             None => {}
         }

@@ -4,6 +4,7 @@ pub mod all_nodes;
 pub(crate) mod backup;
 pub mod caches;
 pub(crate) mod examining;
+pub(crate) mod health;
 pub(crate) mod key_counts;
 pub(crate) mod merging;
 mod readiness;

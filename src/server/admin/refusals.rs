@@ -9,8 +9,10 @@ use slotcast_base::id::GroupId;
 use slotcast_session::context::Context;
 use slotcast_session::shared::outage::Outage;
 use slotcast_shard::Shard;
+use slotcast_topology::health::impact::Impact;
 use slotcast_topology::view::View;
 
+use crate::server::admin::health::findings::Findings;
 use crate::server::memory::policy::policy;
 use crate::server::script::long::LongScripts;
 
@@ -25,10 +27,8 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// In sentences that go on from the node's name.
-    pub fn troubles(&self, context: &Context) -> impl Iterator<Item = String> {
-        let live = context.config.live();
-        let overdue_since = context.clock.now().saturating_sub(live.busy_reply_threshold.as_millis() as u64);
+    /// Whom the node turns away now, and why.
+    pub fn findings(&self, context: &Context) -> Findings {
         // Health says of a node without a cluster what it waits for.
         let is_member = context.view().is_some_and(|view| !view.topology.shards.is_empty());
         let found = [
@@ -45,17 +45,11 @@ impl Refusals {
                 context.view().is_some_and(|view| self.lacks_slots(&view)),
                 "leads a shard that has missed a slot migration, so followers cannot read it. That is mended once all nodes are upgraded.",
             ),
-            (context.is_paused(), "holds requests back for a CLIENT PAUSE. CLIENT UNPAUSE ends that."),
-            (
-                self.scripts.busy(overdue_since, |_| true).is_some(),
-                "answers BUSY for the keys of a long script. SCRIPT KILL or FUNCTION KILL ends it.",
-            ),
-            (
-                context.clients.len() >= live.maxclients,
-                "refuses new clients at maxclients. Raise it, or look for a leak with CLIENT LIST.",
-            ),
         ];
-        found.into_iter().filter(|(holds, _)| *holds).map(|(_, sentence)| sentence.to_owned())
+        let troubles = found.into_iter().filter(|(holds, _)| *holds).map(|(_, sentence)| sentence.to_owned());
+        let mut findings = Findings { troubles: troubles.collect(), ..Findings::default() };
+        check_held_requests(context, &self.scripts, &mut findings);
+        findings
     }
 
     fn lacks_slots(&self, view: &View) -> bool {
@@ -75,6 +69,23 @@ impl Refusals {
         };
         let led = shards.values().filter(|shard| view.serves(shard.id) && shard.ownership.is_partial());
         led.map(refused).filter(|(_, count)| *count > 0).collect()
+    }
+}
+
+/// Checks for a CLIENT PAUSE, and for scripts that hold keys for too long.
+pub fn check_held_requests(context: &Context, scripts: &LongScripts, found: &mut Findings) {
+    let now = context.clock.now();
+    if context.is_paused() {
+        let impact =
+            if context.clients.pause.holds(false, now) { Impact::NoRequests } else { Impact::NoWrites };
+        found.trouble(impact, "holds requests back for a CLIENT PAUSE. CLIENT UNPAUSE ends that.");
+    }
+    let overdue_since = now.saturating_sub(context.config.live().busy_reply_threshold.as_millis() as u64);
+    if scripts.busy(overdue_since, |_| true).is_some() {
+        found.trouble(
+            Impact::NoRequests,
+            "answers BUSY for the keys of a long script. SCRIPT KILL or FUNCTION KILL ends it.",
+        );
     }
 }
 

@@ -31,6 +31,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::server::Server;
+use crate::server::admin::health::verdict;
 use crate::server::admin::readiness;
 use crate::server::console::history::Span;
 use crate::server::console::viewer::{Viewer, may_send};
@@ -115,7 +116,7 @@ async fn respond(server: &Server, from: SocketAddr, request: &Request<()>) -> Re
                 None => refusal(StatusCode::BAD_REQUEST, "The query describes no chart.\n"),
             },
             (Some(_), None) => {
-                let mut response = Response::new(page(context));
+                let mut response = Response::new(page(context, &verdict::figures(server).await));
                 response.headers_mut().insert(CONTENT_TYPE, FORMAT);
                 response
             }

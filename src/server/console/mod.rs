@@ -6,7 +6,6 @@
 
 pub mod chart;
 pub mod files;
-mod health;
 pub mod history;
 mod keys;
 mod report;

@@ -13,7 +13,7 @@ use slotcast_wire::slot::SLOTS;
 
 use crate::server::Server;
 use crate::server::admin::caches::Listing;
-use crate::server::console::health::of_single_node;
+use crate::server::admin::health::verdict;
 use crate::server::console::history::Span;
 use crate::server::console::report::Heat;
 use crate::server::console::viewer::{Viewer, may_send, text};
@@ -25,14 +25,13 @@ const MAX_CACHES: usize = 50;
 /// Asks all nodes. A part is `null` if the viewer may not send the command that tells the same.
 pub async fn gather(server: &Server, viewer: &Viewer<'_>, span: Span) -> Value {
     let context = &*server.context;
-    let health = OptionFuture::from(server.examiner.as_ref().map(|examiner| examiner.health()));
     let renames = &context.config.startup.renames;
     let offers =
         |words: &[&str]| renames.meaning(words[0].as_bytes()).is_none() && may_send(viewer.user, words);
     let caches = offers(&["invalidations", "caches"]).then(|| server.census.take());
     let (reports, health, caches) =
-        join3(server.console.look(span), health, OptionFuture::from(caches)).await;
-    let (health, view) = (health.unwrap_or_else(|| of_single_node(context)), context.view());
+        join3(server.console.look(span), verdict::health(server), OptionFuture::from(caches)).await;
+    let view = context.view();
     let view = view.as_deref();
     let slow_log = offers(&["slowlog", "get"]).then(|| {
         keys::slow_log(reports.iter().map(|(id, report)| (address(context, view, *id), report)), viewer)

@@ -8,13 +8,13 @@ use slotcast_session::state::reading::Reading;
 use slotcast_session::users::wish::Wish;
 use slotcast_session::verdict::Verdict;
 use slotcast_topology::accounts::AccountsChange;
-use slotcast_topology::health::Health;
 use slotcast_tracking::rings::{Listening, Wake};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::server::admin::health::verdict::health;
 use crate::server::connection::Connection;
 use crate::server::connection::socket::ABANDONED_CHECK;
 use crate::server::dispatch::piece::first_request;
@@ -62,10 +62,7 @@ impl Connection {
 
     /// CLUSTER HEALTH: a word for tools, then sentences for people.
     async fn tell_health(&mut self) {
-        let health = match &self.server.examiner {
-            Some(examiner) => examiner.health().await,
-            None => Health::default(),
-        };
+        let health = health(&self.server).await;
         let mut reply = Reply::new(&mut self.output, self.session.proto);
         reply.array(1 + health.sentences.len());
         reply.bulk(health.state.word().as_bytes());

@@ -21,6 +21,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::tls::failures::Failures;
 use crate::tls::nodes::AnyNode;
+use crate::tls::validity::Validity;
 use crate::tls::{ClientAuth, Settings, ciphers};
 
 /// A longer file is no certificate.
@@ -44,6 +45,7 @@ pub struct Configs {
     pub clients: Arc<ServerConfig>,
     /// For the other nodes.
     pub nodes: Option<NodeConfigs>,
+    validity: Option<Validity>,
 }
 
 /// Both ends of a connection between nodes.
@@ -82,6 +84,11 @@ impl Certificates {
     /// What a connection that begins now is made with.
     pub fn now(&self) -> Arc<Configs> {
         self.configs.load_full()
+    }
+
+    /// The dates of the certificate in use, if they can be read.
+    pub fn validity(&self) -> Option<Validity> {
+        self.configs.load().validity
     }
 
     /// Takes other files, or others' word; or changes nothing and says why.
@@ -169,6 +176,8 @@ fn configs(settings: &Settings, files: &Files, between_nodes: bool) -> Result<Co
     let chain: Vec<CertificateDer<'static>> = certificates(&files.certificate)
         .filter(|chain| !chain.is_empty())
         .ok_or_else(|| format!("tls-cert-file {}: it holds no certificate in PEM", settings.cert_file))?;
+    let trusted: Vec<_> = files.authorities.iter().filter_map(|file| certificates(file)).flatten().collect();
+    let validity = Validity::of_chain(&chain, &trusted);
     let key = || {
         PrivateKeyDer::from_pem_slice(&files.key).map_err(|_| {
             format!("tls-key-file {}: it holds no private key in PEM without a passphrase", settings.key_file)
@@ -190,7 +199,7 @@ fn configs(settings: &Settings, files: &Files, between_nodes: bool) -> Result<Co
         Ok(Arc::new(config))
     };
     if settings.auth_clients == ClientAuth::No && !between_nodes {
-        return Ok(Configs { clients: accepting(None)?, nodes: None });
+        return Ok(Configs { clients: accepting(None)?, nodes: None, validity });
     }
     let authorities = Arc::new(authorities(files)?);
     let clients = match settings.auth_clients {
@@ -199,7 +208,7 @@ fn configs(settings: &Settings, files: &Files, between_nodes: bool) -> Result<Co
     };
     let clients = accepting(clients)?;
     if !between_nodes {
-        return Ok(Configs { clients, nodes: None });
+        return Ok(Configs { clients, nodes: None, validity });
     }
     let (client, server) =
         (verifier(&authorities, &provider, false)?, AnyNode { authorities, provider: provider.clone() });
@@ -214,7 +223,7 @@ fn configs(settings: &Settings, files: &Files, between_nodes: bool) -> Result<Co
         .with_client_auth_cert(chain.clone(), key()?)
         .map_err(unfit)?;
     let nodes = NodeConfigs { accept: accepting(Some(client))?, connect: Arc::new(connect) };
-    Ok(Configs { clients, nodes: Some(nodes) })
+    Ok(Configs { clients, nodes: Some(nodes), validity })
 }
 
 /// ring: it builds everywhere without further tools. Key exchange that quantum computers can't break is what it lacks; a

@@ -10,6 +10,7 @@ mod ciphers;
 mod failures;
 mod nodes;
 pub mod stream;
+pub mod validity;
 
 /// Which files, and whether clients need certificates too. A field a directive, named alike.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -164,7 +164,7 @@ fn info(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let status = status::Status::of(&*view(context)?);
+    let status = status::Status::of(context, &*view(context)?);
     reply.verbatim("txt", status.text(&context.metrics).as_bytes());
     Ok(Verdict::Replied)
 }

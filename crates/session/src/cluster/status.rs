@@ -4,12 +4,14 @@ use slotcast_base::metrics::Metrics;
 use slotcast_topology::view::View;
 use slotcast_wire::slot::SLOTS;
 
+use crate::context::Context;
+
 /// The figures of CLUSTER INFO.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Status {
     /// Slots that belong to a shard.
     pub assigned: usize,
-    /// Of these, slots whose shard has a leader that answers, and a copy here if there should be one.
+    /// Of these, slots whose shard has a leader that answers and has a majority, and a copy here if there should be one.
     pub served: usize,
     /// Nodes, this one included.
     pub nodes: usize,
@@ -27,9 +29,9 @@ pub struct Status {
 
 impl Status {
     /// Reads them off the view.
-    pub fn of(view: &View) -> Self {
+    pub fn of(context: &Context, view: &View) -> Self {
         let ranges = view.topology.slots.ranges();
-        let served = |shard| view.leader(shard).is_some() && view.has_copy(shard);
+        let served = |shard| !context.is_leaderless(view, shard) && view.has_copy(shard);
         let served = ranges.iter().filter(|range| served(range.shard));
         let masters = crate::cluster::masters::masters(view);
         Self {

@@ -16,7 +16,9 @@ use slotcast_base::metrics::calls::Sums;
 use slotcast_command::spec::Flags;
 use slotcast_topology::PortKind;
 use slotcast_topology::copies::Led;
+use slotcast_topology::health::impact::Impact;
 use slotcast_topology::health::import::{Phase, Progress};
+use slotcast_topology::health::{State, Summary};
 use slotcast_topology::view::View;
 use tokio::time::Instant;
 
@@ -33,8 +35,33 @@ const LONGEST: u32 = 32;
 /// What commands do, by their rows.
 const CLASSES: [&str; 3] = ["read", "write", "other"];
 
+/// What the health check gives the page.
+pub struct HealthFigures {
+    /// The verdict on the whole cluster, or on a single node.
+    pub summary: Summary,
+    /// `None`: this node keeps no log on disk.
+    pub disk: Option<DiskSpeed>,
+    /// Below `dir`, if this node keeps keys there.
+    pub free_bytes: Option<u64>,
+    /// Since the Unix epoch, if this node speaks TLS.
+    pub certificate_expiry: Option<Duration>,
+}
+
+/// How the disk keeps up with a write-ahead log, or with a single node's append-only log.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DiskSpeed {
+    /// The recent time of a sync, if that is measured.
+    pub sync: Option<Duration>,
+    /// The age of the oldest write or sync that the disk has yet to finish.
+    pub lag: Duration,
+    /// The age of the oldest write that is not synced.
+    pub unsynced: Duration,
+    /// What waits in memory to be written.
+    pub queued_bytes: u64,
+}
+
 /// The page, as it is now.
-pub fn page(context: &Context) -> String {
+pub fn page(context: &Context, figures: &HealthFigures) -> String {
     let facts = Facts::gather(context, 0, PortKind::default()).with_connections(context, None);
     let durations = durations(context);
     let log = context.rings.sizes().iter().sum::<usize>() as f64;
@@ -43,6 +70,7 @@ pub fn page(context: &Context) -> String {
     families.extend(keys(&facts, log));
     families.extend(import(facts.import.as_ref()));
     families.extend(cluster(context));
+    families.extend(health(figures));
     let mut registry = Registry::with_prefix("slotcast");
     registry.register_collector(Box::new(Page { families, durations }));
     let mut text = String::new();
@@ -149,6 +177,26 @@ fn import(import: Option<&Progress>) -> Vec<Family> {
     ]
 }
 
+#[rustfmt::skip]
+fn health(figures: &HealthFigures) -> Vec<Family> {
+    let HealthFigures { summary, disk, free_bytes, certificate_expiry } = figures;
+    let state = |state: State| (vec![("state", state.word().to_owned())], f64::from(summary.state == state));
+    let impact = |(impact, label): (Impact, &str)| (vec![("of", label.to_owned())], f64::from(summary.impacts.contains(&impact)));
+    let seconds = |time: Option<Duration>| Vec::from_iter(time.map(|time| (Vec::new(), time.as_secs_f64())));
+    let bytes = |bytes: Option<u64>| Vec::from_iter(bytes.map(|bytes| (Vec::new(), bytes as f64)));
+    vec![
+        gauges("health", "1 for the state that CLUSTER HEALTH and the console show.", [State::Good, State::Degraded, State::Down].map(state).into()),
+        gauges("outage", "1 for what clients do not get somewhere in the cluster.", Impact::OUTAGES.map(impact).into()),
+        gauges("warning", "1 for what needs attention on some node, before it causes an outage.", Impact::WARNINGS.map(impact).into()),
+        gauges("disk_sync_seconds", "The recent time of a sync of the write-ahead log.", seconds(disk.and_then(|disk| disk.sync))),
+        gauges("disk_lag_seconds", "Age of the oldest write or sync that the disk has yet to finish.", seconds(disk.map(|disk| disk.lag))),
+        gauges("disk_unsynced_seconds", "Age of the oldest write that is not synced.", seconds(disk.map(|disk| disk.unsynced))),
+        gauges("disk_queued_bytes", "What waits in memory to be written to the log.", bytes(disk.map(|disk| disk.queued_bytes))),
+        gauges("disk_free_bytes", "Room below dir.", bytes(*free_bytes)),
+        gauges("certificate_expiry_timestamp_seconds", "When the TLS certificate in use, or a CA above it, expires.", seconds(*certificate_expiry)),
+    ]
+}
+
 /// What only a cluster has; the names alone on a single node.
 #[rustfmt::skip]
 fn cluster(context: &Context) -> Vec<Family> {
@@ -175,8 +223,8 @@ fn cluster(context: &Context) -> Vec<Family> {
         gauges("silent_nodes", "Nodes that do not answer this one.", count(&|view| view.unreachable.len())),
         gauges("shards", "Shards of the cluster.", count(&|view| view.topology.shards.len())),
         gauges("led_shards", "Shards that this node leads.", count(&|_| led.len())),
-        gauges("leaderless_shards", "Shards that nobody leads, as far as this node knows.",
-            count(&|view| view.topology.shards.keys().filter(|shard| view.leader(**shard).is_none()).count())),
+        gauges("leaderless_shards", "Shards that nobody leads with a majority, as far as this node knows.",
+            count(&|view| view.topology.shards.keys().filter(|shard| context.is_leaderless(view, **shard)).count())),
         counters("leaderless_seconds", "How long shards were without a leader, added up.",
             view.iter().map(|_| (Vec::new(), leaderless)).collect()),
         gauges("under_replicated_shards", "Shards led here that lack a copy which answers and votes.",

@@ -5,6 +5,7 @@ pub mod clients;
 pub(crate) mod copies;
 pub mod holdings;
 pub mod imports;
+mod majorities;
 pub mod near_cache;
 pub mod outage;
 mod pause;

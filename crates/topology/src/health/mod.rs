@@ -1,20 +1,24 @@
 //! What is wrong with a cluster, in sentences that say what to do. Pure: what one node sees and what all nodes say of
 //! themselves in, sentences out.
 
+pub mod impact;
 pub mod import;
 pub mod placement;
 pub mod report;
 pub mod settings;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::version::FIRST;
 use slotcast_wire::slot::SLOTS;
 
 use crate::Shard;
 use crate::copies::CopyState;
+use crate::health::impact::{Impact, Impacts};
 use crate::health::report::{Known, Report, Standing, import_of};
 use crate::view::View;
 
@@ -31,14 +35,14 @@ const NEARLY_FULL_PERCENT: u64 = 95;
 const RECOVER: &str = "CLUSTER RECOVER FORCE goes on with what is left, and says what may be missing";
 
 /// How a cluster is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum State {
     /// Clients are served now, and any one node may die, unless the cluster was given too few for that.
     #[default]
     Good,
     /// All slots are served; something is to be done.
     Degraded,
-    /// Some slots are not served.
+    /// Some slots are not served, or their writes cannot be stored.
     Down,
 }
 
@@ -62,6 +66,29 @@ pub struct Health {
     pub sentences: Vec<String>,
     /// The import that is open or broken.
     pub import: Option<import::Progress>,
+    /// What the sentences mean for clients.
+    pub impacts: Impacts,
+}
+
+/// [`Health`] without its sentences: what the metrics export. Nodes of other releases read it too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The worst of what was found.
+    pub state: State,
+    /// The outages and the warnings.
+    pub impacts: Impacts,
+}
+
+impl Health {
+    /// Leaves the sentences out.
+    pub fn summary(&self) -> Summary {
+        Summary { state: self.state, impacts: self.impacts.clone() }
+    }
+}
+
+/// Whether a node that evicts nothing should warn of its `maxmemory`.
+pub fn is_nearly_full(used: u64, limit: u64) -> bool {
+    used.saturating_mul(100) >= limit.saturating_mul(NEARLY_FULL_PERCENT)
 }
 
 /// What is found of a cluster as one node sees it; `nodes`: all that it knows, itself among them.
@@ -93,9 +120,17 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     let reported = case.reports().filter_map(|(id, report)| Some((case.name(id), report.settings.as_ref()?)));
     let moves = moves.chain(case.durabilities()).chain(settings::drift(&Vec::from_iter(reported)));
     found.extend(moves.map(|sentence| (State::Good, sentence)));
+    let mut impacts = case.reported_impacts();
+    if found.iter().any(|(state, _)| *state == State::Down) {
+        impacts.insert(Impact::NoRequests);
+    }
+    if let Some(sentence) = case.unwritable() {
+        found.push((State::Down, sentence));
+        impacts.insert(Impact::NoWrites);
+    }
     found.sort_by_key(|(state, _)| std::cmp::Reverse(*state));
     let state = found.first().map(|(state, _)| *state).unwrap_or_default();
-    Health { state, sentences: found.into_iter().map(|(_, sentence)| sentence).collect(), import }
+    Health { state, sentences: found.into_iter().map(|(_, sentence)| sentence).collect(), import, impacts }
 }
 
 struct Case<'a> {
@@ -414,7 +449,7 @@ impl Case<'_> {
             ));
         }
         if let Some((used, limit)) = report.memory
-            && used.saturating_mul(100) >= limit.saturating_mul(NEARLY_FULL_PERCENT)
+            && is_nearly_full(used, limit)
         {
             let instead = if report.imports.is_empty() { ", or choose a maxmemory-policy" } else { "" };
             found.push(format!(
@@ -656,6 +691,32 @@ mod tests {
         let refusing = Report { refused_slots: [(GroupId(2), 500)].into(), ..leading(&[2]) };
         assert_says(&with(Known::Says(refusing, 0)), State::Down, &["Shard 2 refuses 500 of its slots"]);
         assert_says(&with(Known::Reticent), State::Degraded, &["h:7002 does not say how it is"]);
+    }
+
+    #[test]
+    fn one_bad_disk_is_a_warning_and_a_majority_of_them_an_outage_of_writes() {
+        let full =
+            |shard| Known::Says(Report { disk_trouble: Some("it is full".into()), ..leading(&[shard]) }, 0);
+        let mut nodes = well();
+        nodes.insert(id(2), full(2));
+        let warning = Summary { state: State::Degraded, impacts: [Impact::Disk].into() };
+        assert_eq!(examine(&view(&[], 3), &nodes).summary(), warning);
+        nodes.insert(id(3), full(3));
+        let outage = Summary { state: State::Down, impacts: [Impact::Disk, Impact::NoWrites].into() };
+        assert_eq!(examine(&view(&[], 3), &nodes).summary(), outage);
+    }
+
+    #[test]
+    fn what_a_leader_refuses_is_an_outage() {
+        let impacts = |report| {
+            let mut nodes = well();
+            nodes.insert(id(2), Known::Says(report, 0));
+            examine(&view(&[], 3), &nodes).impacts
+        };
+        assert!(impacts(Report { refuses_growth: true, ..leading(&[2]) }).contains(&Impact::NoWrites));
+        assert!(!impacts(Report { refuses_growth: true, ..leading(&[]) }).contains(&Impact::NoWrites));
+        let refused_slots = [(GroupId(2), 1)].into();
+        assert!(impacts(Report { refused_slots, ..leading(&[2]) }).contains(&Impact::NoRequests));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 
 use crate::copies::Led;
+use crate::health::impact::Impacts;
 use crate::health::import::{Imports, Progress};
 use crate::health::settings::Settings;
 
@@ -47,6 +48,8 @@ pub struct Report {
     /// Since version 6: the imports into its replicas.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub imports: Imports,
+    /// What the troubles and remarks of its standing mean for clients.
+    pub impacts: Impacts,
 }
 
 /// A node's part in its cluster.

@@ -1,0 +1,6 @@
+//! The checks that health cannot make when it is asked, because they read files or watch something over time.
+
+mod backlog;
+pub mod files;
+pub mod progress;
+mod restart;

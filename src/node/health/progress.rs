@@ -1,0 +1,112 @@
+//! Watches how long writes wait, how fast the disk is, and for how long leaders have lacked a majority.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_config::setting::Fsync;
+use slotcast_keyspace::journal::queue::{Journal, Stage};
+use slotcast_session::context::Context;
+use slotcast_session::info::exposition::DiskSpeed;
+use tokio::time::{Instant, sleep};
+
+use crate::node::health::backlog::Backlog;
+use crate::server::admin::health::readings::WriteReading;
+use crate::server::{SINGLE, Server};
+
+/// Between two samples.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// No failover keeps a write waiting, or a leader without a majority, for so long.
+const OVERDUE: Duration = Duration::from_secs(3);
+/// A disk that takes so long for a write or a sync is slow. Healthy ones take some hundred milliseconds now and then.
+const SLOW: Duration = Duration::from_millis(750);
+/// Health names a disk that has been slow for so long without a break.
+const SLOW_FOR: Duration = Duration::from_secs(3);
+/// With `appendfsync everysec`, a write waits so long for its sync to begin.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The state between two samples.
+#[derive(Default)]
+struct Watch {
+    /// Of the shards that are led here.
+    unapplied: BTreeMap<GroupId, Backlog>,
+    /// Of a single node's journal.
+    unwritten: Backlog,
+    unsynced: Backlog,
+    slow_since: Option<Instant>,
+    without_majority_since: BTreeMap<GroupId, Instant>,
+}
+
+/// Samples for ever.
+pub async fn watch(server: Arc<Server>) {
+    let context = &*server.context;
+    let mut watch = Watch::default();
+    loop {
+        let now = Instant::now();
+        let mut reading = match context.journal() {
+            Some(journal) => watch.journal(&journal, context.config.live().appendfsync, now),
+            None => WriteReading { disk: None, overdue: watch.overdue_shards(context, now), slowness: None },
+        };
+        reading.slowness = watch.slowness(reading.disk.unwrap_or_default(), now);
+        server.readings.writes.store(Arc::new(reading));
+        context.lost_majorities.store(Arc::new(watch.lost_majorities(context, now)));
+        sleep(INTERVAL).await;
+    }
+}
+
+impl Watch {
+    fn journal(&mut self, journal: &Journal, fsync: Fsync, now: Instant) -> WriteReading {
+        let end = journal.appended();
+        let has_reached = |stage| move |position| journal.is_ready((stage, position), true);
+        let unwritten = self.unwritten.age(end, has_reached(Stage::Written), now);
+        let unsynced = self.unsynced.age(end, has_reached(Stage::Synced), now);
+        let lag = match fsync {
+            Fsync::Always => unsynced,
+            Fsync::EverySecond => unwritten.max(unsynced.saturating_sub(SYNC_INTERVAL)),
+            Fsync::Never => unwritten,
+        };
+        let reply_wait = if fsync == Fsync::Always { unsynced } else { unwritten };
+        WriteReading {
+            disk: Some(DiskSpeed { sync: None, lag, unsynced, queued_bytes: journal.sizes().buffered }),
+            overdue: Vec::from_iter((reply_wait >= OVERDUE).then_some(SINGLE)),
+            slowness: None,
+        }
+    }
+
+    fn overdue_shards(&mut self, context: &Context, now: Instant) -> Vec<GroupId> {
+        let mut before = std::mem::take(&mut self.unapplied);
+        let mut overdue = Vec::new();
+        // A deposed leader that is cut off keeps its last entries unapplied, while its successor serves.
+        for (shard, group) in context.groups.load().iter().filter(|(_, group)| group.lease().is_valid(now)) {
+            let state = group.state();
+            let state = state.borrow();
+            let mut backlog = before.remove(shard).unwrap_or_default();
+            if backlog.age(state.last_log, |index| index <= state.last_applied, now) >= OVERDUE {
+                overdue.push(*shard);
+            }
+            self.unapplied.insert(*shard, backlog);
+        }
+        overdue
+    }
+
+    fn slowness(&mut self, disk: DiskSpeed, now: Instant) -> Option<Duration> {
+        let time = disk.lag.max(disk.sync.unwrap_or_default());
+        self.slow_since = (time >= SLOW).then(|| self.slow_since.unwrap_or(now));
+        (now - self.slow_since? >= SLOW_FOR).then_some(time)
+    }
+
+    fn lost_majorities(&mut self, context: &Context, now: Instant) -> BTreeSet<GroupId> {
+        let mut lost = BTreeSet::new();
+        let Some(view) = context.view() else { return lost };
+        let before = std::mem::take(&mut self.without_majority_since);
+        for shard in view.topology.shards.keys().filter(|shard| context.lacks_majority(&view, **shard, now)) {
+            let since = before.get(shard).copied().unwrap_or(now);
+            self.without_majority_since.insert(*shard, since);
+            if now - since >= OVERDUE {
+                lost.insert(*shard);
+            }
+        }
+        lost
+    }
+}
