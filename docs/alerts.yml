@@ -1,26 +1,43 @@
 # Prometheus rules for slotcast: what is worth waking somebody, and what can wait until morning. docs/monitoring.md says what to
-# do about each; CLUSTER HEALTH names the nodes.
+# do about each; CLUSTER HEALTH names the nodes. The rules are for one cluster, scraped at least every 15 s.
 groups:
   - name: slotcast
+    interval: 15s
     rules:
+      # A node that is cut off sees an outage although the others serve, so all nodes have to agree.
       - alert: SlotcastNotServed
-        expr: min(slotcast_leaderless_shards and slotcast_shards > 0) > 0 or absent(slotcast_uptime_seconds)
+        expr: >-
+          min(slotcast_outage{of="requests"}) > 0
+          or min(slotcast_leaderless_shards and slotcast_shards > 0) > 0
+          or absent(slotcast_uptime_seconds)
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: Shards have no leader, or no node answers at all; their keys are neither read nor written.
+          summary: Some keys are neither read nor written, or no node answers at all.
       - alert: SlotcastWritesRefused
-        expr: sum(rate(slotcast_errors_total{code="OOM"}[5m])) > 0
-        for: 2m
+        expr: max(slotcast_outage{of="writes"}) > 0 or sum(rate(slotcast_errors_total{code="OOM"}[5m])) > 0
+        for: 30s
         labels: { severity: page }
         annotations:
-          summary: Writes are refused, since maxmemory is reached and nothing is evicted.
+          summary: Writes are refused or wait, because of the disks, maxmemory or a CLIENT PAUSE.
       - alert: SlotcastClientsRefused
-        expr: sum(rate(slotcast_connections_rejected_total[5m])) > 0
-        for: 2m
+        expr: max(slotcast_outage{of="connections"}) > 0 or sum(rate(slotcast_connections_rejected_total[5m])) > 0
+        for: 30s
         labels: { severity: page }
         annotations:
-          summary: Clients are refused at maxclients.
+          summary: A node takes no new clients, because of maxclients, its open files, its certificate or its Unix socket.
+      - alert: SlotcastWarning
+        expr: max by (of) (slotcast_warning) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "A node needs attention before it causes an outage: {{ $labels.of }}."
+      - alert: SlotcastDegraded
+        expr: min(slotcast_health{state="good"}) == 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: Health has not been good for half an hour.
       - alert: SlotcastCopyMissing
         expr: sum(slotcast_under_replicated_shards) > 0 or max(slotcast_silent_nodes) > 0
         for: 10m

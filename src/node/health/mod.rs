@@ -4,3 +4,4 @@ mod backlog;
 pub mod files;
 pub mod progress;
 mod restart;
+mod slowness;

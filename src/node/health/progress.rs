@@ -12,6 +12,7 @@ use slotcast_session::info::exposition::DiskSpeed;
 use tokio::time::{Instant, sleep};
 
 use crate::node::health::backlog::Backlog;
+use crate::node::health::slowness::Slowness;
 use crate::server::admin::health::readings::WriteReading;
 use crate::server::{SINGLE, Server};
 
@@ -19,10 +20,6 @@ use crate::server::{SINGLE, Server};
 const INTERVAL: Duration = Duration::from_millis(250);
 /// No failover keeps a write waiting, or a leader without a majority, for so long.
 const OVERDUE: Duration = Duration::from_secs(3);
-/// A disk that takes so long for a write or a sync is slow. Healthy ones take some hundred milliseconds now and then.
-const SLOW: Duration = Duration::from_millis(750);
-/// Health names a disk that has been slow for so long without a break.
-const SLOW_FOR: Duration = Duration::from_secs(3);
 /// With `appendfsync everysec`, a write waits so long for its sync to begin.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,7 +31,7 @@ struct Watch {
     /// Of a single node's journal.
     unwritten: Backlog,
     unsynced: Backlog,
-    slow_since: Option<Instant>,
+    slowness: Slowness,
     without_majority_since: BTreeMap<GroupId, Instant>,
 }
 
@@ -48,7 +45,7 @@ pub async fn watch(server: Arc<Server>) {
             Some(journal) => watch.journal(&journal, context.config.live().appendfsync, now),
             None => WriteReading { disk: None, overdue: watch.overdue_shards(context, now), slowness: None },
         };
-        reading.slowness = watch.slowness(reading.disk.unwrap_or_default(), now);
+        reading.slowness = watch.slowness.judge(reading.disk.unwrap_or_default(), now);
         server.readings.writes.store(Arc::new(reading));
         context.lost_majorities.store(Arc::new(watch.lost_majorities(context, now)));
         sleep(INTERVAL).await;
@@ -88,12 +85,6 @@ impl Watch {
             self.unapplied.insert(*shard, backlog);
         }
         overdue
-    }
-
-    fn slowness(&mut self, disk: DiskSpeed, now: Instant) -> Option<Duration> {
-        let time = disk.lag.max(disk.sync.unwrap_or_default());
-        self.slow_since = (time >= SLOW).then(|| self.slow_since.unwrap_or(now));
-        (now - self.slow_since? >= SLOW_FOR).then_some(time)
     }
 
     fn lost_majorities(&mut self, context: &Context, now: Instant) -> BTreeSet<GroupId> {
