@@ -11,6 +11,7 @@ use openraft::errors::{
     ChangeMembershipError, ClientWriteError, ForwardToLeader, InitializeError, LinearizableReadError,
     RaftError,
 };
+use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::log_clock::LogClock;
@@ -41,7 +42,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Group(pub(crate) Arc<Inside>);
 
-type Change = Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
+type Change = Result<ClientWriteResponse<TypeConfig>, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;
 
 impl Group {
     /// Which group.
@@ -66,13 +67,14 @@ impl Group {
     /// Forms the group out of `members` (this one among them), all new. To be called on one member, once in the
     /// group's life; on a second call: `Refused`.
     pub async fn initialize(&self, members: BTreeMap<MemberId, Member>) -> Result<(), GroupError> {
-        self.0.call(|raft| async move { raft.initialize(members).await }).await.map_err(|error| match error {
+        self.0.raft.initialize(members).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => {
                 GroupError::Refused("the group exists already".into())
             }
             RaftError::APIError(InitializeError::NotInMembers(_)) => {
                 GroupError::Refused("this member is not among the first ones".into())
             }
+            RaftError::APIError(error) => GroupError::Refused(error.to_string()),
             RaftError::Fatal(error) => GroupError::Stopped(error.to_string()),
         })
     }
@@ -233,10 +235,8 @@ impl Group {
         let begun = Instant::now();
         let confirmed = async {
             loop {
-                self.0
-                    .call(|raft| async move { raft.ensure_linearizable(ReadPolicy::ReadIndex).await })
-                    .await?;
-                // openraft may have counted a late answer to an earlier question (see `lease::Answered`).
+                self.0.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
+                // openraft knows nothing of a suspended machine, and the log's clock has to hear the answers.
                 let metrics = self.0.raft.metrics();
                 let backing = self.0.backing(&metrics.borrow_watched(), Instant::now());
                 if backing.is_some_and(|backing| backing.since >= begun) {
@@ -266,7 +266,7 @@ impl Group {
 
     /// Adds a member that receives the log and doesn't vote; returns when the addition is committed.
     pub async fn add_learner(&self, id: MemberId, member: Member) -> Result<(), GroupError> {
-        changed(self.0.call(|raft| async move { raft.add_learner(id, member, false).await.map(drop) })).await
+        changed(self.0.raft.add_learner(id, member, false)).await
     }
 
     /// Makes exactly these members (voters or learners now) the voters; voters left out leave the group. Members
@@ -274,15 +274,13 @@ impl Group {
     pub async fn change_voters(&self, voters: BTreeSet<MemberId>) -> Result<(), GroupError> {
         self.check_caught_up(&voters)?;
         let change = ChangeMembers::ReplaceAllVoters(voters);
-        changed(self.0.call(|raft| async move { raft.change_membership(change, false).await.map(drop) }))
-            .await
+        changed(self.0.raft.change_membership(change, false)).await
     }
 
     /// Removes a learner.
     pub async fn remove_learner(&self, id: MemberId) -> Result<(), GroupError> {
         let change = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
-        changed(self.0.call(|raft| async move { raft.change_membership(change, false).await.map(drop) }))
-            .await
+        changed(self.0.raft.change_membership(change, false)).await
     }
 
     fn check_caught_up(&self, voters: &BTreeSet<MemberId>) -> Result<(), GroupError> {
@@ -342,7 +340,7 @@ impl Group {
         let heir = heirs.iter().find(|heir| has_all(&metrics.borrow_watched(), heir));
         let to = heir.or(heirs.first()).copied().unwrap_or_default();
         *transfer.told = Some(term);
-        let asked = self.0.call(|raft| async move { raft.trigger().transfer_leader(to).await }).await;
+        let asked = self.0.raft.trigger().transfer_leader(to).await;
         asked.map_err(|error| GroupError::Stopped(error.to_string()))?;
         let me = self.member();
         let elsewhere =
@@ -455,7 +453,7 @@ async fn changed(change: impl Future<Output = Change>) -> Result<(), GroupError>
             "the change was not committed within {CHANGE_TIMEOUT:?}"
         )));
     };
-    change.map_err(|error| match error {
+    change.map(drop).map_err(|error| match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(leader)) => not_leader(leader),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
             ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {

@@ -393,8 +393,9 @@ fn config(options: &GroupOptions) -> Config {
         heartbeat_min_interval: Some(if suppress { quiet } else { 0 }),
         election_timeout_min: election_min,
         election_timeout_max: election_max.as_millis() as u64,
-        // The driver does what openraft's ticks would.
+        // The driver does what openraft's timers would.
         enable_tick: false,
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // A member that comes back is never a leader without an election: it may lack what it wrote last.
         enable_leader_restore: Some(false),

@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 use slotcast_base::id::{GroupId, MemberId};
 use slotcast_base::log_clock::LogTime;
 
@@ -113,11 +111,24 @@ impl Message {
     }
 }
 
+/// What has become of an append.
+#[derive(Clone, Copy, Debug)]
+pub enum Appended {
+    /// The follower has all of it.
+    Success,
+    /// The follower has the log up to this entry.
+    PartialSuccess(Option<LogId>),
+    /// The follower lacks the entry before it.
+    Conflict,
+    /// The follower knows a later term.
+    HigherVote(Vote),
+}
+
 /// An answer.
 #[derive(Debug)]
 pub enum Answer {
     /// To an append, when it was given, and (since version 5) what it promises.
-    Append(AppendEntriesResponse<TypeConfig>, ClockEcho, Option<Promise>),
+    Append(Appended, ClockEcho, Option<Promise>),
     /// To a vote or pre-vote.
     Vote(VoteResponse<TypeConfig>),
     /// The snapshot is installed, or this vote is higher.
@@ -299,15 +310,15 @@ pub fn encode_answer(answer: &Answer) -> Bytes {
     out.freeze()
 }
 
-fn put_appended(out: &mut BytesMut, response: &AppendEntriesResponse<TypeConfig>) {
+fn put_appended(out: &mut BytesMut, response: &Appended) {
     match response {
-        AppendEntriesResponse::Success => out.put_u8(0),
-        AppendEntriesResponse::PartialSuccess(upto) => {
+        Appended::Success => out.put_u8(0),
+        Appended::PartialSuccess(upto) => {
             out.put_u8(1);
             put_log_id(out, upto.as_ref());
         }
-        AppendEntriesResponse::Conflict => out.put_u8(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        Appended::Conflict => out.put_u8(2),
+        Appended::HigherVote(vote) => {
             out.put_u8(3);
             put_vote(out, vote);
         }
@@ -334,10 +345,10 @@ pub fn decode_answer(mut input: Bytes) -> Result<Answer, Malformed> {
     Ok(match input.try_get_u8()? {
         kind @ 0..=3 => {
             let response = match kind {
-                0 => AppendEntriesResponse::Success,
-                1 => AppendEntriesResponse::PartialSuccess(log_id(&mut input)?),
-                2 => AppendEntriesResponse::Conflict,
-                _ => AppendEntriesResponse::HigherVote(vote(&mut input)?),
+                0 => Appended::Success,
+                1 => Appended::PartialSuccess(log_id(&mut input)?),
+                2 => Appended::Conflict,
+                _ => Appended::HigherVote(vote(&mut input)?),
             };
             Answer::Append(response, echo(&mut input)?, promise(&mut input).ok())
         }
@@ -400,12 +411,13 @@ fn append(input: &mut Bytes) -> Result<AppendEntriesRequest<TypeConfig>, Malform
 fn put_vote_request(out: &mut BytesMut, request: &VoteRequest<TypeConfig>) {
     put_vote(out, &request.vote);
     put_log_id(out, request.last_log_id.as_ref());
-    out.put_u8(request.leadership_transfer as u8);
+    out.put_u8(request.leadership_transfer_from.is_some() as u8);
 }
 
 fn vote_request(input: &mut Bytes) -> Result<VoteRequest<TypeConfig>, Malformed> {
     let mut request = VoteRequest::new(vote(input)?, log_id(input)?);
-    request.leadership_transfer = input.try_get_u8()? != 0;
+    // The wire says only that a leader has handed over. The voter's inbox puts in which.
+    request.leadership_transfer_from = (input.try_get_u8()? != 0).then_some(request.vote);
     Ok(request)
 }
 
@@ -468,7 +480,7 @@ mod tests {
             last_membership: StoredMembership::new(Some(id(5, 13)), some_membership()),
         };
         let mut vote_request = VoteRequest::new(Vote::new(6, 1), Some(id(5, 13)));
-        vote_request.leadership_transfer = true;
+        vote_request.leadership_transfer_from = Some(vote_request.vote);
         let messages = [
             Message::Append {
                 request: AppendEntriesRequest {
@@ -500,7 +512,7 @@ mod tests {
         let vote = Vote::new(5, 2);
         let answers = [
             Answer::Append(
-                AppendEntriesResponse::Success,
+                Appended::Success,
                 ECHO,
                 Some(Promise {
                     length: Duration::from_secs(4),
@@ -509,9 +521,9 @@ mod tests {
                     is_unread: true,
                 }),
             ),
-            Answer::Append(AppendEntriesResponse::PartialSuccess(Some(id(1, 2))), ECHO, None),
-            Answer::Append(AppendEntriesResponse::Conflict, ECHO, None),
-            Answer::Append(AppendEntriesResponse::HigherVote(vote), ECHO, None),
+            Answer::Append(Appended::PartialSuccess(Some(id(1, 2))), ECHO, None),
+            Answer::Append(Appended::Conflict, ECHO, None),
+            Answer::Append(Appended::HigherVote(vote), ECHO, None),
             Answer::Vote(VoteResponse::new(vote, None, true)),
             Answer::Installed(vote),
             Answer::Accepted,

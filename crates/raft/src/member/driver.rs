@@ -1,8 +1,8 @@
 //! The task beside openraft's: publishes state and lease, has heartbeats sent and stands for election in time, purges the
 //! log by bytes, takes up proposals that wait.
 //!
-//! It is also the group's clock. openraft has one of its own, which ticks a hundred times a second in each group whether there
-//! is anything to do or not; that is off. This one looks at a group often while something comes, to send heartbeats if it leads and
+//! It is also the group's clock. openraft's own timers know nothing of pauses, broken connections or doubt, and wake the thread for each
+//! group by itself; they are off. This one looks at a group often while something comes, to send heartbeats if it leads and
 //! nothing comes, and hardly ever if it follows. All groups of a node look at the same moments, so that one
 //! wake-up of the thread serves them all and their heartbeats to another node travel together.
 
@@ -17,6 +17,7 @@ use slotcast_net::bus::call::Peer;
 use tokio::time::{Instant, sleep_until};
 
 use crate::member::inside::Inside;
+use crate::member::roles::Roles;
 use crate::member::stall::Stall;
 use crate::member::succession::{Link, Succession};
 use crate::recovery::doubt::NOBODY;
@@ -47,7 +48,7 @@ type Metrics = RaftMetrics<TypeConfig>;
 /// Runs until the member stops.
 pub async fn drive(inside: Arc<Inside>) {
     let mut metrics: WatchReceiverOf<TypeConfig, Metrics> = inside.raft.metrics();
-    let mut roles = inside.raft.server_metrics();
+    let mut roles = Roles::new(inside.raft.server_metrics());
     let driver = &mut Driver {
         published: Published::default(),
         succession: Succession::new(Instant::now(), draw(Duration::ZERO, inside.options.timing.election_min)),
@@ -72,7 +73,7 @@ pub async fn drive(inside: Arc<Inside>) {
             () = driver.inside.wake.notified() => false,
             () = driver.inside.outside.progress.stops.notified() => false,
             changed = roles.changed() => {
-                runs = changed.is_ok();
+                runs = changed;
                 false
             }
             // Each entry changes these several times.
@@ -312,7 +313,7 @@ impl Driver {
             joint: membership.get_joint_config().len() > 1,
             members_committed: *metrics.membership_config.log_id() <= metrics.last_applied,
             voters: membership.voter_ids().filter_map(member).collect(),
-            learners: membership.learner_ids().filter_map(member).collect(),
+            learners: membership.non_write_voter_ids().filter_map(member).collect(),
             followers: followers.collect(),
             log_bytes: self.inside.log.bytes(),
             failed: None,

@@ -107,7 +107,6 @@ impl Inside {
         let is_admitted = self.admits(&message, from).await;
         let answer = match self.is_stopped() {
             true => Answer::Refused("the member has stopped".into()),
-            // Its core is about to stop, and openraft does not bear calls to a core that stops.
             false if self.log.has_failed() => Answer::Refused("this node's disk has failed".into()),
             false if matches!(message, Message::Transfer(_)) && !self.log.takes_entries() => {
                 Answer::Refused("this node cannot lead: its disk takes nothing".into())
@@ -190,9 +189,7 @@ impl Inside {
     /// A cut for a file, as soon as it can be had.
     pub async fn cut(&self) -> Result<(SnapshotMeta, Pulling), GroupError> {
         loop {
-            let cut = self
-                .call(|raft| async move { raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await })
-                .await;
+            let cut = self.raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await;
             if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
                 return Ok(cut);
             }

@@ -1,6 +1,5 @@
 //! One member of a group at work: its task, its proposals, elections and changes of membership.
 
-mod calls;
 pub(crate) mod driver;
 pub(crate) mod inside;
 mod leaving;
@@ -8,6 +7,7 @@ pub mod membership;
 pub mod pledge;
 mod propose;
 pub(crate) mod queue;
+mod roles;
 mod stall;
 mod succession;
 pub(crate) mod throttle;

@@ -52,14 +52,15 @@ impl Inside {
         let (proposal, inside) = (attempt.proposal.clone(), self.clone());
         let term = attempt.term;
         let callback = Callback(Box::new(move |result| inside.settle(attempt, result)));
-        let sent = self.call(|raft| async move {
+        let raft = &self.raft;
+        let sent = async move {
             match term {
                 Some(term) => {
                     raft.write(proposal).with_leader(CommittedLeaderId::new(term)).responder(callback).await
                 }
                 None => raft.client_write_ff(proposal, Some(callback)).await,
             }
-        });
+        };
         let _ = tokio::task::unconstrained(sent).now_or_never();
     }
 

@@ -11,8 +11,6 @@
 //!
 //! A follower that has not run for a while cannot tell whether its leader was silent: messages may wait in its sockets, or the
 //! whole machine was paused, the leader included. So after a pause of its own it waits once more before it stands on silence.
-//!
-//! openraft could wait for itself, but asks itself a hundred times a second whether it is time, in every group.
 
 use std::time::Duration;
 

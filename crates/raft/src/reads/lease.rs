@@ -152,8 +152,8 @@ impl Backing {
     }
 }
 
-/// The last append that each follower has answered. openraft keeps such a list too, but takes an answer for
-/// one to all appends that end with the same entry, also to those that it has sent since and that nobody may have got.
+/// The last append that each follower has answered. openraft keeps such a list too, but without what each
+/// follower has promised.
 #[derive(Debug, Default)]
 pub(crate) struct Answered {
     term: u64,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::AnyError;
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::log_clock::{LogClock, LogTime, Offsets};
@@ -17,7 +17,7 @@ use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer, PendingAnswer};
 use tokio::time::{Instant, timeout};
 
-use crate::format::wire::{self, Address, Answer, Message, RAFT_SERVICE};
+use crate::format::wire::{self, Address, Answer, Appended, Message, RAFT_SERVICE};
 use crate::reads::freshness::{ClockEcho, FreshnessGrant};
 use crate::reads::lease::{Answered, Backing, Lease, Promise};
 use crate::recovery::continuity::Continuity;
@@ -168,14 +168,10 @@ impl Client {
     }
 
     /// The answer to an append of `term` that was sent at `sent`.
-    pub fn appended(
-        &self,
-        answer: Answer,
-        (term, sent): (u64, Instant),
-    ) -> Result<AppendEntriesResponse<TypeConfig>, AnyError> {
+    pub fn appended(&self, answer: Answer, (term, sent): (u64, Instant)) -> Result<Appended, AnyError> {
         let Answer::Append(response, echo, promise) = answer else { return Err(unexpected(answer)) };
         self.outside.echoes.lock().insert(self.target, echo);
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Appended::HigherVote(_)) {
             // Before the lease that this answer may bring: the first write under it asks.
             if promise.is_some_and(|promise| promise.is_continuous) {
                 self.outside.continuity.prove();

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
 use slotcast_base::id::MemberId;
 use slotcast_base::log_clock::LogTime;
 use tokio::time::Instant;
 
-use crate::format::wire::{Answer, Message};
+use crate::format::wire::{Answer, Appended, Message};
 use crate::machine::{MAX_SNAPSHOT_CHUNK, Stager};
 use crate::reads::freshness::{Freshness, FreshnessGrant};
 use crate::rpc::client::Outside;
@@ -116,7 +116,11 @@ impl Inbox {
             Message::Append { request, under_lease, time } => {
                 self.append(receiver, request, under_lease, time).await
             }
-            Message::Vote(request) => raft.vote(request).await.map(Answer::Vote).map_err(stopped),
+            Message::Vote(mut request) => {
+                // A handover releases this member from its promise to any earlier leader.
+                request.leadership_transfer_from = request.leadership_transfer_from.and(receiver.log.vote());
+                raft.vote(request).await.map(Answer::Vote).map_err(stopped)
+            }
             Message::PreVote(request) => raft.pre_vote(request).await.map(Answer::Vote).map_err(stopped),
             Message::Flush(_) | Message::LastChange => Err("a question for the log".into()),
             Message::Leave(_) | Message::Continues(_) => Err("a question for the leader".into()),
@@ -163,16 +167,16 @@ impl Inbox {
         if needs_snapshot {
             (request.entries, request.leader_commit) = (Vec::new(), None);
         }
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last = request.last_log_id();
         let response = match raft.append_entries(request).await.map_err(stopped)? {
-            higher @ AppendEntriesResponse::HigherVote(_) => higher,
-            _ if conflicts => AppendEntriesResponse::Conflict,
-            response => response,
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote),
+            Ok(_) if !conflicts => Appended::Success,
+            _ => Appended::Conflict,
         };
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Appended::HigherVote(_)) {
             *self.heard.lock() = Instant::now();
         }
-        if matches!(response, AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) {
+        if matches!(response, Appended::Success) {
             // With a vote that has overtaken entries on a full disk, openraft takes those for kept too.
             if last.is_some_and(|last| !log.has_kept(last.index)) {
                 return Err("the entries wait for the disk".into());

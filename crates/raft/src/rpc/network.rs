@@ -15,8 +15,8 @@ use futures::{Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
 use slotcast_base::id::MemberId;
@@ -26,7 +26,6 @@ use tokio::time::{Instant, timeout};
 use crate::format::wire::{Answer, Message};
 use crate::rpc::client::{Client, KeptFrom, Outside, RpcResult, understood, unexpected, unreachable};
 use crate::rpc::pipeline::{Pipeline, stream_result};
-use crate::runtime::allow;
 use crate::runtime::types::{LogId, TypeConfig, Vote};
 use crate::state::Member;
 use crate::storage::pulling::Pulling;
@@ -35,7 +34,7 @@ use crate::storage::state_machine::{RaftSnapshot, SnapshotBody};
 
 /// For a vote, which the voter writes to its disk before it answers. Disks that others write to much may take seconds.
 const VOTE: Duration = Duration::from_secs(5);
-/// For the other small calls. openraft would give a heartbeat one interval, and so never hear a member that is farther away.
+/// For the other small calls. openraft ends no call by itself.
 const ANSWER: Duration = Duration::from_secs(1);
 /// While a heartbeat is not answered another follows after so many intervals. openraft sends none meanwhile, and a follower
 /// whose disk holds its answers up would take its leader for dead.
@@ -84,17 +83,20 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         let asked = (request.vote.leader_id.term, Instant::now());
+        let prev = request.prev_log_id;
+        let last = request.last_log_id();
         let answer = self.call(self.lane, &self.append(request), option.hard_ttl()).await;
-        answer.and_then(|answer| self.appended(answer, asked)).map_err(unreachable)
+        let response = answer.and_then(|answer| self.appended(answer, asked)).map_err(unreachable)?;
+        stream_result(response, prev, last)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -103,7 +105,6 @@ impl RaftNetworkV2<TypeConfig> for Client {
             return Box::pin(std::future::ready(Ok(Box::pin(stream) as BoxStream<'s, _>)));
         }
         Box::pin(async move {
-            allow(ANSWER);
             let answer = match input.next().await {
                 Some(heartbeat) => Some(self.beat(heartbeat, option.hard_ttl() * REPEAT).await),
                 None => None,
@@ -148,7 +149,6 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        allow(ANSWER);
         match self.call(Lane::Control, &Message::Transfer(request), ANSWER).await {
             Ok(Answer::Accepted) => Ok(Ok(())),
             Ok(answer) => Err(RPCError::Network(NetworkError::new(&unexpected(answer)))),
@@ -169,7 +169,7 @@ impl Client {
         &self,
         heartbeat: AppendEntriesRequest<TypeConfig>,
         pause: Duration,
-    ) -> RpcResult<StreamAppendResult<TypeConfig>> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         let send = async || {
             let asked = (heartbeat.vote.leader_id.term, Instant::now());
             let answer = self.call(Lane::Control, &self.append(heartbeat.clone()), ANSWER).await;
@@ -186,7 +186,6 @@ impl Client {
 
     /// Asks for a vote, or whether there would be one.
     async fn canvass(&self, request: Message, limit: Duration) -> RpcResult<VoteResponse<TypeConfig>> {
-        allow(limit);
         if !self.outside.eligibility.may_stand_before(self.peer).await {
             return Err(unreachable(AnyError::error("this member's log may lack its end")));
         }

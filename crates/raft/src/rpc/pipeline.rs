@@ -24,12 +24,12 @@ use std::time::Duration;
 
 use futures::Stream;
 use openraft::AnyError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use slotcast_base::time::Alarm;
 use slotcast_net::bus::call::{Lane, PendingAnswer};
 use tokio::time::Instant;
 
-use crate::format::wire::Answer;
+use crate::format::wire::{Answer, Appended};
 use crate::rpc::client::{Client, RpcResult, understood, unreachable};
 use crate::runtime::types::{LogId, TypeConfig};
 
@@ -208,10 +208,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
     }
 
     /// The oldest request's answer; `None`: nothing is under way.
-    fn answer(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<RpcResult<StreamAppendResult<TypeConfig>>>> {
+    fn answer(&mut self, context: &mut Context<'_>) -> Poll<Option<RpcResult<AppendResult<TypeConfig>>>> {
         let Some(front) = self.sent.front_mut() else {
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
@@ -227,7 +224,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         self.bytes -= front.bytes;
         self.sent.pop_front();
         let answer = answered.map_err(|error| AnyError::new(&error)).and_then(understood);
-        if let Ok(Answer::Append(AppendEntriesResponse::Success, _, promise)) = &answer {
+        if let Ok(Answer::Append(Appended::Success, _, promise)) = &answer {
             self.is_unread = promise.is_some_and(|promise| promise.is_unread);
             if last != prev {
                 let Client { outside, target, .. } = self.client;
@@ -235,7 +232,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             }
         }
         let answer = answer.and_then(|answer| self.client.appended(answer, asked));
-        if prev.is_none() && matches!(answer, Ok(AppendEntriesResponse::Conflict)) {
+        if prev.is_none() && matches!(answer, Ok(Appended::Conflict)) {
             self.client.outside.must_purge.store(true, Ordering::Relaxed);
         }
         Poll::Ready(Some(match answer {
@@ -257,23 +254,23 @@ fn index_of(id: Option<LogId>) -> u64 {
 
 /// An answer as openraft wants it from a stream, to a request that went from behind `prev` up to `last`.
 pub fn stream_result(
-    response: AppendEntriesResponse<TypeConfig>,
+    response: Appended,
     prev: Option<LogId>,
     last: Option<LogId>,
-) -> RpcResult<StreamAppendResult<TypeConfig>> {
+) -> RpcResult<AppendResult<TypeConfig>> {
     Ok(match (response, prev) {
-        (AppendEntriesResponse::Success, _) => Ok(last),
-        (AppendEntriesResponse::PartialSuccess(upto), _) => Ok(upto),
-        (AppendEntriesResponse::HigherVote(vote), _) => Err(StreamAppendError::HigherVote(vote)),
-        (AppendEntriesResponse::Conflict, Some(prev)) => Err(StreamAppendError::Conflict(prev)),
-        (AppendEntriesResponse::Conflict, None) => {
+        (Appended::Success, _) => Ok(last),
+        (Appended::PartialSuccess(upto), _) => Ok(upto),
+        (Appended::HigherVote(vote), _) => Err(AppendError::HigherVote(vote)),
+        (Appended::Conflict, Some(prev)) => Err(AppendError::Conflict { log_id: prev, hint: None }),
+        (Appended::Conflict, None) => {
             return Err(unreachable(AnyError::error("a conflict at the very beginning of the log")));
         }
     })
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Stream for Pipeline<'_, S> {
-    type Item = RpcResult<StreamAppendResult<TypeConfig>>;
+    type Item = RpcResult<AppendResult<TypeConfig>>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;

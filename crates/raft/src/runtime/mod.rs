@@ -1,15 +1,13 @@
-//! The runtime openraft runs on: tokio, with four differences.
+//! The runtime openraft runs on: tokio, with three differences.
 //!
 //! Its tasks run on the node's event loop ([`serial`]). It can be made to do the same again, for simulations: randomness can be seeded ([`seed`]) and watch channels wake
-//! in order. A sleep far below tokio's millisecond yields once instead of waiting for the next tick of the timer. And a call may
-//! take longer than openraft wants to wait for it ([`allow`]).
+//! in order. A sleep far below tokio's millisecond yields once instead of waiting for the next tick of the timer.
 
 pub(crate) mod serial;
 pub(crate) mod types;
 mod watch;
 
 use std::cell::Cell;
-use std::fmt;
 use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
@@ -30,8 +28,6 @@ const YIELD_BELOW: Duration = Duration::from_micros(100);
 thread_local! {
     /// The next seed on this thread; random to begin with.
     static SEED: Cell<u64> = Cell::new(RandomState::new().hash_one(0));
-    /// What the call that is being polled has asked for.
-    static ALLOWED: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
 /// See [`crate::groups::seed_elections`].
@@ -44,11 +40,6 @@ pub fn draw(least: Duration, most: Duration) -> Duration {
     least + most.saturating_sub(least).mul_f64(Runtime::thread_rng().random::<f64>())
 }
 
-/// Lets the call that asks take so long from now on, whatever openraft has given it.
-pub fn allow(time: Duration) {
-    ALLOWED.set(Some(time));
-}
-
 /// See the module.
 #[derive(Debug)]
 pub struct Runtime(tokio::runtime::Runtime);
@@ -58,8 +49,8 @@ impl AsyncRuntime for Runtime {
     type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
     type Sleep = Either<tokio::time::Sleep, Yield>;
     type Instant = openraft::TokioInstant;
-    type TimeoutError = Late;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
+    type TimeoutError = tokio::time::error::Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
     type ThreadLocalRng = SmallRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = OrderedWatch;
@@ -94,7 +85,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Timeout { call: Box::pin(future), end: Box::pin(tokio::time::sleep(duration)) }
+        tokio::time::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
@@ -129,37 +120,6 @@ impl AsyncRuntime for Runtime {
     }
 }
 
-/// A call and when it is given up.
-pub struct Timeout<F> {
-    call: Pin<Box<F>>,
-    end: Pin<Box<tokio::time::Sleep>>,
-}
-
-impl<F: Future> Future for Timeout<F> {
-    type Output = Result<F::Output, Late>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = self.call.as_mut().poll(context);
-        if let Some(time) = ALLOWED.take() {
-            self.end.as_mut().reset(tokio::time::Instant::now() + time);
-        }
-        match answer {
-            Poll::Ready(answer) => Poll::Ready(Ok(answer)),
-            Poll::Pending => self.end.as_mut().poll(context).map(|()| Err(Late)),
-        }
-    }
-}
-
-/// No answer in time.
-#[derive(Debug)]
-pub struct Late;
-
-impl fmt::Display for Late {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no answer in time")
-    }
-}
-
 /// Lets the other tasks run once.
 pub struct Yield(bool);
 
@@ -187,19 +147,6 @@ mod tests {
         let paused = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         Suite::<Runtime>::test_all_on(&mut Runtime(paused.unwrap()));
         DetsimSuite::<Runtime>::test_all();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_call_has_the_time_it_asks_for_and_others_what_they_are_given() {
-        let second = Duration::from_secs(1);
-        let slow = async || tokio::time::sleep(3 * second).await;
-        assert!(Runtime::timeout(second, slow()).await.is_err());
-        let asking = async || {
-            allow(4 * second);
-            slow().await;
-        };
-        assert!(Runtime::timeout(second, asking()).await.is_ok());
-        assert!(Runtime::timeout(second, slow()).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]

@@ -192,6 +192,11 @@ impl LogStore {
         self.log.lock().last()
     }
 
+    /// The latest vote.
+    pub fn vote(&self) -> Option<Vote> {
+        self.log.lock().vote
+    }
+
     /// The greatest term known here.
     pub fn term(&self) -> u64 {
         let log = self.log.lock();

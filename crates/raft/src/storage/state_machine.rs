@@ -10,15 +10,13 @@ use std::sync::Arc;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
-use slotcast_base::id::MemberId;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn_joined;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 
 use crate::machine::Staged;
-use crate::runtime::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::state::Member;
+use crate::runtime::types::{LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::storage::applier::{Applier, Progress};
 use crate::storage::kept::Kept;
 use crate::storage::loading::load;
@@ -43,8 +41,7 @@ pub enum SnapshotBody {
 }
 
 /// openraft's snapshot with our body.
-pub type RaftSnapshot =
-    Snapshot<openraft::alias::CommittedLeaderIdOf<TypeConfig>, MemberId, Member, SnapshotBody>;
+pub type RaftSnapshot = Snapshot<openraft::alias::CommittedLeaderIdOf<TypeConfig>, Membership, SnapshotBody>;
 
 /// The adapter.
 pub struct Adapter {

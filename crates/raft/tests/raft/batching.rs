@@ -11,14 +11,14 @@ use crate::cluster::{Cluster, in_virtual_time, network, write};
 /// Over many bursts of writes, the time from each one's last acknowledgement until a condition on its index holds.
 async fn lag(leader: &Group, until: impl AsyncFn(u64)) -> Duration {
     let mut sum = Duration::ZERO;
-    for _ in 0..50 {
+    for _ in 0..300 {
         write(leader, "first").await;
         let Outcome::Applied { index } = write(leader, "last").await else { panic!("it leads no more") };
         let acknowledged = Instant::now();
         until(index).await;
         sum += acknowledged.elapsed();
     }
-    sum / 50
+    sum / 300
 }
 
 #[test]
