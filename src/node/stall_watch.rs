@@ -21,6 +21,8 @@ use crate::server::dispatch::standalone::FRESH;
 
 /// A replica that only lags may still catch up and announce what it has missed. Its subscribers wait for so long.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The same for one that its disk holds back, which is known not to catch up for now.
+const DISK_PATIENCE: Duration = Duration::from_millis(1500);
 /// Between two searches for connections to close, while a replica stays stalled.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// What the channels of keyspace notifications begin with.
@@ -68,10 +70,13 @@ impl StallWatch {
             watched.as_of = watched.as_of.max(as_of.unwrap_or(watched.as_of));
             let (age, has_failed) =
                 (now - watched.as_of, replica.is_some_and(|replica| replica.has_failed()));
-            if let Some(replica) = replica.filter(|_| has_failed || age > FRESH) {
+            let proposer = replica.and_then(|replica| replica.proposer());
+            let is_held_back = proposer.is_some_and(|proposer| proposer.group().is_held_back());
+            let patience = if is_held_back { DISK_PATIENCE } else { PATIENCE };
+            if let Some(replica) = replica.filter(|_| has_failed || age > FRESH.min(patience)) {
                 replica.stalled.notify_waiters();
             }
-            is_deaf |= is_wanted && (has_failed || age > PATIENCE && is_led_elsewhere(&view, *id));
+            is_deaf |= is_wanted && (has_failed || age > patience && is_led_elsewhere(&view, *id));
             lacks_one |= !is_wanted;
         }
         self.retired.retain(|signal| signal.upgrade().inspect(|signal| signal.notify_waiters()).is_some());

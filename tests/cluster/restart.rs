@@ -8,7 +8,8 @@ use slotcast_base::id::GroupId;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::version::NEWEST;
 use slotcast_raft::wal::disk::Directory;
-use slotcast_raft::wal::log::{Flusher, Wal};
+use slotcast_raft::wal::flusher::Flusher;
+use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::record::{Kind, Record};
 use slotcast_raft::wal::recovery::{WalOptions, open};
 use slotcast_raft::wal::scan::Found;
@@ -176,6 +177,7 @@ fn long_logs_are_read_back_within_seconds_and_the_next_fault_is_as_short_as_any(
                 append_set(&wal, *key, (term, end + nth));
             }
         }
+        flusher.turn(); // No record tells of this sync, so the node takes that second for unsynced.
     }
     let writes = |cluster: &Cluster| {
         ends.keys().for_each(|shard| assert_eq!(cluster.ask(&["SET", &name_in(*shard, 0), "1"]), "+OK"));

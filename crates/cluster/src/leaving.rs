@@ -5,7 +5,7 @@ use std::time::Duration;
 use slotcast_base::id::{MemberId, NodeId};
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::Groups;
-use slotcast_raft::state::{GroupError, GroupState};
+use slotcast_raft::state::{DiskState, GroupError, GroupState};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::meta::identity::NodeIdentity;
@@ -90,6 +90,12 @@ fn heirs(state: &GroupState, me: MemberId, answers: impl Fn(NodeId) -> bool) -> 
     let mut heirs: Vec<_> =
         others.filter(|_| state.am_leader).map(|(id, member)| (*id, member.node)).collect();
     let matched = |id: &MemberId| state.followers.get(id).and_then(|follower| follower.matched);
+    let has_good_disk = |(id, _): &(MemberId, NodeId)| {
+        state.followers.get(id).is_none_or(|follower| follower.disk != DiskState::Bad)
+    };
+    if heirs.iter().any(has_good_disk) {
+        heirs.retain(has_good_disk);
+    }
     heirs.sort_by_key(|(id, _)| std::cmp::Reverse(matched(id)));
     heirs
 }
@@ -106,7 +112,7 @@ mod tests {
     fn those_that_answer_are_asked_and_those_with_most_of_the_log_first() {
         let node = |n: u64| NodeId::from_bytes([n as u8; 20]);
         let member = |n: u64| (n, Member { node: node(n), addr: ([127, 0, 0, 1], 1).into() });
-        let follower = |n, matched| (n, Follower { matched, heard: None });
+        let follower = |n, matched| (n, Follower { matched, ..Follower::default() });
         let state = GroupState {
             am_leader: true,
             voters: BTreeMap::from([1, 2, 3, 4].map(member)),

@@ -9,6 +9,7 @@
 mod announcing;
 mod arranging;
 pub mod directory;
+mod disk_watch;
 pub mod draining;
 mod finding;
 mod founders;
@@ -41,6 +42,7 @@ use slotcast_net::bus::Bus;
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::Groups;
 use slotcast_raft::wal::flush::Condition;
+use slotcast_raft::wal::log::Wal;
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
 use slotcast_topology::gathering::Gathering;
@@ -131,8 +133,9 @@ impl Cluster {
         let follower = view_publisher.clone();
         tasks.spawn(async move { follower.follow().await });
         if let Some(wal) = groups.wal() {
-            tasks.spawn(upkeep::watch_disk(wal.condition(), groups.clone(), identity.clone()));
+            tasks.spawn(disk_watch::watch_own(wal, groups.clone(), identity.clone()));
         }
+        tasks.spawn(disk_watch::watch_others(identity.clone()));
         let founding = founding(&options, identity.location.clone());
         tasks.spawn(Finder::new(identity.clone(), groups.clone(), founding.clone()).run());
         tasks.spawn(finding::beckon(identity.clone(), view_publisher.clone()));
@@ -174,6 +177,11 @@ impl Cluster {
     /// How the log's disk is; none: nothing is kept there.
     pub fn disk(&self) -> Option<watch::Receiver<Condition>> {
         self.groups.wal().map(|wal| wal.condition())
+    }
+
+    /// The write-ahead log, if there is one.
+    pub fn wal(&self) -> Option<Wal> {
+        self.groups.wal()
     }
 
     /// What looks at this node's part for CLUSTER HEALTH.

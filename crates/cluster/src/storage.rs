@@ -29,7 +29,7 @@ pub fn open_groups(bus: &Bus, durable: Option<&Durable>) -> io::Result<(Groups, 
     let Some(durable) = durable else { return Ok((Groups::new(bus.clone()), Former::Nothing)) };
     let (wal, flusher, past) = open(durable.wal.clone())?;
     match durable.wal.disk.blocks() {
-        true => flusher.spawn_thread()?,
+        true => flusher.spawn_threads()?,
         false => drop(tokio::spawn(flusher.run())),
     }
     let (members, former) = match past.note.map(|note| Note::recall(&note)) {

@@ -6,17 +6,13 @@ use std::time::Duration;
 
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_raft::group::Group;
-use slotcast_raft::groups::Groups;
 use slotcast_raft::member::membership::{HomeWatch, MembershipStep, Situation, Wanted};
 use slotcast_raft::state::{GroupError, GroupState, Member};
-use slotcast_raft::wal::flush::Condition;
 use slotcast_topology::change::Change;
 use slotcast_topology::{Leadership, Topology};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::draining::Draining;
-use crate::leaving::hand_over;
 use crate::meta::identity::NodeIdentity;
 use crate::meta::proposer::propose;
 
@@ -24,8 +20,6 @@ use crate::meta::proposer::propose;
 const PACE: Duration = Duration::from_millis(50);
 /// At least one look in this time while leading: members fall silent and homes become steady by time alone.
 const TICK: Duration = Duration::from_millis(250);
-/// While the disk is full leaderships are handed over so often.
-const FULL_PACE: Duration = Duration::from_secs(1);
 /// After a step that failed, or a change that is not visible yet.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -193,48 +187,6 @@ pub async fn announce(group: Group, identity: Arc<NodeIdentity>) {
 
 fn leading_term(state: &GroupState) -> Option<u64> {
     (state.am_leader && state.ready).then_some(state.term)
-}
-
-/// Tells how the log's disk is, and leads nothing while it takes nothing: what this node cannot write itself it must
-/// not promise to others, and what waits for room is bounded.
-pub async fn watch_disk(
-    mut condition: watch::Receiver<Condition>,
-    groups: Groups,
-    identity: Arc<NodeIdentity>,
-) {
-    let mut full = false;
-    loop {
-        let now = condition.borrow_and_update().clone();
-        match now {
-            Condition::Full => {
-                if !full {
-                    tracing::error!(
-                        "the disk below dir is full: this node acknowledges nothing more and leads nothing until \
-                         there is room; it then goes on by itself"
-                    );
-                }
-                full = true;
-                hand_over(&groups.all(), &identity, FULL_PACE).await;
-            }
-            Condition::Good if full => {
-                full = false;
-                tracing::info!("the disk below dir has room again: this node goes on");
-            }
-            Condition::Good => {}
-            Condition::Failed(why) => {
-                tracing::error!(
-                    "the disk below dir has failed ({why}): nothing more is acknowledged, this node's copies stop. \
-                     See to the disk, then start the node again"
-                );
-                return;
-            }
-        }
-        tokio::select! {
-            changed = condition.changed() => if changed.is_err() { return },
-            // A leadership that could not be handed over yet, or came here meanwhile.
-            () = sleep(FULL_PACE), if full => {}
-        }
-    }
 }
 
 #[cfg(test)]

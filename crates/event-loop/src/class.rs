@@ -8,6 +8,8 @@ pub enum Class {
     Raft,
     /// The same, but never beside another of its class: what these share changes only at an `await`.
     Control,
+    /// Writes the log into the page cache. It may wait for the disk, so it holds nothing that another task needs.
+    Log,
     /// Applies a shard's entries. This class and the later ones may take long, and wait for locks.
     Apply,
     /// Serves a client.
@@ -17,11 +19,11 @@ pub enum Class {
 }
 
 impl Class {
-    pub(crate) const ALL: [Class; 5] =
-        [Class::Raft, Class::Control, Class::Apply, Class::Client, Class::Batch];
+    pub(crate) const ALL: [Class; 6] =
+        [Class::Raft, Class::Control, Class::Log, Class::Apply, Class::Client, Class::Batch];
 
     /// Whether it runs only for requests, and not on an idle node.
     pub(crate) fn serves_requests(self) -> bool {
-        !matches!(self, Class::Raft | Class::Control)
+        !matches!(self, Class::Raft | Class::Control | Class::Log)
     }
 }

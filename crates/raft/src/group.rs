@@ -22,19 +22,20 @@ use tokio::sync::{MutexGuard, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::format::wire::{Answer, Message};
-use crate::member::inside::Inside;
+use crate::member::inside::{FLUSH_TIMEOUT, Inside};
 use crate::proposal::{Done, Proposal};
 use crate::reads::lease::Lease;
 use crate::rpc::client::Client;
 use crate::runtime::types::TypeConfig;
 use crate::state::{GroupError, GroupState, Member};
+use crate::wal::backlog::{PROPOSE_BYTES, RELAY_BYTES};
 
 /// A member may become a voter once it lacks at most this many entries.
 const NEARLY_CAUGHT_UP: u64 = 4096;
 /// A node whose clients have just asked is taken to have more for so long.
 const HURRY: Duration = Duration::from_millis(100);
-/// Time for a disk to take a log.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two looks whether a disk has caught up.
+const BACKLOG_LOOK: Duration = Duration::from_millis(10);
 /// Time for a membership change to be committed.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -97,9 +98,16 @@ impl Group {
         self.0.propose_until(Instant::now(), proposal, Some(term), done);
     }
 
-    /// Nothing should be proposed before this, or a follower that is sent a snapshot would never catch up.
+    /// Nothing should be proposed before this, or the disk or a follower that is sent a snapshot would never catch up.
     pub fn throttled_until(&self) -> Option<Instant> {
-        self.0.throttle.until()
+        // What a former leader is given has to be refused, and so to find the new one.
+        let waits_for_disk = self.0.log.lags_by(PROPOSE_BYTES) && self.0.state.borrow().am_leader;
+        self.0.throttle.until().max(waits_for_disk.then(|| Instant::now() + BACKLOG_LOOK))
+    }
+
+    /// Whether this member falls behind as a follower because of its disk, or is about to.
+    pub fn is_held_back(&self) -> bool {
+        self.0.fetching.is_behind.load(Ordering::Relaxed) || self.0.log.lags_by(RELAY_BYTES)
     }
 
     /// The group as this member sees it, now and after each change (progress figures may lag by a heartbeat, on a follower to
@@ -207,6 +215,11 @@ impl Group {
         if !self.until_replicated(|metrics| self.holding(metrics, index).any(|id| id == member)).await {
             return false;
         }
+        self.flushes(member, index, FLUSH_TIMEOUT).await
+    }
+
+    /// Whether another member syncs its log within a time, and has it up to an index.
+    pub async fn flushes(&self, member: MemberId, index: u64, limit: Duration) -> bool {
         let peer = {
             let state = self.0.state.borrow();
             state.voters.get(&member).or(state.learners.get(&member)).cloned()
@@ -214,7 +227,7 @@ impl Group {
         let Some(peer) = peer else { return false };
         let peer = Peer { node: Some(peer.node), addr: peer.addr };
         let client = Client { outside: self.0.outside.clone(), target: member, peer, lane: Lane::Bulk };
-        let answer = client.call(Lane::Control, &Message::Flush(index), FLUSH_TIMEOUT).await;
+        let answer = client.call(Lane::Control, &Message::Flush(index), limit).await;
         matches!(answer, Ok(Answer::Accepted))
     }
 

@@ -17,7 +17,7 @@ use slotcast_net::bus::Bus;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::format::wire::{self, Answer, RAFT_SERVICE};
 use crate::group::Group;
@@ -45,7 +45,8 @@ use crate::storage::snapshot_file::{self, SnapshotDir};
 use crate::storage::state_machine::Adapter;
 use crate::wal::Key;
 use crate::wal::disk::{Disk, is_shortage};
-use crate::wal::log::Wal;
+use crate::wal::flush::Condition;
+use crate::wal::log::{STOP_TIMEOUT, Wal};
 use crate::wal::scan::Found;
 
 /// Entries of one append request, at most (their bytes are bounded by the log store).
@@ -124,7 +125,9 @@ impl Groups {
     /// Brings all to the disk, and says that the node has stopped in order. Its members must have stopped.
     pub async fn stop(&self) -> io::Result<()> {
         let Some(durable) = &self.durable else { return Ok(()) };
-        durable.witnesses.write().await;
+        timeout(STOP_TIMEOUT, durable.witnesses.write())
+            .await
+            .map_err(|_| io::Error::other("the disk does not answer"))?;
         durable.wal.stop()
     }
 
@@ -172,6 +175,7 @@ impl Groups {
         let (there, skips) = (kept.clone(), (options.group, self.skips.clone()));
         let opening = move || Applier::open(machine, &there, progress, skips).map_err(RestoreError::from);
         let (applier, log) = self.restored(&options, &outside.eligibility, opening).await?;
+        outside.log.get_or_init(|| log.clone());
         // A machine without workers is applied by openraft's tasks, and shares its state with the cluster's other tasks.
         let serial = Serial::new(if applier.workers().are_inline() { Class::Control } else { Class::Raft });
         let adapter = Adapter::new(applier, kept.clone());
@@ -196,6 +200,7 @@ impl Groups {
             wake: Notify::new(),
             stopped: AtomicBool::new(false),
             rests: AtomicBool::new(false),
+            fetching: Default::default(),
             descent: Descent::default(),
             applier,
             condemned: OnceLock::new(),
@@ -236,6 +241,8 @@ impl Groups {
             quorum: Default::default(),
             read_for: Default::default(),
             echoes: Mutex::default(),
+            disk: Mutex::default(),
+            log: OnceLock::new(),
         }
     }
 
@@ -299,6 +306,10 @@ impl Groups {
     pub async fn discard(&self, options: &GroupOptions) {
         let Some(durable) = &self.durable else { return };
         let key = (options.group, options.member);
+        // The topology that has dropped the member must be stored before its files go, unless only their going makes room for it.
+        let mut condition = durable.wal.condition();
+        let is_full = async { condition.wait_for(|condition| *condition == Condition::Full).await.is_ok() };
+        futures::future::select(pin!(durable.wal.flush()), pin!(is_full)).await;
         if let Some(dir) = SnapshotDir::of(options)
             && let Err(error) = dir.clear().await
         {

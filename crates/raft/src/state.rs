@@ -66,13 +66,27 @@ pub struct GroupOptions {
     pub snapshots: Option<Arc<dyn Disk>>,
 }
 
+/// What a member says of its node's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskState {
+    /// Nothing is known against it, or there is none.
+    #[default]
+    Good = 0,
+    /// Its syncs are slow: the node keeps its leaderships, and gets none back.
+    Slow = 1,
+    /// It is stalled, cramped, full or failed: others should lead.
+    Bad = 2,
+}
+
 /// A follower as its leader sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Follower {
     /// The last log index known to be the same on both.
     pub matched: Option<u64>,
     /// When it last answered.
     pub heard: Option<Instant>,
+    /// What it said of its disk then.
+    pub disk: DiskState,
 }
 
 /// A group as this member sees it.
@@ -82,6 +96,8 @@ pub struct GroupState {
     pub term: u64,
     /// Whom this member has given its vote in that term, until it knows who leads.
     pub voted_for: Option<MemberId>,
+    /// Whether term and vote are not synced yet. Until they are, the member sends no vote and acknowledges nothing.
+    pub is_vote_pending: bool,
     /// Who leads, if known.
     pub leader: Option<(MemberId, NodeId)>,
     /// Whether that is this member.

@@ -10,12 +10,11 @@ use slotcast_session::entry::Entry;
 use slotcast_session::shared::outage::Outage;
 use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
-use tokio::time::Instant;
 
 use crate::server::admin::all_nodes::{CLIENTS_SINCE, is_error, is_for_all_nodes};
 use crate::server::admin::key_counts;
 use crate::server::dispatch::logs::reads_log;
-use crate::server::dispatch::standalone::FRESH;
+use crate::server::dispatch::standalone::keeps_up;
 use crate::server::dispatch::step::{Obstacle, Step};
 use crate::server::dispatch::{Dispatch, READ_ONLY};
 use crate::server::push::amendments::Amendment;
@@ -128,10 +127,7 @@ impl Dispatch<'_> {
         !view.topology.shards.keys().all(|id| {
             view.serves(*id)
                 || self.shards.get(id).is_some_and(|shard| {
-                    shard
-                        .lend_proposer()
-                        .as_ref()
-                        .is_some_and(|proposer| proposer.group().is_within(FRESH, Instant::now()))
+                    shard.lend_proposer().as_ref().is_some_and(|proposer| keeps_up(proposer.group()))
                 })
         })
     }

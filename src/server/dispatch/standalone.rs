@@ -11,6 +11,7 @@ use slotcast_command::keys::databases::named;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::locked::Needs;
+use slotcast_raft::group::Group;
 use slotcast_session::remedy::with_remedy;
 use slotcast_shard::Shard;
 use slotcast_shard::log::proposal::FORWARDING_SINCE;
@@ -42,6 +43,11 @@ const DIVIDED: CommandError =
 fn is_about_databases(command: &Command, args: Args<'_>) -> bool {
     let Run::Across(beside, _) = command.run else { return false };
     command.alone || named(beside, args, u32::MAX).is_some_and(|named| named.iter().any(|number| *number > 0))
+}
+
+/// Whether a follower may serve its node's standalone clients.
+pub(crate) fn keeps_up(follower: &Group) -> bool {
+    follower.is_within(FRESH, Instant::now()) && !follower.is_held_back()
 }
 
 impl<'a> Dispatch<'a> {
@@ -111,9 +117,7 @@ impl<'a> Dispatch<'a> {
         // Only a replica can tell a client of changes, so one that tracks keys waits for it.
         let can_serve = |shard: &&Arc<Shard>| {
             shard.lend_proposer().as_ref().is_some_and(|proposer| {
-                view.serves(id)
-                    || self.session.tracking.on
-                    || proposer.group().is_within(FRESH, Instant::now())
+                view.serves(id) || self.session.tracking.on || keeps_up(proposer.group())
             })
         };
         // One that is to go would miss the replies to its last writes. It is still open for a moment when the topology has forgotten it.

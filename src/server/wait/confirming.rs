@@ -14,7 +14,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, timeout_at};
 
 use crate::server::connection::Connection;
-use crate::server::dispatch::standalone::FRESH;
+use crate::server::dispatch::standalone::{FRESH, keeps_up};
 use crate::server::script::spared::Spared;
 use crate::server::wait::confirmed::AsOf;
 
@@ -85,9 +85,8 @@ impl Connection {
                 .and_then(|key| view.topology.slots.owner(slot_of(key)))
                 .filter(is_new)
                 .filter(is_followed);
-            let is_fresh = |shard: &&Arc<Shard>| {
-                shard.proposer().is_some_and(|proposer| proposer.group().is_within(FRESH, Instant::now()))
-            };
+            let is_fresh =
+                |shard: &&Arc<Shard>| shard.proposer().is_some_and(|proposer| keeps_up(proposer.group()));
             found.extend(owner.and_then(|id| shards.get(&id)).filter(is_fresh).cloned());
             rest = &rest[length..];
         }

@@ -29,7 +29,7 @@ impl Votes {
     pub fn look(&mut self, node: usize, group: &Group, state: &GroupState, trace: &Trace) {
         let (term, vote) = (state.term, state.voted_for);
         let (id, me) = (group.id(), group.member());
-        if term == 0 {
+        if term == 0 || state.is_vote_pending {
             return; // It has not said anything yet.
         }
         let before = self.terms.insert((id, me), term).unwrap_or(0);

@@ -98,6 +98,10 @@ pub struct NodeIdentity {
     pub(crate) panics: Mutex<BTreeMap<GroupId, Position>>,
     /// Replicas here that have differed from others.
     pub(crate) differences: Mutex<BTreeMap<GroupId, Difference>>,
+    /// For how long this node's disk has been bad.
+    pub(crate) bad_disk_for: Mutex<Option<Duration>>,
+    /// While this node leads the metadata group: the nodes that are to lose their replicas because their disks stay bad.
+    pub(crate) bad_disks: Mutex<BTreeSet<NodeId>>,
     /// Tells how full the nodes are.
     pub(crate) sizes: SizeSource,
 }
@@ -163,6 +167,8 @@ impl NodeIdentity {
             stopped,
             panics,
             differences: Mutex::default(),
+            bad_disk_for: Mutex::default(),
+            bad_disks: Mutex::default(),
             sizes: SizeSource::default(),
         }
     }
@@ -191,11 +197,14 @@ impl NodeIdentity {
         self.publisher.subscribe()
     }
 
-    /// Nodes that have not answered for so long that others are to take over what they have.
+    /// Nodes that have not answered, or have had a bad disk, for so long that others are to take over what they have.
     pub fn silent(&self, topology: &Topology) -> BTreeSet<NodeId> {
         let others = topology.nodes.keys().copied().filter(|id| *id != self.site.me);
         others
-            .filter(|id| self.bus.find(*id).is_err_and(|silent| silent >= self.site.replace_after))
+            .filter(|id| {
+                self.bus.find(*id).is_err_and(|silent| silent >= self.site.replace_after)
+                    || self.bad_disks.lock().contains(id)
+            })
             .collect()
     }
 
@@ -213,7 +222,12 @@ impl NodeIdentity {
     pub fn hello(&self) -> Hello {
         let known = self.publisher.borrow().version;
         let life = self.life.borrow();
-        Hello { id: self.site.me, node: self.node(life.incarnation, known), phase: life.phase }
+        Hello {
+            id: self.site.me,
+            node: self.node(life.incarnation, known),
+            phase: life.phase,
+            bad_disk_seconds: self.bad_disk_for.lock().map(|time| time.as_secs()),
+        }
     }
 
     /// This node in one of its lives, as nodes understand it that all know a version.

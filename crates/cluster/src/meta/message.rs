@@ -52,6 +52,9 @@ pub struct Hello {
     pub node: Node,
     /// See there.
     pub phase: Phase,
+    /// For so many seconds its disk has been bad.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bad_disk_seconds: Option<u64>,
 }
 
 /// A cluster about to be formed. Every node gets all of it, so that whoever comes to lead the metadata group can

@@ -436,7 +436,8 @@ fn seeds_that_prepared_for_a_cluster_whose_first_node_died_are_empty_again() {
             incarnation: 1,
             version: 1,
         };
-        let mut hellos = vec![Hello { id: id(1), node: node(seeds[0]), phase: Phase::Empty }];
+        let mut hellos =
+            vec![Hello { id: id(1), node: node(seeds[0]), phase: Phase::Empty, bad_disk_seconds: None }];
         for seed in &seeds[1..] {
             hellos.push(hello(&bus, Peer::at(*seed)).await.unwrap());
         }

@@ -21,6 +21,7 @@ use crate::proposal::Proposal;
 use crate::reads::freshness::{ClockEcho, FreshnessGrant};
 use crate::reads::lease::Promise;
 use crate::runtime::types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::state::DiskState;
 
 /// The bus service of all groups.
 pub const RAFT_SERVICE: u8 = 1;
@@ -35,6 +36,7 @@ const FLUSH: u8 = 7;
 const LEAVE: u8 = 8;
 const CONTINUES: u8 = 9;
 const LAST_CHANGE: u8 = 10;
+const FETCH: u8 = 11;
 
 pub const BLANK: u8 = 0;
 pub const NORMAL: u8 = 1;
@@ -68,6 +70,8 @@ pub enum Message {
     Continues(LogId),
     /// Which is the last entry in your log that changes the members? Older nodes refuse it, and the asker does without.
     LastChange,
+    /// Send me committed entries behind this one, which is committed here. Older nodes refuse it, and the asker does without.
+    Fetch(LogId),
     /// The next chunk of a snapshot; number 0 begins one.
     SnapshotChunk {
         /// Names the transfer: the sending member and its count.
@@ -139,6 +143,8 @@ pub enum Answer {
     Continues(bool),
     /// This one.
     LastChange(Option<LogId>),
+    /// Committed entries, as the leader would append them.
+    Fetched(AppendEntriesRequest<TypeConfig>),
     /// It cannot be: no such member here, stopped, out of order, not understood.
     Refused(String),
 }
@@ -198,6 +204,10 @@ pub fn encode(to: Address, message: &Message) -> Bytes {
             put_log_id(&mut out, Some(id));
         }
         Message::LastChange => head(LAST_CHANGE),
+        Message::Fetch(id) => {
+            head(FETCH);
+            put_log_id(&mut out, Some(id));
+        }
         Message::SnapshotChunk { transfer, number, chunk } => {
             head(SNAPSHOT_CHUNK);
             put_transfer(&mut out, *transfer);
@@ -250,6 +260,7 @@ pub fn decode(mut input: Bytes) -> Result<(Address, Message), Malformed> {
         LEAVE => Message::Leave(input.try_get_u64()?),
         CONTINUES => Message::Continues(log_id(&mut input)?.ok_or(Malformed("no entry"))?),
         LAST_CHANGE => Message::LastChange,
+        FETCH => Message::Fetch(log_id(&mut input)?.ok_or(Malformed("no entry"))?),
         SNAPSHOT_CHUNK => Message::SnapshotChunk {
             transfer: transfer(&mut input)?,
             number: input.try_get_u32()?,
@@ -276,11 +287,12 @@ pub fn encode_answer(answer: &Answer) -> Bytes {
         Answer::Append(response, echo, promise) => {
             put_appended(&mut out, response);
             put_echo(&mut out, *echo);
-            if let Some(Promise { length, clock, is_continuous, is_unread }) = promise {
+            if let Some(Promise { length, clock, is_continuous, is_unread, disk }) = promise {
                 out.put_u64(length.as_millis() as u64);
                 out.put_u64(*clock);
                 out.put_u8(u8::from(*is_continuous));
                 out.put_u8(u8::from(*is_unread));
+                out.put_u8(*disk as u8);
             }
         }
         Answer::Vote(response) => {
@@ -301,6 +313,10 @@ pub fn encode_answer(answer: &Answer) -> Bytes {
         Answer::LastChange(id) => {
             out.put_u8(9);
             put_log_id(&mut out, id.as_ref());
+        }
+        Answer::Fetched(request) => {
+            out.put_u8(10);
+            put_append(&mut out, request);
         }
         Answer::Refused(why) => {
             out.put_u8(7);
@@ -336,8 +352,15 @@ fn echo(input: &mut Bytes) -> Result<ClockEcho, Malformed> {
 
 fn promise(input: &mut Bytes) -> Result<Promise, Malformed> {
     let (length, clock) = (Duration::from_millis(input.try_get_u64()?), input.try_get_u64()?);
-    let mut flag = || input.try_get_u8().is_ok_and(|said| said != 0);
-    Ok(Promise { length, clock, is_continuous: flag(), is_unread: flag() })
+    let mut byte = || input.try_get_u8().unwrap_or(0);
+    let is_continuous = byte() != 0;
+    let is_unread = byte() != 0;
+    let disk = match byte() {
+        0 => DiskState::Good,
+        1 => DiskState::Slow,
+        _ => DiskState::Bad,
+    };
+    Ok(Promise { length, clock, is_continuous, is_unread, disk })
 }
 
 /// An answer out of bytes.
@@ -361,6 +384,7 @@ pub fn decode_answer(mut input: Bytes) -> Result<Answer, Malformed> {
         7 => Answer::Refused(String::from_utf8_lossy(&input).into_owned()),
         8 => Answer::Continues(input.try_get_u8()? != 0),
         9 => Answer::LastChange(log_id(&mut input)?),
+        10 => Answer::Fetched(append(&mut input)?),
         _ => return Err(Malformed("unknown answer")),
     })
 }
@@ -499,6 +523,7 @@ mod tests {
             Message::Leave(3),
             Message::Continues(id(5, 13)),
             Message::LastChange,
+            Message::Fetch(id(5, 13)),
             Message::SnapshotChunk { transfer: (1, 2), number: 3, chunk: Bytes::from_static(b"chunk") },
             Message::SnapshotEnd { transfer: (1, 2), chunks: 4, vote, meta },
         ];
@@ -519,6 +544,7 @@ mod tests {
                     clock: 77,
                     is_continuous: true,
                     is_unread: true,
+                    disk: DiskState::Bad,
                 }),
             ),
             Answer::Append(Appended::PartialSuccess(Some(id(1, 2))), ECHO, None),

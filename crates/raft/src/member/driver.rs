@@ -24,7 +24,7 @@ use crate::recovery::doubt::NOBODY;
 use crate::rpc::quorum::Quorum;
 use crate::runtime::draw;
 use crate::runtime::types::TypeConfig;
-use crate::state::{Follower, GroupState};
+use crate::state::{DiskState, Follower, GroupState};
 use crate::storage::retention::{AWAY, CATCH_UP, Lacking, MAX_UNSENT, PROMPT, Trim, UNSURE, findable};
 use crate::storage::saving::Saving;
 
@@ -103,6 +103,7 @@ pub async fn drive(inside: Arc<Inside>) {
         }
         driver.inside.heed_witnesses();
         driver.forget_clients();
+        driver.look_at_disk(now);
         driver.inside.inbox.forget_stale(now);
         driver.set_floor(purge.as_ref());
         if let Some(purge) = purge {
@@ -170,13 +171,20 @@ impl Driver {
         let _ = outside.read_for.fetch_update(relaxed, relaxed, |looks| looks.checked_sub(1));
     }
 
+    fn look_at_disk(&self, now: Instant) {
+        let disk = self.inside.log.review_disk(now);
+        *self.inside.outside.disk.lock() = disk;
+        self.inside.fetch_if_lagging(now);
+    }
+
     /// When to look again if nothing happens until then.
     fn next_look(&self) -> Instant {
         let Inside { state, rests, queue, options, .. } = &*self.inside;
         let state = state.borrow();
         let idle = rests.swap(true, Ordering::Relaxed)
             && state.last_applied == state.last_log
-            && queue.lock().waiting.is_empty();
+            && queue.lock().waiting.is_empty()
+            && self.inside.log.pending.has_kept(Some(u64::MAX));
         let pace = match idle {
             false => self.progress(),
             true if state.am_leader => options.timing.heartbeat * RESTING,
@@ -258,7 +266,13 @@ impl Driver {
             return None;
         }
         let lease = inside.options.timing.election_max;
-        self.succession.due(inside.options.member, &state, inside.inbox.heard(), lease)
+        let due = self.succession.due(inside.options.member, &state, inside.inbox.heard(), lease)?;
+        let voted_at = inside.log.pending.voted_at().filter(|_| state.leader.is_none());
+        let due =
+            voted_at.map_or(due, |at| due.max(self.succession.end_of_round(at, inside.log.sync_time())));
+        // Members with good disks go first.
+        let delay = if *inside.outside.disk.lock() == DiskState::Bad { lease / 2 } else { Duration::ZERO };
+        inside.log.pending.has_kept(None).then_some(due + delay)
     }
 
     /// The time now. If that is much later than `expected`, this thread or its machine was paused.
@@ -299,12 +313,20 @@ impl Driver {
         let followers = metrics.replication.iter().flatten();
         let followers =
             followers.filter(|(id, _)| **id != self.inside.options.member).map(|(id, matched)| {
-                (*id, Follower { matched: matched.as_ref().map(|id| id.index), heard: heard(id) })
+                (
+                    *id,
+                    Follower {
+                        matched: matched.as_ref().map(|id| id.index),
+                        heard: heard(id),
+                        disk: self.inside.outside.disk_of(*id),
+                    },
+                )
             });
         GroupState {
             term: metrics.current_term,
             voted_for: (!metrics.vote.committed && metrics.current_term > 0)
                 .then_some(metrics.vote.leader_id.voted_for),
+            is_vote_pending: !self.inside.log.pending.has_kept(None),
             leader,
             am_leader: metrics.state == ServerState::Leader,
             ready,
@@ -417,7 +439,13 @@ impl Driver {
         }
         let failed = halted.is_none().then_some(why);
         self.inside.state.send_modify(|state| {
-            *state = GroupState { term: state.term, failed, halted, ..GroupState::default() };
+            *state = GroupState {
+                term: state.term,
+                is_vote_pending: state.is_vote_pending,
+                failed,
+                halted,
+                ..GroupState::default()
+            };
         });
     }
 }

@@ -15,7 +15,7 @@ use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::format::wire::{self, Answer, Message};
 use crate::member::queue::Queue;
@@ -26,7 +26,7 @@ use crate::recovery::era::Descent;
 use crate::rpc::client::Outside;
 use crate::rpc::inbox::{Inbox, Receiver};
 use crate::runtime::serial::Serial;
-use crate::runtime::types::{SnapshotMeta, TypeConfig};
+use crate::runtime::types::{LogId, SnapshotMeta, TypeConfig};
 use crate::state::{GroupError, GroupOptions, GroupState};
 use crate::storage::applier::Applier;
 use crate::storage::kept::Kept;
@@ -35,6 +35,8 @@ use crate::storage::pulling::Pulling;
 use crate::storage::state_machine::Adapter;
 use crate::workers::Strand;
 
+/// Time for a disk to take a log.
+pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two attempts to have a cut while another is being pulled.
 const ANOTHER_CUT: Duration = Duration::from_millis(50);
 
@@ -69,6 +71,7 @@ pub struct Inside {
     pub stopped: AtomicBool,
     /// Whether nothing has come since the driver looked last.
     pub rests: AtomicBool,
+    pub fetching: Fetching,
     pub descent: Descent,
     /// Its machine; a job runs behind the entries that openraft has handed over.
     pub applier: Strand<Applier>,
@@ -82,6 +85,15 @@ pub struct Inside {
     pub runtime: Handle,
     /// The directory this member is in.
     pub members: Arc<Members>,
+}
+
+/// How far a follower gets by [fetching](crate::member::fetch).
+#[derive(Default)]
+pub struct Fetching {
+    /// Whether its task runs.
+    pub runs: AtomicBool,
+    /// Whether it has fallen behind because of its disk, and has not caught up since.
+    pub is_behind: AtomicBool,
 }
 
 impl Inside {
@@ -129,19 +141,26 @@ impl Inside {
             {
                 self.tell_end(message).await
             }
+            // So a round of an election lasts for as long as its syncs do, whichever disk is slow.
+            false if matches!(message, Message::PreVote(_)) && !self.log.pending.has_kept(None) => {
+                Answer::Refused("this member's last vote still waits for the disk".into())
+            }
+            false if let Message::Fetch(after) = message => Box::pin(self.answer_fetch(after)).await,
             false if let Message::Continues(id) = message => {
-                match self.leads().then(|| self.log.continues(id)).flatten() {
+                match if self.leads() { self.continues(id).await } else { None } {
                     Some(continues) => Answer::Continues(continues),
-                    None => Answer::Refused("this member does not lead, or cannot read that entry".into()),
+                    None => Answer::Refused("this member does not lead".into()),
                 }
             }
             false if matches!(message, Message::LastChange) => {
                 Answer::LastChange(*self.raft.metrics().borrow_watched().membership_config.log_id())
             }
-            false if let Message::Flush(index) = message => match self.log.is_on_disk(index).await {
-                true => Answer::Accepted,
-                false => Answer::Refused("that is not on this disk".into()),
-            },
+            false if let Message::Flush(index) = message => {
+                match timeout(FLUSH_TIMEOUT, self.log.is_on_disk(index)).await {
+                    Ok(true) => Answer::Accepted,
+                    _ => Answer::Refused("that is not on this disk".into()),
+                }
+            }
             false if let Message::Leave(member) = message => match self.spares(member).await {
                 true => Answer::Accepted,
                 false => Answer::Refused("the others lack some of the log".into()),
@@ -174,6 +193,17 @@ impl Inside {
         self.raft.metrics().borrow_watched().state == ServerState::Leader
     }
 
+    /// Whether a member can go on with this log that has committed this entry in another era, and none after it. What was
+    /// purged after that entry was committed in the same era, and then so was the entry; or the member gets a snapshot,
+    /// which has another state take the place of all there was. `None`: this member has stopped.
+    async fn continues(&self, id: LogId) -> Option<bool> {
+        let continues = self.raft.with_raft_state(move |state| {
+            state.log_ids.purged().is_some_and(|purged| purged.index > id.index)
+                || state.log_ids.get(id.index) == Some(id)
+        });
+        continues.await.ok()
+    }
+
     /// Writes a cut of the machine, made as soon as it can be had, to disk; the last index in it.
     pub async fn save_snapshot(&self) -> Result<u64, GroupError> {
         let Some((dir, _turn)) = self.kept.turn_to_save().await else {
@@ -189,8 +219,16 @@ impl Inside {
     /// A cut for a file, as soon as it can be had.
     pub async fn cut(&self) -> Result<(SnapshotMeta, Pulling), GroupError> {
         loop {
+            self.log
+                .pending
+                .until_kept(None)
+                .await
+                .map_err(|error| GroupError::Stopped(error.to_string()))?;
             let cut = self.raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await;
-            if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))? {
+            if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))?
+                // No restart may find a snapshot of a later term than its vote.
+                && self.log.pending.has_kept(None)
+            {
                 return Ok(cut);
             }
             tokio::time::sleep(ANOTHER_CUT).await;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use slotcast_base::id::{MemberId, NodeId};
 use tokio::time::Instant;
 
-use crate::state::{GroupState, Member};
+use crate::state::{DiskState, GroupState, Member};
 
 /// A member that answered its leader within this time lives.
 const LIVE_WITHIN: Duration = Duration::from_secs(1);
@@ -78,7 +78,9 @@ impl HomeWatch {
     /// The next step. To be asked after each change, and at least every few hundred milliseconds while this member
     /// leads, because members die and homes become steady by mere passing of time.
     pub fn next(&mut self, at: &Situation) -> MembershipStep {
-        let home = at.wanted.home.filter(|home| *home != at.me && at.leads() && at.is_fit(*home));
+        let home = at.wanted.home.filter(|home| {
+            *home != at.me && at.leads() && at.is_fit(*home) && at.disk(*home) == DiskState::Good
+        });
         match home {
             Some(_) => self.fit_since = self.fit_since.or(Some(at.now)),
             None => self.fit_since = None,
@@ -134,8 +136,8 @@ impl Situation<'_> {
             return MembershipStep::RemoveLearner(*id);
         }
         // A leader that is to leave goes only after somebody else leads.
-        let heir = voters.keys().find(|id| self.wanted.voters.contains_key(id) && self.is_fit(**id));
-        match heir {
+        let heirs = voters.keys().filter(|id| self.wanted.voters.contains_key(id) && self.is_fit(**id));
+        match heirs.min_by_key(|id| self.disk(**id)) {
             Some(heir) if !self.wanted.voters.contains_key(&self.me) => MembershipStep::TransferTo(*heir),
             _ => MembershipStep::Nothing,
         }
@@ -170,6 +172,10 @@ impl Situation<'_> {
     fn is_fit(&self, id: MemberId) -> bool {
         let reachable = |member: &Member| !self.unreachable.contains(&member.node);
         self.state.voters.get(&id).is_some_and(reachable) && self.is_live(id) && self.is_caught_up(id)
+    }
+
+    fn disk(&self, id: MemberId) -> DiskState {
+        self.state.followers.get(&id).map_or(DiskState::Good, |follower| follower.disk)
     }
 
     fn is_live(&self, id: MemberId) -> bool {
@@ -224,12 +230,12 @@ mod tests {
         }
 
         fn follows(&mut self, id: MemberId, matched: u64) {
-            let follower = Follower { matched: Some(matched), heard: Some(self.now) };
+            let follower = Follower { matched: Some(matched), heard: Some(self.now), ..Follower::default() };
             self.state.followers.insert(id, follower);
         }
 
         fn dies(&mut self, id: MemberId) {
-            self.state.followers.insert(id, Follower { matched: Some(10_000), heard: None });
+            self.state.followers.insert(id, Follower { matched: Some(10_000), ..Follower::default() });
         }
 
         /// A node's member `old` lost its memory and comes back as `new`.

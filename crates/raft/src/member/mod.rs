@@ -1,6 +1,7 @@
 //! One member of a group at work: its task, its proposals, elections and changes of membership.
 
 pub(crate) mod driver;
+mod fetch;
 pub(crate) mod inside;
 mod leaving;
 pub mod membership;

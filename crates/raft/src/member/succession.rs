@@ -6,8 +6,9 @@
 //! stand in turn, the one after the leader in the ring of member ids first. It is a hint and no more: the lease is
 //! waited for, voters ask nothing of this, and a leader that still reaches its followers renews its lease with them.
 //!
-//! A vote counts once it is on the voter's disk. Where disks take longer for it than followers wait, each would begin another term
-//! before anybody has won the last one. So all wait longer from term to term, until somebody leads.
+//! A vote counts once it is on the voter's disk. If followers waited for less than that takes, each would begin another term
+//! before anybody has won the last one. So the wait begins when a member's own vote is synced, and allows for the others' syncs by
+//! the time of its own. Their disks may be slower still, so all wait longer from term to term, until somebody leads.
 //!
 //! A follower that has not run for a while cannot tell whether its leader was silent: messages may wait in its sockets, or the
 //! whole machine was paused, the leader included. So after a pause of its own it waits once more before it stands on silence.
@@ -28,6 +29,8 @@ const AGAIN: Duration = Duration::from_millis(120);
 /// So many terms without a leader may be votes that were split; each one after them doubles the wait, so many times at most.
 const SPLIT: u32 = 2;
 const DOUBLINGS: u32 = 4;
+/// Syncs that a voter needs: the one that is under way, and its own.
+const VOTER_SYNCS: u32 = 2;
 /// So many pauses between two messages of a leader put an election off. Further ones do not, or members that are always late
 /// would never replace it.
 const MAX_PAUSES: u32 = 3;
@@ -84,6 +87,11 @@ impl Succession {
         let silent = led_until.max(self.tried) + self.patience;
         let turn = self.turn(me, state, heard, lease).unwrap_or(silent);
         (!state.am_leader).then(|| turn.min(silent))
+    }
+
+    /// When a round may be given up in which this member's vote was synced at `voted_at`, on a disk whose syncs take `sync`.
+    pub fn end_of_round(&self, voted_at: Instant, sync: Duration) -> Instant {
+        voted_at + VOTER_SYNCS * sync + self.patience
     }
 
     /// The same if its leader's node is known not to answer.

@@ -17,6 +17,8 @@ use slotcast_base::suspend::was_suspended;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use crate::state::DiskState;
+
 /// A group's lease on this node, shared between the group and whoever reads. Cheap to clone and to check.
 #[derive(Clone, Debug)]
 pub struct Lease {
@@ -132,6 +134,8 @@ pub struct Promise {
     pub is_continuous: bool,
     /// No client reads its replica or listens to it, so it may hear of entries a little later.
     pub is_unread: bool,
+    /// How its node's disk is.
+    pub disk: DiskState,
 }
 
 /// How one member, or a majority, stands behind a leader.

@@ -26,8 +26,12 @@ use crate::state::Member;
 const ROUND: Duration = Duration::from_millis(100);
 /// For one answer, also from another region.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(600);
+/// For a promise, which the voter syncs before it answers. Two of this node's own syncs are added.
+const PROMISE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Whoever has a bar and no leader asks for another one after this: nobody there may have a log that reaches it.
 const ANOTHER_BAR: Duration = Duration::from_secs(3);
+/// And after so many syncs more: the round of the promise has to end, and then an election.
+const ELECTION_SYNCS: u32 = 6;
 /// What is waited for is logged when it changes, and again after this.
 const REMIND: Duration = Duration::from_secs(10);
 
@@ -203,7 +207,9 @@ impl Inside {
     ) -> Option<Answer> {
         let peer = Peer { node: Some(node), addr: addr.or_else(|| self.outside.bus.find(node).ok())? };
         let client = Client { outside: self.outside.clone(), target: member, peer, lane: Lane::Control };
-        client.call(Lane::Control, message, ANSWER_TIMEOUT).await.ok()
+        let is_synced_first = matches!(message, Message::Vote(_)) && self.outside.bus.is_reachable(node);
+        let limit = if is_synced_first { PROMISE_TIMEOUT + 2 * self.log.sync_time() } else { ANSWER_TIMEOUT };
+        client.call(Lane::Control, message, limit).await.ok()
     }
 
     /// Answers a request for a vote for nobody (`raft/recovery/doubt`).
@@ -239,8 +245,9 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
             return tracing::info!("{}: this node's copy is whole again", inside.options.group);
         }
         let alone = inside.inbox.heard().elapsed();
-        let tried = asked.is_some_and(|asked| asked.elapsed() < ANOTHER_BAR);
-        if doubt.bar.is_some() && (tried || alone < ANOTHER_BAR) {
+        let patience = ANOTHER_BAR + ELECTION_SYNCS * inside.log.sync_time();
+        let tried = asked.is_some_and(|asked| asked.elapsed() < patience);
+        if doubt.bar.is_some() && (tried || alone < patience) {
             continue;
         }
         let known = inside.raft.metrics().borrow_watched().membership_config.clone();

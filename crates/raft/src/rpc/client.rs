@@ -1,8 +1,8 @@
 //! Calls from one member of a group to another, over the bus.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -24,7 +24,9 @@ use crate::recovery::continuity::Continuity;
 use crate::recovery::witness::Eligibility;
 use crate::rpc::quorum::Quorum;
 use crate::runtime::types::{LogId, TypeConfig};
+use crate::state::DiskState;
 use crate::storage::applier::Progress;
+use crate::storage::log_store::LogStore;
 
 /// What openraft wants to hear from a call.
 pub type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
@@ -61,8 +63,12 @@ pub struct Outside {
     pub quorum: Mutex<Quorum>,
     /// For so many more of the driver's looks this replica counts as read by clients.
     pub read_for: AtomicU8,
-    /// The last that each member has said of its clock; one a member, so there are few.
-    pub echoes: Mutex<BTreeMap<MemberId, ClockEcho>>,
+    /// The last that each member has said of its clock and its disk; one a member, so there are few.
+    pub echoes: Mutex<BTreeMap<MemberId, (ClockEcho, DiskState)>>,
+    /// This node's disk at the driver's last look.
+    pub disk: Mutex<DiskState>,
+    /// This member's log, once that is restored.
+    pub log: OnceLock<LogStore>,
     /// Entries before this index are wanted away now: a follower that needs them gets a snapshot.
     pub floor: AtomicU64,
     /// A follower takes the log not even from its beginning. openraft sends a snapshot only once something is purged.
@@ -78,7 +84,18 @@ impl Outside {
     pub fn promise(&self) -> Promise {
         let clock = self.clock.as_ref().map_or(0, |log| log.clock().machine());
         let is_unread = self.group != GroupId::META && self.read_for.load(Ordering::Relaxed) == 0;
-        Promise { length: self.promises, clock, is_continuous: self.continuity.is_proven(), is_unread }
+        Promise {
+            length: self.promises,
+            clock,
+            is_continuous: self.continuity.is_proven(),
+            is_unread,
+            disk: *self.disk.lock(),
+        }
+    }
+
+    /// What another member has last said of its disk.
+    pub fn disk_of(&self, member: MemberId) -> DiskState {
+        self.echoes.lock().get(&member).map_or(DiskState::Good, |(_, disk)| *disk)
     }
 
     /// Clients have begun to wait for a follower: the streams look again at what they hold back.
@@ -155,7 +172,7 @@ impl Client {
     /// An append request, with what the leader knows of itself.
     pub fn append(&self, mut request: AppendEntriesRequest<TypeConfig>) -> Message {
         request.leader_commit = self.capped(request.leader_commit);
-        let echo = self.outside.echoes.lock().get(&self.target).copied();
+        let echo = self.outside.echoes.lock().get(&self.target).map(|(echo, _)| *echo);
         // Before `reached`, which then includes the entry that has begun a new history.
         let echo = echo.filter(|_| self.outside.continuity.is_proven());
         // In this order: what nobody else can have acknowledged while the lease lasts includes all up to the echo.
@@ -170,7 +187,8 @@ impl Client {
     /// The answer to an append of `term` that was sent at `sent`.
     pub fn appended(&self, answer: Answer, (term, sent): (u64, Instant)) -> Result<Appended, AnyError> {
         let Answer::Append(response, echo, promise) = answer else { return Err(unexpected(answer)) };
-        self.outside.echoes.lock().insert(self.target, echo);
+        let disk = promise.map_or(DiskState::Good, |promise| promise.disk);
+        self.outside.echoes.lock().insert(self.target, (echo, disk));
         if !matches!(response, Appended::HigherVote(_)) {
             // Before the lease that this answer may bring: the first write under it asks.
             if promise.is_some_and(|promise| promise.is_continuous) {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendError};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use parking_lot::Mutex;
-use slotcast_base::id::MemberId;
+use slotcast_base::id::{GroupId, MemberId};
 use slotcast_base::log_clock::LogTime;
 use tokio::time::Instant;
 
@@ -17,6 +17,7 @@ use crate::format::wire::{Answer, Appended, Message};
 use crate::machine::{MAX_SNAPSHOT_CHUNK, Stager};
 use crate::reads::freshness::{Freshness, FreshnessGrant};
 use crate::rpc::client::Outside;
+use crate::rpc::pipeline::APPEND_TIMEOUT;
 use crate::rpc::staging::{GIVEN_UP, Staging};
 use crate::runtime::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::storage::applier::Applier;
@@ -24,6 +25,7 @@ use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_file::{Finished, SnapshotError, Unfinished};
 use crate::storage::state_machine::{Adapter, RaftSnapshot};
+use crate::wal::backlog::{APPEND_BYTES, MAX_BYTES};
 use crate::workers::{Strand, Workers};
 
 /// Bytes of a snapshot taken in, at most; a longer one is refused.
@@ -44,6 +46,9 @@ const LOAD_LOOK: Duration = Duration::from_millis(20);
 
 /// Why neither entries nor chunks are taken meanwhile.
 const LOADING: &str = "a snapshot is being loaded";
+
+/// Why a member takes on nothing more for now.
+const DISK_LAGS: &str = "earlier writes still wait for this node's disk";
 
 /// A member's inbox.
 pub struct Inbox {
@@ -69,6 +74,27 @@ pub struct Receiver<'a> {
 }
 
 impl Receiver<'_> {
+    /// Waits until the disk has the vote, and the log up to an index.
+    async fn until_kept(&self, index: Option<u64>) -> Result<(), String> {
+        self.log.pending.until_kept(index).await.map_err(|error| error.to_string())
+    }
+
+    /// Whether the sender of a further call would give it up before the disk gets to it. Such calls would pile up without end.
+    fn is_overdue(&self) -> bool {
+        self.log.pending.waited(Instant::now()) >= APPEND_TIMEOUT
+    }
+
+    async fn vote(&self, mut request: VoteRequest<TypeConfig>) -> Result<Answer, String> {
+        if self.is_overdue() && !self.log.pending.has_kept(None) {
+            return Err(DISK_LAGS.into());
+        }
+        // A handover releases this member from its promise to any earlier leader.
+        request.leadership_transfer_from = request.leadership_transfer_from.and(self.log.vote());
+        let response = self.raft.vote(request).await.map_err(stopped)?;
+        self.until_kept(None).await?;
+        Ok(Answer::Vote(response))
+    }
+
     /// Gives the machine's state up for a snapshot that covers this entry, if the sender is its leader and its log lacks the
     /// entry. That one is committed, so this member could win no election anyway. Its log and its vote stay.
     fn make_room(&self, sender: MemberId, covered: u64) {
@@ -116,20 +142,23 @@ impl Inbox {
             Message::Append { request, under_lease, time } => {
                 self.append(receiver, request, under_lease, time).await
             }
-            Message::Vote(mut request) => {
-                // A handover releases this member from its promise to any earlier leader.
-                request.leadership_transfer_from = request.leadership_transfer_from.and(receiver.log.vote());
-                raft.vote(request).await.map(Answer::Vote).map_err(stopped)
-            }
+            Message::Vote(request) => receiver.vote(request).await,
             Message::PreVote(request) => raft.pre_vote(request).await.map(Answer::Vote).map_err(stopped),
             Message::Flush(_) | Message::LastChange => Err("a question for the log".into()),
-            Message::Leave(_) | Message::Continues(_) => Err("a question for the leader".into()),
+            Message::Leave(_) | Message::Continues(_) | Message::Fetch(_) => {
+                Err("a question for the leader".into())
+            }
             Message::Transfer(request) => match raft.handle_transfer_leader(request).await {
                 Ok(Ok(())) => Ok(Answer::Accepted),
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(error) => Err(error.to_string()),
             },
             Message::SnapshotChunk { .. } if self.is_loading(receiver.outside) => Err(LOADING.into()),
+            Message::SnapshotChunk { number: 0, .. }
+                if receiver.is_overdue() && receiver.log.takes_entries() =>
+            {
+                Err(DISK_LAGS.into())
+            }
             Message::SnapshotChunk { transfer, number, chunk } => {
                 self.take_chunk(transfer, number, chunk).await.map(|covered| {
                     covered.into_iter().for_each(|covered| receiver.make_room(transfer.0, covered));
@@ -147,11 +176,21 @@ impl Inbox {
     /// Takes entries in, and notes how new they make the state.
     async fn append(
         &self,
-        Receiver { raft, log, outside, .. }: Receiver<'_>,
+        receiver: Receiver<'_>,
         mut request: AppendEntriesRequest<TypeConfig>,
         under_lease: Option<FreshnessGrant>,
         time: Option<LogTime>,
     ) -> Result<Answer, String> {
+        let Receiver { raft, log, outside, .. } = receiver;
+        // A heartbeat ends where this member has acknowledged the log, and so waits for nothing.
+        let waits = request.last_log_id().is_some_and(|last| {
+            Some(last) > log.last() && !request.entries.is_empty()
+                || request.vote.leader_id.term >= log.term() && !log.pending.has_kept(Some(last.index))
+        });
+        let limit = if outside.group == GroupId::META { MAX_BYTES } else { APPEND_BYTES };
+        if waits && (log.lags_by(limit) || receiver.is_overdue()) {
+            return Err(DISK_LAGS.into());
+        }
         if !request.entries.is_empty() && log.is_backlog_over(outside.progress.applied(), MAX_UNAPPLIED) {
             return Err("its machine is far behind the log".into());
         }
@@ -168,18 +207,20 @@ impl Inbox {
             (request.entries, request.leader_commit) = (Vec::new(), None);
         }
         let last = request.last_log_id();
+        let arrived = Instant::now();
         let response = match raft.append_entries(request).await.map_err(stopped)? {
             Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote),
             Ok(_) if !conflicts => Appended::Success,
             _ => Appended::Conflict,
         };
         if !matches!(response, Appended::HigherVote(_)) {
-            *self.heard.lock() = Instant::now();
+            // The time that entries have waited for the disk says nothing of their leader.
+            let mut heard = self.heard.lock();
+            *heard = (*heard).max(if waits { arrived } else { Instant::now() });
         }
         if matches!(response, Appended::Success) {
-            // With a vote that has overtaken entries on a full disk, openraft takes those for kept too.
-            if last.is_some_and(|last| !log.has_kept(last.index)) {
-                return Err("the entries wait for the disk".into());
+            if let Some(last) = last {
+                receiver.until_kept(Some(last.index)).await?;
             }
             if let Some(word) = under_lease {
                 outside.continuity.prove();
@@ -271,7 +312,7 @@ impl Inbox {
 
     async fn install(
         &self,
-        Receiver { raft, outside, .. }: Receiver<'_>,
+        receiver: Receiver<'_>,
         vote: Vote,
         meta: SnapshotMeta,
         complete: Incoming,
@@ -281,6 +322,15 @@ impl Inbox {
             Some(file) => Some(self.finish(file, &meta).await?),
             None => None,
         };
+        // The leader's term comes first: no restart may find a snapshot of a later term than its vote.
+        let Receiver { raft, outside, log, .. } = receiver;
+        let heartbeat =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        if log.vote() != Some(vote) && raft.append_entries(heartbeat).await.map_err(stopped)?.is_ok() {
+            *self.heard.lock() = Instant::now();
+        }
+        receiver.until_kept(None).await?;
+        let covered = meta.last_log_id.map(|id| id.index);
         let bytes = complete.bytes;
         tracing::info!(bytes, upto = ?meta.last_log_id.map(|id| id.index), "installing a snapshot");
         let snapshot = RaftSnapshot { meta, snapshot: staged.finish(file)? };
@@ -291,6 +341,10 @@ impl Inbox {
                 return Err(why.clone());
             }
             tokio::time::sleep(LOAD_LOOK).await;
+        }
+        // openraft installs nothing that is committed here already, although the entries may be in memory only.
+        if self.kept.newest() < covered {
+            receiver.until_kept(covered).await?;
         }
         installed.map(|response| Answer::Installed(response.vote)).map_err(|error| error.to_string())
     }

@@ -27,17 +27,17 @@ use crate::format::wire::{Answer, Message};
 use crate::rpc::client::{Client, KeptFrom, Outside, RpcResult, understood, unexpected, unreachable};
 use crate::rpc::pipeline::{Pipeline, stream_result};
 use crate::runtime::types::{LogId, TypeConfig, Vote};
-use crate::state::Member;
+use crate::state::{DiskState, Member};
 use crate::storage::pulling::Pulling;
 use crate::storage::retention::CATCH_UP;
 use crate::storage::state_machine::{RaftSnapshot, SnapshotBody};
 
-/// For a vote, which the voter writes to its disk before it answers. Disks that others write to much may take seconds.
-const VOTE: Duration = Duration::from_secs(5);
+/// For a vote, which the voter syncs before it answers. Nothing waits for this call, and a late vote counts as any other.
+const VOTE: Duration = Duration::from_secs(60);
 /// For the other small calls. openraft ends no call by itself.
 const ANSWER: Duration = Duration::from_secs(1);
 /// While a heartbeat is not answered another follows after so many intervals. openraft sends none meanwhile, and a follower
-/// whose disk holds its answers up would take its leader for dead.
+/// that is far away would take its leader for dead.
 const REPEAT: u32 = 2;
 /// Snapshot chunks under way to one follower: two megabytes a round trip.
 const SNAPSHOT_WINDOW: usize = 16;
@@ -45,6 +45,11 @@ const SNAPSHOT_WINDOW: usize = 16;
 const CHUNK_PAUSE: Duration = Duration::from_millis(1);
 /// Time to take a snapshot chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+/// A leader's writes may wait for a snapshot that a follower takes too slowly. After so long the snapshot is given up; after one look
+/// if the follower's disk is known to be bad.
+const MAX_HOLDUP: Duration = Duration::from_secs(1);
+/// Between two looks whether they wait.
+const HOLDUP_LOOK: Duration = Duration::from_millis(100);
 /// Time to install a snapshot once all is there.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// And for each of its chunks: the follower may have to read them all back from its disk.
@@ -118,7 +123,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.canvass(Message::Vote(request), VOTE).await
+        let log = self.outside.log.get().cloned().unwrap_or_default();
+        let response = self.canvass(Message::Vote(request), VOTE).await?;
+        // openraft has counted this member's own vote already, so no other may count before that one is synced.
+        log.pending.until_kept(None).await.map_err(|error| unreachable(AnyError::new(&error)))?;
+        Ok(response)
     }
 
     async fn pre_vote(
@@ -227,10 +236,6 @@ impl Client {
     async fn send_chunks(&self, transfer: (MemberId, u64), mut cut: Pulling) -> Result<u32, AnyError> {
         let mut under_way = VecDeque::new();
         let mut number = 0;
-        let taken = |answer: PendingAnswer| async {
-            let bytes = timeout(CHUNK_TIMEOUT, answer).await.map_err(|error| AnyError::new(&error))?;
-            understood(bytes.map_err(|error| AnyError::new(&error))?)
-        };
         let pause = |number: u32| if number.is_multiple_of(2) { CHUNK_PAUSE } else { Duration::ZERO };
         loop {
             let pause = if cut.has_backlog { Duration::ZERO } else { pause(number) };
@@ -238,11 +243,12 @@ impl Client {
             if chunks.is_empty() {
                 break;
             }
+            let mut holdup = (Instant::now(), self.outside.progress.applied());
             for chunk in chunks {
                 if under_way.len() >= SNAPSHOT_WINDOW
                     && let Some(answer) = under_way.pop_front()
                 {
-                    taken(answer).await?;
+                    self.until_taken(answer, Some(&mut holdup)).await?;
                 }
                 let (answer, _) =
                     self.submit(Lane::Bulk, &Message::SnapshotChunk { transfer, number, chunk });
@@ -251,9 +257,35 @@ impl Client {
             }
         }
         for answer in under_way {
-            taken(answer).await?;
+            self.until_taken(answer, None).await?;
         }
         Ok(number)
+    }
+
+    /// Waits for the answer to a chunk. `holdup`: since when no entry has been applied here, and the last that was.
+    async fn until_taken(
+        &self,
+        mut answer: PendingAnswer,
+        mut holdup: Option<&mut (Instant, u64)>,
+    ) -> Result<Answer, AnyError> {
+        let progress = &self.outside.progress;
+        let deadline = Instant::now() + CHUNK_TIMEOUT;
+        while Instant::now() < deadline {
+            if let Some((since, applied)) = holdup.as_deref_mut() {
+                let has_moved = std::mem::replace(applied, progress.applied()) != *applied;
+                if has_moved || *applied >= progress.reached() {
+                    *since = Instant::now();
+                }
+                let is_bad = self.outside.disk_of(self.target) == DiskState::Bad;
+                if since.elapsed() > if is_bad { HOLDUP_LOOK } else { MAX_HOLDUP } {
+                    return Err(AnyError::error("it takes the snapshot so slowly that writes wait"));
+                }
+            }
+            if let Ok(bytes) = timeout(HOLDUP_LOOK, &mut answer).await {
+                return understood(bytes.map_err(|error| AnyError::new(&error))?);
+            }
+        }
+        Err(AnyError::error("it takes no chunk of the snapshot"))
     }
 }
 

@@ -39,7 +39,7 @@ const WINDOW: usize = 8;
 const WINDOW_BYTES: usize = 4 << 20;
 /// A follower that leaves an append unanswered for so long is taken for unreachable. A new connection takes two seconds
 /// for its first megabyte to another continent.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
+pub const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// A follower learns of a commit at most so much later than it could, and so do those who read or track keys there.
 /// The timer rounds up to the next millisecond.
 const HOLD: Duration = Duration::from_millis(1);

@@ -10,6 +10,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -21,11 +22,14 @@ use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use smallvec::SmallVec;
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 use crate::format::stored::{decode_payload, encode_payload};
 use crate::format::wire::{MEMBERSHIP, NORMAL};
 use crate::proposal::VITAL;
 use crate::runtime::types::{Entry, LogId, TypeConfig, Vote};
+use crate::state::DiskState;
+use crate::storage::pending::Pending;
 use crate::storage::retention::Extent;
 use crate::wal::Key;
 use crate::wal::disk::{SHORTAGE_PAUSE, is_shortage};
@@ -33,6 +37,7 @@ use crate::wal::flush::Condition;
 use crate::wal::log::Wal;
 use crate::wal::places::PLACE_BYTES;
 use crate::wal::record::{Kind, Record};
+use crate::wal::timing::SLOW_SYNC;
 
 /// Bytes of entries read for one append request, about; one entry may be longer.
 pub const READ_BYTES: usize = 1 << 20;
@@ -45,6 +50,8 @@ pub struct LogStore {
     log: Arc<Mutex<Log>>,
     /// Behind it, under which name; `None`: nothing outlasts the process.
     durable: Option<(Wal, Key)>,
+    /// What of it the disk does not have yet.
+    pub pending: Arc<Pending>,
 }
 
 /// What is in memory of a log.
@@ -55,16 +62,6 @@ pub struct Log {
     pub committed: Option<LogId>,
     /// Whether `committed` is new to the write-ahead log; it gets there with the next entries.
     committed_moved: bool,
-    /// Appends that wait for the disk.
-    vital: usize,
-    /// Who is to hear of later ones, which are written: openraft takes all before an append for done with it.
-    behind: Vec<Completion>,
-    /// The first index of each append that is not complete.
-    incomplete: VecDeque<u64>,
-    /// How many appends came before those.
-    completed: u64,
-    /// One has failed: no later one completes it.
-    has_failed: bool,
     /// The last entry purged.
     purged: Option<LogId>,
     /// The last entry that is not in memory: purged, or only in the files.
@@ -73,9 +70,6 @@ pub struct Log {
     entries: VecDeque<Entry>,
     bytes: usize,
 }
-
-/// An append's number, counted from 1, and who is to hear that it is complete.
-type Completion = (u64, IOFlushed<TypeConfig>);
 
 /// What an entry costs in memory.
 pub fn entry_bytes(entry: &Entry) -> usize {
@@ -184,7 +178,7 @@ fn bounded(range: impl RangeBounds<u64>) -> Range<u64> {
 impl LogStore {
     /// That goes on after `log`, and is kept in the write-ahead log under a name.
     pub fn durable(log: Log, wal: Wal, key: Key) -> LogStore {
-        LogStore { log: Arc::new(Mutex::new(log)), durable: Some((wal, key)) }
+        LogStore { log: Arc::new(Mutex::new(log)), durable: Some((wal, key)), pending: Arc::default() }
     }
 
     /// The last entry's id.
@@ -204,14 +198,32 @@ impl LogStore {
         vote.max(last.map(|id| id.committed_leader_id().term)).unwrap_or(0)
     }
 
-    /// Whether what is appended gets to the write-ahead log, and not only into the queue before it.
+    /// Whether what is appended finds room in the write-ahead log.
     pub fn takes_entries(&self) -> bool {
-        self.durable.as_ref().is_none_or(|(wal, _)| *wal.condition().borrow() == Condition::Good)
+        self.durable
+            .as_ref()
+            .is_none_or(|(wal, _)| matches!(*wal.condition().borrow(), Condition::Good | Condition::Stalled))
     }
 
-    /// Whether every entry up to this index is kept as `durability` asks.
-    pub fn has_kept(&self, index: u64) -> bool {
-        self.log.lock().incomplete.iter().all(|first| *first > index)
+    /// See [`Wal::lags_by`].
+    pub fn lags_by(&self, bytes: usize) -> bool {
+        self.durable.as_ref().is_some_and(|(wal, _)| wal.lags_by(bytes))
+    }
+
+    /// The time that the disk's last sync took.
+    pub fn sync_time(&self) -> Duration {
+        self.durable.as_ref().map_or(Duration::ZERO, |(wal, _)| wal.timing().sync)
+    }
+
+    /// Judges the disk anew.
+    pub fn review_disk(&self, now: Instant) -> DiskState {
+        let Some((wal, _)) = &self.durable else { return DiskState::Good };
+        wal.review(now);
+        match wal.is_bad() {
+            true => DiskState::Bad,
+            false if wal.timing().sync >= SLOW_SYNC => DiskState::Slow,
+            false => DiskState::Good,
+        }
     }
 
     /// Whether the committed entries behind `applied` have more than so many bytes.
@@ -247,24 +259,6 @@ impl LogStore {
         self.log.lock().committed
     }
 
-    /// Whether a member can go on with this log that has committed this entry in another era, and none after it. What was
-    /// purged after that entry was committed in the same era, and then so was the entry; or the member gets a snapshot,
-    /// which has another state take the place of all there was. `None`: the entry cannot be read just now.
-    pub fn continues(&self, id: LogId) -> Option<bool> {
-        let spilled = self.log.lock().spilled(id.index..=id.index);
-        if !spilled.is_empty() {
-            // Asked once in an era, by a member that comes back.
-            return self.read_back(spilled).ok()?.first().map(|entry| entry.log_id == id);
-        }
-        let log = self.log.lock();
-        let entry = log.entries.get(log.positions(id.index..=id.index).start).map(|entry| entry.log_id);
-        Some(
-            log.purged.is_some_and(|purged| purged.index > id.index)
-                || log.purged == Some(id)
-                || entry == Some(id),
-        )
-    }
-
     /// Notes for the next start whether its end and its last votes may be missing, or nothing is.
     pub fn note_forgetful(&self, is_forgetful: bool) {
         if let Some((wal, key)) = &self.durable {
@@ -273,6 +267,11 @@ impl LogStore {
                 Box::new(drop),
             );
         }
+    }
+
+    /// Whether the entries from this index on are in memory.
+    pub fn has_in_memory(&self, index: u64) -> bool {
+        self.log.lock().first() <= index
     }
 
     /// Bytes of the entries in memory.
@@ -299,18 +298,16 @@ impl LogStore {
         if let Some(((wal, key), upto)) = self.durable.as_ref().zip(first.checked_sub(1)) {
             wal.overlook(*key, upto.min(applied));
         }
-        let mut in_files = self.in_files();
+        // The files lack entries that wait, and may still have those that a truncation in front of them takes back.
+        let unwritten = self.pending.first().unwrap_or(u64::MAX);
+        let in_files = self.in_files();
         let keep = limit - (in_files.clone().count() * PLACE_BYTES).min(limit / 2);
-        if !self.takes_entries() {
-            // A truncation may wait for room with the entries behind it: the files still have those that it takes back.
-            in_files.end = in_files.end.min(self.log.lock().first());
-        }
         let log = self.log.lock();
         Extent {
             first: log.spilled(..).start,
             in_memory: log.first(),
             in_files,
-            excess: log.excess(keep, applied),
+            excess: log.excess(keep, applied.min(unwritten.saturating_sub(1))),
         }
     }
 
@@ -453,7 +450,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.log.lock().vote = Some(*vote);
+        let before = self.log.lock().vote.replace(*vote);
         let Some((wal, key)) = &self.durable else { return Ok(()) };
         #[cfg(feature = "broken")]
         if slotcast_base::broken::breaks(slotcast_base::broken::Rule::VoteForgotten) {
@@ -461,7 +458,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let won = [vote.committed as u8];
         let record = Record::new(Kind::Vote, *key, vote.leader_id.term, vote.leader_id.voted_for);
-        wal.save(Record { body: [&[], &won], ..record }).await
+        let record = Record { body: [&[], &won], ..record };
+        if vote.committed && before.is_some_and(|before| before.leader_id.term == vote.leader_id.term) {
+            // Who has won promises nothing: the term and this member's own vote are synced by themselves.
+            wal.append([record], Box::new(drop));
+        } else {
+            let pending = self.pending.clone();
+            pending.begin_vote();
+            wal.append_durably([record], Box::new(move |result| pending.end_vote(result)));
+        }
+        if wal.has_failed() {
+            return Err(io::Error::other("this node's disk has failed"));
+        }
+        // An only voter wins without a request, and must not lead in a term that it could forget.
+        let leads = vote.committed && vote.leader_id.voted_for == key.1;
+        if leads { self.pending.until_kept(None).await } else { Ok(()) }
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<TypeConfig>>) -> Result<(), io::Error> {
@@ -469,7 +480,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         log.committed_moved |= log.committed != committed;
         log.committed = committed;
         drop(log);
-        // What a node does follows from the topology: it must not come back with an older one than it has acted on.
+        // What a node stores follows from the topology: this record is in front of whatever it writes because of it.
         match &self.durable {
             Some((wal, key)) if key.0 == GroupId::META => {
                 self.log.lock().committed_moved = false;
@@ -510,25 +521,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let is_vital = key.0 == GroupId::META
             || written.iter().any(|(_, head, rest)| *head == [MEMBERSHIP] || says_so(head, rest));
-        let is_behind = log.vital > 0;
-        log.vital += usize::from(is_vital);
-        log.incomplete.push_back(written.first().map_or(u64::MAX, |(id, ..)| id.index));
-        let callback = (log.completed + log.incomplete.len() as u64, callback);
         drop(log);
+        let first = written.first().map_or(u64::MAX, |(id, ..)| id.index);
+        let charge = wal.charge(written.iter().map(|(_, _, rest)| rest.len() + ENTRY_OVERHEAD).sum());
+        let number = self.pending.begin_append(first, charge, callback);
         let committed = committed.map(|id| record(Kind::Committed, *key, id));
         let appended = written
             .iter()
             .map(|(id, head, rest)| Record { body: [head, rest], ..record(Kind::Append, *key, *id) });
         let records = committed.into_iter().chain(appended);
-        let log = self.log.clone();
-        match (is_vital, is_behind) {
-            (true, _) => wal.append_durably(records, Box::new(move |result| on_disk(&log, callback, result))),
-            (false, true) => {
-                wal.append(records, Box::new(move |result| written_behind(&log, callback, result)))
-            }
-            (false, false) => {
-                wal.append_with_others(records, Box::new(move |result| complete(&log, callback, result)))
-            }
+        let pending = self.pending.clone();
+        let done = Box::new(move |result| pending.end_append(number, result));
+        match is_vital {
+            true => wal.append_durably(records, done),
+            false => wal.append_with_others(records, done),
         }
         Ok(())
     }
@@ -562,38 +568,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         Ok(())
     }
-}
-
-/// Tells openraft how an append has ended. The earlier ones were written before it, though their threads may not have said so yet.
-fn complete(log: &Mutex<Log>, (number, callback): Completion, result: io::Result<()>) {
-    let mut log = log.lock();
-    log.has_failed |= result.is_err();
-    while !log.has_failed && log.completed < number {
-        log.incomplete.pop_front();
-        log.completed += 1;
-    }
-    drop(log);
-    callback.io_completed(result);
-}
-
-/// An append that had to wait for the disk has done so, and with the last of them all that came after it.
-fn on_disk(log: &Mutex<Log>, callback: Completion, result: io::Result<()>) {
-    complete(log, callback, result);
-    let mut held = log.lock();
-    held.vital -= 1;
-    let behind = if held.vital == 0 { std::mem::take(&mut held.behind) } else { Vec::new() };
-    drop(held);
-    behind.into_iter().for_each(|callback| complete(log, callback, Ok(())));
-}
-
-/// An append is written that came after one that had to wait for the disk, and may still do so.
-fn written_behind(log: &Mutex<Log>, callback: Completion, result: io::Result<()>) {
-    let mut held = log.lock();
-    if held.vital > 0 && result.is_ok() {
-        return held.behind.push(callback);
-    }
-    drop(held);
-    complete(log, callback, result);
 }
 
 fn record(kind: Kind, key: Key, id: LogId) -> Record<'static> {
@@ -633,28 +607,6 @@ mod tests {
 
     async fn indexes(log: &mut LogStore, range: impl RangeBounds<u64> + Clone + Debug + Send) -> Vec<u64> {
         log.try_get_log_entries(range).await.unwrap().iter().map(|entry| entry.log_id.index).collect()
-    }
-
-    #[test]
-    fn an_append_that_is_complete_completes_those_before_it() {
-        let store = LogStore::default();
-        store.log.lock().incomplete.extend([5, 6, 7]);
-        for number in [2, 1] {
-            complete(&store.log, (number, IOFlushed::noop()), Ok(()));
-            assert!(store.has_kept(6) && !store.has_kept(7));
-        }
-        store.log.lock().incomplete.push_back(8);
-        complete(&store.log, (3, IOFlushed::noop()), Err(io::Error::other("lost")));
-        complete(&store.log, (4, IOFlushed::noop()), Ok(()));
-        assert!(!store.has_kept(7));
-    }
-
-    #[tokio::test]
-    async fn it_continues_what_it_holds_or_has_purged() {
-        let log = seven().await;
-        assert!([1, 2, 3, 9].into_iter().all(|index| log.continues(id(index)).unwrap()));
-        let other = LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 5);
-        assert!(!log.continues(other).unwrap() && !log.continues(id(10)).unwrap());
     }
 
     #[tokio::test]
@@ -725,10 +677,6 @@ mod tests {
         assert_eq!(
             Vec::from_iter(read.iter().map(|entry| entry_bytes(entry) - ENTRY_OVERHEAD)),
             [1002, 1003, 1004, 1005, 1006]
-        );
-        assert!(
-            log.continues(id(4)).unwrap()
-                && !log.continues(LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(2), 4)).unwrap()
         );
         disk.open(&name(1)).unwrap().write_at(500, b"damage").unwrap();
         assert!(log.limited_get_log_entries(0, 2).await.unwrap().is_empty());

@@ -4,6 +4,7 @@ pub(crate) mod applier;
 pub(crate) mod kept;
 mod loading;
 pub(crate) mod log_store;
+pub(crate) mod pending;
 pub(crate) mod pulling;
 mod records;
 pub(crate) mod retention;

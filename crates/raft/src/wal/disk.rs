@@ -14,6 +14,8 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::sys::statvfs::statvfs;
 
+use crate::wal::speed::Speed;
+
 /// Before what has met a shortage is tried again.
 pub const SHORTAGE_PAUSE: Duration = Duration::from_millis(100);
 
@@ -32,6 +34,10 @@ pub fn is_shortage(error: &io::Error) -> bool {
 pub trait Disk: Send + Sync + fmt::Debug {
     /// Whether calls take time, so that a thread has to be found that may wait for them.
     fn blocks(&self) -> bool;
+    /// The time that callers have to spend for a disk that does not block.
+    fn speed(&self) -> Speed {
+        Speed::default()
+    }
     /// Where a file is, for people.
     fn place(&self, name: &str) -> String;
     /// The names of the files there are.

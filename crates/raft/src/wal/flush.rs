@@ -24,6 +24,8 @@ pub fn tell_all(all: Vec<Done>, result: &io::Result<()>) {
 pub enum Condition {
     /// It takes what it is given.
     Good,
+    /// The disk is slow or hangs: what the log is given has waited for long.
+    Stalled,
     /// The disk is full: what it is given waits, and so do those who gave it.
     Full,
     /// It will never take anything again; why.

@@ -93,6 +93,11 @@ impl<'a> Record<'a> {
         HEAD + self.body_len()
     }
 
+    /// What a vote says: term, member voted for, and whether that member won.
+    pub fn vote(&self) -> (u64, u64, bool) {
+        (self.term, self.index, self.body[1] == [1])
+    }
+
     fn body_len(&self) -> usize {
         self.body[0].len() + self.body[1].len()
     }
@@ -131,6 +136,26 @@ impl<'a> Record<'a> {
         let record = Record::new(Kind::of(head[12])?, key, u64_at(head, 25), u64_at(head, 33));
         Some((u32_at(head, 0), record, HEAD + length))
     }
+}
+
+/// Gives encoded records a segment's mark, which no checksum covers.
+pub fn set_marks(bytes: &mut [u8], mark: u32) {
+    let mut at = 0;
+    while let Some((_, _, size)) = bytes.get(at..).and_then(Record::peek) {
+        bytes[at..at + 4].copy_from_slice(&mark.to_le_bytes());
+        at += size;
+    }
+}
+
+/// The records in bytes that this process has encoded, unchecked, each with its offset.
+pub fn encoded(bytes: &[u8]) -> impl Iterator<Item = (usize, Record<'_>)> {
+    let mut next = 0;
+    std::iter::from_fn(move || {
+        let at = next;
+        let (_, record, size) = Record::peek(bytes.get(at..)?)?;
+        next += size;
+        Some((at, Record { body: [&[], bytes.get(at + HEAD..next)?], ..record }))
+    })
 }
 
 fn u32_at(head: &[u8; HEAD], at: usize) -> u32 {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use crate::wal::Key;
 use crate::wal::disk::{Disk, DiskFile};
-use crate::wal::log::{Flusher, Wal};
+use crate::wal::flusher::Flusher;
+use crate::wal::log::Wal;
 use crate::wal::scan::{Corrupt, Found, Scan};
 use crate::wal::segment::{FAILED, HEADER, Header, failure_name, name, number};
 use crate::wal::trust::{Boot, Sync, trust};

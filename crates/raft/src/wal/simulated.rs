@@ -1,4 +1,4 @@
-//! A disk in memory that loses power, runs full, fails and crashes its process when it is told to.
+//! A disk in memory that takes time, loses power, runs full, fails and crashes its process when it is told to.
 //!
 //! Every operation that changes something is counted, so that a test can let the n-th one fail, or be the last thing its
 //! process does, for every n there is. After an fsync that failed it does as Linux does: what was not synced is read as
@@ -16,6 +16,7 @@ use rand::rngs::StdRng;
 
 use crate::wal::disk::{Disk, DiskFile};
 use crate::wal::pages::Pages;
+use crate::wal::speed::Speed;
 
 /// A cheap handle; clones are the same disk.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +39,7 @@ struct State {
     operations: u64,
     fail: Option<Failure>,
     crash: Option<Crash>,
+    speed: Speed,
     /// Bytes all files together may take.
     room: Option<u64>,
     /// Whether no file can be opened, created or listed.
@@ -88,6 +90,11 @@ impl SimulatedDisk {
     pub fn mount(&self, folder: &str) -> Arc<dyn Disk> {
         let life = Some(self.state.lock().life);
         Arc::new(SimulatedDisk { state: self.state.clone(), folder: format!("{folder}/"), life })
+    }
+
+    /// Lets calls take this time, also those that are under way. It outlasts the process.
+    pub fn set_speed(&self, speed: Speed) {
+        self.state.lock().speed = speed;
     }
 
     /// Lets an operation fail.
@@ -253,6 +260,10 @@ impl State {
 impl Disk for SimulatedDisk {
     fn blocks(&self) -> bool {
         false
+    }
+
+    fn speed(&self) -> Speed {
+        self.state.lock().speed
     }
 
     fn place(&self, name: &str) -> String {

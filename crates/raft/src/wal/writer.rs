@@ -1,14 +1,18 @@
-//! The end of the log that is written to: encodes, writes, goes on to the next segment, holds back what finds no room.
+//! The end of the log that is written to: writes, goes on to the next segment, holds back what finds no room.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+
 use crate::wal::disk::{Disk, DiskFile, is_shortage};
-use crate::wal::flush::{Condition, Done, Flush, Told, tell_all};
+use crate::wal::flush::{Done, Flush, Told};
 use crate::wal::ledger::Ledger;
 use crate::wal::places::Places;
-use crate::wal::record::{HEAD, Kind, Record};
+use crate::wal::queue::{Batch, StoredVote};
+use crate::wal::record::{HEAD, Kind, Record, encoded, set_marks};
 use crate::wal::scan::Found;
 use crate::wal::segment::{HEADER, Header, Position, name};
 use crate::wal::tail::Tail;
@@ -38,61 +42,47 @@ impl Sizes {
     }
 }
 
-/// Bytes held back while the disk is full. Beyond that it counts as failed.
-pub const MOST_HELD: usize = 64 << 20;
-/// Bytes that wait for one write; the next append has them written at once.
-const MOST_GATHERED: usize = 256 << 10;
-/// The encoding buffer is let go of when one turn made it longer than this.
-const KEPT_BUFFER: usize = 4 << 20;
-
 /// Suffix of a segment that is being prepared.
 pub const UNFINISHED: &str = ".new";
 
 /// What is said again of a member at the head of each segment.
 #[derive(Clone, Debug, Default)]
 struct Head {
-    vote: Option<(u64, u64, bool)>,
+    vote: Option<StoredVote>,
     committed: Option<(u64, u64)>,
-    base: Option<(u64, u64)>,
     doubted: bool,
     forgetful: bool,
 }
 
-/// Encoded records that wait for room, and who is to be told.
-struct Held {
-    bytes: Vec<u8>,
-    done: Done,
-    durable: bool,
+/// What the files hold. Its lock is never held across file I/O.
+pub(in crate::wal) struct Catalog {
+    /// Which segments are needed.
+    pub ledger: Ledger,
+    /// Where the entries are that have been written.
+    pub places: BTreeMap<Key, Places>,
 }
 
 /// See the module. Its owner locks it.
-pub struct Writer {
+pub(in crate::wal) struct Writer {
     disk: Arc<dyn Disk>,
     header: Header,
     tail: Tail,
     /// Where the next segment begins.
     size: u64,
     sizes: Sizes,
-    /// Which segments are needed.
-    pub ledger: Ledger,
-    /// Where the entries are that have been written.
-    pub places: BTreeMap<Key, Places>,
+    pub catalog: Arc<Mutex<Catalog>>,
     heads: BTreeMap<Key, Head>,
     note: Option<Vec<u8>>,
-    /// Records that are encoded and not written yet ...
-    buffer: Vec<u8>,
-    /// ... and who has [gathered](Writer::gather) them.
-    gathered: Vec<Done>,
+    /// Outcomes that the owner is to tell, once it holds no lock.
+    told: SmallVec<[Told; 4]>,
     /// Told when the disk has it.
     waiting: Vec<Done>,
     /// Earlier segments that the disk may not have whole.
     unsynced: Vec<Arc<dyn DiskFile>>,
     names_unsynced: bool,
     synced: Position,
-    /// What the log says is synced.
-    said: Position,
-    held: VecDeque<Held>,
-    held_bytes: usize,
+    /// Batches that wait for room.
+    held: VecDeque<Batch>,
     /// The next segment, zeroed, and its size.
     prepared: Option<(Arc<dyn DiskFile>, u64)>,
     failed: Option<String>,
@@ -108,10 +98,11 @@ impl Writer {
         note: Option<Vec<u8>>,
     ) -> io::Result<Writer> {
         let head = |found: &Found| {
-            let Found { vote, committed, base, doubted, forgetful, .. } = *found;
-            Head { vote, committed, base, doubted, forgetful }
+            let Found { vote, committed, doubted, forgetful, .. } = *found;
+            Head { vote, committed, doubted, forgetful }
         };
         let heads = members.iter().map(|(key, found)| (*key, head(found))).collect();
+        let places = members.iter().map(|(key, found)| (*key, places_of(found))).collect();
         let file = disk.create(&name(header.number))?;
         let start = (header.number, 0);
         let mut writer = Writer {
@@ -120,19 +111,15 @@ impl Writer {
             tail: Tail::new(file.clone(), sizes.room),
             size: sizes.first,
             sizes,
-            ledger,
-            places: members.iter().map(|(key, found)| (*key, places_of(found))).collect(),
+            catalog: Arc::new(Mutex::new(Catalog { ledger, places })),
             heads,
             note,
-            buffer: Vec::new(),
-            gathered: Vec::new(),
+            told: SmallVec::new(),
             waiting: Vec::new(),
             unsynced: Vec::new(),
             names_unsynced: true,
             synced: start,
-            said: start,
             held: VecDeque::new(),
-            held_bytes: 0,
             prepared: None,
             failed: None,
         };
@@ -143,10 +130,9 @@ impl Writer {
 
     /// Goes on in a new file: with its header, and what earlier segments said that must not go with them.
     fn enter(&mut self, file: Arc<dyn DiskFile>, header: Header, size: u64, cleared: bool) -> io::Result<()> {
-        self.buffer.clear();
-        self.buffer.resize(HEADER, 0);
+        let mut buffer = vec![0; HEADER];
         let mark = header.mark();
-        let mut put = |record: Record| record.put(mark, &mut self.buffer);
+        let mut put = |record: Record| record.put(mark, &mut buffer);
         if cleared {
             put(Record::new(Kind::Cleared, NODE, 0, 0));
         } else if header.number > self.header.number {
@@ -168,23 +154,20 @@ impl Writer {
             }
         }
         let mut tail = Tail::new(file, self.sizes.room);
-        tail.write(&self.buffer, false)?;
+        tail.write(&buffer, false)?;
         // The header last: with it the segment vouches for all before it, but for whom it says to be in doubt.
         tail.file.write_at(0, &header.bytes())?;
         self.unsynced.push(std::mem::replace(&mut self.tail, tail).file);
         self.names_unsynced = true;
         (self.header, self.size) = (header, size);
-        self.ledger.begin(header.number);
-        self.ledger.wrote(self.tail.at);
+        let ledger = &mut self.catalog.lock().ledger;
+        ledger.begin(header.number);
+        ledger.wrote(self.tail.at);
         Ok(())
     }
 
     /// Goes on to the next segment, or stays in this one if that cannot be.
     fn rotate(&mut self) -> io::Result<()> {
-        if !self.held.is_empty() {
-            // It is encoded for this segment.
-            return Err(io::ErrorKind::StorageFull.into());
-        }
         let next = self.next_file()?;
         self.enter_next(next, false)
     }
@@ -229,200 +212,143 @@ impl Writer {
         }
     }
 
-    /// Appends records; who is to be told at once is returned. What is gathered must have been written.
-    pub fn append<'a>(
-        &mut self,
-        records: impl IntoIterator<Item = Record<'a>>,
-        done: Done,
-        durable: bool,
-    ) -> Option<Told> {
-        if let Some(why) = &self.failed {
-            return Some((done, Err(io::Error::other(why.clone()))));
+    /// Writes a batch, or holds it back until there is room. Returns its buffer if that is free.
+    pub fn append(&mut self, mut batch: Batch) -> Vec<u8> {
+        if batch.clears
+            && self.failed.is_none()
+            && let Err(error) = self.clear()
+        {
+            self.told.extend(batch.done.pop().map(|done| (done, Err(error))));
+            return batch.bytes;
         }
-        if self.tail.at >= self.size {
-            match self.rotate() {
-                Err(error) if !passes(&error) || self.failed.is_some() => return self.fail(done, &error),
-                _ => {}
+        if batch.is_urgent {
+            self.drop_forgotten(&batch);
+        }
+        // `storage/pending` keeps entries that a vote has overtaken from being acknowledged. Votes keep their own order.
+        let is_next = self.held.front().is_none_or(|first| batch.is_urgent && !first.is_urgent);
+        if is_next && self.write(&mut batch) {
+            return batch.bytes;
+        }
+        let place =
+            if batch.is_urgent { self.held.partition_point(|held| held.is_urgent) } else { self.held.len() };
+        self.held.insert(place, batch);
+        Vec::new()
+    }
+
+    /// Writes what was held back, as far as there is room.
+    pub fn retry(&mut self) {
+        while let Some(mut batch) = self.held.pop_front() {
+            if !self.write(&mut batch) {
+                return self.held.push_front(batch);
             }
         }
-        let may_overtake = self.encode(records);
-        self.write(done, durable, may_overtake)
     }
 
-    /// Whether records may wait for others. A new segment, a full disk and a failed one are for [`Writer::append`].
-    pub fn may_gather(&self) -> bool {
-        let has_room = self.gathered.is_empty() || self.buffer.len() < MOST_GATHERED;
-        has_room && self.tail.at < self.size && self.condition() == Condition::Good
+    /// False: there is no room, or the log has failed.
+    fn write(&mut self, batch: &mut Batch) -> bool {
+        if self.failed.is_none()
+            && self.tail.at >= self.size
+            && let Err(error) = self.rotate()
+        {
+            self.note_error(&error);
+        }
+        if self.failed.is_some() {
+            return false;
+        }
+        let at = self.tail.at;
+        set_marks(&mut batch.bytes, self.header.mark());
+        if let Err(error) = self.tail.write(&batch.bytes, batch.is_urgent) {
+            self.note_error(&error);
+            return false;
+        }
+        self.note_records(&batch.bytes, at);
+        if batch.is_durable || self.header.sync == Sync::Always {
+            self.waiting.extend(batch.done.drain(..));
+        } else {
+            self.told.extend(batch.done.drain(..).map(|done| (done, Ok(()))));
+        }
+        true
     }
 
-    /// Takes records that are written later, with others. Whether they are the first.
-    pub fn gather<'a>(&mut self, records: impl IntoIterator<Item = Record<'a>>, done: Done) -> bool {
-        self.encode(records);
-        self.gathered.push(done);
-        self.gathered.len() == 1
-    }
-
-    /// Writes what is gathered, with one call; who is to be told at once is returned.
-    pub fn write_gathered(&mut self) -> Option<Told> {
-        let done = match self.gathered.len() {
-            0 | 1 => self.gathered.pop()?,
-            _ => {
-                let all = std::mem::take(&mut self.gathered);
-                Box::new(move |result| tell_all(all, &result))
-            }
-        };
-        match &self.failed {
-            Some(why) => Some((done, Err(io::Error::other(why.clone())))),
-            None => self.write(done, false, false),
+    fn note_error(&mut self, error: &io::Error) {
+        if !passes(error) {
+            self.fail(&error.to_string());
         }
     }
 
-    /// Whether somebody waits for the disk, for room, or to hear that it has failed.
-    pub fn is_awaited(&self) -> bool {
-        !self.waiting.is_empty() || !self.held.is_empty()
-    }
-
-    /// Whether there was any record, and none that must not be in front of earlier ones: entries have an order.
-    fn encode<'a>(&mut self, records: impl IntoIterator<Item = Record<'a>>) -> bool {
-        let mark = self.header.mark();
-        if self.gathered.is_empty() {
-            self.buffer.clear();
-        }
-        if self.said != self.synced {
-            self.said = self.synced;
-            Record::new(Kind::Synced, NODE, self.synced.0, self.synced.1).put(mark, &mut self.buffer);
-        }
-        let (mut any, mut entries) = (false, false);
-        for record in records {
-            any = true;
-            entries |= record.kind == Kind::Append;
-            record.put(mark, &mut self.buffer);
+    /// Notes what the records say that have just been written `at` an offset of this segment.
+    fn note_records(&mut self, written: &[u8], at: u64) {
+        let Catalog { ledger, places } = &mut *self.catalog.lock();
+        ledger.wrote(written.len() as u64);
+        for (offset, record) in encoded(written) {
             let Record { kind, key, term, index, body } = record;
             match kind {
-                Kind::Append => self.ledger.appended(key, index),
+                Kind::Append => {
+                    ledger.appended(key, index);
+                    places.entry(key).or_default().append(index, (self.header.number, at + offset as u64));
+                }
+                Kind::Truncate => places.entry(key).or_default().truncate(index),
+                Kind::Purge => places.entry(key).or_default().purge(index),
                 Kind::Note => self.note = Some(body.concat()),
-                Kind::Vote => self.head(key).vote = Some((term, index, body[1] == [1])),
-                Kind::Committed => self.head(key).committed = Some((term, index)),
-                Kind::Purge => self.head(key).base = Some((term, index)),
+                Kind::Vote => self.heads.entry(key).or_default().vote = Some(record.vote()),
+                Kind::Committed => self.heads.entry(key).or_default().committed = Some((term, index)),
                 Kind::Doubt => {
-                    let head = self.head(key);
-                    (head.doubted, head.forgetful) = (index == 1, term == 1);
+                    let head = self.heads.entry(key).or_default();
+                    head.doubted = index == 1;
+                    head.forgetful = term == 1;
                 }
                 Kind::Forget => {
                     self.heads.remove(&key);
-                    self.ledger.forget(key);
+                    places.remove(&key);
+                    ledger.forget(key);
                 }
-                _ => {}
+                Kind::Synced | Kind::Stopped | Kind::Cleared => {}
             }
         }
-        any && !entries
     }
 
-    /// How a member has voted last.
-    pub fn vote_of(&self, key: Key) -> Option<(u64, u64, bool)> {
-        self.heads.get(&key).and_then(|head| head.vote)
-    }
-
-    /// Other members of this one's group.
-    pub fn others_of(&self, (group, member): Key) -> BTreeSet<Key> {
-        let known = self.heads.keys().copied().chain(self.ledger.members());
-        known.filter(|other| other.0 == group && other.1 != member).collect()
-    }
-
-    fn head(&mut self, key: Key) -> &mut Head {
-        self.heads.entry(key).or_default()
-    }
-
-    /// Writes the buffer, or holds it back.
-    fn write(&mut self, done: Done, durable: bool, may_overtake: bool) -> Option<Told> {
-        // Votes may overtake entries, so that a leader on a full disk can step down; `LogStore::has_kept` keeps those entries
-        // from being acknowledged. Who only waits for the disk waits for them too.
-        let urgent = durable && may_overtake;
-        let written = match self.held.is_empty() || urgent {
-            true => self.tail.write(&self.buffer, urgent),
-            false => Err(io::ErrorKind::StorageFull.into()),
-        };
-        let length = self.buffer.len();
-        let told = match written {
-            Ok(()) => {
-                self.ledger.wrote(length as u64);
-                locate(&mut self.places, &self.buffer, (self.header.number, self.tail.at));
-                self.written(done, durable)
-            }
-            Err(error) if passes(&error) && self.held_bytes + length <= MOST_HELD => {
-                self.held_bytes += length;
-                self.held.push_back(Held { bytes: std::mem::take(&mut self.buffer), done, durable });
-                None
-            }
-            Err(error) => self.fail(done, &error),
-        };
-        if self.buffer.capacity() > KEPT_BUFFER {
-            self.buffer = Vec::new();
-        }
-        told
-    }
-
-    fn written(&mut self, done: Done, durable: bool) -> Option<Told> {
-        if durable || self.header.sync == Sync::Always {
-            self.waiting.push(done);
-            return None;
-        }
-        Some((done, Ok(())))
-    }
-
-    /// Takes nothing from now on; `done` hears so with all who wait.
-    pub fn fail(&mut self, done: Done, error: &io::Error) -> Option<Told> {
-        self.waiting.push(done);
-        self.failed.get_or_insert_with(|| error.to_string());
-        None
-    }
-
-    /// Writes what was held back, as far as there is room; who is to be told of it.
-    pub fn retry(&mut self) -> Vec<Told> {
-        let mut told = Vec::new();
-        while let Some(held) = self.held.pop_front() {
-            match self.tail.write(&held.bytes, false) {
-                Ok(()) => {
-                    self.held_bytes -= held.bytes.len();
-                    self.ledger.wrote(held.bytes.len() as u64);
-                    locate(&mut self.places, &held.bytes, (self.header.number, self.tail.at));
-                    told.extend(self.written(held.done, held.durable));
-                }
-                Err(error) => {
-                    if !passes(&error) {
-                        self.failed = Some(error.to_string());
-                    }
-                    self.held.push_front(held);
-                    break;
+    /// Drops the held records of the members that a batch forgets. Written behind it, they would bring those members back.
+    fn drop_forgotten(&mut self, batch: &Batch) {
+        for (_, forget) in encoded(&batch.bytes).filter(|(_, record)| record.kind == Kind::Forget) {
+            for held in self.held.iter_mut().filter(|held| !held.is_urgent) {
+                let all = std::mem::take(&mut held.bytes);
+                for (at, record) in encoded(&all).filter(|(_, record)| record.key != forget.key) {
+                    held.bytes.extend_from_slice(&all[at..at + record.size()]);
                 }
             }
         }
-        told
     }
 
-    /// Begins anew: nothing written so far counts. A log that has failed stays as it is, for the next process.
-    pub fn clear(&mut self, done: Done) -> Option<Told> {
+    /// Begins anew: nothing written so far counts.
+    fn clear(&mut self) -> io::Result<()> {
+        let next = self.next_file().inspect_err(|error| self.note_error(error))?;
+        self.note = None;
+        self.heads.clear();
+        self.waiting.extend(self.held.drain(..).flat_map(|held| held.done));
+        self.catalog.lock().places.clear();
+        self.catalog.lock().ledger.clear();
+        self.enter_next(next, true).inspect_err(|error| self.fail(&error.to_string()))
+    }
+
+    /// Writes nothing from now on: the files stay as they are, for the next process.
+    pub fn fail(&mut self, why: &str) {
+        self.failed.get_or_insert_with(|| why.to_owned());
+    }
+
+    /// The outcomes that are known. In a log that has failed, those are all.
+    pub fn take_told(&mut self) -> SmallVec<[Told; 4]> {
         if let Some(why) = &self.failed {
-            return Some((done, Err(io::Error::other(why.clone()))));
+            let all = self.waiting.drain(..).chain(self.held.drain(..).flat_map(|held| held.done));
+            self.told.extend(all.map(|done| (done, Err(io::Error::other(why.clone())))));
         }
-        let next = match self.next_file() {
-            Ok(next) => next,
-            Err(error) if passes(&error) => return Some((done, Err(error))),
-            Err(error) => return self.fail(done, &error),
-        };
-        (self.note, self.heads, self.places, self.held_bytes) = Default::default();
-        self.waiting.extend(self.held.drain(..).map(|held| held.done));
-        self.ledger.clear();
-        if let Err(error) = self.enter_next(next, true) {
-            return self.fail(done, &error);
-        }
-        self.append([], done, true)
+        std::mem::take(&mut self.told)
     }
 
-    /// What the disk does not have yet; `None`: it has all.
-    pub fn unflushed(&mut self) -> Option<Flush> {
+    /// What the disk does not have yet; `None`: it has all, and no sync is wanted `anyway`.
+    pub fn unflushed(&mut self, anyway: bool) -> Option<Flush> {
         let upto = (self.header.number, self.tail.at);
-        if self.failed.is_some() || upto == self.synced && self.waiting.is_empty() && !self.names_unsynced {
+        let has_all = upto == self.synced && self.waiting.is_empty() && !self.names_unsynced;
+        if self.failed.is_some() || has_all && !anyway {
             return None;
         }
         let mut files = std::mem::take(&mut self.unsynced);
@@ -431,26 +357,15 @@ impl Writer {
         Some(Flush { files, names, upto, done: std::mem::take(&mut self.waiting) })
     }
 
-    /// It has it now, or never will: after an error nobody knows what of it the disk has.
-    pub fn flushed(&mut self, flush: &Flush, result: &io::Result<()>) {
-        match result {
-            Ok(()) => self.synced = flush.upto,
-            Err(error) => self.failed = Some(format!("fdatasync: {error}")),
-        }
+    /// The disk has it now. Whether that is more than it had.
+    pub fn flushed(&mut self, flush: &Flush) -> bool {
+        std::mem::replace(&mut self.synced, flush.upto) != flush.upto
     }
 
     /// The segments that may be removed, oldest first. None until the disk has the newest one's head, which repeats their votes.
     pub fn take_unneeded(&mut self) -> Vec<u64> {
         let is_safe = self.failed.is_none() && self.synced.0 == self.header.number;
-        if is_safe { self.ledger.take_unneeded() } else { Vec::new() }
-    }
-
-    /// Takes out everybody who waits for a log that has failed.
-    pub fn take_failed(&mut self) -> (Option<String>, Vec<Done>) {
-        let Some(why) = self.failed.clone() else { return (None, Vec::new()) };
-        let held = std::mem::take(&mut self.held).into_iter().map(|held| held.done);
-        self.held_bytes = 0;
-        (Some(why), self.waiting.drain(..).chain(held).collect())
+        if is_safe { self.catalog.lock().ledger.take_unneeded() } else { Vec::new() }
     }
 
     /// The segment in which it has failed, if writes that were acknowledged may not be on the disk.
@@ -458,13 +373,29 @@ impl Writer {
         (self.failed.is_some() && self.header.sync == Sync::Background).then_some(self.header.number)
     }
 
-    /// How it is.
-    pub fn condition(&self) -> Condition {
-        match &self.failed {
-            Some(why) => Condition::Failed(why.clone()),
-            None if !self.held.is_empty() => Condition::Full,
-            None => Condition::Good,
-        }
+    /// The members that the files know, with their last votes.
+    pub fn votes(&self) -> BTreeMap<Key, Option<StoredVote>> {
+        self.heads.iter().map(|(key, head)| (*key, head.vote)).collect()
+    }
+
+    /// When a record counts as kept.
+    pub fn sync(&self) -> Sync {
+        self.header.sync
+    }
+
+    /// Whether somebody waits for the next sync.
+    pub fn awaits_sync(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether records wait for room.
+    pub fn is_full(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Why it has failed.
+    pub fn failure(&self) -> Option<&str> {
+        self.failed.as_deref()
     }
 }
 
@@ -474,22 +405,6 @@ fn places_of(found: &Found) -> Places {
         places.append(index, (segment, body - HEAD as u64));
     }
     places
-}
-
-/// Notes where entries are, of records that have just been written up to `end`. Not known before: votes may overtake them.
-fn locate(places: &mut BTreeMap<Key, Places>, mut written: &[u8], (segment, end): Position) {
-    while let Some((_, Record { kind, key, index, .. }, size)) = Record::peek(written) {
-        match kind {
-            Kind::Append => {
-                places.entry(key).or_default().append(index, (segment, end - written.len() as u64))
-            }
-            Kind::Truncate => places.get_mut(&key).into_iter().for_each(|places| places.truncate(index)),
-            Kind::Purge => places.get_mut(&key).into_iter().for_each(|places| places.purge(index)),
-            Kind::Forget => drop(places.remove(&key)),
-            _ => {}
-        }
-        written = written.get(size..).unwrap_or_default();
-    }
 }
 
 /// Whether the same write may succeed later.

@@ -1,6 +1,7 @@
 //! Groups of three members: what a user of the raft room relies on. Over real loopback sockets where it can be had
 //! so, over a simulated network in virtual time where something has to be cut or to replay.
 
+mod bad_disks;
 mod batching;
 mod chaos;
 mod cluster;
