@@ -1,5 +1,6 @@
 //! A cluster as an operator meets it: three real processes on a real disk.
 
+mod alerts;
 mod blocking;
 mod commands;
 mod disks;

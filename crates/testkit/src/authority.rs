@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::pem::PemObject;
@@ -50,10 +51,15 @@ impl Authority {
 
     /// The same, which ends when that year begins.
     pub fn sign_until(&self, name: &str, year: i32) -> Identity {
+        self.sign_expiring(name, date_time_ymd(year, 1, 1).into())
+    }
+
+    /// A certificate for this machine that expires at `end`.
+    pub fn sign_expiring(&self, name: &str, end: SystemTime) -> Identity {
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::new(names).unwrap());
         params.distinguished_name.push(DnType::CommonName, name);
-        params.not_after = date_time_ymd(year, 1, 1);
+        params.not_after = end.into();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         let file = |end: &str| self.dir.join(format!("{name}.{end}")).to_string_lossy().into_owned();
         let identity = Identity { certificate: file("crt"), key: file("key") };
