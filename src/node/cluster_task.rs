@@ -20,6 +20,7 @@ use slotcast_net::bus::tls::Tls;
 use slotcast_net::bus::transport::{Tcp, Transport};
 use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::wal::flush::Condition;
+use slotcast_raft::wal::log::Wal;
 use slotcast_raft::workers::Workers;
 use slotcast_session::shared::proposed::{PROPOSALS, Proposed, Takeover};
 use slotcast_topology::Shape;
@@ -57,6 +58,8 @@ pub struct ClusterTask {
     pub gathering: Arc<Gathering>,
     /// How the log's disk is; none: nothing is kept there.
     pub disk: Option<watch::Receiver<Condition>>,
+    /// The write-ahead log, if there is one.
+    pub wal: Option<Wal>,
     /// Looks at this node's part in the cluster.
     pub inspector: Inspector,
     /// Takes the shards that this node is to become the home of.
@@ -90,7 +93,7 @@ impl ClusterTask {
         let wanted = Wanted { started, catching_up, wishes, proposals, partings, stopping };
         let transport = transport(&config, certificates);
         spawn(Class::Control, live(config, hosted, transport, wanted));
-        let Running { me, view, changed, bus, gathering, disk, inspector } =
+        let Running { me, view, changed, bus, gathering, disk, wal, inspector } =
             running.await.map_err(|_| "the cluster's task has ended")??;
         Ok(Self {
             me,
@@ -100,6 +103,7 @@ impl ClusterTask {
             bus,
             gathering,
             disk,
+            wal,
             inspector,
             homes,
             changes,
@@ -131,6 +135,7 @@ struct Running {
     bus: Bus,
     gathering: Arc<Gathering>,
     disk: Option<watch::Receiver<Condition>>,
+    wal: Option<Wal>,
     inspector: Inspector,
 }
 
@@ -170,6 +175,7 @@ async fn live(config: Arc<Config>, hosted: Hosted, transport: Arc<dyn Transport>
                 bus,
                 gathering: cluster.gathering(),
                 disk: cluster.disk(),
+                wal: cluster.wal(),
                 inspector: cluster.inspector(),
             }));
             cluster

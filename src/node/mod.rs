@@ -229,7 +229,7 @@ fn start_event_loop(config: &Arc<Config>) -> Result<EventLoop, String> {
 
 /// Starts the background checks that health reads.
 fn check_health(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(), String> {
-    tokio::spawn(health::progress::watch(server.clone()));
+    tokio::spawn(health::progress::watch(server.clone(), cluster.and_then(|cluster| cluster.wal.clone())));
     health::files::start(server, cluster.map(|cluster| cluster.inspector.clone()))
 }
 

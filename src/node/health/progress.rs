@@ -7,6 +7,8 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_config::setting::Fsync;
 use slotcast_keyspace::journal::queue::{Journal, Stage};
+use slotcast_raft::wal::flush::Condition;
+use slotcast_raft::wal::log::Wal;
 use slotcast_session::context::Context;
 use slotcast_session::info::exposition::DiskSpeed;
 use tokio::time::{Instant, sleep};
@@ -36,19 +38,34 @@ struct Watch {
 }
 
 /// Samples for ever.
-pub async fn watch(server: Arc<Server>) {
+pub async fn watch(server: Arc<Server>, wal: Option<Wal>) {
     let context = &*server.context;
     let mut watch = Watch::default();
     loop {
         let now = Instant::now();
         let mut reading = match context.journal() {
             Some(journal) => watch.journal(&journal, context.config.live().appendfsync, now),
-            None => WriteReading { disk: None, overdue: watch.overdue_shards(context, now), slowness: None },
+            None => WriteReading {
+                disk: wal.as_ref().map(speed),
+                overdue: watch.overdue_shards(context, now),
+                ..WriteReading::default()
+            },
         };
         reading.slowness = watch.slowness.judge(reading.disk.unwrap_or_default(), now);
+        reading.is_stalled = wal.as_ref().is_some_and(|wal| *wal.condition().borrow() == Condition::Stalled);
         server.readings.writes.store(Arc::new(reading));
         context.lost_majorities.store(Arc::new(watch.lost_majorities(context, now)));
         sleep(INTERVAL).await;
+    }
+}
+
+fn speed(wal: &Wal) -> DiskSpeed {
+    let timing = wal.timing();
+    DiskSpeed {
+        sync: Some(timing.sync),
+        lag: timing.lag,
+        unsynced: timing.unsynced,
+        queued_bytes: timing.queued_bytes as u64,
     }
 }
 
@@ -67,7 +84,7 @@ impl Watch {
         WriteReading {
             disk: Some(DiskSpeed { sync: None, lag, unsynced, queued_bytes: journal.sizes().buffered }),
             overdue: Vec::from_iter((reply_wait >= OVERDUE).then_some(SINGLE)),
-            slowness: None,
+            ..WriteReading::default()
         }
     }
 

@@ -47,6 +47,8 @@ pub struct WriteReading {
     pub disk: Option<DiskSpeed>,
     /// How long the disk takes, if it has been slow for seconds.
     pub slowness: Option<Duration>,
+    /// Whether the write-ahead log is late, so that the node gives up leading.
+    pub is_stalled: bool,
     /// The shards led here in which a write has waited for seconds.
     pub overdue: Vec<GroupId>,
 }
@@ -81,6 +83,8 @@ impl Readings {
                 Impact::Disk,
                 format!("has a slow disk: a write or sync takes {seconds:.1} s. Look at the volume's limits, and at what else uses it."),
             );
+        } else if writes.is_stalled {
+            found.trouble(Impact::Disk, "has a slow disk, and leads only where no other node can. If this stays so, look at the volume.");
         }
         if !writes.overdue.is_empty() {
             let shards: Vec<String> = writes.overdue.iter().map(|shard| shard.0.to_string()).collect();
