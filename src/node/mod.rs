@@ -36,6 +36,7 @@ use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
 use slotcast_base::time::Clock;
 use slotcast_config::Config;
+use slotcast_event_loop::blocking_pool::reserve_threads;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::{EventLoop, Options, spawn};
 use slotcast_lua::STACK;
@@ -85,6 +86,7 @@ pub fn run(mut config: Config) -> Result<(), String> {
         .enable_all()
         .build()
         .map_err(|error| format!("cannot start: {error}"))?;
+    reserve_threads(runtime.handle()).map_err(|error| format!("cannot start a thread: {error}"))?;
     runtime.block_on(async {
         let mut signals = Signals::watch()?;
         tokio::select! {

@@ -26,6 +26,7 @@ mod nodes;
 mod notifications;
 mod operator_cases;
 mod operators;
+mod parking_cases;
 mod pipeline_cases;
 mod pipelines;
 mod placement;

@@ -4,6 +4,7 @@ use slotcast_testkit::client::connect;
 use slotcast_wire::slot::slot_of;
 
 use crate::nodes::{Cluster, ask};
+use crate::parking_cases;
 
 #[test]
 fn a_node_accepts_expires_and_reports_while_a_write_holds_a_slot() {
@@ -35,7 +36,9 @@ fn a_node_accepts_expires_and_reports_while_a_write_holds_a_slot() {
     assert!(connect(port).ask("MEMORY STATS").contains("dataset.bytes"));
     let stats = ask(port, &["INFO", "stats"]).unwrap();
     let stalls = stats.lines().find_map(|line| line.strip_prefix("eventloop_stalls:")).unwrap();
-    assert!(stalls.parse::<usize>().unwrap() > readers.len(), "{stats}");
+    assert!(stalls.parse::<usize>().unwrap() > 0, "{stats}");
+    assert!(!readers.iter().any(parking_cases::has_reply));
+    assert!(parking_cases::threads(cluster.pid(0)) < readers.len());
     assert!(is_under_way());
 }
 
@@ -52,4 +55,10 @@ fn a_script_of_slow_calls_holds_up_no_other_shard() {
     cluster.eventually("the script runs", is_busy);
     (1..=20).for_each(|n| assert_eq!(other.ask("INCR b"), format!("(integer) {n}")));
     assert!(is_busy());
+}
+
+#[test]
+fn consecutive_slow_writes_starve_no_reader() {
+    let cluster = Cluster::of(1, "slow-writes", &["--cluster-copies", "1", "--durability", "memory"]);
+    parking_cases::consecutive_slow_writes_starve_no_reader(cluster.ports[0]);
 }

@@ -33,6 +33,9 @@ mod node;
 mod notifications;
 #[path = "../cluster/operator_cases.rs"]
 mod operator_cases;
+mod parking;
+#[path = "../cluster/parking_cases.rs"]
+mod parking_cases;
 #[path = "../cluster/pipeline_cases.rs"]
 mod pipeline_cases;
 mod pubsub;

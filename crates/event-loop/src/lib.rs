@@ -7,6 +7,7 @@
 //! loop. tokio's work-stealing runtime does not offer that: a blocked worker keeps the tasks that it has deferred, and nobody may
 //! be polling the sockets meanwhile. It also wakes a second thread as soon as two tasks are ready.
 
+pub mod blocking_pool;
 pub mod class;
 mod queues;
 mod state;
@@ -15,6 +16,7 @@ mod watchdog;
 mod width;
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
@@ -23,7 +25,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::class::Class;
-use crate::threads::{OWN, READY_CLIENTS, STAYS, Shared};
+use crate::threads::{READY_CLIENTS, STAYS, Shared};
+use crate::watchdog::HAS_STALLED;
 
 static INSTALLED: OnceLock<EventLoop> = OnceLock::new();
 
@@ -54,6 +57,7 @@ impl EventLoop {
     /// Starts its first thread and its watchdog.
     pub fn start(options: Options) -> io::Result<EventLoop> {
         let shared = Shared::start(options.threads, options.stack)?;
+        blocking_pool::reserve_threads(shared.reactor.handle())?;
         let watched = shared.clone();
         let watch = move || watchdog::watch(&watched, options.threads, &*options.is_always_wide);
         std::thread::Builder::new().name("watchdog".into()).spawn(watch)?;
@@ -126,26 +130,10 @@ pub fn poll_behind_clients(least: usize, task: &mut Context<'_>) -> Poll<()> {
     Poll::Pending
 }
 
-/// Takes a lock that a slow request may hold. A client that has stalled there goes on only when few others compute: hundreds may get
-/// their locks at once, and together they would take the processor from the heartbeats.
-#[cold]
-pub fn wait_for_lock<G>(lock: impl Fn() -> G) -> G {
-    // A destructor may take a lock while its thread ends.
-    let may_go_on = || {
-        OWN.try_with(|own| own.get().is_none_or(|(shared, number)| shared.try_resume(*number)))
-            .unwrap_or(true)
-    };
-    loop {
-        let guard = lock();
-        if may_go_on() {
-            return guard;
-        }
-        // Or its shard's entries would wait for the slow requests of other shards.
-        drop(guard);
-        while !may_go_on() {
-            std::thread::park();
-        }
-    }
+/// Whether a thread was caught in a slow task at the watchdog's last look. It is true before another thread takes that one's place.
+#[inline]
+pub fn has_stalled() -> bool {
+    HAS_STALLED.load(Relaxed)
 }
 
 /// Those of the process's loop; zeros without one.

@@ -3,7 +3,7 @@
 //! Threads are numbered. The **active** ones are the first `width` that are not **stalled**, which is caught in a slow task.
 //! An active thread sleeps only while another polls, so somebody always hears the sockets or is about to.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::class::Class;
@@ -13,6 +13,8 @@ use crate::queues::Queues;
 const ROUND: Duration = Duration::from_millis(1);
 /// A task that runs for longer stalls its thread.
 pub const STALL: Duration = Duration::from_millis(5);
+/// Threads that start with the loop and never end. So one can stand in for another even if the system starts no further thread.
+pub const PERMANENT: usize = 2;
 /// Threads that the tasks of one class may stall. Then none of that class runs until a thread is free; the others go on.
 const MAX_STALLED: usize = 256;
 /// The same for clients that compute and do not wait, for each thread that may be active. More would not end any sooner, and would take
@@ -56,8 +58,6 @@ pub struct State<T> {
     /// The threads that clients have stalled, unless they were found to wait for something.
     pub computing: BTreeSet<usize>,
     max_computing: usize,
-    /// Those whose lock has become free, and that wait for a place among the computing. Each is here at most once.
-    resuming: VecDeque<usize>,
     /// By number. At least `width` of them are not stalled.
     threads: Vec<Activity>,
     is_polled: bool,
@@ -79,8 +79,7 @@ impl<T> State<T> {
             is_in_use: false,
             computing: BTreeSet::new(),
             max_computing: COMPUTING_PER_THREAD * threads,
-            resuming: VecDeque::new(),
-            threads: vec![Activity::Asleep; threads],
+            threads: vec![Activity::Asleep; threads.max(PERMANENT)],
             is_polled: false,
             is_controlled: false,
             stalled: Default::default(),
@@ -128,36 +127,14 @@ impl<T> State<T> {
 
     fn next(&self) -> Option<Class> {
         self.queues.next(|class| match class {
-            Class::Client if !self.may_compute() => false,
+            Class::Client if self.computing.len() >= self.max_computing => false,
             Class::Control => !self.is_controlled,
             _ => self.stalled[class as usize] < MAX_STALLED,
         })
     }
 
-    fn may_compute(&self) -> bool {
-        self.computing.len() + self.resuming.len() < self.max_computing
-    }
-
-    /// A thread has waited for a lock and has it now. False: it has to sleep, and to ask again when it is woken.
-    pub fn try_resume(&mut self, thread: usize) -> bool {
-        if self.threads[thread] != Activity::Stalled(Class::Client) {
-            return true;
-        }
-        // The watchdog takes all for computing that it finds awake, also on their way here.
-        if self.computing.len() > self.max_computing {
-            self.computing.remove(&thread);
-        }
-        if !self.computing.contains(&thread) && !self.resuming.contains(&thread) {
-            match self.may_compute() {
-                true => _ = self.computing.insert(thread),
-                false => self.resuming.push_back(thread),
-            }
-        }
-        self.computing.contains(&thread)
-    }
-
     fn is_in_request(&self, thread: usize) -> bool {
-        self.threads[thread] == Activity::Stalled(Class::Client) && !self.resuming.contains(&thread)
+        self.threads[thread] == Activity::Stalled(Class::Client)
     }
 
     /// The stalled clients of which only the system knows whether they compute.
@@ -170,14 +147,6 @@ impl<T> State<T> {
         if self.is_in_request(thread) {
             self.computing.insert(thread);
         }
-    }
-
-    /// A thread that may resume now, and has to be woken.
-    pub fn take_resumed(&mut self) -> Option<usize> {
-        if self.computing.len() >= self.max_computing {
-            return None;
-        }
-        self.resuming.pop_front().inspect(|thread| _ = self.computing.insert(*thread))
     }
 
     /// Whether the thread that polls must not wait for the sockets.
@@ -217,11 +186,11 @@ impl<T> State<T> {
         self.stalled.iter().sum()
     }
 
-    /// Has so many threads be active from now on, without those whose task has run for too long: a client's, for `limit`.
-    pub fn review(&mut self, width: usize, limit: Duration, now: Instant) {
+    /// Has so many threads be active from now on, without those whose task has run for too long.
+    pub fn review(&mut self, width: usize, now: Instant) {
         for (thread, activity) in self.threads.iter_mut().enumerate() {
             if let Activity::Running(class, since) = *activity
-                && now >= since + if class == Class::Client { limit } else { STALL }
+                && now >= since + STALL
             {
                 *activity = Activity::Stalled(class);
                 self.stalled[class as usize] += 1;
@@ -242,7 +211,7 @@ mod tests {
     fn polling(width: usize, tasks: &[Class]) -> (State<Class>, Instant) {
         let now = Instant::now();
         let mut state = State::new(width, now);
-        state.review(width, STALL, now);
+        state.review(width, now);
         assert_eq!((state.take_sleeper(), state.step(0, now)), (Some(0), Step::Poll));
         assert_eq!(state.take_sleeper(), None);
         tasks.iter().for_each(|class| state.queues.push(*class, *class, false));
@@ -262,10 +231,10 @@ mod tests {
     fn another_thread_stands_in_for_a_stalled_one_until_that_is_back() {
         let (mut state, now) = polling(1, &[Class::Apply]);
         state.step(0, now);
-        state.review(1, Duration::ZERO, now + STALL / 2);
+        state.review(1, now + STALL / 2);
         assert_eq!(state.take_sleeper(), None);
         let now = now + STALL;
-        state.review(1, STALL, now);
+        state.review(1, now);
         assert_eq!((state.take_sleeper(), state.step(1, now)), (Some(1), Step::Poll));
         assert_eq!((state.step(0, now), state.take_sleeper()), (Step::Sleep, None));
         assert_eq!((state.step(1, now), state.take_sleeper()), (Step::Sleep, Some(0)));
@@ -294,7 +263,7 @@ mod tests {
         let (mut state, now) = polling(1, &[Class::Client; MAX_STALLED + 1]);
         for thread in 0..MAX_STALLED {
             assert_eq!(state.step(thread, now), Step::Run(Class::Client));
-            state.review(1, Duration::ZERO, now);
+            state.review(1, now + STALL);
             assert!(state.computing.remove(&thread));
             assert_eq!(state.take_sleeper(), Some(thread + 1));
         }
@@ -304,39 +273,17 @@ mod tests {
         assert_eq!(state.step(7, now), Step::Run(Class::Client));
     }
 
-    /// Four clients have stalled at locks, and a fifth is ready.
-    fn four_waiting() -> (State<Class>, Instant) {
-        let (mut state, now) = polling(1, &[Class::Client; 5]);
-        for thread in 0..4 {
-            state.step(thread, now);
-            state.review(1, Duration::ZERO, now);
-            state.computing.remove(&thread);
+    #[test]
+    fn blocked_log_and_apply_tasks_count_against_no_limit_on_clients() {
+        let blocked = [Class::Log, Class::Log, Class::Apply, Class::Apply];
+        let (mut state, now) = polling(1, &blocked);
+        for (thread, class) in blocked.into_iter().enumerate() {
+            assert_eq!(state.step(thread, now), Step::Run(class));
+            state.review(1, now + STALL);
         }
-        (state, now)
-    }
-
-    #[test]
-    fn clients_that_have_waited_resume_a_few_at_a_time_and_before_new_ones() {
-        let (mut state, now) = four_waiting();
-        assert_eq!(
-            [0, 1, 3, 2, 3, 1].map(|thread| state.try_resume(thread)),
-            [true, true, false, false, false, true]
-        );
-        assert_eq!((state.take_resumed(), state.step(0, now)), (None, Step::Poll));
-        assert_eq!([state.take_resumed(), state.take_resumed()], [Some(3), None]);
-        [0, 2].into_iter().for_each(|thread| state.note_computing(thread));
-        assert!(state.in_requests().eq([1, 3]) && state.computing == [1, 3].into());
-        // It waits again, perhaps for a lock that the last one took earlier.
-        state.computing.remove(&1);
-        assert_eq!((state.take_resumed(), state.try_resume(2), state.has_work()), (Some(2), true, false));
-        state.step(2, now);
-        assert_eq!((state.take_resumed(), state.step(0, now)), (None, Step::Run(Class::Client)));
-    }
-
-    #[test]
-    fn being_found_awake_gives_a_client_no_place() {
-        let (mut state, _) = four_waiting();
-        (0..4).for_each(|thread| state.note_computing(thread));
-        assert_eq!([0, 1, 2, 3].map(|thread| state.try_resume(thread)), [false, false, true, true]);
+        for class in Class::ALL {
+            state.queues.push(class, class, false);
+            assert_eq!(state.step(4, now), Step::Run(class));
+        }
     }
 }

@@ -1,12 +1,12 @@
 //! The threads that carry out the steps of the loop's [`State`].
 
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::class::Class;
-use crate::state::{State, Step};
+use crate::state::{PERMANENT, State, Step};
 
 /// A thread that has slept for so long ends, and frees its buffers and its interpreter.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
@@ -26,8 +26,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const METERING: Duration = Duration::from_millis(2);
 
 thread_local! {
-    /// This thread's loop, and its number there.
-    pub static OWN: OnceCell<(Arc<Shared>, usize)> = const { OnceCell::new() };
     /// The other clients that were ready when this thread's task began.
     pub static READY_CLIENTS: Cell<usize> = const { Cell::new(0) };
     /// That task has woken itself to run again in this round, not to yield.
@@ -40,8 +38,6 @@ pub struct Shared {
     pub state: Mutex<Locked>,
     /// Nanoseconds of processor time that they have used.
     pub used: AtomicU64,
-    /// Whether any was stalled at the watchdog's last look. It keeps brief waits for a lock away from the state's lock.
-    pub has_stalled: AtomicBool,
     stack: usize,
 }
 
@@ -73,7 +69,7 @@ impl DerefMut for Locked {
 }
 
 impl Shared {
-    /// Starts the first of so many threads.
+    /// Starts the permanent threads of a loop that may have so many active ones.
     pub fn start(threads: usize, stack: usize) -> io::Result<Arc<Shared>> {
         let reactor = Builder::new_current_thread()
             .thread_name("worker")
@@ -88,8 +84,10 @@ impl Shared {
             ids: BTreeMap::new(),
             resting: None,
         });
-        let (used, has_stalled) = Default::default();
-        let shared = Arc::new(Shared { reactor, state, used, has_stalled, stack });
+        let shared = Arc::new(Shared { reactor, state, used: AtomicU64::new(0), stack });
+        for number in 0..PERMANENT {
+            shared.start_thread(&mut shared.state.lock(), number)?;
+        }
         shared.wake_if_needed(shared.state.lock())?;
         Ok(shared)
     }
@@ -105,9 +103,6 @@ impl Shared {
 
     /// Wakes or starts a further thread, if the state has work for one.
     pub fn wake_if_needed(self: &Arc<Self>, mut state: MutexGuard<'_, Locked>) -> io::Result<()> {
-        while let Some(number) = state.take_resumed() {
-            state.started.get(&number).into_iter().for_each(Thread::unpark);
-        }
         // Tasks that were ready may have been kept from running until now.
         if state.poller.is_some() && state.has_work() {
             state.poller.take().into_iter().for_each(Waker::wake);
@@ -118,22 +113,20 @@ impl Shared {
             sleeper.unpark();
             return Ok(());
         }
-        let (this, thread) = (self.clone(), thread::Builder::new().name(format!("loop-{number}")));
-        let started = thread.stack_size(self.stack).spawn(move || this.work(number));
-        let started = started.inspect_err(|_| state.return_sleeper(number))?;
-        state.started.insert(number, started.thread().clone());
-        Ok(())
+        self.start_thread(&mut state, number).inspect_err(|_| state.return_sleeper(number))
     }
 
-    /// See [`State::try_resume`].
-    pub fn try_resume(&self, number: usize) -> bool {
-        !self.has_stalled.load(Relaxed) || self.state.lock().try_resume(number)
+    fn start_thread(self: &Arc<Self>, state: &mut Locked, number: usize) -> io::Result<()> {
+        let this = self.clone();
+        let thread = thread::Builder::new().name(format!("loop-{number}")).stack_size(self.stack);
+        let started = thread.spawn(move || this.work(number))?;
+        state.started.insert(number, started.thread().clone());
+        Ok(())
     }
 
     /// A thread's life.
     fn work(self: Arc<Self>, number: usize) {
         self.state.lock().ids.insert(number, gettid());
-        OWN.with(|own| _ = own.set((self.clone(), number)));
         let mut metered = (Instant::now(), Duration::ZERO);
         loop {
             // One task per poll, so that each has tokio's whole budget and yields when that is spent.
@@ -191,7 +184,7 @@ impl Shared {
         }));
     }
 
-    /// False: the thread is to end. The first one never does, so the loop goes on where no thread can be started.
+    /// False: the thread is to end.
     fn sleep(&self, number: usize) -> bool {
         let until = Instant::now() + KEEP_ALIVE;
         loop {
@@ -199,7 +192,7 @@ impl Shared {
             if !state.is_asleep(number) {
                 return true;
             }
-            if number > 0 && Instant::now() >= until {
+            if number >= PERMANENT && Instant::now() >= until {
                 state.started.remove(&number);
                 return false;
             }

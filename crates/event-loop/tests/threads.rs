@@ -7,9 +7,8 @@ use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
-use parking_lot::RwLock;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::{EventLoop, Options, poll_behind_clients, wait_for_lock};
+use slotcast_event_loop::{EventLoop, Options, poll_behind_clients};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -50,33 +49,26 @@ fn timers_and_all_classes_go_on_beside_blocked_tasks_also_after_a_rest() {
 }
 
 #[test]
-fn clients_that_compute_get_few_threads_also_if_they_have_waited_first() {
-    for waits in [false, true] {
-        let (event_loop, stop, begun) =
-            (start(1), Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let slot = Arc::new(RwLock::new(()));
-        let held = waits.then(|| slot.write());
-        let clients = [(); 40].map(|()| {
-            let (stop, begun, slot) = (stop.clone(), begun.clone(), slot.clone());
-            event_loop.task(Class::Client, async move {
-                let _guard = wait_for_lock(|| slot.read());
-                begun.fetch_add(1, SeqCst);
-                while !stop.load(SeqCst) {
-                    std::hint::spin_loop();
-                }
-            })
-        });
-        if let Some(held) = held {
-            result(&event_loop, Class::Client, async {});
-            drop(held);
-        }
-        result(&event_loop, Class::Apply, async { sleep(Duration::from_millis(300)).await });
-        let at_once = begun.load(SeqCst);
-        stop.store(true, SeqCst);
-        // Two, unless a thread was seen just as it waited for something else.
-        assert!(at_once < 6, "{at_once}");
-        clients.into_iter().for_each(|client| result(&event_loop, Class::Batch, client));
-    }
+fn clients_that_compute_get_few_threads() {
+    let event_loop = start(1);
+    let stop = Arc::new(AtomicBool::new(false));
+    let begun = Arc::new(AtomicUsize::new(0));
+    let clients = [(); 40].map(|()| {
+        let stop = stop.clone();
+        let begun = begun.clone();
+        event_loop.task(Class::Client, async move {
+            begun.fetch_add(1, SeqCst);
+            while !stop.load(SeqCst) {
+                std::hint::spin_loop();
+            }
+        })
+    });
+    result(&event_loop, Class::Apply, async { sleep(Duration::from_millis(300)).await });
+    let at_once = begun.load(SeqCst);
+    stop.store(true, SeqCst);
+    // Two, unless a thread was seen just as it waited for something else.
+    assert!(at_once < 6, "{at_once}");
+    clients.into_iter().for_each(|client| result(&event_loop, Class::Batch, client));
 }
 
 #[test]

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use parking_lot::{Mutex, MutexGuard};
 use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
 use slotcast_base::time::Millis;
-use slotcast_event_loop::wait_for_lock;
 
 /// Where an import stands. The numbers are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -189,6 +188,6 @@ impl Import {
 
     /// Held for all of an IMPORT request, and taken before any slot: on a single node two connections may send the same batch.
     pub fn serialize(&self) -> MutexGuard<'_, ()> {
-        self.serial.try_lock().unwrap_or_else(|| wait_for_lock(|| self.serial.lock()))
+        self.serial.lock()
     }
 }

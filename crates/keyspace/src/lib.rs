@@ -22,10 +22,12 @@ pub mod effect;
 pub mod event;
 pub mod import;
 pub mod journal;
+pub mod lock_queue;
 pub mod locked;
 pub mod memory;
 pub mod murmur;
 pub mod overlay;
+pub mod parking;
 pub mod rdb;
 pub mod reclaim;
 pub mod removals;
@@ -46,7 +48,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use slotcast_event_loop::wait_for_lock;
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::Sources;
 use slotcast_wire::slot::SLOTS;
@@ -56,6 +57,7 @@ use crate::absence_table::Absences;
 use crate::databases::Databases;
 use crate::import::Import;
 use crate::journal::queue::Journal;
+use crate::lock_queue::Queues;
 use crate::memory::discard::discard;
 use crate::memory::hint::{Hint, runs};
 use crate::memory::occupancy::Occupancy;
@@ -106,6 +108,7 @@ pub struct Keyspace {
     pub(crate) totals: Totals,
     /// Held by whoever locks several slots: together with others, or alone if it locks them one after the other (scripts).
     gate: RwLock<()>,
+    parked: Queues,
     /// The slots of scripts that run for long.
     pub reserved: Reserved,
     /// The scripts that EVALSHA knows.
@@ -192,6 +195,7 @@ impl Keyspace {
             counting: Mutex::default(),
             totals: Totals::default(),
             gate: RwLock::default(),
+            parked: Queues::default(),
             reserved: Reserved::default(),
             scripts: Arc::default(),
             libraries: Arc::default(),
@@ -357,8 +361,7 @@ impl Keyspace {
 
     /// One slot, for those who only look or count. Changes go through [`locked::Locked`], which notes them.
     pub fn lock(&self, slot: u16) -> MutexGuard<'_, Slot> {
-        let slot = &self.slots[slot as usize % SLOTS].slot;
-        slot.try_lock().unwrap_or_else(|| wait_for_lock(|| slot.lock()))
+        self.slots[slot as usize % SLOTS].slot.lock()
     }
 
     /// The hash by which a slot's table finds this key.

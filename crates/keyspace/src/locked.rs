@@ -13,7 +13,6 @@ use std::sync::atomic::Ordering;
 use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 use slotcast_base::time::Millis;
 use slotcast_base::version::NEWEST;
-use slotcast_event_loop::wait_for_lock;
 use slotcast_wire::slot::{SLOTS, slot_of};
 use smallvec::SmallVec;
 
@@ -169,12 +168,8 @@ impl<'k> Locked<'k> {
         let gate = &keyspace.gate;
         let gate = match needs {
             Needs::Nothing | Needs::Slot(_) => Gate::Open,
-            Needs::Slots(_) | Needs::Everything => {
-                Gate::Shared { _guard: gate.try_read().unwrap_or_else(|| wait_for_lock(|| gate.read())) }
-            }
-            Needs::AtLeast(_) => {
-                Gate::Alone { _guard: gate.try_write().unwrap_or_else(|| wait_for_lock(|| gate.write())) }
-            }
+            Needs::Slots(_) | Needs::Everything => Gate::Shared { _guard: gate.read() },
+            Needs::AtLeast(_) => Gate::Alone { _guard: gate.write() },
         };
         let held = match needs {
             Needs::Nothing => Held::Nothing,

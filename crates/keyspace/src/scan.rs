@@ -13,6 +13,7 @@ use crate::memory::hint::RUN;
 use crate::memory::record::Record;
 use crate::memory::slot::Slot;
 use crate::scan_order::{self, page, position_of};
+use crate::walk::occupied_in;
 
 const POSITION_BITS: u32 = 20;
 const POSITIONS: usize = 1 << POSITION_BITS;
@@ -80,6 +81,22 @@ impl Cursor {
             _ if self.has_moved => Cursor { seed: 0, ..start },
             _ => Cursor { seed, has_moved: true, ..start },
         }
+    }
+}
+
+impl Keyspace {
+    /// The slots that a page of `count` keys may visit. It takes no lock.
+    pub fn slots_of_page(&self, cursor: u64, count: usize) -> impl Iterator<Item = u16> {
+        let first = slot_of_cursor(cursor);
+        let mut left = count;
+        occupied_in(self).filter(move |slot| usize::from(*slot) >= first).take_while(move |slot| {
+            let is_reached = left > 0;
+            // Earlier pages may have had all keys of the cursor's own slot.
+            if usize::from(*slot) > first {
+                left = left.saturating_sub(self.slot_len(*slot));
+            }
+            is_reached
+        })
     }
 }
 

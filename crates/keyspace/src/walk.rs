@@ -10,7 +10,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use slotcast_event_loop::wait_for_lock;
 use slotcast_wire::slot::SLOTS;
 
 use crate::Keyspace;
@@ -35,7 +34,7 @@ fn ones(mut word: u64) -> impl Iterator<Item = usize> {
 }
 
 /// The slots of a keyspace that may hold keys.
-fn occupied_in(keyspace: &Keyspace) -> impl Iterator<Item = u16> {
+pub(crate) fn occupied_in(keyspace: &Keyspace) -> impl Iterator<Item = u16> {
     (0..WORDS).flat_map(|word| ones(keyspace.occupied(word)).map(move |bit| (word * WORD + bit) as u16))
 }
 
@@ -76,7 +75,7 @@ impl Locked<'_> {
     fn list_beside_writers(&self, keyspace: &Keyspace, show: &mut impl FnMut(Option<&[u8]>)) -> Option<()> {
         let listing = Arc::new(Mutex::new(Listing::new(self.now())));
         // No write to several slots is half done now. One to a single slot ends before the walk gets there.
-        let gate = keyspace.gate.try_write().unwrap_or_else(|| wait_for_lock(|| keyspace.gate.write()));
+        let gate = keyspace.gate.write();
         let before: [u64; WORDS] = std::array::from_fn(|word| keyspace.occupied(word));
         keyspace.watch_for_listing(&listing);
         let words: [u64; WORDS] = std::array::from_fn(|word| before[word] | keyspace.occupied(word));

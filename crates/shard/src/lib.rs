@@ -21,6 +21,7 @@ pub mod import;
 pub mod log;
 pub mod migration;
 pub mod observer;
+mod probing;
 mod removal;
 pub mod reply_size;
 pub mod script;

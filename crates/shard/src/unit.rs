@@ -191,6 +191,7 @@ impl Shard {
 
     #[inline]
     pub(super) fn lock_for<'a>(&'a self, needs: &Needs, occasion: Occasion<'a>) -> Locked<'a> {
+        self.keyspace.give_way(needs);
         let is_new = occasion.repeated.is_none();
         let audience: &dyn Audience = if is_new { self } else { &Nobody };
         let mut locked = Locked::new(&self.keyspace, needs, occasion.now, occasion.seed, audience);

@@ -28,6 +28,7 @@ use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
 use slotcast_base::time::Alarm;
+use slotcast_keyspace::parking::QueueHead;
 use slotcast_session::Session;
 use slotcast_session::shared::holdings::Holdings;
 use slotcast_topology::view::View;
@@ -46,7 +47,7 @@ use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::piece::{Gather, first_request};
-use crate::server::dispatch::step::{Step, Task};
+use crate::server::dispatch::step::{Obstacle, Step, Task};
 use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
@@ -112,6 +113,8 @@ pub(crate) struct Connection {
     pub(super) interrupted: Option<Pending>,
     /// The shards that the requests in `input` may read without a lease.
     pub(super) confirmed: Confirmed,
+    /// From the end of a wait for a lock until the request is dispatched again.
+    pub(super) queue_head: Option<Box<QueueHead>>,
     /// Until when the request at hand may wait.
     pub(super) deadlines: Deadlines,
     /// What has been recorded of it.
@@ -173,6 +176,7 @@ impl Connection {
             gathering: false,
             interrupted: None,
             confirmed: Confirmed::default(),
+            queue_head: None,
             deadlines: Deadlines::default(),
             alarm: Alarm::default(),
             routed_by: None,
@@ -233,6 +237,8 @@ impl Connection {
 
     fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
         let mut turn = self.poll_requests(task);
+        // A client that takes no replies must not hold up the queue behind it.
+        self.queue_head = None;
         if turn.is_pending() && self.stall.as_mut().is_some_and(|stall| stall.as_mut().poll(task).is_ready())
         {
             turn = self.poll_read_ahead(task).map(|closing| closing.map(|()| Turn::Close));
@@ -557,6 +563,7 @@ impl Connection {
         let mut dispatch = Dispatch::new(server, session, outbox, out, shards, confirmed);
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         dispatch.recorder.recorded = *recorded;
+        dispatch.queue_head = self.queue_head.take();
         (dispatch.written, dispatch.has_awaited_fills) =
             (Some(&mut self.written), deadlines.has_awaited_fills);
         let mut at = 0;
@@ -605,15 +612,12 @@ impl Connection {
             *deadlines = Deadlines::default();
         }
         *recorded = dispatch.recorder.recorded;
+        if let Halt::Wait(Pending { awaited: Awaited::Obstacle(Obstacle::Lock(_)), .. }) = halt {
+            self.confirmed = std::mem::take(&mut dispatch.confirmed);
+        }
         dispatch.session.show();
         *routed_by = dispatch.view.take();
-        if !dispatch.out.is_empty() && dispatch.has_outlasted_a_lease() {
-            debug!(client = dispatch.session.client.id, "closed: the lease ran out during its reads");
-            dispatch.out.clear();
-            dispatch.outbox.amendments.take();
-            return (at, Halt::Close);
-        }
-        (at, halt)
+        (at, unless_lease_ran_out(&mut dispatch, halt))
     }
 
     fn limits(&self) -> Limits {
@@ -645,6 +649,7 @@ impl Connection {
         let mut dispatch = Dispatch::new(server, session, outbox, output, shards, std::mem::take(confirmed));
         *routed_by = dispatch.view.clone();
         dispatch.recorder.recorded = *recorded;
+        dispatch.queue_head = self.queue_head.take();
         let result = f(&mut dispatch);
         *recorded = dispatch.recorder.recorded;
         result
@@ -670,6 +675,18 @@ fn defer(
         (Some(entry), Step::Wait(task)) => (entry, Awaited::Task(task)),
     };
     (0, Halt::Wait(Pending { entry, length, took: dispatch.took, awaited }))
+}
+
+/// Takes a turn's replies back, and closes its connection, if they may be stale.
+#[inline]
+fn unless_lease_ran_out(dispatch: &mut Dispatch<'_>, halt: Halt) -> Halt {
+    if dispatch.out.is_empty() || !dispatch.has_outlasted_a_lease() {
+        return halt;
+    }
+    debug!(client = dispatch.session.client.id, "closed: the lease ran out during its reads");
+    dispatch.out.clear();
+    dispatch.outbox.amendments.take();
+    Halt::Close
 }
 
 fn refuse(dispatch: &mut Dispatch<'_>, error: ProtocolError) -> Halt {

@@ -1,8 +1,9 @@
-//! Whether a data request may execute now: scripts' reservations, the journal's disk, the limits of lengths, and memory. Every way
+//! Whether a data request may execute now: scripts' reservations, locks, the journal's disk, the limits of lengths, and memory. Every way
 //! in asks here: a request by itself, one behind others in a write batch, a transaction, and what another node forwards.
 
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
+use slotcast_keyspace::parking::is_contended;
 use slotcast_shard::Shard;
 use slotcast_shard::unit::Resolved;
 
@@ -37,6 +38,9 @@ impl Dispatch<'_> {
     ) -> Result<(), Refusal> {
         if shard.keyspace.reserved.is_any() {
             self.wait_for_reservations(shard, requests)?;
+        }
+        if is_contended() {
+            self.probe_requests(shard, requests, databases)?;
         }
         if self.limits_memory && at == Position::First {
             self.intake = Intake::default();

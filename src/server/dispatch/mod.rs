@@ -10,6 +10,7 @@ mod allocating;
 mod databases;
 mod fills;
 mod import;
+mod locks;
 pub(crate) mod logs;
 pub mod moving;
 mod pausing;
@@ -42,6 +43,7 @@ use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_config::setting::{EvictionPolicy, FillAck};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::{Lookups, Needs};
+use slotcast_keyspace::parking::QueueHead;
 use slotcast_session::Session;
 use slotcast_session::cluster::naming::Naming;
 use slotcast_session::entry::Entry;
@@ -130,6 +132,10 @@ pub struct Dispatch<'a> {
     pub(crate) written: Option<&'a mut Written>,
     /// The first request has waited for the early fills that were acknowledged before it came. Later ones must not starve it.
     pub(crate) has_awaited_fills: bool,
+    /// The first request has waited for a lock, and keeps the head of that queue while it executes.
+    pub(crate) queue_head: Option<Box<QueueHead>>,
+    /// It admits another node's requests, and executes none.
+    is_remote: bool,
     /// Of the next request. Consecutive early fills are admitted as one write batch.
     position: Position,
     /// CLIENT PAUSE holds some requests back.
@@ -183,6 +189,8 @@ impl<'a> Dispatch<'a> {
             fills_early: live.fill_ack == FillAck::Leader,
             written: None,
             has_awaited_fills: false,
+            queue_head: None,
+            is_remote: false,
             position: Position::First,
             is_paused,
             is_screened,
@@ -210,6 +218,9 @@ impl<'a> Dispatch<'a> {
             }
             step => step,
         };
+        if let Some(head) = self.queue_head.take() {
+            drop(head);
+        }
         if is_plain && matches!(step, Step::Done) && begun.is_none() && self.out.get(mark) != Some(&b'-') {
             self.recorder.count(entry, None);
             return Step::Done;
@@ -288,6 +299,9 @@ impl<'a> Dispatch<'a> {
 
     fn session_command(&mut self, entry: &Entry, args: Args<'_>) -> Step {
         let Some(run) = entry.session_at(self.session.port) else { return Step::Done };
+        if let Err(taken) = self.probe_listed_slot(entry, args) {
+            return taken.into();
+        }
         let (before, mark) = (self.listening(), self.out.len());
         let mut reply = Reply::new(self.out, self.session.proto);
         let verdict = run(self.session, &self.server.context, args, &mut reply);
@@ -372,9 +386,11 @@ impl<'a> Dispatch<'a> {
                 return step;
             }
         };
-        // What passes is waited for by EXEC.
-        if let Some(Err(Refusal::Lasting(error))) = admitted {
-            return self.reject(args, &error);
+        match admitted {
+            Some(Err(Refusal::Lasting(error))) => return self.reject(args, &error),
+            Some(Err(Refusal::Passing(Obstacle::Lock(taken)))) => return taken.into(),
+            // What else passes is waited for by EXEC.
+            _ => {}
         }
         match self.session.transaction.queue(args) {
             Ok(()) => self.reply().simple("QUEUED"),

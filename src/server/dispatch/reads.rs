@@ -16,6 +16,7 @@ use slotcast_command::execute::answer_nowhere;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::parking::is_contended;
 use slotcast_keyspace::territory::Territory;
 use slotcast_raft::reads::lease::Lease;
 use slotcast_shard::Shard;
@@ -168,6 +169,11 @@ impl Dispatch<'_> {
             }
             if !replica && let Err(step) = self.under_lease(shard) {
                 return step;
+            }
+            if is_contended()
+                && let Err(taken) = shard.probe((command, args), self.priority())
+            {
+                return taken.into();
             }
             shown.shards.insert(*group, shard);
         }

@@ -15,5 +15,8 @@ pub fn on_behalf<R>(server: &Arc<Server>, login: Login, f: impl FnOnce(&mut Disp
     let client = server.context.clients.remote(server.context.clock.now());
     let (outbox, shards, mut out) = (Arc::new(Outbox::new(client.clone())), server.shards.load(), Vec::new());
     let mut session = Session::logged_in(client, PortKind { standalone: true, ..PortKind::default() }, login);
-    f(&mut Dispatch::new(server, &mut session, &outbox, &mut out, (&shards, None), Default::default()))
+    let mut dispatch =
+        Dispatch::new(server, &mut session, &outbox, &mut out, (&shards, None), Default::default());
+    dispatch.is_remote = true;
+    f(&mut dispatch)
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
+use slotcast_keyspace::parking::TakenLock;
 use slotcast_session::state::transaction::Queued;
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
@@ -58,6 +59,8 @@ pub enum Obstacle {
     Room,
     /// A script that runs for long has its keys.
     Script,
+    /// A slow request holds one of its locks.
+    Lock(TakenLock),
     /// It needs a turn of its own: replies before it wait for other nodes, or its connection is served in another way from now on.
     Turn,
 }
@@ -85,6 +88,18 @@ pub enum Refusal {
 impl From<CommandError> for Refusal {
     fn from(error: CommandError) -> Self {
         Refusal::Lasting(error)
+    }
+}
+
+impl From<TakenLock> for Refusal {
+    fn from(taken: TakenLock) -> Self {
+        Refusal::Passing(Obstacle::Lock(taken))
+    }
+}
+
+impl From<TakenLock> for Step {
+    fn from(taken: TakenLock) -> Self {
+        Step::Retry(Obstacle::Lock(taken))
     }
 }
 

@@ -95,6 +95,7 @@ impl<'a> Dispatch<'a> {
         self.current(shard)?;
         let renewed = data.iter().try_for_each(|request| self.wait_for_renewal(shard, *request));
         renewed.map_err(|refusal| self.discard(refusal))?;
+        self.probe_transaction(shard, queued, scripted, selections.as_deref())?;
         self.execute_here(shard, queued, scripted, selections)
     }
 

@@ -23,6 +23,9 @@ impl Dispatch<'_> {
                 Ok(shard) => shard,
                 Err(step) => return step,
             };
+            if let Err(taken) = self.probe_slot(shard, slot) {
+                return taken.into();
+            }
             let locked = shard.lock(&Needs::Slot(slot), self.time_of(shard));
             let (stamp, absence) = (locked.stamp(key), Absence::watch(&shard.keyspace, &locked, key));
             drop(locked);
@@ -56,6 +59,7 @@ impl Dispatch<'_> {
             };
             self.out.truncate(mark);
             if let Some(shard) = first.map(|first| first.database(*database)) {
+                self.probe_slot(shard, slot)?;
                 let locked = shard.lock(&Needs::Slot(slot), self.time_of(shard));
                 *stamp = absence.version_now(&locked, key).unwrap_or(*stamp);
             }

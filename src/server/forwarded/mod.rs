@@ -37,7 +37,7 @@ pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
         Some(Errand::Write(write)) if write.tag.is_query() => {
             return queries::answer(&server, &shard, (&message, write)).await.unwrap_or_default();
         }
-        Some(Errand::Write(_)) => writes::take(&server, &shard, &message).await,
+        Some(Errand::Write(_)) => writes::take(&server, &shard, &message, &errands).await,
         Some(Errand::Fetch(id, offset)) => return part(&shard, *id, *offset).into(),
         _ => questions::answer(&server, (&shard, proposer.group()), (&message, &errands)).await,
     };

@@ -125,7 +125,8 @@ async fn execute(server: Arc<Server>, shard: Arc<Shard>, (tag, proto): (Tag, Pro
         (None, _) if has_gone => Outcome::Gone.bytes(),
         (None, _) => Outcome::Again.bytes(),
     };
-    if let Some(outcome) = server.workers.call(encode).await {
+    // Queries that have waited for one slot end together, and would start a worker each.
+    if let Ok(outcome) = spawn_joined(Class::Apply, async move { encode() }).await {
         shard.kept.lock().keep(tag.id(), outcome, shard.stamp.now());
     }
     server.forwarded_scripts.lock().remove(&tag.id());

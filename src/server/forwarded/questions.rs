@@ -8,8 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use slotcast_command::blocking::awaited::{Awaited, with_last_ids};
 use slotcast_command::needs::needs;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn_joined;
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::lock_queue::Lock;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::parking::{Priority, QueueHead, TakenLock};
 use slotcast_keyspace::territory::Territory;
 use slotcast_raft::group::Group;
 use slotcast_session::verdict::Copies;
@@ -58,18 +62,30 @@ pub async fn answer(
         return Some(vec![queues::answer(server, shard, (message, update)).await?.into()]);
     }
     let until = Instant::now() + patience(0);
+    let mut head = None;
     let outcomes = match errands.iter().all(|errand| *errand == Errand::Index) {
         true => vec![index(server, shard, group); errands.len()],
         false => loop {
             let (there, applied) =
                 ((server.clone(), shard.clone(), group.clone(), message.clone()), shard.history.applied());
-            let work = move || look(&there.0, (&there.1, &there.2), &there.3, until);
+            let own_head = head.take();
+            let work = move || look(&there.0, (&there.1, &there.2), &there.3, until, own_head);
             let found = match errands.iter().any(|errand| matches!(errand, Errand::Read { .. })) {
                 true => in_turn(server, shard, until, work).await,
-                false => Some(server.workers.call(work).await?),
+                // These copy little, and a crowd of them would start a worker each.
+                false => Some(spawn_joined(Class::Apply, async move { work() }).await.ok()?),
             };
             let Some(found) = found else { break vec![Outcome::Running.bytes().into(); errands.len()] };
-            let (outcomes, is_final) = found?;
+            let (outcomes, is_final) = match found? {
+                Ok(found) => found,
+                Err(taken) => {
+                    head = timeout_at(until, taken.wait()).await.ok();
+                    if head.is_some() {
+                        continue;
+                    }
+                    break vec![Outcome::Running.bytes().into(); errands.len()];
+                }
+            };
             if is_final
                 || timeout_at(until, group.until_applied(applied + 1)).await.is_err()
                 || Instant::now() >= until
@@ -93,13 +109,14 @@ fn index(server: &Server, shard: &Shard, group: &Group) -> Bytes {
     Outcome::of(group.reached(), &told).bytes().into()
 }
 
-/// The outcomes as of now, and whether nothing is to be waited for. Blocking.
+/// The outcomes as of now, and whether nothing is to be waited for; or the lock that the only errand has to wait for. Blocking.
 fn look(
     server: &Server,
     (first, group): (&Arc<Shard>, &Group),
     message: &[u8],
     until: Instant,
-) -> Option<(Vec<Bytes>, bool)> {
+    head: Option<QueueHead>,
+) -> Option<Result<(Vec<Bytes>, bool), TakenLock>> {
     let mut is_final = true;
     let mut each = |errand| match errand {
         Errand::Index => index(server, first, group),
@@ -132,15 +149,41 @@ fn look(
         }
     };
     let (mut outcomes, mut length) = (Vec::<Bytes>::new(), 0);
-    for errand in Errand::all_of(message).ok()?.1 {
+    let errands = Errand::all_of(message).ok()?.1;
+    let is_alone = errands.len() == 1;
+    for errand in errands {
         // A reply for which the answer has no room is not made, nor one that could make those before it miss their call.
         let is_full = length > MAX_JOINED || length > 0 && Instant::now() >= until;
         let is_put_off = is_full && matches!(errand, Errand::Read { .. });
-        let outcome = if is_put_off { Outcome::Running.bytes().into() } else { each(errand) };
+        let outcome = match probe(first, &errand, Priority::of(head.as_ref())) {
+            Err(taken) if is_alone => return Some(Err(taken)),
+            Ok(()) if !is_put_off => each(errand),
+            // Its sender repeats it alone.
+            _ => Outcome::Running.bytes().into(),
+        };
         length += outcome.len();
         outcomes.push(outcome);
     }
-    Some((outcomes, is_final))
+    Some(Ok((outcomes, is_final)))
+}
+
+/// Probes an errand's locks, whether or not the loop has stalled: their holder may be another worker.
+fn probe(first: &Arc<Shard>, errand: &Errand<'_>, priority: Priority<'_>) -> Result<(), TakenLock> {
+    let (database, requests) = match errand {
+        Errand::Read { database, requests, .. } => (database, &requests[..]),
+        Errand::Wake { database, request, .. } => (database, std::slice::from_ref(request)),
+        Errand::Watch(database, key) => {
+            return first.database(*database).keyspace.probe([Lock::Slot(slot_of(key))], priority);
+        }
+        _ => return Ok(()),
+    };
+    let mut request = Request::default();
+    for encoded in requests {
+        if let Some(command) = parse_logged(encoded, &mut request) {
+            first.database(*database).probe((command, request.args(encoded)), priority)?;
+        }
+    }
+    Ok(())
 }
 
 /// Some ranges of a keyspace's slots, ascending.

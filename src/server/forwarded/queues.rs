@@ -65,7 +65,12 @@ pub async fn answer(
         let _ = timeout(patience(0), session.turns.until_more_than(update.heard)).await;
     } else {
         let (shard, session, message) = (shard.clone(), session.clone(), message.clone());
-        news = server.workers.call(move || execute(&shard, &session, &message)).await??;
+        let updating = timeout(patience(0), session.updating.clone().lock_owned()).await.ok()?;
+        let work = move || {
+            let _updating = updating;
+            execute(&shard, &session, &message)
+        };
+        news = server.workers.call(work).await??;
     }
     (news.earlier, news.turns) = session.turns.after(update.heard);
     Some(Outcome::of(0, &news.bytes()).bytes())
@@ -151,6 +156,7 @@ async fn end_when_silent(
         ended = session.calls[1].load(Relaxed);
     }
     shard.remote_sessions.lock().remove(&name);
+    drop(session.updating.lock().await);
     server.workers.start(move || {
         let mut mirror = session.mirror.lock();
         mirror.is_over = true;

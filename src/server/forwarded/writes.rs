@@ -9,6 +9,7 @@ use bytes::Bytes;
 use slotcast_command::error::CommandError;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::{spawn, spawn_joined};
+use slotcast_keyspace::parking::{TakenLock, is_contended};
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
@@ -43,27 +44,43 @@ enum Taken {
     Over(Bytes),
     /// It waits for a script, or for room.
     Waits,
+    /// Its admission needs a lock that is taken.
+    Parks(TakenLock),
     /// It is on its way through the log; with what would run it aside, if it begins with a script, and the memory that it may take.
     Submitted(Tag, oneshot::Receiver<PieceReply>, Option<Box<(Attendant, Job)>>, Option<Charge>),
 }
 
 /// The outcome of each batch.
-pub async fn take(server: &Arc<Server>, shard: &Arc<Shard>, message: &Bytes) -> Option<Vec<Bytes>> {
+pub async fn take(
+    server: &Arc<Server>,
+    shard: &Arc<Shard>,
+    message: &Bytes,
+    errands: &[Errand<'_>],
+) -> Option<Vec<Bytes>> {
     let until = Instant::now() + patience(message.len());
     // Measuring takes slots' locks and may search a large document, which must not hold up the bus.
     let measures = server.limits_memory(&server.context.config.live()) && has_allocations(message);
+    // A relayed write is admitted only here, and that may lock its slots too.
+    let is_relayed =
+        errands.iter().any(|errand| matches!(errand, Errand::Write(write) if write.tag.kept.is_some()));
+    let mut head = None;
     let taken = loop {
         let (there, shard, bytes) = (server.clone(), shard.clone(), message.clone());
         let submit = move || submit(&there, &shard, &bytes, measures);
         let taken = match message.len() > PART_BYTES {
             true => server.workers.call(submit).await??,
             false if measures => spawn_joined(Class::Client, async move { submit() }).await.ok()??,
+            false if is_relayed => spawn_joined(Class::Apply, async move { submit() }).await.ok()??,
             false => submit()?,
         };
-        if !matches!(taken[..], [Taken::Waits]) || Instant::now() >= until {
-            break taken;
+        drop(head.take());
+        match &taken[..] {
+            [Taken::Waits] if Instant::now() < until => server.scripts.released().await,
+            [Taken::Parks(lock)] if Instant::now() < until => {
+                head = timeout_at(until, lock.wait()).await.ok()
+            }
+            _ => break taken,
         }
-        server.scripts.released().await;
     };
     let (until, mut outcomes) = (Instant::now() + patience(message.len()), Vec::with_capacity(taken.len()));
     // A script is waited for only when it holds up no other answer. Its sender repeats it alone.
@@ -71,7 +88,7 @@ pub async fn take(server: &Arc<Server>, shard: &Arc<Shard>, message: &Bytes) -> 
     for taken in taken {
         outcomes.push(match taken {
             Taken::Over(outcome) => outcome,
-            Taken::Waits => Outcome::Running.bytes().into(),
+            Taken::Waits | Taken::Parks(_) => Outcome::Running.bytes().into(),
             Taken::Submitted(tag, mut answer, script, _charge) => {
                 match (timeout_at(until, &mut answer).await, script) {
                     (Ok(Ok(PieceReply::Aside)), Some(script)) => {
@@ -172,6 +189,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
         let (steps, units) = match steps {
             Ok((steps, units)) => tagged(tag, steps, units),
             Err(Refusal::Lasting(error)) if write.may_fail => failed(tag, Some(&error)),
+            Err(Refusal::Passing(Obstacle::Lock(taken))) => return Taken::Parks(taken),
             Err(_) => return Taken::Waits,
         };
         let asker = Asker { tracking: write.is_tracked, ..Asker::default() };
@@ -302,9 +320,13 @@ fn check(
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
     match is_relayed {
         true => dispatch.admit_among(shard, &requests, Some(&databases), Position::Further),
-        false => dispatch
-            .wait_for_reservations(shard, &requests)
-            .and_then(|()| dispatch.admit_allocations(shard, &requests, Some(&databases))),
+        false => {
+            dispatch.wait_for_reservations(shard, &requests)?;
+            if is_contended() && requests.iter().any(|(command, _)| command.may_allocate()) {
+                dispatch.probe_requests(shard, &requests, Some(&databases))?;
+            }
+            dispatch.admit_allocations(shard, &requests, Some(&databases))
+        }
     }
 }
 

@@ -84,6 +84,15 @@ impl Dispatch<'_> {
         command.flags.has(Flags::DENYOOM) || is_logged && !(self.room(shard).is_err() && allows_oom())
     }
 
+    /// Whether admitting a request may lock its slots, to measure what its keys hold.
+    pub(crate) fn locks_to_admit(&self, (command, args): Resolved<'_>) -> bool {
+        let is_measured = || match command.runs_scripts() {
+            true => args.iter().any(|word| queue_number(word).is_some()),
+            false => command.may_allocate() || command.keys.iter().any(is_source),
+        };
+        command.is_write() && (command.grows.is_some() || self.limits_memory && is_measured())
+    }
+
     /// Bytes by which a shard may grow before writes have to wait, or are refused.
     #[inline]
     pub(crate) fn room(&self, shard: &Shard) -> Result<u64, Shortage> {

@@ -16,6 +16,7 @@ use slotcast_lua::sources::Sha;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
+use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::script::aside::{Aside, Attempt, Proposed, Wanted};
 use slotcast_shard::script::claim::Claim;
@@ -129,9 +130,14 @@ impl Attendant {
     pub async fn submit(&self, shard: &Shard, steps: Vec<PieceStep>, units: Vec<u8>) -> Option<PieceReply> {
         let Some(proposer) = shard.proposer() else { return Some(PieceReply::NotLeader) };
         let ((reply, answer), limit) = (ReturnAddress::here(), outcome_timeout(units.len()));
+        let is_long = units.len() > PART_BYTES;
         let pieces = vec![(Piece { asker: self.asker, proto: self.proto, ..Piece::of(reply, steps) }, units)];
         // A long one is cut into parts, which heartbeats must not wait for.
-        self.server.workers.call(move || proposer.submit_all(pieces)).await?;
+        if is_long {
+            self.server.workers.call(move || proposer.submit_all(pieces)).await?;
+        } else {
+            proposer.submit_all(pieces);
+        }
         timeout(limit, answer).await.ok()?.ok()
     }
 

@@ -14,6 +14,7 @@ use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_keyspace::parking::{Priority, is_contended};
 use slotcast_session::shared::clients::Unblocked;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
@@ -120,6 +121,7 @@ impl<'a> Dispatch<'a> {
             answer: None,
             timeout,
             has_waited: false,
+            must_look: false,
             end: None,
         })
     }
@@ -136,6 +138,19 @@ fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandErro
         Run::Write(run) if command.group != "stream" => run(&mut locked, args, reply),
         _ => Ok(()),
     }
+}
+
+/// Looks whether there is something for a waiter, once its slots are free. A new topology makes all waiters look at once.
+async fn look_again(shard: &Shard, waiter: &Arc<Waiter>, must_look: &mut bool) {
+    let mut head = None;
+    while is_contended()
+        && let Err(taken) = shard.probe(waiter.request(), Priority::of(head.as_ref()))
+    {
+        drop(head);
+        head = Some(Box::pin(taken.wait()).await);
+    }
+    shard.look_for(waiter);
+    *must_look = false;
 }
 
 impl Connection {
@@ -166,13 +181,17 @@ impl Connection {
                     }
                 }
             }
+            if place.end.is_some() && place.must_look {
+                look_again(&shard, &waiter, &mut place.must_look).await;
+            }
             if place.end.is_none() {
-                if place.asks.is_empty() {
+                if place.asks.is_empty() && !place.must_look {
                     // Nobody has refused it, so what it has waited for a leader doesn't count the next time.
                     self.deadlines.leader = None;
                 }
                 tokio::select! {
                     biased;
+                    () = look_again(&shard, &waiter, &mut place.must_look), if place.must_look => continue,
                     answer = place.asks.recv() => {
                         place.answer = answer;
                         continue;
@@ -182,9 +201,7 @@ impl Connection {
             }
             if self.stays_after_all(place) {
                 place.end = None;
-                if place.ticket.is_none() {
-                    shard.look_for(&waiter);
-                }
+                place.must_look = place.ticket.is_none();
                 continue;
             }
             let moves = matches!(place.end, Some(End::Rerouted | End::Stalled));

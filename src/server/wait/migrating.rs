@@ -64,6 +64,7 @@ impl Dispatch<'_> {
     fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, Step> {
         let slot = slot_of(key);
         let shard = self.shard_of(slot, false)?;
+        self.probe_slot(shard, slot)?;
         let now = self.time_of(shard);
         let locked = shard.lock(&Needs::Slot(slot), now);
         self.wait_for_script(shard, &Needs::Slot(slot)).map_err(|refusal| self.refused(refusal))?;

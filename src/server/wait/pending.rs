@@ -98,7 +98,9 @@ impl Awaited {
         let work = Conduct { is_work: true, ..held };
         let task = match self {
             Awaited::Run(_) => return Conduct { has_begun: true, ..held },
-            Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Fills(_) | Obstacle::Turn) => return held,
+            Awaited::Obstacle(
+                Obstacle::Lease(_) | Obstacle::Fills(_) | Obstacle::Lock(_) | Obstacle::Turn,
+            ) => return held,
             // It is short, and each push would begin it anew.
             Awaited::Obstacle(Obstacle::Rejection) => return Conduct { may_be_dropped: true, ..held },
             Awaited::Obstacle(

@@ -23,6 +23,8 @@ pub struct Place {
     pub(crate) timeout: Duration,
     /// It has been told that there is nothing for it.
     pub(crate) has_waited: bool,
+    /// It may have been passed over, and has yet to look at its keys again.
+    pub(crate) must_look: bool,
     /// Why it is about to end.
     pub(crate) end: Option<End>,
 }
@@ -33,7 +35,7 @@ impl Place {
         self.has_waited = true;
         match self.ticket {
             Some(ticket) => self.shard.tickets.go_on(ticket),
-            None => self.shard.look_for(&self.waiter),
+            None => self.must_look = true,
         }
     }
 
@@ -63,6 +65,7 @@ impl Place {
     pub(crate) fn take_ticket(&mut self, stand_in: Arc<Shard>, request: Arc<OwnedArgs>) {
         self.ticket = Some(stand_in.tickets.join(&self.waiter, stand_in.keyspace.number, request));
         self.shard = stand_in;
+        self.must_look = false;
     }
 }
 

@@ -78,7 +78,10 @@ impl Connection {
         if let Some(begun) = begun {
             pending.took = Some(pending.took.unwrap_or_default() + begun.elapsed());
         }
-        if !matches!(pending.awaited, Awaited::Run(_) | Awaited::Obstacle(Obstacle::Lease(_))) {
+        if !matches!(
+            pending.awaited,
+            Awaited::Run(_) | Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Lock(_))
+        ) {
             // What comes next takes effect after this, which may have taken long.
             self.confirmed.clear();
         }
@@ -274,6 +277,11 @@ impl Connection {
             Obstacle::Pause => self.wait_out_pause().await,
             Obstacle::Room => self.server.room_changed().await,
             Obstacle::Script => self.wait_for_scripts().await,
+            Obstacle::Lock(taken) => {
+                let since = Instant::now();
+                self.queue_head = Some(Box::new(Box::pin(taken.wait()).await));
+                self.deadlines.leader = self.deadlines.leader.map(|until| until + since.elapsed());
+            }
             Obstacle::Turn => {}
         }
         Deferred::Again

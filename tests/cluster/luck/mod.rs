@@ -10,6 +10,7 @@ mod missed_moves;
 mod recovery;
 mod relay;
 mod remains;
+mod threads;
 
 use std::fmt::Debug;
 use std::path::PathBuf;

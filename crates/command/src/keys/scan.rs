@@ -71,6 +71,12 @@ pub fn walked(command: &Command, args: Args<'_>, rules: u16) -> Option<Walked> {
     Some(slot.map_or(Walked::All, Walked::Slot))
 }
 
+/// The cursor and the COUNT of a SCAN request, if it is valid.
+pub fn scan_page(args: Args<'_>, rules: u16) -> Option<(u64, usize)> {
+    let options = ScanOptions::parse(args.from(2), Some(Own::Type), rules).ok()?;
+    Some((cursor(args.at(1)).ok()?, options.count))
+}
+
 fn scan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let start = cursor(args.at(1))?;
     let options = ScanOptions::parse(args.from(2), Some(Own::Type), keys.rules)?;

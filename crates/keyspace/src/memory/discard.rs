@@ -24,10 +24,10 @@ pub fn discarded() -> Discarded {
     Discarded { waiting: WAITING.load(Relaxed), freed: FREED.load(Relaxed) }
 }
 
-/// Drops `rubbish` on a thread for that; here and now if there is no thread to be had or too much waits for it.
-pub fn discard(rubbish: impl Send + 'static) {
+/// The queue of the freeing thread. If the system refuses that thread, the next call tries again.
+fn freeing_thread() -> Option<&'static SyncSender<Box<dyn Send>>> {
     static FREEING: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
-    let freeing = FREEING.get_or_init(|| {
+    if FREEING.get().is_none() {
         let (sender, waiting) = sync_channel::<Box<dyn Send>>(MAX_WAITING);
         let free = move || {
             for rubbish in waiting {
@@ -36,9 +36,16 @@ pub fn discard(rubbish: impl Send + 'static) {
                 WAITING.fetch_sub(1, Relaxed);
             }
         };
-        let _ = std::thread::Builder::new().name("discard".into()).spawn(free);
-        sender
-    });
+        std::thread::Builder::new().name("discard".into()).spawn(free).ok()?;
+        // The loser of a race drops its sender, which ends its thread.
+        let _ = FREEING.set(sender);
+    }
+    FREEING.get()
+}
+
+/// Drops `rubbish` on a thread for that; here and now if there is no thread to be had or too much waits for it.
+pub fn discard(rubbish: impl Send + 'static) {
+    let Some(freeing) = freeing_thread() else { return };
     WAITING.fetch_add(1, Relaxed);
     if freeing.try_send(Box::new(rubbish)).is_err() {
         WAITING.fetch_sub(1, Relaxed);

@@ -15,6 +15,14 @@ use crate::snapshot::throttle::{LOOK, PATIENCE, Throttle, share};
 /// Cuts of this process that have not ended.
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
+/// Threads of this process that wait for room.
+static WAITING: AtomicUsize = AtomicUsize::new(0);
+
+/// Whether a writer waits for room. A single node's further writers then [park](crate::parking).
+pub fn holds_up_writers() -> bool {
+    WAITING.load(Relaxed) > 0
+}
+
 pub const STALLED: Lost = Lost("its reader stood still while writes waited for it");
 
 /// Of one cut. It is locked after a slot.
@@ -54,7 +62,9 @@ impl Backlog {
                 break;
             }
             let since = Instant::now();
+            WAITING.fetch_add(1, Relaxed);
             self.room.wait_for(&mut state, LOOK);
+            WAITING.fetch_sub(1, Relaxed);
             if !state.is_pulled {
                 state.throttle.note_wait(since, Instant::now());
             }

@@ -8,7 +8,7 @@
 //! How pieces travel is the raft room's concern.
 
 pub mod ahead;
-mod backlog;
+pub(crate) mod backlog;
 pub mod cut;
 pub mod hold;
 pub(crate) mod item;

@@ -19,6 +19,8 @@ pub struct RemoteSession {
     pub turns: Arc<Turns>,
     /// Held while an update is executed, which locks slots.
     pub mirror: Mutex<Mirror>,
+    /// Held by the call whose update has a worker, so that its repeats wait without one.
+    pub updating: Arc<tokio::sync::Mutex<()>>,
     /// The node's calls that have begun, and that have ended.
     pub calls: [AtomicUsize; 2],
 }

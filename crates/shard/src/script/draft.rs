@@ -134,6 +134,7 @@ impl Draft {
 
     /// Locks a part of the overlay or of the shard, at its time.
     pub fn lock<'k>(&self, keyspace: &'k Keyspace, needs: &Needs, seed: u64) -> Locked<'k> {
+        keyspace.give_way(needs);
         let mut locked = Locked::new(keyspace, needs, self.head.time.millis(), seed, &Nobody);
         locked.rules = self.head.rules;
         locked

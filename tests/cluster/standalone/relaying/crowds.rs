@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use super::{RELAY, has_reply, with_a_relay};
 use crate::large::elections;
 use crate::nodes::{Cluster, ask};
-use crate::standalone::{Plain, leader};
+use crate::parking_cases::{ACROSS_SLOTS, IN_ONE_SLOT, waiters_take_no_threads};
+use crate::standalone::{OFFSET, Plain, leader};
 
 const READERS: usize = 200;
 const LENGTH: usize = 3000;
@@ -89,4 +90,21 @@ fn a_relayed_read_does_not_queue_behind_the_leaders_own_clients() {
     (0..).zip(&mut readers).for_each(|(key, reader)| _ = reader.send(&format!("LCS {key} {key} LEN")));
     Plain::at(&cluster, RELAY).says("GET other", "(nil)");
     assert!(readers.iter().filter(|reader| has_reply(reader)).count() < READERS * 3 / 4);
+}
+
+#[test]
+fn waiters_take_no_threads_of_the_leader_at_any_port() {
+    let (cluster, leader) = with_texts("crowd-parked");
+    let port = cluster.ports[leader];
+    let settings = "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru fill-ack leader";
+    Plain::at(&cluster, leader).says(settings, "OK");
+    let before = elections(&cluster);
+    let crowds = [
+        (port, IN_ONE_SLOT),
+        (port, &["CLUSTER GETKEYSINSLOT 15495 1"]),
+        (port + OFFSET, ACROSS_SLOTS),
+        (cluster.ports[RELAY] + OFFSET, IN_ONE_SLOT),
+    ];
+    waiters_take_no_threads(cluster.pid(leader), port, &crowds);
+    assert_eq!(elections(&cluster), before, "an election");
 }
