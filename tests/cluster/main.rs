@@ -1,6 +1,7 @@
 //! A cluster as an operator meets it: three real processes on a real disk.
 
 mod alerts;
+mod bad_disks;
 mod blocking;
 mod commands;
 mod disks;

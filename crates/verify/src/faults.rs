@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::connection::{ask, hush, request};
 use crate::disk::fail_syncs;
+use crate::disk_trial::{self, DiskFault, MIN_FAULT};
 use crate::members;
 use crate::mishaps;
 use crate::network::Sender;
@@ -109,6 +110,10 @@ pub enum Kind {
     DiskFull,
     /// The disk does not confirm any more; then the process is started anew.
     Fsync,
+    /// One disk is slow, hung or full, and every port must go on serving.
+    BadDisk(DiskFault),
+    /// All disks are, and every port must go on serving reads.
+    BadDisks(DiskFault),
     /// Near caches reach no node.
     CacheCut,
     /// The near caches' thread stands still.
@@ -116,7 +121,7 @@ pub enum Kind {
 }
 
 /// All kinds, by name.
-pub const KINDS: [(&str, Kind); 33] = [
+pub const KINDS: [(&str, Kind); 39] = [
     ("kill", Kind::Kill),
     ("restart", Kind::Restart),
     ("term", Kind::Term),
@@ -148,6 +153,12 @@ pub const KINDS: [(&str, Kind); 33] = [
     ("nofiles", Kind::NoFiles),
     ("diskfull", Kind::DiskFull),
     ("fsync", Kind::Fsync),
+    ("slowdisk", Kind::BadDisk(DiskFault::Slow)),
+    ("slowdiskall", Kind::BadDisks(DiskFault::Slow)),
+    ("hungdisk", Kind::BadDisk(DiskFault::Hung)),
+    ("hungdiskall", Kind::BadDisks(DiskFault::Hung)),
+    ("nospace", Kind::BadDisk(DiskFault::Full)),
+    ("nospaceall", Kind::BadDisks(DiskFault::Full)),
     ("cachecut", Kind::CacheCut),
     ("cachestop", Kind::CacheStop),
 ];
@@ -177,7 +188,9 @@ impl Kind {
 
     /// Whether no second fault goes with it: it needs all nodes, or the others must go on serving.
     pub fn comes_alone(self) -> bool {
-        self.hits_all() || matches!(self, Kind::Away | Kind::FarNode | Kind::OldDir | Kind::Unequal)
+        self.hits_all()
+            || self.uses_bad_disks()
+            || matches!(self, Kind::Away | Kind::FarNode | Kind::OldDir | Kind::Unequal)
     }
 
     /// Whether it is done to near caches, and to no node.
@@ -229,8 +242,19 @@ impl Kind {
     pub fn hits_all(self) -> bool {
         matches!(
             self,
-            Kind::Rolling | Kind::KillAll | Kind::PowerTwice | Kind::PowerAll | Kind::MoveAll | Kind::Far
+            Kind::Rolling
+                | Kind::KillAll
+                | Kind::PowerTwice
+                | Kind::PowerAll
+                | Kind::MoveAll
+                | Kind::Far
+                | Kind::BadDisks(_)
         )
+    }
+
+    /// Whether the nodes must be started on disks that can go bad.
+    pub fn uses_bad_disks(self) -> bool {
+        matches!(self, Kind::BadDisk(_) | Kind::BadDisks(_))
     }
 
     /// Whether it needs disks of the nodes' own.
@@ -266,6 +290,9 @@ impl Fault {
             Kind::Leave | Kind::Join | Kind::Shards => 0,
             Kind::Away => absence.as_millis() as u64,
             Kind::Far | Kind::FarNode => rng.random_range(7_000..8_000),
+            Kind::BadDisk(_) => rng.random_range(MIN_FAULT..2 * MIN_FAULT).as_millis() as u64,
+            // Keys do not expire while a write hangs, and may be only five seconds late.
+            Kind::BadDisks(_) => MIN_FAULT.as_millis() as u64,
             Kind::Clock => rng.random_range(0..2_000),
             Kind::ClockBoot | Kind::NoFiles => rng.random_range(2_000..5_000),
             Kind::OldDir | Kind::Unequal => rng.random_range(1_500..3_000),
@@ -337,6 +364,10 @@ impl Fault {
             }
             Kind::NoFiles => mishaps::without_files(cluster, self.victim, self.lasts).await,
             Kind::Power | Kind::DiskFull | Kind::Fsync => self.break_disk(cluster).await,
+            Kind::BadDisk(fault) | Kind::BadDisks(fault) => {
+                let victim = (!self.kind.hits_all()).then_some(self.victim);
+                disk_trial::run(&cluster.nodes, fault, victim, async { sleep(self.lasts).await }).await
+            }
             Kind::PowerTwice => self.cut_power_twice(cluster).await,
         }
     }

@@ -15,6 +15,7 @@ mod cluster;
 mod connection;
 mod deadlines;
 mod disk;
+mod disk_trial;
 mod distance;
 mod faults;
 mod freshness;
@@ -121,7 +122,8 @@ struct Flags {
     /// Near caches whose reads are judged; 0: none. For a long run with emphasis on them, more, and fewer clients.
     #[arg(long, default_value_t = 8)]
     caches: usize,
-    /// Port of the first node, or of all with --namespaces. A node's standalone port is 50 higher.
+    /// Port of the first node, or of all with --namespaces. A node's standalone port is 50 higher, and any Sentinel and
+    /// metrics ports 100 and 150.
     #[arg(long, default_value_t = 7301)]
     port: u16,
 }
@@ -207,6 +209,11 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
     println!("seed {seed}, {} minutes of {}", flags.minutes, names.join(", "));
     let faketime = faketime().filter(|_| kinds.iter().any(|kind| kind.sets_a_clock()));
     let mut cluster = cluster(flags, flags.nodes, Vec::new(), faketime).await?;
+    if kinds.iter().any(|kind| kind.uses_bad_disks()) {
+        for node in &mut cluster.nodes {
+            node.use_bad_disk();
+        }
+    }
     cluster.start()?;
     cluster.is_rearranged = kinds.iter().any(|kind| kind.rearranges());
     cluster.all_lead = flags.shards.is_none_or(|shards| usize::from(shards) >= flags.nodes);

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use slotcast_testkit::availability::Ports;
+use slotcast_testkit::bad_disk::{self, BadDisk};
 use tokio::time::sleep;
 
 use crate::disk::Disk;
@@ -92,6 +94,8 @@ pub struct Node {
     namespace: Option<String>,
     /// The disk that its directory is on, if it has one of its own.
     pub disk: Option<Disk>,
+    /// Makes its directory slow, hung or full, after [`Node::use_bad_disk`].
+    pub bad_disk: Option<BadDisk>,
     launch: Launch,
     child: RefCell<Option<Child>>,
     /// How its last process has ended.
@@ -123,9 +127,31 @@ impl Node {
             log,
             namespace,
             disk: None,
+            bad_disk: None,
             launch,
             child: RefCell::new(None),
             exit: Cell::new(None),
+        }
+    }
+
+    /// From its next start on, it has a disk that can go bad, and all of its [`Node::ports`].
+    pub fn use_bad_disk(&mut self) {
+        self.bad_disk = Some(BadDisk::new(&self.dir));
+        let Ports { sentinel, metrics, .. } = self.ports();
+        for (flag, address) in [("--sentinel-port", sentinel), ("--metrics-port", metrics)] {
+            self.launch.flags.extend([flag.to_owned(), address.port().to_string()]);
+        }
+    }
+
+    /// Where it is probed while a disk is bad.
+    pub fn ports(&self) -> Ports {
+        let sentinel = sentinel_address(self.address);
+        Ports {
+            cluster: self.address,
+            replica: None,
+            standalone: standalone_address(self.address),
+            sentinel,
+            metrics: SocketAddr::new(sentinel.ip(), sentinel.port().saturating_add(STANDALONE)),
         }
     }
 
@@ -161,11 +187,16 @@ impl Node {
             }
             None => Command::new("env"),
         };
+        if let Some(disk) = &self.bad_disk {
+            command.args(disk.environment().map(|(name, value)| format!("{name}={value}")));
+        }
         if let Some(faketime) = &self.launch.faketime {
             if !self.clock().exists() {
                 self.set_clock(0).map_err(io::Error::other)?;
             }
-            command.args(FAKETIME).arg(format!("LD_PRELOAD={}", faketime.display()));
+            // The last LD_PRELOAD counts, so it names both libraries.
+            let other = if self.bad_disk.is_some() { bad_disk::LIBRARY } else { "" };
+            command.args(FAKETIME).arg(format!("LD_PRELOAD={} {other}", faketime.display()));
             command.arg(format!("FAKETIME_TIMESTAMP_FILE={}", self.clock().display()));
         }
         command.arg(&self.launch.server).args(&self.launch.flags);

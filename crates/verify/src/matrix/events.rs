@@ -1,4 +1,4 @@
-//! Making a run's event happen. No event lasts for a time: it lasts until every client has got on in spite of it.
+//! Making a run's event happen. An event lasts until every client has got on in spite of it; only bad disks also last for a time.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use crate::connection::ask;
 use crate::disk::fail_syncs;
+use crate::disk_trial::{self, DiskFault, MIN_FAULT};
 use crate::matrix::fleet::{Fleet, NODES_PER_ZONE};
 use crate::matrix::health;
 use crate::matrix::link::{Link, words};
@@ -51,6 +52,7 @@ impl Director<'_> {
         let leader = if way.is_single() { entry } else { fleet.leader().await? };
         let mut victims = match event {
             Event::None | Event::Backup => Vec::new(),
+            Event::Slowdisk | Event::Hungdisk | Event::Nospace => vec![leader, fleet.follower().await?],
             Event::Add => vec![fleet.nodes.len() - 1],
             Event::Reshard => vec![leader],
             // There is no replica to rebuild at a relaying node, and it gains one if the leader leaves.
@@ -79,6 +81,9 @@ impl Director<'_> {
             }
             progress(self.cases).await;
         }
+        if let Some(fault) = event.disk_fault() {
+            self.spoil_all_disks(fault).await?;
+        }
         if scene.has_failure() {
             scene.has_recovered.set(true);
             *scene.phase.borrow_mut() = "after the recovery".into();
@@ -98,6 +103,7 @@ impl Director<'_> {
             Event::Zone => self.lose_zone(victim / NODES_PER_ZONE).await,
             Event::Cutoff => self.cut_off(victim).await,
             Event::Disk => self.fail_disk(victim).await,
+            Event::Slowdisk | Event::Hungdisk | Event::Nospace => self.spoil_disk(event, victim).await,
             Event::Add => {
                 self.start(victim)?;
                 self.fleet.members.borrow_mut().push(victim);
@@ -189,6 +195,41 @@ impl Director<'_> {
         self.others_serve().await;
         self.end(victim, false).await?;
         self.start(victim)
+    }
+
+    /// No load balancer avoids the victim: its own clients must get on too.
+    async fn spoil_disk(&self, event: Event, victim: usize) -> Result<(), String> {
+        let fault = event.disk_fault().ok_or("the event spoils no disk")?;
+        let scene = &self.fleet.scene;
+        let meanwhile = async {
+            sleep(MIN_FAULT).await;
+            // A slow or full disk may still keep up, but a hung one has certainly cost a replica.
+            if fault == DiskFault::Hung {
+                scene.set_harm(Harm::Done);
+            }
+            progress(self.cases).await;
+            scene.set_harm(Harm::Changing);
+        };
+        let verdict = disk_trial::run(&self.fleet.nodes, fault, Some(victim), meanwhile).await;
+        self.fleet.case.check("availability", verdict);
+        Ok(())
+    }
+
+    async fn spoil_all_disks(&self, fault: DiskFault) -> Result<(), String> {
+        let scene = &self.fleet.scene;
+        let event = word(&scene.setup.event);
+        scene.calm_since.set(None);
+        scene.victims.borrow_mut().extend(self.fleet.members());
+        *scene.phase.borrow_mut() = format!("at {event} of all nodes");
+        scene.set_harm(Harm::Changing);
+        let verdict = disk_trial::run(&self.fleet.nodes, fault, None, async { sleep(MIN_FAULT).await }).await;
+        self.fleet.case.check("availability", verdict);
+        scene.set_harm(Harm::Undone);
+        *scene.phase.borrow_mut() = format!("after {event} of all nodes");
+        self.fleet.settled().await?;
+        scene.calm_since.set(Some(Instant::now()));
+        progress(self.cases).await;
+        Ok(())
     }
 
     async fn remove(&self, victim: usize) -> Result<(), String> {

@@ -72,7 +72,17 @@ impl Fleet {
             };
             let launch =
                 Launch { server: site.server.into(), flags: flags(setup, index, address), faketime: None };
-            Node::new(index + 1, address, folder, site.network.map(|_| network::namespace(index)), launch)
+            let mut node = Node::new(
+                index + 1,
+                address,
+                folder,
+                site.network.map(|_| network::namespace(index)),
+                launch,
+            );
+            if setup.event.disk_fault().is_some() {
+                node.use_bad_disk();
+            }
+            node
         };
         let nodes: Vec<Node> = (0..founders + usize::from(setup.event == Event::Add)).map(node).collect();
         let addresses = nodes.iter().map(|node| node.address).collect();
@@ -99,7 +109,7 @@ impl Fleet {
         let way = self.scene.setup.way;
         if !way.is_single() {
             let entry = match way {
-                Way::Follower => self.until("no node follows", async || self.other(true).await).await?,
+                Way::Follower => self.follower().await?,
                 Way::Relay => self.until("all nodes have replicas", async || self.other(false).await).await?,
                 _ => self.leader().await?,
             };
@@ -171,6 +181,11 @@ impl Fleet {
         let asked = self.nodes[self.members()[0]].address;
         self.until("slot 0 has no leader", async || self.scene.index(slots::leads(asked).await?.first()?.1))
             .await
+    }
+
+    /// A follower in the shard of slot 0.
+    pub async fn follower(&self) -> Result<usize, String> {
+        self.until("no node follows", async || self.other(true).await).await
     }
 
     /// A node that does not lead the first lane's shard, and has a replica of it or has none.

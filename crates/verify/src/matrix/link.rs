@@ -270,6 +270,9 @@ impl Link {
             // A script holds its keys for as long as its writes find no majority.
             "BUSY" => may_fail && !scene.setup.way.is_single(),
             "MISCONF" => may_fail && scene.setup.way == Way::Journal,
+            "OOM" if error.contains("the disk is nearly full") => {
+                may_fail && scene.setup.event == Event::Nospace
+            }
             // Evictions need a leader too.
             "OOM" => may_fail && scene.setup.has(State::Full),
             _ if NO_REPLICA.iter().any(|refusal| error.starts_with(refusal)) => {

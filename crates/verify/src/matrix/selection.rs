@@ -8,13 +8,15 @@ use crate::matrix::setup::{Event, Setup, State, Way, word};
 use crate::matrix::workloads::{WORKLOADS, Workload};
 
 /// The gate's selection. It has every value at least once.
-const GATE: [&str; 16] = [
+const GATE: [&str; 19] = [
     "single-stop-db-huge",
     "journal-kill-full-user",
     "journal-disk-db",
     "cluster-stop-shards-user-early",
     "cluster-reshard-shards-early",
     "cluster-kill-full",
+    "cluster-slowdisk-shards",
+    "leader-hungdisk",
     "leader-remove-db-early",
     "leader-rebuild-user",
     "follower-stop-db-user",
@@ -25,6 +27,7 @@ const GATE: [&str; 16] = [
     "relay-none-huge",
     "relay-kill-shards",
     "sentinel-cutoff-early",
+    "sentinel-nospace",
 ];
 
 /// Cells that share their nodes and their event.
@@ -134,7 +137,7 @@ mod tests {
     fn the_gate_has_every_value() {
         let values = |runs: &[Run]| runs.iter().flat_map(Run::cells).flatten().collect::<BTreeSet<_>>();
         let all = values(&possible());
-        assert_eq!(all.len(), 7 + 11 + 2 * 6 + WORKLOADS.len());
+        assert_eq!(all.len(), 7 + 14 + 2 * 6 + WORKLOADS.len());
         assert_eq!(values(&select(&[]).unwrap()), all);
     }
 
@@ -151,7 +154,7 @@ mod tests {
                 "{first} {second}"
             );
         }
-        assert!(runs.len() <= 68, "{} runs take too long", runs.len());
+        assert!(runs.len() <= 83, "{} runs take too long", runs.len());
     }
 
     #[test]

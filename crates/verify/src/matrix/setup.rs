@@ -4,6 +4,8 @@ use std::fmt;
 
 use clap::ValueEnum;
 
+use crate::disk_trial::DiskFault;
+
 /// How clients reach the keys. With several shards, a node's role is the one it has in the shard of slot 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Way {
@@ -43,6 +45,12 @@ pub enum Event {
     Cutoff,
     /// Its syncs fail.
     Disk,
+    /// Its disk is slow; then a follower's is, and then all are.
+    Slowdisk,
+    /// The same with disks that hang.
+    Hungdisk,
+    /// The same with disks that are full.
+    Nospace,
     /// Another node joins.
     Add,
     /// It leaves the cluster, and is stopped.
@@ -58,6 +66,16 @@ pub enum Event {
 }
 
 impl Event {
+    /// What it does to disks that recover without a restart.
+    pub fn disk_fault(self) -> Option<DiskFault> {
+        match self {
+            Event::Slowdisk => Some(DiskFault::Slow),
+            Event::Hungdisk => Some(DiskFault::Hung),
+            Event::Nospace => Some(DiskFault::Full),
+            _ => None,
+        }
+    }
+
     /// Whether an operator would do it on purpose, and expect that clients see no error.
     pub fn is_planned(self) -> bool {
         matches!(

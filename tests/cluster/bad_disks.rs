@@ -1,0 +1,170 @@
+//! A slow or hung disk costs one replica, never the cluster. These tests judge time, so the gate runs them alone.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use slotcast_testkit::availability::{Access, Availability, Ports};
+use slotcast_testkit::bad_disk::BadDisk;
+use slotcast_testkit::ports::next_port;
+
+use crate::nodes::{Cluster, NODES, ask, is_arranged};
+
+/// With one bad disk, no port leaves a client unserved for longer.
+const MAX_UNSERVED: Duration = Duration::from_secs(2);
+/// Longer than a request is parked, and than a node that cannot serve keeps its standalone connections.
+const LONG_HANG: Duration = Duration::from_secs(8);
+const MEGABYTE: usize = 1 << 20;
+
+/// A cluster of one shard that node 0 leads. Every node has all kinds of ports, and a disk that can go bad.
+struct Nodes {
+    cluster: Cluster,
+    disks: Vec<BadDisk>,
+    ports: Vec<Ports>,
+}
+
+impl Nodes {
+    fn start(count: usize, name: &str, flags: &[&str]) -> Nodes {
+        let mut cluster = Cluster::planned(count, name, &[&["--cluster-shards", "1"], flags].concat());
+        let mut disks = Vec::new();
+        let mut ports = Vec::new();
+        let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        for node in 0..count {
+            let disk = BadDisk::new(&cluster.dir.join(node.to_string()));
+            cluster.through.insert(node, disk.prefix());
+            disks.push(disk);
+            let [replica, standalone, sentinel, metrics] = [(); 4].map(|()| next_port());
+            let flags = format!(
+                "--replica-port {replica} --standalone-port {standalone} --sentinel-port {sentinel} --metrics-port {metrics}"
+            );
+            cluster.run_with(node, &Vec::from_iter(flags.split(' ')));
+            ports.push(Ports {
+                cluster: local(cluster.ports[node]),
+                replica: Some(local(replica)),
+                standalone: local(standalone),
+                sentinel: local(sentinel),
+                metrics: local(metrics),
+            });
+        }
+        cluster.serves();
+        cluster.eventually("all replicas vote", || is_arranged(cluster.ports[0]));
+        cluster.is_led_at_home();
+        cluster.write(0..20);
+        Nodes { cluster, disks, ports }
+    }
+
+    fn watch(&self) -> Availability {
+        Availability::watch(&self.ports, &[0..=16_383], MEGABYTE).unwrap()
+    }
+
+    fn peak_memory(&self, node: usize) -> usize {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.cluster.pid(node))).unwrap();
+        let kilobytes = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+        kilobytes.unwrap().trim().parse::<usize>().unwrap() << 10
+    }
+
+    fn has_replica(&self, node: usize) -> bool {
+        ask(self.cluster.ports[node], &["DEBUG", "OBJECT", "key:0"]).is_ok_and(|reply| reply.starts_with('+'))
+    }
+}
+
+#[track_caller]
+fn assert_served(probes: &Availability, access: Access, since: Instant) {
+    match probes.check(access, since, MAX_UNSERVED) {
+        Ok(longest) => println!("{access:?} went unserved for {longest:.1?}"),
+        Err(why) => panic!("{why}"),
+    }
+}
+
+#[test]
+fn every_port_serves_while_the_leaders_disk_hangs_and_its_memory_stays_bounded() {
+    const WRITTEN_MEGABYTES: usize = 300;
+    let nodes = Nodes::start(NODES, "hung-leader", &[]);
+    let probes = nodes.watch();
+    let memory = nodes.peak_memory(0);
+    let begun = Instant::now();
+    nodes.disks[0].hold_output();
+    nodes.disks[0].hang();
+    std::thread::sleep(LONG_HANG);
+    assert_served(&probes, Access::Reads, begun);
+    assert_served(&probes, Access::Writes, begun);
+
+    let value = "x".repeat(MEGABYTE);
+    for _ in 0..WRITTEN_MEGABYTES {
+        assert_eq!(nodes.cluster.ask(&["SET", "large", &value]), "+OK");
+    }
+    let grown = nodes.peak_memory(0).saturating_sub(memory) / MEGABYTE;
+    assert!(grown < WRITTEN_MEGABYTES / 2, "the node with the hung disk has grown by {grown} MB");
+
+    drop(probes);
+    nodes.disks[0].heal();
+    nodes.cluster.has_equal_copies();
+    nodes.cluster.is_led_at_home();
+    nodes.cluster.has(0..20);
+}
+
+#[test]
+fn reads_go_on_while_all_disks_hang() {
+    let nodes = Nodes::start(NODES, "all-hung", &[]);
+    let probes = nodes.watch();
+    let begun = Instant::now();
+    for disk in &nodes.disks {
+        disk.hang();
+    }
+    std::thread::sleep(LONG_HANG);
+    for disk in &nodes.disks {
+        disk.heal();
+    }
+    let healed = Instant::now();
+    probes.wait_until_served();
+    assert_served(&probes, Access::Reads, begun);
+    assert_served(&probes, Access::Writes, healed);
+}
+
+#[test]
+fn an_election_ends_within_five_slow_syncs() {
+    const SYNC: Duration = Duration::from_secs(1);
+    let Nodes { mut cluster, disks, .. } = Nodes::start(NODES, "slow-syncs", &[]);
+    for disk in &disks {
+        disk.delay_syncs(SYNC);
+    }
+    // The nodes learn the time of a sync from those that these writes cause.
+    let slowed = Instant::now();
+    while slowed.elapsed() < 3 * SYNC {
+        cluster.write(20..40);
+    }
+    cluster.is_led_at_home();
+    cluster.kill(0);
+    let killed = Instant::now();
+    cluster.write(40..41);
+    let took = killed.elapsed();
+    assert!(took < 5 * SYNC, "the first write after the leader's death took {took:.1?}");
+    cluster.has(0..41);
+}
+
+#[test]
+fn a_spare_node_takes_over_from_a_disk_that_stays_hung() {
+    const REPLACE_AFTER: Duration = Duration::from_secs(3);
+    let seconds = REPLACE_AFTER.as_secs().to_string();
+    let mut nodes = Nodes::start(NODES + 1, "spare-disk", &["--cluster-replace-after", &seconds]);
+    let spares = || Vec::from_iter((0..=NODES).filter(|node| !nodes.has_replica(*node)));
+    nodes.cluster.eventually("one node has no replica", || spares().len() == 1);
+    let spare = spares()[0];
+    let probes = nodes.watch();
+    let begun = Instant::now();
+    nodes.disks[0].hang();
+    nodes.cluster.eventually("the spare node has a replica", || nodes.has_replica(spare));
+    let took = begun.elapsed();
+    assert!((REPLACE_AFTER..4 * REPLACE_AFTER).contains(&took), "the replica moved after {took:.1?}");
+    let is_done =
+        || ask(nodes.cluster.ports[spare], &["CLUSTER", "ARRANGE"]).is_ok_and(|steps| steps == "*0");
+    nodes.cluster.eventually("no step is left", is_done);
+    assert_served(&probes, Access::Reads, begun);
+    assert_served(&probes, Access::Writes, begun);
+    drop(probes);
+
+    // Only if the spare node votes is there a majority without two of the first three replicas.
+    nodes.cluster.kill(0);
+    nodes.cluster.kill(if spare == 1 { 2 } else { 1 });
+    nodes.cluster.write(20..40);
+    nodes.cluster.has(0..40);
+}
