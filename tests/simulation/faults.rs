@@ -2,7 +2,7 @@
 //!
 //! Nodes are killed and come back, alone or all at once, with their machines or without, or stop in order; they die at
 //! the n-th thing they do to their disk, while they run or while they start. They are paused; links are cut, in one
-//! direction or both, and slow; disks fail, run full, forget, are lost; file descriptors run out; clocks jump,
+//! direction or both, and slow; disks are slow, hang, fail, run full, forget, are lost; file descriptors run out; clocks jump,
 //! all a little or one far. Beside that the operator asks for
 //! failovers and snapshots, and moves slots between shards.
 //!
@@ -16,8 +16,10 @@ use rand::{RngExt, SeedableRng};
 use slotcast_base::id::GroupId;
 use slotcast_net::bus::simulated::LATENCY;
 use slotcast_raft::wal::simulated::{Crash, Operation};
+use slotcast_raft::wal::speed::Speed;
 use slotcast_topology::migrations::Wanted;
 
+use crate::bad_disks::slow_speed;
 use crate::invariants::health::unsettled;
 use crate::machines::Durability;
 use crate::node::address;
@@ -53,6 +55,7 @@ enum Remedy {
     Mend(usize, usize),
     SpeedUp(usize, usize),
     MakeRoom(usize),
+    HealDisk(usize),
     ComeCloser(usize, usize),
     FreeDescriptors(usize),
     SetClock(usize),
@@ -109,6 +112,9 @@ impl Faults {
     /// Undoes everything.
     pub fn heal(&mut self, world: &mut World) {
         (0..self.nodes).for_each(|node| world.fill_disk(node, None));
+        for node in 0..self.nodes {
+            world.set_disk_speed(node, None);
+        }
         (0..self.nodes).filter(|_| self.skew > 0).for_each(|node| world.set_clock(node, 0));
         for (_, remedy) in std::mem::take(&mut self.open) {
             match remedy {
@@ -128,6 +134,7 @@ impl Faults {
             }
             Remedy::SpeedUp(from, to) => world.network.slow_down(address(from), address(to), LATENCY),
             Remedy::MakeRoom(node) => world.fill_disk(node, None),
+            Remedy::HealDisk(node) => world.set_disk_speed(node, None),
             Remedy::ComeCloser(one, other) => world.set_round_trip(one, other, world.round_trip),
             Remedy::FreeDescriptors(node) => world.set_short(node, false),
             Remedy::SetClock(node) => world.set_clock(node, 0),
@@ -167,6 +174,10 @@ impl Faults {
         if self.rng.random_ratio(1, 6) {
             let wrong = if self.rng.random() { node } else { other };
             self.jump(world, wrong, until);
+        }
+        // On top of another fault too: a node that dies, or a link that is cut, then meets writes that wait for a disk.
+        if world.durability() != Durability::Memory && self.rng.random_ratio(1, 6) {
+            self.stall_disks(world);
         }
         match self.rng.random_range(0..112) {
             0..20 => self.lose(world, node, until),
@@ -213,6 +224,16 @@ impl Faults {
         for other in others {
             world.set_round_trip(node, *other, DETOUR);
             self.open.push((until, Remedy::ComeCloser(node, *other)));
+        }
+    }
+
+    /// One disk is slow or hung, or several are.
+    fn stall_disks(&mut self, world: &mut World) {
+        let first = self.rng.random_range(0..self.nodes);
+        for node in self.several(first) {
+            let speed = if self.rng.random() { Speed::HUNG } else { slow_speed(&mut self.rng) };
+            world.set_disk_speed(node, Some(speed));
+            self.open.push((world.now + self.rng.random_range(SHORT), Remedy::HealDisk(node)));
         }
     }
 

@@ -12,6 +12,7 @@
 //! `SIMULATION_LOG=debug` adds the nodes' logs, and openraft's.
 
 mod absence;
+mod bad_disks;
 mod client;
 mod connection;
 mod entropy;
@@ -52,6 +53,8 @@ const ONCE_FAILED: [u64; 16] =
     [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010, 1_000_103, 1_000_109];
 /// Always these, for one shard and for nodes that lack a copy, both with logs on disks.
 const LAYOUTS: [u64; 2] = [11, 13];
+/// Always this one, in which a leader's disk is full. The first seeds have slow and hung ones.
+const FULL_DISK: u64 = 7;
 /// Those that are run twice, to see that they replay: one of each durability. The second has a full cache under the adaptive
 /// policy, whose memory of evicted keys depends on the keys' hashes.
 const REPLAYED: [u64; 3] = [3, 49, 5];
@@ -99,7 +102,8 @@ fn what_must_hold_holds_for_every_seed() {
     let seeds = first..first + asked.unwrap_or(SEEDS);
     let filling =
         seeds.clone().take(asked.unwrap_or(SEEDS).div_ceil(3) as usize).map(|seed| FILL_SEEDS + seed);
-    let seeds: BTreeSet<u64> = seeds.chain(once_failed).chain(filling).chain(LAYOUTS).collect();
+    let seeds: BTreeSet<u64> =
+        seeds.chain(once_failed).chain(filling).chain(LAYOUTS).chain([FULL_DISK]).collect();
     let is_tested_beside = |seed: &u64| asked.is_none() && REPLAYED.contains(seed);
     let seeds: Vec<u64> = seeds.into_iter().filter(|seed| !is_tested_beside(seed)).collect();
     let failed: Vec<Run> = run_all(&seeds, Broken::Nothing).into_iter().filter(|run| !run.passed).collect();

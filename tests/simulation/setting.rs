@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use slotcast_raft::wal::speed::Speed;
 
 use crate::full::is_full;
 use crate::node::NODES;
@@ -77,6 +78,37 @@ pub fn prelude(seed: u64) -> Option<Prelude> {
         1 => Some(Prelude::Absence),
         2 | 8 => Some(Prelude::PutBack),
         _ => None,
+    }
+}
+
+/// What is wrong with [bad disks](crate::bad_disks).
+#[derive(Clone, Copy, Debug)]
+pub enum DiskFault {
+    Slow,
+    Hung,
+    Full,
+}
+
+/// Whose disks are bad, by their role in the first shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Victims {
+    Follower,
+    Leader,
+    All,
+}
+
+/// The bad disks that a run with logs on disk has before its random faults, if any.
+pub fn disk_fault(seed: u64) -> Option<(DiskFault, Victims)> {
+    let case = (seed % 19) as usize;
+    let fault = *[DiskFault::Slow, DiskFault::Hung, DiskFault::Full].get(case / 3)?;
+    Some((fault, [Victims::Follower, Victims::Leader, Victims::All][case % 3]))
+}
+
+/// The speed of a run's disks while nothing is wrong with them.
+pub fn healthy_speed(seed: u64) -> Speed {
+    match seed % 23 % 3 {
+        1 => Speed { write: Duration::from_millis(1), sync: Duration::from_millis(3) },
+        _ => Speed::default(),
     }
 }
 

@@ -18,13 +18,13 @@ use crate::invariants::staleness::{Counts, Weather};
 use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, replicas};
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
-use crate::setting::{Layout, Prelude, fills_early, prelude};
+use crate::setting::{Layout, Prelude, disk_fault, fills_early, prelude};
 use crate::tally::{Tallies, count};
 use crate::trace::Trace;
 use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
 use crate::world::World;
-use crate::{absence, fills, outage, put_back};
+use crate::{absence, bad_disks, fills, outage, put_back};
 
 /// How long things go wrong (ms).
 pub const CHAOS: u64 = 5_000;
@@ -69,6 +69,9 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     world.staleness.set_weather(Weather::Storm);
     if prelude(seed) == Some(Prelude::PutBack) && world.durability() != Durability::Memory {
         first = put_back::tell(world, seed)?;
+    }
+    if let Some((fault, victims)) = disk_fault(seed).filter(|_| world.durability() != Durability::Memory) {
+        first = format!("{first}, {}", bad_disks::tell(world, seed, fault, victims)?);
     }
     let mut faults = Faults::new(seed);
     let end = world.now + CHAOS;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_net::bus::simulated::Network;
 use slotcast_raft::wal::simulated::{Crash, Failure, SimulatedDisk};
+use slotcast_raft::wal::speed::Speed;
 use slotcast_topology::migrations::Wanted;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
@@ -21,7 +22,7 @@ use crate::invariants::staleness::Staleness;
 use crate::invariants::votes::Votes;
 use crate::machines::{Durability, Machines};
 use crate::node::{Node, Setup, address};
-use crate::setting::{Layout, round_trip};
+use crate::setting::{Layout, healthy_speed, round_trip};
 use crate::trace::Trace;
 use crate::wire::Lie;
 use crate::workload::{object_keys, slots};
@@ -99,6 +100,9 @@ impl World {
         };
         for (one, other) in (0..count).flat_map(|one| (0..one).map(move |other| (one, other))) {
             world.set_round_trip(one, other, world.round_trip);
+        }
+        for node in 0..count {
+            world.set_disk_speed(node, None);
         }
         (0..count).for_each(|node| assert!(world.start(node)));
         world
@@ -278,6 +282,13 @@ impl World {
         self.note(node, &format!("has {room:?} bytes of room"));
         let disk = self.machines.disk(node);
         disk.limit(room.map(|room| disk.used() + room));
+    }
+
+    /// Makes a node's disk slow or hung; `None`: as fast as this run's healthy disks.
+    pub fn set_disk_speed(&mut self, node: usize, speed: Option<Speed>) {
+        let speed = speed.unwrap_or_else(|| healthy_speed(self.seed));
+        self.note(node, &format!("has a disk of {speed:?}"));
+        self.machines.disk(node).set_speed(speed);
     }
 
     /// Lets a node's process run out of file descriptors, or have some again.

@@ -13,4 +13,5 @@ pub mod once;
 pub mod owners;
 pub mod replicas;
 pub mod staleness;
+pub mod unserved;
 pub mod votes;
