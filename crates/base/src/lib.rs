@@ -13,4 +13,5 @@ pub mod prefetch;
 pub mod share;
 pub mod suspend;
 pub mod time;
+pub mod timed_io;
 pub mod version;

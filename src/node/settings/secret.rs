@@ -48,7 +48,9 @@ pub async fn follow(
     };
     let key_of = async |word: String| spawn_blocking(move || derive(&word)).await.ok();
     let started = key_of(word.clone()).await?;
-    let (mut current, mut shared) = (started, recall(config));
+    let mut current = started;
+    let recalling = config.clone();
+    let mut shared = spawn_blocking(move || recall(&recalling)).await.ok()?;
     loop {
         changes.borrow_and_update();
         // Taking the clients' password away must not open the bus.

@@ -8,6 +8,7 @@ use std::fs::{File, read_dir};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use slotcast_base::timed_io::TimedIo;
 
 use crate::tls::failures::Failures;
 use crate::tls::nodes::AnyNode;
@@ -93,8 +95,11 @@ impl Certificates {
 
     /// Takes other files, or others' word; or changes nothing and says why.
     pub fn change(&self, settings: &Settings) -> Result<(), String> {
+        /// Short, because CONFIG SET holds the configuration's lock meanwhile.
+        static READS: TimedIo = TimedIo::new(Duration::from_secs(1));
+        let wanted = settings.clone();
+        let files = READS.run(move || Ok(Files::read(&wanted))).map_err(|error| error.to_string())??;
         let mut source = self.source.lock();
-        let files = Files::read(settings)?;
         self.configs.store(Arc::new(configs(settings, &files, self.between_nodes)?));
         *source = Source { settings: settings.clone(), files, wrong: None };
         Ok(())
@@ -102,8 +107,15 @@ impl Certificates {
 
     /// Looks whether the files have changed, and uses what is in them now if it can be used.
     pub fn look(&self) {
+        let in_use = self.now();
+        let settings = self.source.lock().settings.clone();
+        let read = Files::read(&settings);
         let mut source = self.source.lock();
-        let used = Files::read(&source.settings).and_then(|files| {
+        // CONFIG SET has brought newer files during the read.
+        if !Arc::ptr_eq(&in_use, &self.now()) {
+            return;
+        }
+        let used = read.and_then(|files| {
             if files == source.files {
                 return Ok(None);
             }

@@ -1,6 +1,9 @@
 //! ACL: users and what they may do. What rules mean is `users`' concern; here are the commands.
 
+use std::time::Duration;
+
 use rand::Rng;
+use slotcast_base::timed_io::TimedIo;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_config::setting::PubsubDefault;
@@ -212,13 +215,17 @@ const NO_FILE: CommandError = CommandError::text(
     "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the Redis configuration.",
 );
 
+/// ACL LOAD and ACL SAVE may stand in a transaction, so they cannot yield while the disk works.
+static ACL_FILE: TimedIo = TimedIo::new(Duration::from_secs(5));
+
 /// The file's users take the place of all others.
 fn load(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Ran {
     let file = &context.config.startup.aclfile;
     if file.is_empty() {
         return Err(NO_FILE);
     }
-    let text = std::fs::read(file).map_err(|error| {
+    let path = file.clone();
+    let text = ACL_FILE.run(|| std::fs::read(path)).map_err(|error| {
         CommandError(format!("ERR Error loading ACLs, opening file '{file}': {error}").into())
     })?;
     let rules = parse(&context.config, &text, context.users.vocabulary()).map_err(|errors| {
@@ -250,7 +257,9 @@ fn save(_: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) 
     if file.is_empty() {
         return Err(NO_FILE);
     }
-    write(file, &context.users.table(), context.users.vocabulary()).map_err(|error| {
+    let path = file.clone();
+    let users = context.users.clone();
+    ACL_FILE.run(move || write(&path, &users.table(), users.vocabulary())).map_err(|error| {
         tracing::warn!("the users are not saved to {file}: {error}");
         CommandError::text(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information",
