@@ -1,16 +1,18 @@
 //! The `slotcast` binary: command line, log, and a node that runs until a signal; or one of the operator's [`tools`].
 //!
 //! Exit codes: 0 after SIGTERM or SIGINT, or when only asked for help; 1 when the configuration is refused or the
-//! node cannot start. Errors of the start go to standard error, the log to standard output or to `logfile`.
+//! node cannot start, or stops on a hung disk. Errors of the start go to standard error, the log to standard output or to `logfile`.
 
 mod allocator;
-mod log;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
+use std::panic::PanicHookInfo;
 use std::path::Path;
 use std::process::ExitCode;
 
+use slotcast::log;
 use slotcast_config::Config;
 use slotcast_config::flags::{self, Invocation};
 use slotcast_tools::cli;
@@ -75,7 +77,10 @@ fn check(config: &Config) -> ExitCode {
 }
 
 fn run(config: Config) -> ExitCode {
-    let logs_to_file = log::start_for_node(&config);
+    let logs_to_file = match log::start_for_node(&config) {
+        Ok(is_file) => is_file,
+        Err(error) => return ended(Err(format!("cannot start a thread: {error}"))),
+    };
     if config.startup.disable_thp
         && let Err(error) = nix::sys::prctl::set_thp_disable(true)
     {
@@ -83,10 +88,10 @@ fn run(config: Config) -> ExitCode {
     }
     // Half a node is worse than none: the other nodes take over from a dead one within a second. Only a panic while a
     // shard's entry is applied is less: it would end every node with a replica, and again at each start.
-    let report = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
+    std::panic::set_hook(Box::new(|panic| {
+        log::print_error(&panic_report(panic));
         if !slotcast_raft::halt::note_panic() {
+            log::flush();
             std::process::abort();
         }
     }));
@@ -103,7 +108,18 @@ fn run(config: Config) -> ExitCode {
     if logs_to_file && let Err(error) = &result {
         tracing::error!("{error}");
     }
+    log::flush();
     ended(result)
+}
+
+/// What the default hook prints. That hook would wait for standard error without a limit.
+fn panic_report(panic: &PanicHookInfo<'_>) -> String {
+    let report = format!("thread '{}' {panic}", std::thread::current().name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    match backtrace.status() {
+        BacktraceStatus::Captured => format!("{report}\nstack backtrace:\n{backtrace}"),
+        _ => report,
+    }
 }
 
 fn ended(result: Result<(), String>) -> ExitCode {

@@ -84,6 +84,7 @@ fn an_entry_that_other_replicas_have_applied_is_not_skipped() {
     let key = ["a", "b", "c"].into_iter().find(|key| leader(&cluster, key) != 0).unwrap();
     assert_eq!(cluster.ask(&["SET", key, "poison"]), "+OK");
     cluster.eventually("health names it", || health(cluster.ports[1]).contains("CLUSTER SKIPENTRY"));
+    cluster.says(0, "CLUSTER SKIPENTRY");
     let refusal = ask(cluster.ports[1], &advised(&cluster.log(0))).unwrap();
     assert_eq!(refusal, "-ERR A replica has applied that entry, or is about to");
 }
