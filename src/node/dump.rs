@@ -213,8 +213,7 @@ pub fn load(config: &Config, first: &Arc<Keyspace>, source: &Source, is_dump: bo
             info!(keys = keys(), "{} % loaded", bytes * 100 / size.max(bytes).max(1));
         }
     };
-    let strictness = config.matching(&["aof-load-truncated"]);
-    let allows_truncation = !strictness.iter().any(|(_, value)| value.eq_ignore_ascii_case("no"));
+    let allows_truncation = config.loads_truncated_logs();
     let (databases, now) = (config.startup.databases, Clock::System.machine());
     let expired = Loader { first, databases, now, is_dump, allows_truncation, progress }.load(source)?;
     info!(keys = keys(), expired, seconds = begun.elapsed().as_secs_f32(), "{name} is loaded");

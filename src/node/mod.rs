@@ -11,6 +11,7 @@ pub mod forwarding;
 mod health;
 pub mod hosted;
 pub mod housekeeping;
+mod hung_stop;
 mod journal;
 mod leftovers;
 mod listening;
@@ -28,6 +29,7 @@ pub mod stall_watch;
 mod supervision;
 mod vouching;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -54,8 +56,10 @@ use slotcast_tracking::rings::Rings;
 use tokio::sync::{Notify, watch};
 use tracing::{error, info, warn};
 
+use crate::log;
 use crate::node::cluster_task::ClusterTask;
 use crate::node::hosted::{Hosted, Observers};
+use crate::node::hung_stop::{ExitGuard, PATIENCE};
 use crate::node::listening::{await_names, listen, listen_for_clients};
 use crate::node::memory::{hot_keys, reclaimer};
 use crate::node::signals::Signals;
@@ -79,6 +83,8 @@ use crate::server::{SINGLE, Server};
 
 /// Between two looks at the files of certificates.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the exit waits for background work, which may be reading from a hung disk.
+const LAST_WORK: Duration = Duration::from_secs(1);
 
 /// Runs a node until a signal or SHUTDOWN. An error is a failure to start, in words for the operator.
 pub fn run(mut config: Config) -> Result<(), String> {
@@ -87,7 +93,7 @@ pub fn run(mut config: Config) -> Result<(), String> {
         .build()
         .map_err(|error| format!("cannot start: {error}"))?;
     reserve_threads(runtime.handle()).map_err(|error| format!("cannot start a thread: {error}"))?;
-    runtime.block_on(async {
+    let result = runtime.block_on(async {
         let mut signals = Signals::watch()?;
         tokio::select! {
             biased;
@@ -95,7 +101,9 @@ pub fn run(mut config: Config) -> Result<(), String> {
             _ = signals.any() => return Ok(()),
         }
         Node::start(Arc::new(config), signals).await
-    })
+    });
+    runtime.shutdown_timeout(LAST_WORK);
+    result
 }
 
 /// What the start would refuse of users and commands. An `aclfile` that is not there may be on the node's machine.
@@ -167,6 +175,7 @@ impl Node {
             tokio::spawn(single::save_when_due(server.clone()));
             journal::upkeep::start(&server);
         }
+        log::flush();
         // Last: a request may be waiting already, and it may be a CONFIG SET.
         for (listener, port) in listeners {
             spawn(Class::Client, listener::accept(listener, port, server.clone()));
@@ -179,39 +188,67 @@ impl Node {
         }
         info!(port = config.startup.port, tls_port = config.startup.tls_port, "ready to accept connections");
         tell_ready(&config.startup);
-        Node { server, cluster }.until_stopped(signals).await;
+        Node { server, cluster }.until_stopped(signals).await.keep_until_exit();
         info!("bye");
         Ok(())
     }
 
     /// Stops in order when it is told to. A single node that cannot save its keys goes on, as Redis does.
-    async fn until_stopped(&self, mut signals: Signals) {
+    async fn until_stopped(&self, mut signals: Signals) -> ExitGuard {
         let context = &self.server.context;
         loop {
-            tokio::select! {
-                stop = signals.any() => context.saves.at_end(stop.options(&context.config)),
-                () = self.server.shutdown.notified() => info!("SHUTDOWN: stopping"),
-            }
+            self.stop_request(&mut signals).await;
             self.server.is_stopping.store(true, Relaxed);
             let startup = &context.config.startup;
             match &self.cluster {
                 Some(cluster) => {
                     tell_stopping(startup);
+                    let handover = context.config.live().shutdown_timeout;
+                    let guard = ExitGuard::arm(startup.dir.clone().into(), handover, PATIENCE);
                     let server = self.server.clone();
                     let drain = async move {
                         server.drain.run(&server.context.clients).await;
                         server.publisher.flush().await;
                     };
-                    return cluster.stop(Box::pin(drain)).await;
+                    cluster.stop(Box::pin(drain)).await;
+                    return guard;
                 }
-                None => match single::end(&self.server).await {
-                    Ok(()) => return tell_stopping(startup),
+                None => match self.stop_single(&mut signals).await {
+                    Ok(guard) => {
+                        tell_stopping(startup);
+                        return guard;
+                    }
                     Err(why) => error!("not stopped, since the keys cannot be saved: {why}"),
                 },
             }
             self.server.drain.cancel(&context.clients);
             self.server.is_stopping.store(false, Relaxed);
         }
+    }
+
+    async fn stop_request(&self, signals: &mut Signals) {
+        let context = &self.server.context;
+        tokio::select! {
+            stop = signals.any() => context.saves.at_end(stop.options(&context.config)),
+            () = self.server.shutdown.notified() => info!("SHUTDOWN: stopping"),
+        }
+    }
+
+    /// A node that must save serves on until its disk answers, or until another request lets it stop without saving.
+    async fn stop_single(&self, signals: &mut Signals) -> Result<ExitGuard, String> {
+        let arm = |patience| {
+            ExitGuard::arm(self.server.context.config.startup.dir.clone().into(), Duration::ZERO, patience)
+        };
+        let mut able = pin!(single::until_able_to_save(&self.server));
+        while single::patience_at_end(&self.server).is_none() {
+            tokio::select! {
+                () = &mut able => break,
+                () = self.stop_request(signals) => {}
+            }
+        }
+        let _while_saving = single::patience_at_end(&self.server).map(arm);
+        single::end(&self.server).await?;
+        Ok(arm(PATIENCE))
     }
 }
 

@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,11 +17,13 @@ use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::journal::queue::Stage;
 use slotcast_session::shared::saves::Saves;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use tracing::{error, info, warn};
 
 use crate::node::dump::{import_of, path, save, save_for_good};
 use crate::node::first_keys::{self, Loaded};
 use crate::node::hosted::Keyspaces;
+use crate::node::hung_stop::{FORCE_PATIENCE, PATIENCE, probe};
 use crate::node::journal::export;
 use crate::node::journal::folder::{Folder, Standing};
 use crate::node::journal::replay::replay;
@@ -126,7 +129,7 @@ fn restore(config: &Arc<Config>, first: &Arc<Keyspace>) -> Result<Loaded, String
              lacks: move away the one that you do not want"
         )),
         (Some(chain), standing) if standing == Standing::Ahead || standing == Standing::Same && is_wanted => {
-            let (base, log) = replay((first, config.startup.databases), &folder, chain.clone())?;
+            let (base, log) = replay(config, first, &folder, chain.clone())?;
             folder.adopt();
             let mut is_saved = standing == Standing::Same;
             if is_wanted {
@@ -182,9 +185,10 @@ fn outdate_files(config: &Config) {
 pub async fn save_now(server: &Server) -> Result<(), String> {
     let context = &server.context;
     let (first, path, now) = (first(&context.keyspaces)?, path(&context.config), context.clock.machine());
-    own_directory(&context.config).map_err(|error| error.to_string())?;
+    let config = context.config.clone();
     let abandoned = Some(Folder::of(&context.config.startup.dir)).filter(Folder::is_abandoned);
     let saved = apart(move || {
+        own_directory(&config).map_err(|error| error.to_string())?;
         // The file gets no key of an unfinished import.
         let saved = Some(first.changes()).filter(|_| !first.import.is_active());
         save(&first, &path, now)?;
@@ -213,11 +217,16 @@ pub async fn save_when_due(server: Arc<Server>) {
         tokio::time::sleep(LOOK).await;
         if let Ok(changes) = changes(&context.keyspaces).await {
             context.saves.look(changes);
-            if context.saves.status().changes() > 0 {
-                outdate_files(&context.config);
+            let _markers = export::MARKERS.lock().await;
+            let has_files =
+                export::may_be_current() || Folder::of(&context.config.startup.dir).is_abandoned();
+            if has_files && context.saves.status().changes() > 0 {
+                let config = context.config.clone();
+                let _ = apart(move || outdate_files(&config)).await; // the next look tries again
             }
         }
-        let (live, now) = (context.config.live(), context.clock.now());
+        let live = Arc::clone(&context.config.live());
+        let now = context.clock.now();
         // Not during a save, which may have begun before the import ended.
         let has_switched = context.saves.status().since.is_none()
             && first(&context.keyspaces)
@@ -225,7 +234,8 @@ pub async fn save_when_due(server: Arc<Server>) {
         // The next save point may be an hour away. Until then a crash would leave an empty node that takes writes.
         let relies_on_dump = !live.save.is_empty() && !server.journal.is_on();
         if context.saves.is_due(&live.save, now)
-            || has_switched && (relies_on_dump || would_reopen_import(&server))
+            || context.refuses_writes() && context.saves.may_retry(now)
+            || has_switched && (relies_on_dump || would_reopen_import(&server).await)
         {
             context.saves.ask(now);
         }
@@ -233,10 +243,33 @@ pub async fn save_when_due(server: Arc<Server>) {
 }
 
 /// Whether a start would go back to the beginning of an import that is over.
-fn would_reopen_import(server: &Server) -> bool {
+async fn would_reopen_import(server: &Server) -> bool {
     let is_over = first(&server.context.keyspaces)
         .is_ok_and(|first| first.import.revision() > 0 && !first.import.is_active());
-    is_over && !server.journal.is_on() && import_of(&path(&server.context.config)).is_some()
+    let dump = path(&server.context.config);
+    is_over && !server.journal.is_on() && apart(move || import_of(&dump).is_some()).await.unwrap_or(true)
+}
+
+/// How long the stop that was asked for waits for a hung disk. `None`: without a limit, since keys would be lost.
+pub fn patience_at_end(server: &Server) -> Option<Duration> {
+    let wish = server.context.saves.status().at_end;
+    let live = server.context.config.live();
+    let lacks_log = live.appendonly && !server.journal.has_base() || server.journal.is_spoiled();
+    let must_save = wish.save.unwrap_or(!live.save.is_empty() || lacks_log);
+    if must_save { wish.force.then_some(FORCE_PATIENCE) } else { Some(PATIENCE) }
+}
+
+/// Ends when no save is under way and the disk answers. The last save locks all keys, so it should not begin before.
+pub async fn until_able_to_save(server: &Server) {
+    let dir = server.context.config.startup.dir.clone();
+    let mut able = pin!(async {
+        wait_for_older(&server.context.saves).await;
+        let _ = apart(move || probe(Path::new(&dir))).await;
+    });
+    if timeout(LOOK, &mut able).await.is_err() {
+        warn!("the stop waits for the disk, to save the keys; SHUTDOWN NOSAVE stops without them");
+        able.await;
+    }
 }
 
 /// Saves a last time, if there is reason to; from then on nothing is answered. An error: the node had better go on.
@@ -245,7 +278,8 @@ fn would_reopen_import(server: &Server) -> bool {
 pub async fn end(server: &Server) -> Result<(), String> {
     let (context, journal) = (&server.context, &server.journal);
     let wish = context.saves.status().at_end;
-    let is_due = wish.save.unwrap_or(!context.config.live().save.is_empty() || would_reopen_import(server));
+    let is_due =
+        wish.save.unwrap_or(!context.config.live().save.is_empty() || would_reopen_import(server).await);
     let mut is_saved = false;
     let saves = wish.save.unwrap_or(is_due || journal.is_on() || context.config.live().appendonly);
     if saves {
@@ -256,6 +290,7 @@ pub async fn end(server: &Server) -> Result<(), String> {
     if wish.save != Some(false) || !server.scripts.are_any() {
         server.drain.run(&context.clients).await;
     }
+    let _markers = export::MARKERS.lock().await;
     if saves {
         wait_for_older(&context.saves).await;
         info!("saving all keys before the end");

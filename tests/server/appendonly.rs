@@ -22,8 +22,15 @@ fn start(dir: &str, more: &[&str]) -> Node {
 
 /// Why it does not start.
 fn refusal(dir: &str) -> String {
-    let ended =
-        Command::new("timeout").args(["20", &binary(), "--port", "0", "--dir", dir]).args(ON).output();
+    refusal_with(dir, &[])
+}
+
+fn refusal_with(dir: &str, flags: &[&str]) -> String {
+    let ended = Command::new("timeout")
+        .args(["20", &binary(), "--port", "0", "--dir", dir])
+        .args(ON)
+        .args(flags)
+        .output();
     let ended = ended.expect("it runs");
     assert_eq!(ended.status.code(), Some(1));
     String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned()
@@ -207,6 +214,10 @@ fn a_torn_end_is_cut_off_and_damage_is_refused() {
     assert!(refusal(&dir).contains("1.log cannot be loaded: it is damaged at byte"));
     assert_eq!(fs::read(&log).expect("a log"), damaged);
     fs::write(&log, &whole[..whole.len() - 3]).expect("torn");
+    assert!(
+        refusal_with(&dir, &["--aof-load-truncated", "no"]).contains("ends in an unfinished write at byte")
+    );
+    assert_eq!(fs::read(&log).expect("a log").len(), whole.len() - 3);
     let node = start(&dir, &[]);
     assert_eq!(node.connect().ask("MGET first second third"), "1) \"value\"\n2) (nil)\n3) (nil)");
     write(&mut node.connect(), &["SET behind 1"]);

@@ -5,6 +5,7 @@
 
 mod appendonly;
 mod backups;
+mod bad_disk;
 mod blocking;
 mod configuration;
 mod console;
@@ -12,6 +13,7 @@ mod databases;
 #[path = "../cluster/document_filter_cases.rs"]
 mod document_filter_cases;
 mod documents_filters;
+mod failed_saves;
 mod figures;
 mod first_requests;
 mod full_cache;

@@ -13,6 +13,12 @@ pub struct CommandError(pub Cow<'static, str>);
 pub type Outcome = Result<(), CommandError>;
 
 impl CommandError {
+    /// `stop-writes-on-bgsave-error`, in Redis's words.
+    pub const SAVES_FAIL: Self = Self::text(
+        "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. Commands that may \
+         modify the data set are disabled, because this instance is configured to report errors during writes if RDB \
+         snapshotting fails (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB error.",
+    );
     /// Wrong words in the command.
     pub const SYNTAX: Self = Self(Cow::Borrowed("ERR syntax error"));
     /// A number was expected.

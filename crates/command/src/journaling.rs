@@ -1,7 +1,7 @@
 //! Which requests go into a single node's [journal](slotcast_keyspace::journal): those that have changed something.
 
 use slotcast_keyspace::journal::entry::Entry;
-use slotcast_keyspace::journal::unit::{note, note_functions};
+use slotcast_keyspace::journal::unit::{note, note_for, note_functions};
 use slotcast_keyspace::locked::Locked;
 use slotcast_wire::args::Args;
 
@@ -36,5 +36,9 @@ pub(crate) fn note_write(
         Some((at, version)) if *at == nth => &version[..],
         _ => word,
     });
-    note(&Entry::Request { now: selected.now(), seed, databases: numbers, words: words.collect() });
+    let entry = Entry::Request { now: selected.now(), seed, databases: numbers, words: words.collect() };
+    match command.key_positions(args) {
+        Ok(keys) if !keys.is_empty() => note_for(&entry, keys.iter().map(|at| args.at(*at as usize))),
+        _ => note(&entry),
+    }
 }

@@ -171,6 +171,9 @@ impl Config {
         );
         passed_over
             .extend((startup.supervised == Supervisor::Upstart).then(|| "supervised upstart".to_owned()));
+        if startup.cluster_enabled && live.stop_writes_on_bgsave_error {
+            passed_over.insert("stop-writes-on-bgsave-error".to_owned());
+        }
         if !passed_over.is_empty() {
             let names = Vec::from_iter(passed_over);
             remarks.push(format!("these directives mean nothing here: {}", names.join(", ")));
@@ -216,6 +219,11 @@ impl Config {
     /// or `masterauth`.
     pub fn cluster_secret(&self) -> Vec<String> {
         cluster_secret(&self.startup, &self.live())
+    }
+
+    /// `aof-load-truncated`: whether an append-only log may end in an unfinished write.
+    pub fn loads_truncated_logs(&self) -> bool {
+        !self.live().unused.get("aof-load-truncated").is_some_and(|value| value.eq_ignore_ascii_case("no"))
     }
 
     /// A cached handle to the same, for a thread that asks often.

@@ -152,6 +152,7 @@ pub struct Live {
     pub slowlog_max_len: usize,
     /// A single node saves when any of them is reached.
     pub save: Vec<SavePoint>,
+    pub stop_writes_on_bgsave_error: bool,
     /// Never set in a cluster.
     pub appendonly: bool,
     pub appendfsync: Fsync,

@@ -4,7 +4,7 @@
 use crate::notify::NotifyEvents;
 use crate::table::Directive;
 
-/// Version 4 started with any value of these. Each with the value that risks least.
+/// An earlier release started with any value of these. Each with the value that risks least.
 const ONCE_IGNORED: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     ("appendfsync", "always"),
@@ -12,6 +12,7 @@ const ONCE_IGNORED: &[(&str, &str)] = &[
     ("auto-aof-rewrite-min-size", "64mb"),
     ("busy-reply-threshold", "5000"),
     ("lua-time-limit", "5000"),
+    ("stop-writes-on-bgsave-error", "yes"),
     ("logfile", ""),
     ("pidfile", ""),
     ("supervised", "auto"),

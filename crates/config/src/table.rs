@@ -182,6 +182,9 @@ pub static DIRECTIVES: &[Directive] = &[
     live("save", "3600 1 300 100 60 10000", Field::SavePoints(|s| &mut s.save),
         "When a single node writes its keys to disk by itself: so many seconds after the last time if there were so many \
          changes; then also when it is stopped in order. Empty: never. A cluster's nodes have their logs."),
+    live("stop-writes-on-bgsave-error", "no", Field::YesNo(|s| &mut s.stop_writes_on_bgsave_error),
+        "yes: a single node with save rules answers writes and PING with MISCONF from a failed background save until a save \
+         succeeds, as Redis does by default."),
     startup("dbfilename", "dump.rdb", Field::Text(|s| &mut s.dbfilename),
         "The file in dir that a single node's keys are in, in Redis's format. It is read when the node starts."),
     live("appendonly", "no", Field::YesNo(|s| &mut s.appendonly),

@@ -16,7 +16,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("active-defrag-threshold-lower", "10"), ("active-defrag-threshold-upper", "100"), ("active-defrag-cycle-min", "1"),
     ("active-defrag-cycle-max", "25"), ("active-defrag-max-scan-fields", "1000"), ("activerehashing", "yes"),
     ("active-expire-effort", "1"),
-    ("stop-writes-on-bgsave-error", "yes"), ("rdbcompression", "yes"), ("rdbchecksum", "yes"),
+    ("rdbcompression", "yes"), ("rdbchecksum", "yes"),
     ("rdb-del-sync-files", "no"), ("rdb-save-incremental-fsync", "yes"), ("sanitize-dump-payload", "no"),
     ("appendfilename", "appendonly.aof"), ("appenddirname", "appendonlydir"), ("no-appendfsync-on-rewrite", "no"),
     ("aof-load-truncated", "yes"), ("aof-use-rdb-preamble", "yes"), ("aof-timestamp-enabled", "no"),
@@ -91,7 +91,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("list-max-ziplist-value", "64"),
 ];
 
-/// Those of them that say how a Redis's append-only files are found and read, and so are not named in the log.
+/// Those of them that say how append-only files are found and read, and so are not named in the log.
 pub const FOR_IMPORT: [&str; 3] = ["appendfilename", "appenddirname", "aof-load-truncated"];
 
 const NO_REPLICA: &str = "this node would take writes and have none of its master's keys; slotcast's nodes copy each other as a \

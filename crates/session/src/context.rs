@@ -181,6 +181,16 @@ impl Context {
         keyspaces.values().next().map(|first| first.journal.clone())
     }
 
+    /// Whether `stop-writes-on-bgsave-error` is in force. A cluster's writes do not depend on saves.
+    #[inline]
+    pub fn refuses_writes(&self) -> bool {
+        if !self.saves.is_failing() || self.cluster.is_some() {
+            return false;
+        }
+        let live = self.config.live();
+        live.stop_writes_on_bgsave_error && !live.save.is_empty()
+    }
+
     /// Why this node keeps no keys on disk; `None`: it does.
     pub fn keeps_nothing(&self) -> Option<&'static str> {
         let is_memory = self.cluster.is_some() && self.config.startup.durability == Durability::Memory;

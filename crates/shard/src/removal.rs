@@ -6,7 +6,7 @@
 use slotcast_keyspace::brief_wait::BriefWait;
 use slotcast_keyspace::effect::Change;
 use slotcast_keyspace::journal::entry::Entry;
-use slotcast_keyspace::journal::unit::note;
+use slotcast_keyspace::journal::unit::note_for;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::reclaim::eviction::{Cause, Victim};
 use slotcast_keyspace::reclaim::expiry::retry_later;
@@ -114,7 +114,10 @@ impl Shard {
                 };
                 if locked.is_touched && keyspace.journal.is_on() {
                     let is_eviction = !matches!(cause, Cause::Expiry);
-                    note(&Entry::Removal { now: locked.now(), database: keyspace.number, key, is_eviction });
+                    let entry =
+                        Entry::Removal { now: locked.now(), database: keyspace.number, key, is_eviction };
+                    // An expired key reads as absent with or without this entry.
+                    note_for(&entry, is_eviction.then_some(key));
                     locked.has_noted = true;
                 }
                 if let Some(change) = gone.filter(|_| occasion.repeated.is_none()) {

@@ -10,12 +10,21 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use slotcast_config::setting::Live;
+use tokio::sync::Mutex;
 
 const CURRENT: &str = "slotcast-export";
 const OUTDATED: &str = "slotcast-export.outdated";
 
 /// Spares the disk a call each second.
 static MAY_BE_CURRENT: AtomicBool = AtomicBool::new(true);
+
+/// Held while a running node changes the markers, so that a slow [`outdate`] cannot hit a later export. No request takes it.
+pub static MARKERS: Mutex<()> = Mutex::const_new(());
+
+/// Whether [`outdate`] has anything to do.
+pub fn may_be_current() -> bool {
+    MAY_BE_CURRENT.load(Relaxed)
+}
 
 /// Whether the settings ask for no file at all.
 pub fn keeps_nothing(live: &Live) -> bool {

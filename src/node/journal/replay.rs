@@ -14,6 +14,7 @@ use slotcast_base::version::NEWEST;
 use slotcast_command::execute::execute_across;
 use slotcast_command::needs::needs;
 use slotcast_command::table::row_of;
+use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::effect::Nobody;
@@ -32,10 +33,11 @@ use crate::node::journal::frame::{Frames, Next};
 
 const READ_BYTES: usize = 1 << 20;
 
-/// Replays these generations into `count` empty databases; returns the base and the bytes of the logs, which are synced now. After an
+/// Replays these generations into empty databases; returns the base and the bytes of the logs, which are synced now. After an
 /// error the databases are of no use.
 pub fn replay(
-    (first, count): (&Arc<Keyspace>, u32),
+    config: &Config,
+    first: &Arc<Keyspace>,
     folder: &Folder,
     chain: RangeInclusive<u64>,
 ) -> Result<(Base, u64), String> {
@@ -49,6 +51,7 @@ pub fn replay(
         import: ImportStatus::default(),
         snapshot: None,
         is_whole: false,
+        allows_truncation: config.loads_truncated_logs(),
     };
     let (begun, generation, mut log) = (Instant::now(), *chain.start(), 0);
     let base = folder.base(generation);
@@ -65,6 +68,7 @@ pub fn replay(
         }
     }
     first.import.set(replay.import);
+    let count = config.startup.databases;
     let filled = first.databases().filter(|keyspace| keyspace.usage().keys > 0);
     if let Some(number) = filled.map(|keyspace| keyspace.number).find(|number| *number >= count) {
         let why = format!("it has keys in database {number}, but there are only {count}: see databases");
@@ -90,6 +94,8 @@ struct Replay<'k> {
     snapshot: Option<(u32, Reader<Arc<Keyspace>>)>,
     /// The base has come to its end.
     is_whole: bool,
+    /// `aof-load-truncated`.
+    allows_truncation: bool,
 }
 
 impl<'k> Replay<'k> {
@@ -110,6 +116,11 @@ impl<'k> Replay<'k> {
         let (next, position) = self.file(&file)?;
         match next {
             Next::End => {}
+            Next::Torn if is_last && !self.allows_truncation => {
+                return Err(io::Error::other(format!(
+                    "it ends in an unfinished write at byte {position}. To cut that off, start with aof-load-truncated yes"
+                )));
+            }
             Next::Torn if is_last => {
                 let bytes = file.metadata()?.len() - position;
                 warn!(bytes, "{} ends in an unfinished write, which is cut off", path.display());

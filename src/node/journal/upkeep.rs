@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use slotcast_base::time::Millis;
+use slotcast_base::timed_io::TimedIo;
 use slotcast_config::setting::Live;
-use slotcast_keyspace::journal::queue::Sizes;
-use tokio::time::timeout;
+use slotcast_keyspace::journal::queue::{HUNG_SECONDS, Sizes};
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::node::dump;
@@ -16,6 +17,7 @@ use crate::node::journal::folder::Folder;
 use crate::node::journal::rewrite::rewrite;
 use crate::node::single::{apart, first, own_directory};
 use crate::server::Server;
+use crate::server::wait::journaled::awaited_stage;
 
 /// Between two looks whether anything is due.
 const LOOK: Duration = Duration::from_secs(1);
@@ -32,7 +34,27 @@ pub fn start(server: &Arc<Server>) {
             watching.context.rewrites.ask(watching.context.clock.now());
         }
     });
+    tokio::spawn(watch_lag(server.clone(), was_stopped.clone()));
     tokio::spawn(keep(server.clone(), was_stopped));
+}
+
+/// Keeps the journal's time. It is a task of its own, because [`keep`] waits for the disk.
+async fn watch_lag(server: Arc<Server>, was_stopped: Arc<AtomicBool>) {
+    let mut was_hung = false;
+    loop {
+        sleep(Duration::from_secs(1)).await;
+        server.journal.note_second();
+        was_stopped.fetch_or(stop_if_failing(&server, &server.context.config.live()), SeqCst);
+        let is_hung = server.journal.lags(awaited_stage(&server.context.config.live()), HUNG_SECONDS);
+        match (was_hung, is_hung) {
+            (false, true) => {
+                warn!("the append-only log is {HUNG_SECONDS} s behind: writes wait for the disk")
+            }
+            (true, false) => info!("writes no longer wait for the append-only log"),
+            _ => {}
+        }
+        was_hung = is_hung;
+    }
 }
 
 async fn keep(server: Arc<Server>, was_stopped: Arc<AtomicBool>) {
@@ -78,7 +100,8 @@ fn has_grown(Sizes { base, log, .. }: Sizes, live: &Live) -> bool {
 
 async fn rewrite_now(server: &Server) -> Result<(), String> {
     let (config, first) = (server.context.config.clone(), first(&server.context.keyspaces)?);
-    own_directory(&config).map_err(|error| error.to_string())?;
+    let owner = config.clone();
+    apart(move || own_directory(&owner)).await?.map_err(|error| error.to_string())?;
     if Folder::of(&config.startup.dir).is_abandoned() {
         save(server)
             .await
@@ -89,14 +112,21 @@ async fn rewrite_now(server: &Server) -> Result<(), String> {
     Ok(())
 }
 
-/// A journal that nobody wants must not refuse writes. Whether it was stopped.
+/// A journal that nobody wants must not refuse or hold up writes. Whether it was stopped.
 fn stop_if_failing(server: &Server, live: &Live) -> bool {
-    let stops = !live.appendonly && server.journal.failure().is_some();
+    /// CONFIG SET holds its lock meanwhile. A slower disk gets the marker after the reply.
+    static MARKING: TimedIo = TimedIo::new(Duration::from_millis(100));
+    let journal = &server.journal;
+    let stops =
+        !live.appendonly && (journal.failure().is_some() || journal.lags(awaited_stage(live), HUNG_SECONDS));
     if stops {
         server.journal.turn_off();
         let folder = Folder::of(&server.context.config.startup.dir);
         folder.abandon();
-        folder.outdate();
+        let _ = MARKING.run(move || {
+            folder.outdate();
+            Ok(())
+        });
     }
     stops
 }
@@ -104,15 +134,20 @@ fn stop_if_failing(server: &Server, live: &Live) -> bool {
 /// Brings the journal's writes into `dump.rdb`.
 async fn save(server: &Server) -> Result<(), String> {
     let context = &server.context;
-    // One that is under way may have begun before the last write that was promised.
-    while !context.saves.ask(context.clock.now()) {
+    let is_export = loop {
+        let config = context.config.clone();
+        let is_export = apart(move || export::is_next(&dump::path(&config), &config.live())).await?;
+        if context.saves.ask(context.clock.now()) {
+            break is_export;
+        }
+        // One that is under way may have begun before the last write that was promised.
         let _ = context.saves.ended().await;
-    }
-    let dump = dump::path(&context.config);
-    let is_export = export::is_next(&dump, &context.config.live());
+    };
     context.saves.ended().await?;
     if is_export {
-        export::mark(&dump);
+        let dump = dump::path(&context.config);
+        let _markers = export::MARKERS.lock().await;
+        apart(move || export::mark(&dump)).await?;
     }
     Ok(())
 }

@@ -193,8 +193,9 @@ impl Connection {
                     if self.server.journal.is_on() {
                         Box::pin(self.send_journaled()).await;
                     }
+                    let shows_writes = pending.may_show_writes();
                     self.settle(pending).await;
-                    self.note_replies();
+                    if shows_writes { self.note_any_write() } else { self.note_replies() }
                 }
                 Ok(Turn::Amend) => {}
                 Ok(Turn::Close) => break,
@@ -339,7 +340,7 @@ impl Connection {
                 self.session.renew_rights(&self.server.context);
                 if self.session.client.is_killed() {
                     // What is answered already leaves if the socket takes it: it may be about this.
-                    if self.server.journal.failure().is_none() {
+                    if self.is_journal_working() {
                         ready!(self.poll_journal(task));
                     }
                     let _ = self.poll_flush(task)?;
@@ -354,7 +355,7 @@ impl Connection {
                     && !self.gathers(task)
                     && self.outbox.drain(self.session.push_form(), &mut self.output)
                 {
-                    self.note_replies();
+                    self.note_any_write();
                     ready!(self.poll_flush(task))?;
                 }
                 if self.closing {
@@ -363,7 +364,7 @@ impl Connection {
                 if may_push {
                     self.poll_feed(task);
                     if !self.output.is_empty() {
-                        self.note_replies();
+                        self.note_any_write();
                     }
                 }
                 ready!(self.poll_flush(task))?;
@@ -402,8 +403,11 @@ impl Connection {
         scratch: &mut Scratch,
     ) -> io::Result<Option<Turn>> {
         let has_begun = matches!(&halt, Halt::Wait(pending) if pending.awaited.conduct().has_begun);
-        if !self.holds_pushes() && !has_begun {
-            self.outbox.drain(self.session.push_form(), &mut scratch.output);
+        if !self.holds_pushes()
+            && !has_begun
+            && self.outbox.drain(self.session.push_form(), &mut scratch.output)
+        {
+            self.note_any_write();
         }
         self.note_replies();
         // What a script of a run that has begun has published by now is waited for behind that run.
@@ -487,9 +491,9 @@ impl Connection {
         if count == 0 {
             return Poll::Ready(Ok(Halt::Close));
         }
-        if self.gathering {
-            // What a change has queued that was acknowledged before this was sent goes before the answer.
-            self.outbox.drain(self.session.push_form(), &mut scratch.output);
+        // What a change has queued that was acknowledged before this was sent goes before the answer.
+        if self.gathering && self.outbox.drain(self.session.push_form(), &mut scratch.output) {
+            self.note_any_write();
         }
         if let Some(renaming) = &mut self.renaming {
             renaming.receive(&scratch.input[..count]);

@@ -8,6 +8,7 @@ pub(crate) mod admission;
 pub(crate) mod afar;
 mod allocating;
 mod databases;
+mod failed_save;
 mod fills;
 mod import;
 mod locks;
@@ -42,6 +43,7 @@ use slotcast_command::script::run::Caller;
 use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_config::setting::{EvictionPolicy, FillAck};
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::journal::queue::Stage;
 use slotcast_keyspace::locked::{Lookups, Needs};
 use slotcast_keyspace::parking::QueueHead;
 use slotcast_session::Session;
@@ -69,6 +71,7 @@ use crate::server::push::outbox::Outbox;
 use crate::server::recorder::{Ended, Recorded, Recorder};
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::counting::Counting;
+use crate::server::wait::journaled::awaited_stage;
 use crate::server::wait::written::Written;
 use crate::server::{SINGLE, Server, asker};
 
@@ -126,6 +129,8 @@ pub struct Dispatch<'a> {
     pub(super) limits_memory: bool,
     pub(super) maxmemory: u64,
     pub(super) maxmemory_policy: EvictionPolicy,
+    /// What `appendfsync` has replies wait for.
+    pub(super) journal_stage: Stage,
     /// `fill-ack leader`.
     fills_early: bool,
     /// Where the connection's early fills are noted for WAIT. Without it there are none.
@@ -186,6 +191,7 @@ impl<'a> Dispatch<'a> {
             limits_memory: server.limits_memory(&live),
             maxmemory: live.maxmemory,
             maxmemory_policy: live.maxmemory_policy,
+            journal_stage: awaited_stage(&live),
             fills_early: live.fill_ack == FillAck::Leader,
             written: None,
             has_awaited_fills: false,
@@ -212,6 +218,9 @@ impl<'a> Dispatch<'a> {
         let step =
             if is_plain { self.on_keys(entry, args, prepared.slot) } else { self.guarded(entry, args) };
         self.position = Position::First;
+        if self.server.journal.is_on() && matches!(step, Step::Done) {
+            self.note_dependency(entry, args);
+        }
         let step = match step {
             Step::Propose(shard) if self.fills_early && self.fill(&shard, prepared, buf).is_some() => {
                 Step::Done
@@ -365,6 +374,7 @@ impl<'a> Dispatch<'a> {
             || Self::needs_screening(self.session, context)
             || self.outbox.amendments.count() > 0;
         self.limits_memory = self.server.limits_memory(&live);
+        self.journal_stage = awaited_stage(&live);
         self.fills_early = live.fill_ack == FillAck::Leader;
         (self.maxmemory, self.maxmemory_policy) = (live.maxmemory, live.maxmemory_policy);
     }

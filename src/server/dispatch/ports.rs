@@ -39,7 +39,9 @@ impl Dispatch<'_> {
     /// Whether a connection's requests have to pass [`Dispatch::screen`].
     #[inline]
     pub(super) fn needs_screening(session: &Session, context: &Context) -> bool {
-        session.port.standalone && context.clients.outage.is_on() || is_named_replica(session, context)
+        session.port.standalone && context.clients.outage.is_on()
+            || is_named_replica(session, context)
+            || context.refuses_writes()
     }
 
     /// What becomes of a permitted request instead of its execution.
@@ -49,6 +51,9 @@ impl Dispatch<'_> {
         // Whatever else follows a message takes effect after that has reached all nodes.
         if amendments > 0 && (amendments >= MAX_MESSAGES || !matches!(entry.name, "publish" | "spublish")) {
             return Some(Step::Retry(Obstacle::Turn));
+        }
+        if context.refuses_writes() && self.needs_working_saves(entry, args) {
+            return Some(self.reject(args, &CommandError::SAVES_FAIL));
         }
         let is_refused = self.is_standalone()
             && (entry.session.is_none() || NEED_THE_CLUSTER.contains(&entry.name))

@@ -53,6 +53,8 @@ pub enum Obstacle {
     Fills(Unsettled),
     /// It reads the invalidation log of a shard whose mirror is still being filled.
     Mirror(GroupId),
+    /// A single node's disk is behind with its append-only log.
+    Journal,
     /// CLIENT PAUSE.
     Pause,
     /// Memory is short while keys are evicted, or until other writes are applied.

@@ -66,6 +66,9 @@ impl Dispatch<'_> {
             let length = self.out.len();
             self.outbox.cut_in(before.form, self.session.proto, before.mark, self.out);
             self.outbox.amendments.shift(self.out.len() - length);
+            if self.out.len() > length {
+                self.session.journaled.depend_on_all(&self.server.journal);
+            }
         }
     }
 

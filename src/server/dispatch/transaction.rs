@@ -291,7 +291,10 @@ impl<'a> Dispatch<'a> {
 
     /// Writes EXEC's reply: `bytes` holds the data requests' replies, which end at `ends`; `None`: aborted.
     pub fn put_together(&mut self, queued: &Queued, (bytes, ends): (&[u8], Option<&[usize]>), times: &Times) {
-        let Some(ends) = ends else { return self.reply().null_array() };
+        let Some(ends) = ends else {
+            self.session.journaled.depend_on_all(&self.server.journal);
+            return self.reply().null_array();
+        };
         // Invalidations of what the transaction has read may wait already: they must not go before its reply.
         let before = self.listening().keeping_invalidations();
         self.reply().array(queued.requests.len());
@@ -325,6 +328,9 @@ impl<'a> Dispatch<'a> {
                     self.involve_others(entry, args.as_args(), mark);
                     took = Some(begun.elapsed());
                 }
+            }
+            if self.server.journal.is_on() {
+                self.note_dependency(entry, args.as_args());
             }
             let (args, reply) = (args.as_args(), &self.out[mark..]);
             self.recorder.finish(self.session, Ended { entry, args, reply, took, weight });

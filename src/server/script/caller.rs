@@ -159,6 +159,10 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         answered.inspect_err(|_| reply.truncate(mark))
     }
 
+    fn refuses_writes(&self) -> bool {
+        self.server.borrow().context.refuses_writes()
+    }
+
     fn longest_string(&self) -> usize {
         usize::try_from(self.server.borrow().context.config.live().proto_max_bulk_len).unwrap_or(usize::MAX)
     }

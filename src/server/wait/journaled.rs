@@ -1,6 +1,7 @@
 //! `appendonly yes`: no reply leaves before the writes that it may tell of are in the file, or with `appendfsync always` on the disk.
 //!
 //! That holds for reads too, or a client could see a value that a crash takes back. Only while the disk fails do reads go ahead.
+//! A read of named keys depends on their last writes, a command about the node on none, and anything else on all.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -8,31 +9,87 @@ use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
 use slotcast_command::error::CommandError;
+use slotcast_command::needs::named_keys;
 use slotcast_command::spec::{Command, Flags};
-use slotcast_config::setting::Fsync;
-use slotcast_keyspace::journal::queue::Stage;
+use slotcast_config::setting::{Fsync, Live};
+use slotcast_keyspace::journal::queue::{HUNG_SECONDS, Stage};
+use slotcast_session::entry::Entry;
 use slotcast_session::verdict::Copies;
+use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Refusal};
+use crate::server::wait::pending::{Awaited, Pending};
 
 /// Between two looks whether a journal that was just turned on has its first base.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// Commands whose replies show no key, with their subcommands. EXEC's requests count one by one.
+#[rustfmt::skip] // by subject
+const SHOW_NO_KEYS: &[&str] = &[
+    "ping", "multi", "exec", "discard", "watch", "unwatch",
+    "hello", "auth", "select", "client", "echo", "reset", "quit", "command",
+    "info", "config", "acl", "time", "role", "slowlog", "latency", "module", "lastsave", "bgsave", "bgrewriteaof", "waitaof",
+    "publish", "spublish", "pubsub", "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe",
+];
+
+fn shows_no_keys(entry: &Entry) -> bool {
+    entry.session.is_some() && entry.name.split('|').next().is_some_and(|name| SHOW_NO_KEYS.contains(&name))
+}
+
+/// How far a write has to come before a reply may tell of it.
+#[inline]
+pub(crate) fn awaited_stage(live: &Live) -> Stage {
+    match live.appendfsync {
+        Fsync::Always => Stage::Synced,
+        Fsync::EverySecond | Fsync::Never => Stage::Written,
+    }
+}
+
+impl Pending {
+    /// Whether the wait may end with a reply that tells of writes. After an obstacle the request is dispatched again.
+    pub(crate) fn may_show_writes(&self) -> bool {
+        !matches!(self.awaited, Awaited::Obstacle(_)) && self.entry.name != "waitaof"
+    }
+}
+
 impl Dispatch<'_> {
-    /// Refuses a write that the disk would not take.
+    /// Notes which writes the reply to a request may show. To be called after it has executed.
+    pub(crate) fn note_dependency(&mut self, entry: &Entry, args: Args<'_>) {
+        let journal = &self.server.journal;
+        let journaled = &mut self.session.journaled;
+        if journaled.is_writing || shows_no_keys(entry) {
+            return;
+        }
+        let end = journal.appended();
+        // A stamp names the newest write of any key, and a version counts the other writes of its slot.
+        let shows_more = entry.session.is_some() || self.session.stamped || entry.name == "version";
+        if shows_more || journal.is_ready((self.journal_stage, end), true) {
+            journaled.seen = end;
+            return;
+        }
+        let last =
+            named_keys(entry.command, args).and_then(|keys| keys.map(|key| journal.last_write_of(key)).max());
+        journaled.seen = journaled.seen.max(last.unwrap_or(end));
+    }
+
+    /// Refuses a write that the disk would not take, and holds one back while the disk is behind.
     #[inline]
-    pub(crate) fn admit_to_journal(&mut self, command: &Command) -> Result<(), CommandError> {
+    pub(crate) fn admit_to_journal(&mut self, command: &Command) -> Result<(), Refusal> {
         // SCRIPT LOAD changes nothing that is kept.
         let is_kept = || command.flags.has(Flags::WRITE) || command.runs_scripts() && command.is_write();
         if !self.server.journal.is_on() || !is_kept() {
             return Ok(());
         }
         if let Some(why) = self.server.journal.failure() {
-            return Err(CommandError(format!("MISCONF Errors writing to the AOF file: {why}").into()));
+            return Err(CommandError(format!("MISCONF Errors writing to the AOF file: {why}").into()).into());
+        }
+        if self.server.journal.is_congested(self.journal_stage) {
+            return Err(Refusal::Passing(Obstacle::Journal));
         }
         self.session.journaled.is_writing = true;
         Ok(())
@@ -40,7 +97,14 @@ impl Dispatch<'_> {
 }
 
 impl Connection {
-    /// To be called when replies or pushes were produced, before they are sent.
+    /// To be called when output was produced that may tell of any write, such as pushes.
+    #[inline]
+    pub(crate) fn note_any_write(&mut self) {
+        self.session.journaled.depend_on_all(&self.server.journal);
+        self.note_replies();
+    }
+
+    /// To be called when replies were produced, before they are sent.
     #[inline]
     pub(crate) fn note_replies(&mut self) {
         if self.server.journal.is_on() {
@@ -55,10 +119,7 @@ impl Connection {
         if !journal.is_on() {
             return None;
         }
-        let stage = match self.server.context.config.live().appendfsync {
-            Fsync::Always => Stage::Synced,
-            Fsync::EverySecond | Fsync::Never => Stage::Written,
-        };
+        let stage = awaited_stage(&self.server.context.config.live());
         Some((stage, journaled.seen)).filter(|awaited| !journal.is_ready(*awaited, journaled.is_writing))
     }
 
@@ -66,11 +127,26 @@ impl Connection {
     #[inline]
     pub(crate) fn poll_journal(&mut self, task: &mut TaskContext<'_>) -> Poll<()> {
         let Some(awaited) = self.awaited_of_journal() else { return Poll::Ready(()) };
+        // Clients that time out and connect again would use up `maxclients`.
+        let client = &self.session.client;
+        if self.server.journal.lags(awaited.0, HUNG_SECONDS)
+            && !client.is_killed()
+            && self.socket.is_abandoned()
+        {
+            client.kill();
+        }
         let journaled = &mut self.session.journaled;
         if !std::mem::replace(&mut journaled.has_yielded, true) {
             ready!(pin!(yield_now()).poll(task));
         }
         self.server.journal.poll(awaited, journaled.is_writing, (self.session.client.id, task.waker()))
+    }
+
+    /// Whether the last replies of a killed connection are worth waiting for.
+    pub(crate) fn is_journal_working(&self) -> bool {
+        let journal = &self.server.journal;
+        journal.failure().is_none()
+            && !journal.lags(awaited_stage(&self.server.context.config.live()), HUNG_SECONDS)
     }
 
     /// Sends the replies that were held back, before a later request of the pipeline waits, perhaps for ever.
@@ -87,6 +163,12 @@ impl Connection {
             () = sent => {}
             () = client.until_killed() => {}
         }
+    }
+
+    /// Waits until the disk has all that is appended now, or fails.
+    pub(super) async fn wait_out_congestion(&mut self) {
+        self.note_any_write();
+        poll_fn(|task| self.poll_journal(task)).await;
     }
 
     /// WAITAOF on a single node, which has no replicas to wait for.

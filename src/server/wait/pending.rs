@@ -105,6 +105,7 @@ impl Awaited {
             Awaited::Obstacle(Obstacle::Rejection) => return Conduct { may_be_dropped: true, ..held },
             Awaited::Obstacle(
                 Obstacle::Leader
+                | Obstacle::Journal
                 | Obstacle::Layout
                 | Obstacle::Mirror(_)
                 | Obstacle::Move

@@ -274,6 +274,7 @@ impl Connection {
                     return self.give_up(name);
                 }
             }
+            Obstacle::Journal => self.wait_out_congestion().await,
             Obstacle::Pause => self.wait_out_pause().await,
             Obstacle::Room => self.server.room_changed().await,
             Obstacle::Script => self.wait_for_scripts().await,

@@ -136,6 +136,10 @@ pub trait Caller: Statistics {
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError>;
     /// Answers a command that is not about keys. PUBLISH is only told how many would receive it.
     fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome;
+    /// Whether `stop-writes-on-bgsave-error` is in force.
+    fn refuses_writes(&self) -> bool {
+        false
+    }
     /// `proto-max-bulk-len`.
     fn longest_string(&self) -> usize {
         MAX_STRING
@@ -482,6 +486,13 @@ impl Running<'_, '_> {
         }
         if script.only_reads && command.is_write() {
             return Err(ONLY_READS.into());
+        }
+        // A script that has written goes on, or it would be left half done.
+        if command.flags.has(Flags::WRITE)
+            && !self.progress.has_written
+            && self.setting.caller.refuses_writes()
+        {
+            return Err(CommandError::SAVES_FAIL.into());
         }
         let needs = needs(command, args).map_err(|_| refusal(command, args))?;
         if self.setting.database.is_none() {

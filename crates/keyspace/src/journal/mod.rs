@@ -4,5 +4,6 @@
 //! entry has. The files, and the threads that write them, are the node's.
 
 pub mod entry;
+mod last_writes;
 pub mod queue;
 pub mod unit;

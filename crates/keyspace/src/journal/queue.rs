@@ -2,7 +2,7 @@
 //!
 //! A position counts the bytes appended so far. A *generation* is one log file, which continues the snapshot of the same number, its
 //! *base*. The queue is bounded by its users: a connection executes nothing more until its last turn's entries are written, and
-//! while the disk fails only expiry appends, at most once for each key and field.
+//! while the disk fails or is [congested](Journal::is_congested) only expiry appends, at most once for each key and field.
 //!
 //! The thread that waits for an entry writes it, with all others that are queued. One batch is under way at a time, and no lock is
 //! held meanwhile: other connections leave a waker.
@@ -17,7 +17,12 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use slotcast_base::version::NEWEST;
 
 use crate::journal::entry::Entry;
+use crate::journal::last_writes::{LastWrites, WriteSet};
 
+/// A disk that is so many seconds behind counts as hung.
+pub const HUNG_SECONDS: usize = 5;
+/// With more unwritten bytes, further writes wait before they execute.
+const MAX_UNWRITTEN: u64 = 64 << 20;
 /// Between two looks of a thread that blocks.
 const LOOK: Duration = Duration::from_millis(1);
 /// No connection has this id.
@@ -76,6 +81,9 @@ pub struct Journal {
     appended: AtomicU64,
     /// By [`Stage`]. Changed under the lock.
     reached: [AtomicU64; 2],
+    /// The end of the journal at each of the last seconds, the newest first.
+    past: [AtomicU64; HUNG_SECONDS + 1],
+    last_writes: LastWrites,
     state: Mutex<State>,
     writer: OnceLock<Writer>,
     to_sync: Condvar,
@@ -150,11 +158,39 @@ impl Journal {
         Sizes { base, log, buffered: self.appended() - written }
     }
 
+    /// To be called once a second. Connections that wait look at the lag again.
+    pub fn note_second(&self) {
+        self.change(|_| {
+            let mut position = self.appended();
+            for past in &self.past {
+                position = past.swap(position, SeqCst);
+            }
+        });
+    }
+
+    /// Whether an entry has not reached a stage in so many seconds, which may be [`HUNG_SECONDS`] at most.
+    #[inline]
+    pub fn lags(&self, stage: Stage, seconds: usize) -> bool {
+        self.past[seconds].load(SeqCst) > self.reached(stage)
+    }
+
+    /// Whether a write should wait before it executes. Until then it takes no memory here, and holds up no reader of its keys.
+    #[inline]
+    pub fn is_congested(&self, stage: Stage) -> bool {
+        self.lags(stage, 1) || self.appended() > self.reached(Stage::Written) + MAX_UNWRITTEN
+    }
+
+    /// The position that a reply about a key has to wait for. To be asked after the key was read.
+    pub fn last_write_of(&self, key: &[u8]) -> u64 {
+        self.last_writes.position_of(key)
+    }
+
     /// Adds whole units.
-    pub fn append(&self, entries: &[u8]) {
+    pub(super) fn append(&self, entries: &[u8], keys: &WriteSet) {
         let mut state = self.state.lock();
         if self.is_on() && !entries.is_empty() {
             self.push(&mut state, entries);
+            self.last_writes.record(keys, self.appended());
         }
     }
 
@@ -367,7 +403,7 @@ mod tests {
         let journal = Journal::default();
         journal.set_writer(writer);
         journal.rebased(Base { generation: 1, position: journal.begin(1, 7), bytes: 0 });
-        journal.append(b"unit");
+        journal.append(b"unit", &WriteSet::default());
         journal
     }
 
@@ -378,10 +414,10 @@ mod tests {
             let journal = begun_with(Box::new(move |_, batch| sender.send(batch).unwrap()));
             assert!(!is_ready(&journal, stage, true));
             let (slow, woken) = (batches.try_recv().unwrap(), Arc::<Woken>::default());
-            journal.append(b"mine");
+            journal.append(b"mine", &WriteSet::default());
             let (goal, waker) = ((stage, journal.appended()), Waker::from(woken.clone()));
             assert!(journal.poll(goal, true, (2, &waker)).is_pending());
-            journal.append(b", theirs");
+            journal.append(b", theirs", &WriteSet::default());
             journal.write_unasked();
             assert!(batches.try_recv().is_err(), "one at a time");
             journal.written(slow.end);

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use slotcast_lua::libraries::Libraries;
 
 use crate::journal::entry::Entry;
+use crate::journal::last_writes::WriteSet;
 use crate::journal::queue::{Journal, Stage};
 
 /// A buffer that has grown beyond this is given back.
@@ -21,6 +22,7 @@ const MAX_GATHERED: usize = 256 << 20;
 #[derive(Default)]
 pub struct Unit {
     entries: Vec<u8>,
+    keys: WriteSet,
     /// The node's functions, if it has changed them.
     functions: Option<Arc<Libraries>>,
     /// A script is running that takes and releases locks call by call.
@@ -31,9 +33,22 @@ thread_local! {
     static UNIT: RefCell<Unit> = RefCell::default();
 }
 
-/// Adds an entry.
+/// Adds an entry that may change any key.
 pub fn note(entry: &Entry<'_>) {
-    UNIT.with_borrow_mut(|unit| entry.put(&mut unit.entries));
+    UNIT.with_borrow_mut(|unit| {
+        entry.put(&mut unit.entries);
+        unit.keys.add_all();
+    });
+}
+
+/// Adds an entry that only the readers of these keys have to wait for.
+pub fn note_for<'k>(entry: &Entry<'_>, keys: impl IntoIterator<Item = &'k [u8]>) {
+    UNIT.with_borrow_mut(|unit| {
+        entry.put(&mut unit.entries);
+        for key in keys {
+            unit.keys.add(key);
+        }
+    });
 }
 
 /// Notes a change of the functions. All databases share them, so no slot's lock orders two such changes: the journal gets their
@@ -66,7 +81,8 @@ impl Unit {
             Entry::Functions(libraries.iter().map(|library| &*library.text).collect()).put(&mut self.entries);
             turn
         });
-        journal.append(&self.entries);
+        journal.append(&self.entries, &self.keys);
+        self.keys.clear();
         self.entries.clear();
         self.entries.shrink_to(KEEP_BYTES);
     }

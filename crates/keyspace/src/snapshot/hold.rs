@@ -12,6 +12,9 @@ use crate::locked::{Locked, Needs};
 
 /// How long a snapshot waits for a script to end: as long as clients do by default, before they are told BUSY.
 pub const SCRIPT_PATIENCE: Duration = Duration::from_secs(5);
+/// The error when that time is over.
+pub const SCRIPT_UNDER_WAY: &str =
+    "a script is half done: wait for it, or use SCRIPT KILL or SHUTDOWN NOSAVE";
 const LOOK: Duration = Duration::from_millis(1);
 
 /// Locks all slots of all databases, in the order of the databases, as whoever locks several does.
@@ -44,5 +47,5 @@ pub fn hold_between_scripts(
         std::thread::sleep(LOOK);
     };
     awaited.iter().for_each(|keyspace| _ = keyspace.reserved.waiting_cuts.fetch_sub(1, SeqCst));
-    held.ok_or("a script is half done: wait for it, or use SCRIPT KILL or SHUTDOWN NOSAVE")
+    held.ok_or(SCRIPT_UNDER_WAY)
 }

@@ -2,6 +2,7 @@
 //! In a cluster it is a snapshot of every copy here; no acknowledged write depends on it, since the log holds it and the copies
 //! do, it only makes the next restart shorter. SYNC and REPLCONF are here for backups (`server/admin/backup`), not for replicas.
 
+use slotcast_base::time::Millis;
 use slotcast_command::argument::is_word;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
@@ -11,6 +12,7 @@ use slotcast_wire::reply::Reply;
 use crate::Session;
 use crate::context::Context;
 use crate::row::Row;
+use crate::shared::saves::Saves;
 use crate::verdict::Verdict;
 
 const ADMIN: Flags = Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::NO_ASYNC_LOADING);
@@ -35,18 +37,18 @@ pub const ROWS: &[Row] = &[
 ];
 
 /// Asks for a save.
-fn ask(context: &Context) -> Result<(), CommandError> {
+fn ask(context: &Context, how: fn(&Saves, Millis) -> bool) -> Result<(), CommandError> {
     if let Some(why) = context.keeps_nothing() {
         return Err(CommandError(format!("ERR Nothing to save: {why}").into()));
     }
-    match context.saves.ask(context.clock.now()) {
+    match how(&context.saves, context.clock.now()) {
         true => Ok(()),
         false => Err(CommandError::text("ERR Background save already in progress")),
     }
 }
 
 fn save(_: &mut Session, context: &Context, _: Args<'_>, _: &mut Reply<'_>) -> Result<Verdict, CommandError> {
-    ask(context).map(|()| Verdict::Saved)
+    ask(context, Saves::ask_in_foreground).map(|()| Verdict::Saved)
 }
 
 /// SCHEDULE is accepted and changes nothing: there is nothing else that a save could have to wait for.
@@ -59,7 +61,7 @@ fn save_in_background(
     if args.len() > 2 || args.len() == 2 && !args.at(1).eq_ignore_ascii_case(b"schedule") {
         return Err(CommandError::SYNTAX);
     }
-    ask(context)?;
+    ask(context, Saves::ask)?;
     reply.simple("Background saving started");
     Ok(Verdict::Replied)
 }

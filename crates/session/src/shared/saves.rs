@@ -1,22 +1,31 @@
 //! Saving: whether it is going on, how it went, and whether it is time to. Commands ask and look, the node saves; between
 //! them stands one value that can be watched. It doesn't know what is saved, nor where.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use slotcast_base::time::{Clock, Millis};
 use slotcast_config::setting::SavePoint;
 use slotcast_config::shutdown::AtEnd;
+use slotcast_keyspace::snapshot::hold::SCRIPT_UNDER_WAY;
 use tokio::sync::watch;
 
 /// After a save that failed the next one is not asked for earlier than this many milliseconds (by `save`, not by a client).
 const RETRY: Millis = 5_000;
 
 /// See the module's documentation.
-pub struct Saves(watch::Sender<Status>);
+pub struct Saves {
+    status: watch::Sender<Status>,
+    /// Beside the status, because every turn of a connection reads it.
+    is_failing: AtomicBool,
+}
 
 /// How saving stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// Since when a save is asked for or going on.
     pub since: Option<Millis>,
+    /// SAVE has asked for it, so a client hears how it went.
+    pub is_foreground: bool,
     /// When the last one that succeeded ended; before the first, when the node started, as Redis has it.
     pub succeeded: Millis,
     /// How long the last one took, in milliseconds.
@@ -49,26 +58,50 @@ impl Status {
 impl Saves {
     /// None yet.
     pub fn new(started: Millis) -> Self {
-        Self(watch::Sender::new(Status { succeeded: started, ..Status::default() }))
+        let status = watch::Sender::new(Status { succeeded: started, ..Status::default() });
+        Self { status, is_failing: AtomicBool::new(false) }
     }
 
     /// Asks for a save; false: one is going on.
     pub fn ask(&self, now: Millis) -> bool {
-        self.0.send_if_modified(|status| {
+        self.begin(now, false)
+    }
+
+    /// The same for SAVE.
+    pub fn ask_in_foreground(&self, now: Millis) -> bool {
+        self.begin(now, true)
+    }
+
+    fn begin(&self, now: Millis, is_foreground: bool) -> bool {
+        self.status.send_if_modified(|status| {
             let idle = status.since.is_none();
-            status.since.get_or_insert(now);
+            if idle {
+                status.since = Some(now);
+                status.is_foreground = is_foreground;
+            }
             idle
         })
     }
 
+    /// Whether a background save has failed, and no save has succeeded since.
+    #[inline]
+    pub fn is_failing(&self) -> bool {
+        self.is_failing.load(Relaxed)
+    }
+
+    /// Whether the pause after a failed save is over.
+    pub fn may_retry(&self, now: Millis) -> bool {
+        now >= self.status.borrow().ended + RETRY
+    }
+
     /// How it stands.
     pub fn status(&self) -> Status {
-        self.0.borrow().clone()
+        self.status.borrow().clone()
     }
 
     /// Changes it without telling those who wait.
     fn note(&self, f: impl FnOnce(&mut Status)) {
-        self.0.send_if_modified(|status| {
+        self.status.send_if_modified(|status| {
             f(status);
             false
         });
@@ -96,7 +129,7 @@ impl Saves {
 
     /// Whether one of these points is reached.
     pub fn is_due(&self, points: &[SavePoint], now: Millis) -> bool {
-        let status = self.0.borrow();
+        let status = self.status.borrow();
         let seconds = now.saturating_sub(status.succeeded) / 1000;
         let is_reached = |point: &SavePoint| seconds >= point.seconds && status.changes() >= point.changes;
         status.since.is_none()
@@ -108,14 +141,19 @@ impl Saves {
     /// Waits until a save is asked for.
     pub async fn asked(&self) {
         // The sender is ours, so the wait ends by the condition only.
-        let _ = self.0.subscribe().wait_for(|status| status.since.is_some()).await;
+        let _ = self.status.subscribe().wait_for(|status| status.since.is_some()).await;
     }
 
     /// Notes how the save that was asked for went.
     pub fn end(&self, result: Result<(), String>, now: Millis) {
-        self.0.send_modify(|status| {
+        self.status.send_modify(|status| {
             status.took = status.since.take().map(|since| now.saturating_sub(since));
             status.ended = now;
+            match &result {
+                // Redis stops writes for neither. A long script says nothing about the disk.
+                Err(why) if status.is_foreground || why == SCRIPT_UNDER_WAY => {}
+                _ => self.is_failing.store(result.is_err(), Relaxed),
+            }
             match result {
                 Ok(()) => (status.succeeded, status.failed) = (now, None),
                 Err(why) => status.failed = Some(why),
@@ -125,7 +163,7 @@ impl Saves {
 
     /// Waits until no save is going on; how the last one went.
     pub async fn ended(&self) -> Result<(), String> {
-        let mut watching = self.0.subscribe();
+        let mut watching = self.status.subscribe();
         let _ = watching.wait_for(|status| status.since.is_none()).await;
         self.status().failed.map_or(Ok(()), Err)
     }

@@ -18,8 +18,17 @@ pub struct Journaled {
 impl Journaled {
     /// Replies were produced.
     pub fn answered(&mut self, journal: &Journal) {
-        (self.seen, self.written) = (journal.appended(), self.written(journal));
+        if self.is_writing {
+            self.written = journal.appended();
+            self.seen = self.written;
+        }
         self.has_yielded = false;
+    }
+
+    /// A reply or a push may tell of any write so far.
+    #[inline]
+    pub fn depend_on_all(&mut self, journal: &Journal) {
+        self.seen = journal.appended();
     }
 
     /// The position behind its last write.
