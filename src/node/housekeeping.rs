@@ -11,13 +11,14 @@ use slotcast_keyspace::reclaim::uses::Counting;
 use slotcast_session::context::Context;
 use slotcast_session::shared::clients::Patience;
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::node::hosted::expect_fills;
 use crate::node::stall_watch::StallWatch;
 use crate::node::vouching::Vouching;
 use crate::server::Server;
 use crate::server::connection::STALL_LIMIT;
+use crate::server::memory::volume::small_volume;
 use crate::server::push::observed::window;
 
 /// Between two looks at all clients.
@@ -32,6 +33,7 @@ pub async fn keep(server: Arc<Server>) {
     let (mut vouching, mut stalls) = (Vouching::default(), StallWatch::default());
     let started = Instant::now();
     let (mut clients_seen, mut looked) = (started, started);
+    let mut warned_of = None;
     loop {
         let interval = server.context.config.live().upkeep_interval();
         tokio::select! {
@@ -45,6 +47,7 @@ pub async fn keep(server: Arc<Server>) {
         fit_ghosts(&server.context);
         server.context.metrics.sample(server.context.clock.now(), server.context.used_memory());
         limit_logs(&server.context, started.elapsed());
+        warn_of_small_volume(&server, &mut warned_of);
         note_listeners(&server);
         vouching.look(&server);
         stalls.look(&server);
@@ -120,6 +123,18 @@ pub fn limit_logs(context: &Context, uptime: Duration) {
     for group in groups.values() {
         group.limit_log_memory(each);
         group.limit_snapshot_backlog(most.map(|most| (most + group.log_memory()).saturating_sub(all)));
+    }
+}
+
+/// Logs that the volume is too small, once for each `maxmemory` that is set.
+fn warn_of_small_volume(server: &Server, warned_of: &mut Option<u64>) {
+    let maxmemory = server.context.config.live().maxmemory;
+    if *warned_of != Some(maxmemory) {
+        *warned_of = None;
+        if let Some(warning) = server.budget.disk.get().and_then(|disk| small_volume(disk, maxmemory)) {
+            warn!("this node {warning}");
+            *warned_of = Some(maxmemory);
+        }
     }
 }
 

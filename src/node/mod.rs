@@ -311,6 +311,7 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
 /// Ties the server to its cluster: users, settings, forwarded requests and outages.
 fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterTask) {
     server.context.users.replicate(cluster.me, cluster.changes.clone());
+    server.budget.disk.get_or_init(|| cluster.inspector.disk_budget());
     settings::start(server, &cluster.bus);
     forwarding::serve(server, &cluster.bus);
     mirroring::serve(server, &cluster.bus);

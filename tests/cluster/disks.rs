@@ -76,16 +76,19 @@ fn a_disk_error_on_all_nodes_takes_no_copy_away() {
 
 /// A small disk of a node's own, with what was in its directory. It is in memory and in a namespace of its own, so that no
 /// special rights are needed; it lasts as long as the process that holds it.
-struct SmallDisk {
+pub struct SmallDisk {
     holder: Child,
     filler: PathBuf,
 }
 
 impl SmallDisk {
-    fn new(dir: &Path) -> SmallDisk {
-        let line = r#"cp -a "$0" "$0.before" && mount -t tmpfs -o size=40m none "$0" && cp -a "$0.before/." "$0" && echo there && exec cat"#;
+    pub fn new(dir: &Path, megabytes: usize) -> SmallDisk {
+        let line = r#"cp -a "$0" "$0.before" && mount -t tmpfs -o size="$1"m none "$0" && cp -a "$0.before/." "$0" && echo there && exec cat"#;
         let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--mount", "sh", "-c", line]).arg(dir);
+        command
+            .args(["--user", "--map-root-user", "--mount", "sh", "-c", line])
+            .arg(dir)
+            .arg(megabytes.to_string());
         let mut holder = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut said = String::new();
         BufReader::new(holder.stdout.as_mut().unwrap()).read_line(&mut said).unwrap();
@@ -96,20 +99,33 @@ impl SmallDisk {
     }
 
     /// What a command begins with to be run where the disk is.
-    fn enter(&self) -> Vec<String> {
+    pub fn enter(&self) -> Vec<String> {
         let pid = self.holder.id().to_string();
         ["nsenter", "--user", "--mount", "--preserve-credentials", "--target", &pid]
             .map(str::to_owned)
             .to_vec()
     }
 
-    fn fill(&self) {
-        let mut filler = std::fs::File::create(&self.filler).unwrap();
+    pub fn fill(&self) {
+        let mut filler = std::fs::File::options().create(true).append(true).open(&self.filler).unwrap();
         while filler.write_all(&[0; 4096]).is_ok() {}
     }
 
-    fn make_room(&self) {
+    pub fn remove_reserve(&self) {
+        remove_reserve(&self.filler.with_file_name("wal"));
+    }
+
+    pub fn make_room(&self) {
         std::fs::remove_file(&self.filler).unwrap();
+    }
+}
+
+/// Removes the files with which a node holds room back beside its log.
+pub fn remove_reserve(wal: &Path) {
+    for file in std::fs::read_dir(wal).unwrap().flatten() {
+        if file.file_name().to_string_lossy().starts_with("reserve-") {
+            std::fs::remove_file(file.path()).unwrap();
+        }
     }
 }
 
@@ -125,7 +141,7 @@ fn with_a_full_disk_the_others_go_on_and_nothing_acknowledged_is_lost() {
     let mut cluster = Cluster::start("full", &[]);
     cluster.write(0..20);
     cluster.stop(2);
-    let disk = SmallDisk::new(&cluster.dir.join("2"));
+    let disk = SmallDisk::new(&cluster.dir.join("2"), 40);
     cluster.through.insert(2, disk.enter());
     cluster.run(2);
     cluster.serves();

@@ -140,6 +140,9 @@ impl Cluster {
         tasks.spawn(Finder::new(identity.clone(), groups.clone(), founding.clone()).run());
         tasks.spawn(finding::beckon(identity.clone(), view_publisher.clone()));
         tasks.spawn(groups.clone().keep_witnesses());
+        if let Some(durable) = &options.durable {
+            tasks.spawn(groups.clone().keep_disk_budget(durable.snapshots.clone()));
+        }
         tasks.spawn(summoning::summon(identity.clone()));
         tasks.spawn(live(identity.clone(), founding, shards));
         if let Some(clock) = options.auto_recovery {

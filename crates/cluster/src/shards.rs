@@ -154,7 +154,7 @@ impl Shards {
             let Some(open) = self.open.get(id).filter(|open| open.group.member() == former) else {
                 // Guessing would be fatal either way: the former member's log goes when its heir starts.
                 loop {
-                    match Groups::has_beginning(&self.options(*id, heir)) {
+                    match Groups::has_beginning(&self.options(*id, heir)).await {
                         Ok(has_begun) => break self.bequeathed.extend(has_begun.then_some(heir)),
                         Err(error) => tracing::error!("{id}: this node's copy cannot be opened yet: {error}"),
                     }
@@ -197,7 +197,7 @@ impl Shards {
             *group != GroupId::META && !wanted.contains_key(group) && !self.open.contains_key(group)
         };
         let snapshots = self.identity.site.snapshots.as_ref();
-        let left: Vec<_> = self.groups.remains(snapshots).into_iter().filter(is_left).collect();
+        let left: Vec<_> = self.groups.remains(snapshots).await.into_iter().filter(is_left).collect();
         for (group, member) in left {
             self.groups.discard(&self.options(group, member)).await;
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use slotcast_base::id::{GroupId, MemberId};
 use slotcast_raft::group::Group;
+use slotcast_raft::space::budget::DiskBudget;
 use slotcast_topology::Topology;
 use slotcast_topology::health::report::{Difference, Position, Standing};
 use tokio::time::Instant;
@@ -60,6 +61,11 @@ impl Inspector {
     /// The folder with files that were set aside, if there are any. Looks at the disk: blocking.
     pub fn aside(&self) -> Option<String> {
         self.0.aside()
+    }
+
+    /// What writes ask for room on the disk.
+    pub fn disk_budget(&self) -> Arc<DiskBudget> {
+        self.0.disk_budget()
     }
 
     /// Lets the planner ask for the nodes' reports. Until then it moves nothing.

@@ -37,6 +37,8 @@ use crate::rpc::network::{Factory, SNAPSHOTS_AT_ONCE};
 use crate::runtime;
 use crate::runtime::serial::Serial;
 use crate::runtime::types::Entry;
+use crate::space;
+use crate::space::budget::DiskBudget;
 use crate::state::{GroupError, GroupOptions, GroupState, Timing};
 use crate::storage::applier::{Applier, Progress};
 use crate::storage::kept::Kept;
@@ -44,7 +46,7 @@ use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_file::{self, SnapshotDir};
 use crate::storage::state_machine::Adapter;
 use crate::wal::Key;
-use crate::wal::disk::{Disk, is_shortage};
+use crate::wal::disk::{Disk, is_shortage, off_loop};
 use crate::wal::flush::Condition;
 use crate::wal::log::{STOP_TIMEOUT, Wal};
 use crate::wal::scan::Found;
@@ -64,6 +66,7 @@ pub struct Groups {
     members: Arc<Members>,
     sending: Arc<Semaphore>,
     saving: Arc<Semaphore>,
+    budget: Arc<DiskBudget>,
     skips: Arc<Skips>,
     durable: Option<Arc<Durable>>,
 }
@@ -122,6 +125,18 @@ impl Groups {
         }
     }
 
+    /// Keeps the log and the `snapshots` within their volume, for ever (`raft/space`).
+    pub async fn keep_disk_budget(self, snapshots: Arc<dyn Disk>) {
+        if let Some(wal) = self.wal() {
+            space::watch::watch(self.bus, wal, snapshots, self.members, self.budget).await;
+        }
+    }
+
+    /// What writes ask for room on the disk.
+    pub fn disk_budget(&self) -> Arc<DiskBudget> {
+        self.budget.clone()
+    }
+
     /// Brings all to the disk, and says that the node has stopped in order. Its members must have stopped.
     pub async fn stop(&self) -> io::Result<()> {
         let Some(durable) = &self.durable else { return Ok(()) };
@@ -137,7 +152,7 @@ impl Groups {
         bus.serve(RAFT_SERVICE, Arc::new(move |from, body| Box::pin(answer(directory.clone(), from, body))));
         let sending = Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE));
         let saving = Arc::new(Semaphore::new(1));
-        Groups { bus, members, sending, saving, skips: Arc::default(), durable }
+        Groups { bus, members, sending, saving, budget: Arc::default(), skips: Arc::default(), durable }
     }
 
     /// Starts a member. Its tasks run on the calling runtime; a member that is new to its group does nothing
@@ -163,7 +178,8 @@ impl Groups {
             .map_err(|error| refused(format!("these timings do not go together: {error}")))?;
         let _starting = self.durable.as_ref().map(|durable| durable.starting.try_read());
         let progress = Arc::<Progress>::default();
-        let kept = Arc::new(Kept::new(SnapshotDir::of(&options), self.wal(), self.sending.clone()));
+        let kept = Kept::new(SnapshotDir::of(&options), self.wal(), self.sending.clone());
+        let kept = Arc::new(kept.within(self.disk_budget(), machine.sizer()));
         let outside = Arc::new(self.outside(&options, &*machine, progress.clone()));
         let (network, inbox) =
             (Factory(outside.clone()), Inbox::new(machine.stager(), machine.workers(), kept.clone()));
@@ -324,9 +340,9 @@ impl Groups {
     }
 
     /// Whether a member has a snapshot to begin with.
-    pub fn has_beginning(options: &GroupOptions) -> Result<bool, GroupError> {
-        let has_any = SnapshotDir::of(options).map_or(Ok(false), |dir| dir.has_any());
-        has_any.map_err(|error| GroupError::Unavailable(error.to_string()))
+    pub async fn has_beginning(options: &GroupOptions) -> Result<bool, GroupError> {
+        let Some(dir) = SnapshotDir::of(options) else { return Ok(false) };
+        dir.has_any().await.map_err(|error| GroupError::Unavailable(error.to_string()))
     }
 
     /// Sets the snapshots of a member aside that cannot go on with them, before another takes its place.
@@ -336,9 +352,12 @@ impl Groups {
     }
 
     /// The members of which there are entries or snapshots on the disk.
-    pub fn remains(&self, snapshots: Option<&Arc<dyn Disk>>) -> BTreeSet<Key> {
+    pub async fn remains(&self, snapshots: Option<&Arc<dyn Disk>>) -> BTreeSet<Key> {
         let Some(durable) = &self.durable else { return BTreeSet::new() };
-        let files = snapshots.and_then(|disk| snapshot_file::members(&**disk).ok());
+        let files = match snapshots {
+            Some(disk) => off_loop(disk, snapshot_file::members).await.ok(),
+            None => None,
+        };
         durable.wal.members().into_iter().chain(files.into_iter().flatten()).collect()
     }
 

@@ -19,6 +19,7 @@ pub mod reads;
 pub mod recovery;
 mod rpc;
 mod runtime;
+pub mod space;
 pub mod state;
 mod storage;
 pub mod wal;

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
@@ -23,6 +24,9 @@ pub type Cut = Box<dyn Iterator<Item = Result<Bytes, CutLost>> + Send>;
 
 /// Makes empty states to stage snapshots in.
 pub type Stager = Arc<dyn Fn() -> Box<dyn Staged> + Send + Sync>;
+
+/// Estimates the bytes of a snapshot that began now, rather too high than too low. It never waits.
+pub type Sizer = Box<dyn Fn() -> u64 + Send + Sync>;
 
 /// A replicated state machine: the same entries in the same order make the same state on every member.
 pub trait Machine: Send + 'static {
@@ -68,6 +72,16 @@ pub trait Machine: Send + 'static {
     /// The state as it is now; it must return at once. Later applies, which may run beside the cut's `next`, must not show in it.
     /// Earlier cuts may still be running. `None`: there is none now, ask again later.
     fn snapshot(&mut self) -> Option<Cut>;
+
+    /// The same for a consumer that writes to a disk. The cut is lost once applying has waited for so long, and little was pulled.
+    fn snapshot_within(&mut self, _patience: Duration) -> Option<Cut> {
+        self.snapshot()
+    }
+
+    /// `None`: its snapshots are small, and about as long as the last one.
+    fn sizer(&self) -> Option<Sizer> {
+        None
+    }
 
     /// What makes the states in which snapshots from elsewhere are put together. It outlives the borrow: chunks come
     /// in while entries are applied.

@@ -27,6 +27,7 @@ use crate::server::admin::health::readings::Readings;
 use crate::server::admin::refusals::{Refusals, evicts_nothing};
 use crate::server::admin::settings_report::SettingsReport;
 use crate::server::memory::policy::policy;
+use crate::server::memory::volume::{REFUSES_GROWTH, small_volume};
 
 /// The bus's service number.
 const HEALTH_SERVICE: u8 = 4;
@@ -130,6 +131,10 @@ impl Examiner {
         let mut found = self.readings.findings(context, Instant::now());
         found.merge(self.refusals.findings(context));
         let mut standing = self.inspector.standing();
+        let budget = self.inspector.disk_budget();
+        let refuses_growth = budget.refuses_growth(Instant::now());
+        found.remarks.extend(small_volume(&budget, limit));
+        found.troubles.extend(refuses_growth.then(|| REFUSES_GROWTH.to_owned()));
         standing.troubles.extend(found.troubles);
         standing.remarks.extend(found.remarks);
         let (view, stale) = (context.view(), self.inspector.stale());
@@ -151,7 +156,7 @@ impl Examiner {
             software: VERSION.to_owned(),
             disk_trouble,
             disk: free.map(|free| (free, largest + LOG_BYTES)),
-            refuses_growth: false,
+            refuses_growth,
             memory: refuses.then(|| (context.used_memory(), limit)),
             // A leader that no majority has backed lately serves nobody.
             led: context.led().into_iter().filter(|(shard, _)| !stale.contains(shard)).collect(),

@@ -1,5 +1,5 @@
-//! Whether a data request may execute now: scripts' reservations, locks, the journal's disk, the limits of lengths, and memory. Every way
-//! in asks here: a request by itself, one behind others in a write batch, a transaction, and what another node forwards.
+//! Whether a data request may execute now: scripts' reservations, locks, the journal's disk, the limits of lengths, memory and disk space.
+//! Every way in asks here: a request by itself, one behind others in a write batch, a transaction, and what another node forwards.
 
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
@@ -53,10 +53,15 @@ impl Dispatch<'_> {
                 growth = Some(self.growth(shard, (command, args))?.saturating_add(growth.unwrap_or(0)));
             }
         }
+        if let Some(growth) = growth {
+            if self.limits_memory {
+                self.take_room(shard, requests, growth)?;
+            }
+            self.admit_to_disk(shard, requests)?;
+        }
         if !self.limits_memory {
             return Ok(());
         }
-        growth.map_or(Ok(()), |growth| self.take_room(shard, requests, growth))?;
         // Only the leader knows what a forwarded write will find, and only EXEC what a queued one will.
         if requests.iter().any(|(command, _)| command.may_allocate())
             && !self.is_standalone()

@@ -8,6 +8,7 @@ pub(crate) mod admission;
 pub(crate) mod afar;
 mod allocating;
 mod databases;
+mod disk_room;
 mod failed_save;
 mod fills;
 mod import;

@@ -228,12 +228,19 @@ impl<'a> Dispatch<'a> {
 
     /// How much room they have. While keys are being evicted, those that may write wait like any write.
     pub(crate) fn memory_for(&self, shard: &Shard, scripted: Scripted<'_>) -> Result<Memory, Step> {
-        if !self.limits_memory || !scripted.requests.iter().any(|(command, _)| command.is_write()) {
+        let is_limited = self.limits_memory || self.server.limited_disk().is_some();
+        if !is_limited || !scripted.requests.iter().any(|(command, _)| command.is_write()) {
             return Ok(Memory::default());
         }
         let room = match self.room(shard) {
             Err(Shortage::Passing) => return Err(Step::Retry(Obstacle::Room)),
             room => room.ok(),
+        };
+        let room = match self.admit_to_disk(shard, scripted.requests) {
+            Ok(()) if !self.limits_memory => return Ok(Memory::default()),
+            Ok(()) => room,
+            Err(Refusal::Passing(obstacle)) => return Err(Step::Retry(obstacle)),
+            Err(Refusal::Lasting(_)) => None,
         };
         let evictable = if self.maxmemory_policy == EvictionPolicy::NoEviction { 0 } else { self.maxmemory };
         Ok(Memory {

@@ -10,6 +10,7 @@ use slotcast_command::error::CommandError;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::{spawn, spawn_joined};
 use slotcast_keyspace::parking::{TakenLock, is_contended};
+use slotcast_raft::space::budget::Admission;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
@@ -24,6 +25,7 @@ use slotcast_shard::log::request::{may_allocate, parse_logged};
 use slotcast_shard::log::selection::Sorted;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::renewal::ReadsBetween;
+use slotcast_shard::unit::Resolved;
 use slotcast_wire::request::Request;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -173,12 +175,14 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
         if let Some(outcome) = known(shard, &tag) {
             return Taken::Over(outcome);
         }
-        // A sender with a replica has admitted it, and knows all but what scripts have reserved here, and what it will allocate.
+        // A sender with a replica has admitted it, and knows all but what scripts have reserved here, what it will allocate, and
+        // the room on the disk.
         let is_plain = write.scripts.is_empty() && !shard.keyspace.reserved.is_any() && tag.kept.is_none();
         let mut charge = None;
+        let fits = |units: &[u8]| server.take_disk_room(shard, units.len()) == Admission::Granted;
         let steps = match ReadsBetween::take(&mut write.units) {
             None => Err(Refusal::Lasting(UNREADABLE)),
-            Some(_) if is_plain && !(measures && allocates(write.units)) => {
+            Some(_) if is_plain && !(measures && allocates(write.units)) && fits(write.units) => {
                 Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units))
             }
             Some(reads) => {
@@ -261,25 +265,24 @@ pub(super) fn examine<'w>(
     on_behalf(server, login, |dispatch| {
         let (mut steps, mut units, mut scripts) =
             (Vec::new(), Units::of(write.units), write.scripts.iter().peekable());
-        // An element that is put back has had its room.
-        let (is_relayed, mut admitted) = (write.tag.kept.is_some() && write.may_fail, 0);
+        let mut admitted = 0;
         for place in 0..write.tag.units {
             let step = match scripts.next_if(|(at, _)| *at == place) {
                 Some((_, script)) => {
                     let databases =
                         script.databases.iter().flat_map(|databases| &databases.requests).copied();
                     let requests = databases.chain(std::iter::repeat(0)).zip(script.requests.iter().copied());
-                    check(dispatch, shard, &Vec::from_iter(requests), is_relayed)
+                    check(dispatch, shard, &Vec::from_iter(requests), write)
                         .and_then(|()| job(dispatch, shard, script))
                 }
                 None => match units.next_whole() {
                     Some((_, (_, at), Ok(Unit::Request(request)))) => {
-                        check(dispatch, shard, &[(at.database, request)], is_relayed)
+                        check(dispatch, shard, &[(at.database, request)], write)
                     }
                     Some((_, (_, at), Ok(Unit::Transaction { requests, .. }))) => {
                         Sorted::of(at, &[], &requests)
                             .map_err(|_| Refusal::Lasting(UNREADABLE))
-                            .and_then(|sorted| check(dispatch, shard, &sorted.requests, is_relayed))
+                            .and_then(|sorted| check(dispatch, shard, &sorted.requests, write))
                     }
                     _ => Err(Refusal::Lasting(UNREADABLE)),
                 }
@@ -301,13 +304,13 @@ const UNKNOWN_USER: CommandError = CommandError::text("NOPERM The shard's leader
 const UNREADABLE: CommandError =
     CommandError::text("ERR The shard's leader does not understand this request");
 
-/// Admits requests that execute as one, each in its database. Of those whose sender has a replica, only scripts' reservations and
-/// allocations are left to ask.
+/// Admits requests that execute as one, each in its database. Of those whose sender has a replica, only scripts' reservations,
+/// allocations and the disk are left to ask.
 fn check(
     dispatch: &mut Dispatch<'_>,
     shard: &Arc<Shard>,
     requests: &[(u32, &[u8])],
-    is_relayed: bool,
+    write: &Write<'_>,
 ) -> Result<(), Refusal> {
     let databases = SmallVec::<[u32; 4]>::from_iter(requests.iter().map(|(database, _)| *database));
     let shard = shard.database(databases.first().copied().unwrap_or(0));
@@ -318,16 +321,20 @@ fn check(
     let parsed = Vec::from_iter(requests.iter().copied().filter_map(parse));
     let requests =
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
-    match is_relayed {
-        true => dispatch.admit_among(shard, &requests, Some(&databases), Position::Further),
-        false => {
-            dispatch.wait_for_reservations(shard, &requests)?;
-            if is_contended() && requests.iter().any(|(command, _)| command.may_allocate()) {
-                dispatch.probe_requests(shard, &requests, Some(&databases))?;
-            }
-            dispatch.admit_allocations(shard, &requests, Some(&databases))
-        }
+    // An element that is put back has had its room, and may not fail.
+    if write.may_fail && write.tag.kept.is_some() {
+        return dispatch.admit_among(shard, &requests, Some(&databases), Position::Further);
     }
+    dispatch.wait_for_reservations(shard, &requests)?;
+    if is_contended() && requests.iter().any(|(command, _)| command.may_allocate()) {
+        dispatch.probe_requests(shard, &requests, Some(&databases))?;
+    }
+    let grows =
+        |&(command, args): &Resolved<'_>| dispatch.may_grow(shard, command, args) && command.may_change(args);
+    if write.may_fail && requests.iter().any(grows) {
+        dispatch.admit_to_disk(shard, &requests)?;
+    }
+    dispatch.admit_allocations(shard, &requests, Some(&databases))
 }
 
 fn job(dispatch: &mut Dispatch<'_>, shard: &Shard, script: &Script<'_>) -> Result<PieceStep, Refusal> {

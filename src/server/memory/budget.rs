@@ -5,14 +5,15 @@
 //! are all: the reports may be slow, and the check of a write is local.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::GroupId;
 use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
+use slotcast_raft::space::budget::DiskBudget;
 use slotcast_shard::Shard;
 use slotcast_topology::migrations::State;
 use slotcast_topology::view::View;
@@ -85,6 +86,8 @@ pub struct Budget {
     pub freed: Arc<Notify>,
     /// What requests wait for in the shards that this node leads.
     pub demands: Mutex<Demands>,
+    /// In a cluster: the budget of the disk, which writes ask too.
+    pub disk: OnceLock<Arc<DiskBudget>>,
     charged: Arc<Charged>,
 }
 

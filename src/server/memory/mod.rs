@@ -6,3 +6,4 @@ pub(crate) mod fit;
 pub(crate) mod policy;
 pub(crate) mod pressure;
 pub(crate) mod room;
+pub(crate) mod volume;

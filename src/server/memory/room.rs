@@ -72,7 +72,8 @@ impl Server {
 impl Dispatch<'_> {
     /// Whether a request may take memory that isn't there.
     pub(crate) fn may_grow(&self, shard: &Shard, command: &Command, args: Args<'_>) -> bool {
-        if matches!(command.run, Run::Import) && self.room(shard).is_err() {
+        let is_short = || self.room(shard).is_err() || self.admit_to_disk(shard, &[]).is_err();
+        if matches!(command.run, Run::Import) && is_short() {
             return self.import_needs_room(command, args);
         }
         // One that runs once is asked at each call instead.
@@ -81,7 +82,7 @@ impl Dispatch<'_> {
             Script::of(command, args, &mut shard.lock(&Needs::Nothing, 0))
                 .is_ok_and(|script| script.allows_oom())
         };
-        command.flags.has(Flags::DENYOOM) || is_logged && !(self.room(shard).is_err() && allows_oom())
+        command.flags.has(Flags::DENYOOM) || is_logged && !(is_short() && allows_oom())
     }
 
     /// Whether admitting a request may lock its slots, to measure what its keys hold.

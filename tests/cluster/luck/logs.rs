@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::relay::{RELAYED, Relay};
 use super::{ONE_SHARD, dir, files, run_all, said, settles, until};
+use crate::disks::remove_reserve;
 use crate::nodes::{Cluster, Connection, NODES};
 
 /// Followers that hear no leader for so long have asked for votes.
@@ -27,6 +28,8 @@ fn small_disk(cluster: &Cluster, n: usize) -> PathBuf {
 
 fn fill_disk(cluster: &Cluster, n: usize) {
     let mut filler = std::fs::File::create(small_disk(cluster, n).join("filler")).unwrap();
+    while filler.write_all(&[0; 4096]).is_ok() {}
+    remove_reserve(&small_disk(cluster, n));
     while filler.write_all(&[0; 4096]).is_ok() {}
 }
 

@@ -18,8 +18,9 @@ use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::Peer;
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::Groups;
+use slotcast_raft::space::budget::DiskBudget;
 use slotcast_raft::state::{GroupError, GroupOptions, Member, Timing};
-use slotcast_raft::wal::disk::{Disk, SHORTAGE_PAUSE};
+use slotcast_raft::wal::disk::{Disk, SHORTAGE_PAUSE, off_loop};
 use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
@@ -285,6 +286,11 @@ impl NodeIdentity {
         (at.elapsed() < CALLS && self.hello().phase != Phase::Member(cluster)).then_some((cluster, addr))
     }
 
+    /// What writes ask for room on the disk.
+    pub fn disk_budget(&self) -> Arc<DiskBudget> {
+        self.groups.disk_budget()
+    }
+
     /// Where files are that were set aside, as long as there are any.
     pub fn aside(&self) -> Option<String> {
         self.site.snapshots.as_ref()?.aside()
@@ -517,13 +523,13 @@ impl NodeIdentity {
         }
     }
 
-    /// Blocks for some calls to the disk: no member that could mind has a future.
     async fn clear(&self, wal: &Wal, kept: bool) -> io::Result<()> {
         if kept && !wal.has_failed() {
-            set_aside(&*wal.disk())?;
+            off_loop(&wal.disk(), set_aside).await?;
         }
         wal.clear().await?;
-        self.site.snapshots.iter().try_for_each(|disk| Groups::clear_snapshots(&**disk, kept))
+        let Some(disk) = &self.site.snapshots else { return Ok(()) };
+        off_loop(disk, move |disk| Groups::clear_snapshots(disk, kept)).await
     }
 
     /// If all that were summoned had to be started again now, they would form another cluster by their seeds.

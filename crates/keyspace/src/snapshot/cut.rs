@@ -133,6 +133,11 @@ impl Cut {
         self
     }
 
+    /// For a consumer that must not hold writers up: the cut is lost once they have waited for so long, and little was pulled.
+    pub fn limit_patience(&self, patience: Duration) {
+        self.backlog.state.lock().throttle.patience = Some(patience);
+    }
+
     /// For a client's cut: from now on it is lost rather than hold one write up for long, as a slow reader of a huge value would.
     pub fn bound_each_wait(&self) {
         self.backlog.state.lock().bounds_each_wait = true;

@@ -14,6 +14,8 @@ pub const PATIENCE: Duration = Duration::from_secs(2);
 /// The same where a busy disk is the likely cause, and losing the snapshot again would be worse than the wait.
 pub const LONG_PATIENCE: Duration = Duration::from_secs(10);
 const PROGRESS: usize = 1 << 20;
+/// The same for a consumer with [a patience of its own](Throttle::patience), which may not be slow either.
+const BRISK_PROGRESS: usize = 4 << 20;
 /// A waiting writer looks again after so long.
 pub const LOOK: Duration = Duration::from_millis(20);
 
@@ -27,6 +29,8 @@ pub fn share(cuts: usize) -> usize {
 pub struct Throttle {
     /// [`LONG_PATIENCE`] counts.
     pub is_patient: bool,
+    /// Takes the place of both kinds of patience.
+    pub patience: Option<Duration>,
     /// See [`CREDIT_RATIO`].
     credit: usize,
     /// Since the last [`PROGRESS`]: bytes that were taken, and how long writers have waited.
@@ -50,7 +54,7 @@ impl Throttle {
     pub fn note_taken(&mut self, bytes: usize) {
         self.credit = self.credit.saturating_add(bytes / CREDIT_RATIO);
         self.taken += bytes;
-        if self.taken >= PROGRESS {
+        if self.taken >= if self.patience.is_some() { BRISK_PROGRESS } else { PROGRESS } {
             (self.taken, self.waited) = (0, Duration::ZERO);
         }
     }
@@ -63,7 +67,7 @@ impl Throttle {
 
     /// See [`PATIENCE`].
     pub fn is_stalled(&self) -> bool {
-        self.waited >= if self.is_patient { LONG_PATIENCE } else { PATIENCE }
+        self.waited >= self.patience.unwrap_or(if self.is_patient { LONG_PATIENCE } else { PATIENCE })
     }
 }
 

@@ -210,9 +210,10 @@ impl Inside {
             return Err(GroupError::Refused("this node keeps nothing on disk".into()));
         };
         let (meta, cut) = self.cut().await?;
-        dir.save(&meta, cut).await.map_err(|error| GroupError::Unavailable(error.to_string()))?;
+        let saved = dir.save(&meta, cut, || self.kept.budget.is_compaction_due()).await;
+        let bytes = saved.map_err(|error| GroupError::Unavailable(error.to_string()))?;
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        self.kept.note(index);
+        self.kept.note(index, bytes);
         Ok(index)
     }
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
+use openraft::{EntryPayload, Raft};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId};
 use slotcast_base::log_clock::LogTime;
@@ -19,7 +19,7 @@ use crate::reads::freshness::{Freshness, FreshnessGrant};
 use crate::rpc::client::Outside;
 use crate::rpc::pipeline::APPEND_TIMEOUT;
 use crate::rpc::staging::{GIVEN_UP, Staging};
-use crate::runtime::types::{SnapshotMeta, TypeConfig, Vote};
+use crate::runtime::types::{Entry, SnapshotMeta, TypeConfig, Vote};
 use crate::storage::applier::Applier;
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
@@ -197,6 +197,10 @@ impl Inbox {
         if !request.entries.is_empty() && self.is_loading(outside) {
             return Err(LOADING.into());
         }
+        if self.kept.budget.is_limited() && outside.group != GroupId::META && !self.has_room(&request.entries)
+        {
+            return Err("its disk has no room until its log is compacted".into());
+        }
         // A member that has dropped its state can use no entries, and says that they conflict until it gets a snapshot. But only a
         // snapshot that is beyond its own commit can be installed, so it helps a leader to get that far.
         let needs_snapshot =
@@ -229,6 +233,16 @@ impl Inbox {
             outside.clock.iter().zip(time).for_each(|(clock, time)| clock.follow(time));
         }
         Ok(Answer::Append(response, self.freshness.echo(Instant::now()), Some(outside.promise())))
+    }
+
+    /// Whether the disk's budget admits these entries. Elections and changes of members need none of it.
+    fn has_room(&self, entries: &[Entry]) -> bool {
+        let length = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => proposal.bytes.len() as u64,
+            _ => 0,
+        };
+        let bytes: u64 = entries.iter().map(length).sum();
+        bytes == 0 || self.kept.budget.admit_entries(bytes)
     }
 
     /// When the last message of a leader was taken; its lease ends no later than counted from then.

@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -212,12 +213,17 @@ impl Applier {
         Ok(())
     }
 
-    /// The state as it is now. `None` if the machine has none to give, is vacant or has stopped.
-    pub fn cut(&mut self) -> Option<Pulling> {
+    /// The state as it is now. `None` if the machine has none to give, is vacant or has stopped. For `patience` see
+    /// [`Machine::snapshot_within`].
+    pub fn cut(&mut self, patience: Option<Duration>) -> Option<Pulling> {
         if self.progress.is_vacant() || self.progress.halted().is_some() {
             return None;
         }
-        Some(Pulling::new(self.machine.snapshot()?, self.machine.workers()))
+        let cut = match patience {
+            Some(patience) => self.machine.snapshot_within(patience),
+            None => self.machine.snapshot(),
+        };
+        Some(Pulling::new(cut?, self.machine.workers()))
     }
 
     /// See [`Machine::vacate`].

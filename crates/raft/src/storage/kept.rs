@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
 
-use crate::machine::Stager;
+use crate::machine::{Sizer, Stager};
 use crate::runtime::types::{Entry, SnapshotMeta};
+use crate::space::budget::DiskBudget;
 use crate::storage::snapshot_file::{Finished, SnapshotDir, SnapshotError, Unfinished};
 use crate::wal::log::Wal;
 
@@ -27,6 +28,9 @@ pub struct Kept {
     saving: tokio::sync::Mutex<()>,
     /// Whether openraft runs: what it asks before, it asks about what is on disk.
     running: AtomicBool,
+    /// The budget of the disk that the files are on.
+    pub budget: Arc<DiskBudget>,
+    sizer: Option<Sizer>,
 }
 
 impl Kept {
@@ -34,7 +38,12 @@ impl Kept {
     pub fn new(dir: Option<SnapshotDir>, wal: Option<Wal>, sending: Arc<Semaphore>) -> Kept {
         let (newest, saving) = (Mutex::default(), tokio::sync::Mutex::default());
         let (newest_bytes, running) = Default::default();
-        Kept { dir, wal, newest, newest_bytes, sending, saving, running }
+        Kept { dir, wal, newest, newest_bytes, sending, saving, running, budget: Arc::default(), sizer: None }
+    }
+
+    /// The same within a node's budget.
+    pub fn within(self, budget: Arc<DiskBudget>, sizer: Option<Sizer>) -> Kept {
+        Kept { budget, sizer, ..self }
     }
 
     /// Brings the newest snapshot on disk, if there is one, into the machine; what it covers, and the entries behind it.
@@ -43,7 +52,7 @@ impl Kept {
         let mut staged = stager();
         let Some((meta, rest)) = dir.load(&mut *staged)? else { return Ok(None) };
         staged.install().map_err(|error| dir.unfit(error))?;
-        self.note(meta.last_log_id.map_or(0, |id| id.index));
+        self.note(meta.last_log_id.map_or(0, |id| id.index), dir.bytes());
         Ok(Some((meta, rest)))
     }
 
@@ -62,6 +71,11 @@ impl Kept {
         self.newest_bytes.load(Ordering::Relaxed)
     }
 
+    /// Bytes of a file that began now, estimated.
+    pub fn next_bytes(&self) -> u64 {
+        self.sizer.as_ref().map_or_else(|| self.newest_bytes(), |sizer| sizer())
+    }
+
     /// Begins the file of a snapshot on its way in, where there are files.
     pub fn begin(&self) -> Result<Option<Unfinished>, SnapshotError> {
         self.dir.as_ref().map(SnapshotDir::begin).transpose()
@@ -70,8 +84,9 @@ impl Kept {
     /// Makes a whole file the one a restart begins with. The member cannot go on without that, so an error is one of the whole disk.
     pub async fn publish(&self, file: Finished) -> Result<(), SnapshotError> {
         let index = file.index();
+        let bytes = file.bytes();
         file.publish().await.inspect_err(|error| self.note_failure(error))?;
-        self.note(index);
+        self.note(index, bytes);
         Ok(())
     }
 
@@ -100,10 +115,12 @@ impl Kept {
         Some((self.dir.as_ref()?, self.saving.lock().await))
     }
 
-    /// The newest file goes up to this index.
-    pub fn note(&self, index: u64) {
+    /// A file of so many bytes that goes up to this index has been published.
+    pub fn note(&self, index: u64, bytes: u64) {
         let mut newest = self.newest.lock();
-        *newest = (*newest).max(Some(index));
-        self.newest_bytes.store(self.dir.as_ref().map_or(0, SnapshotDir::bytes), Ordering::Relaxed);
+        if *newest < Some(index) {
+            *newest = Some(index);
+            self.newest_bytes.store(bytes, Ordering::Relaxed);
+        }
     }
 }

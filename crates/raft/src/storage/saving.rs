@@ -5,6 +5,7 @@
 //! oldest file keeps all files. So all members are saved in turn, and the log is compared with all their snapshots together:
 //! however many there are, snapshots write half as much as the log does, or less: a small cache that turns over in seconds would
 //! be writing snapshots all the time, so where the disk has room to spare the log may grow longer, until the writes cease.
+//! Where it has too little, `raft/space` has snapshots written earlier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +62,7 @@ impl Saving {
     /// Looks whether a snapshot has come to the disk, and whether one should.
     pub async fn look(&mut self, inside: &Arc<Inside>, lacking: &Lacking, now: Instant) {
         let Some((wal, key)) = inside.log.behind_it() else { return };
-        if self.next_look.is_some_and(|at| now < at) {
+        if self.next_look.is_some_and(|at| now < at) && !inside.kept.budget.is_compaction_due() {
             return;
         }
         self.next_look = Some(now + LOOK);
@@ -69,7 +70,7 @@ impl Saving {
         if let Some(task) = self.task.take_if(|task| task.is_finished()) {
             match task.await {
                 Ok(true) => cut_at = Some(self.cut_at),
-                _ => self.next_look = Some(now + PAUSE),
+                _ => self.begins = now + PAUSE,
             }
         }
         self.cover(inside, wal, cut_at);
@@ -79,7 +80,7 @@ impl Saving {
         }
         let snapshots = snapshot_bytes(inside);
         let usual = (least as u64).max(GROWTH * snapshots);
-        let spare = retention::spare(least, wal.free()).min(if now < self.busy.0 + QUIET.0 {
+        let spare = retention::spare(least, free(inside, wal)).min(if now < self.busy.0 + QUIET.0 {
             u64::MAX
         } else {
             usual
@@ -92,7 +93,9 @@ impl Saving {
         let is_long = grown > usual.max(roomy);
         // Not what is still there: a follower may hold files back that the newest snapshot covers already.
         let has_news = wal.since(key, self.covered.map_or(0, |covered| covered + 1)) > 0;
-        if self.task.is_none() && now >= self.begins && is_long && has_news {
+        // Short of room, the order of the members' snapshots matters, and one that does not fit would only fill the disk.
+        let has_room = inside.kept.budget.allows_snapshots();
+        if self.task.is_none() && now >= self.begins && is_long && has_news && has_room {
             self.cut_at = wal.written();
             self.task = Some(spawn_joined(Class::Control, save(inside.clone(), grown)));
         }
@@ -113,7 +116,8 @@ impl Saving {
     fn release(&mut self, inside: &Inside, (wal, key): (&Wal, Key), lacking: &Lacking, spare: u64) {
         let Some(covered) = self.covered.filter(|_| self.covered > self.released) else { return };
         let readable = wal.readable(key);
-        let most = retention::spare_for_awaited(inside.options.log_bytes, snapshot_bytes(inside), wal.free());
+        let most =
+            retention::spare_for_awaited(inside.options.log_bytes, snapshot_bytes(inside), free(inside, wal));
         let is_awaited = |index: &u64| lacking.prompt.contains(index) || lacking.cuts.contains(index);
         let most = |index: &u64| if is_awaited(index) { most } else { spare };
         let has_room = inside.log.takes_entries();
@@ -125,6 +129,11 @@ impl Saving {
             wal.release(key, upto);
         }
     }
+}
+
+/// Bytes of the disk that are free, and not set aside for the next snapshots.
+fn free(inside: &Inside, wal: &Wal) -> u64 {
+    wal.free().min(inside.kept.budget.longest_log())
 }
 
 /// Bytes of the newest snapshots of all members on this node.
@@ -143,8 +152,8 @@ fn uncovered_entries(inside: &Inside) -> u64 {
         .sum()
 }
 
-/// Whether it is on the disk.
-async fn save(inside: Arc<Inside>, grown: u64) -> bool {
+/// Writes a snapshot, after the log has `grown` by so many bytes; whether it is on the disk.
+pub async fn save(inside: Arc<Inside>, grown: u64) -> bool {
     let group = inside.options.group;
     let Ok(_turn) = inside.saving.acquire().await else { return false };
     let begun = Instant::now();

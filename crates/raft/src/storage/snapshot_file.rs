@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use slotcast_base::id::{GroupId, MemberId};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 
 use crate::format::encoding::{Malformed, put_snapshot_meta, snapshot_meta};
@@ -35,14 +37,19 @@ const MAGIC: &[u8] = b"slotcast snapshot 1\n";
 const PAUSE: Duration = Duration::from_millis(2);
 /// Bytes written between two syncs.
 const SYNC_EVERY: usize = 8 << 20;
+/// Unfinished files of a member, with those that wait to be removed. Each may hold a thread while the disk hangs; more are refused.
+const MAX_PARTS: usize = 4;
 
 /// What the name of a file ends with ...
-const SNAPSHOT: &str = ".snap";
+pub const SNAPSHOT: &str = ".snap";
+/// ... that of one that is being written ...
+pub const PART: &str = ".part";
 /// ... and that of one whose member may never be started.
 const HEIR: &str = ".heir";
 
 /// Why a file is not kept.
 const SUCCEEDED: CutLost = CutLost("a later member of its group has one on this disk");
+const BUSY: CutLost = CutLost("earlier ones still wait for the disk");
 
 const OWNER: u8 = 0;
 const CHUNK: u8 = 1;
@@ -56,6 +63,7 @@ pub struct SnapshotDir {
     cluster: u64,
     group: GroupId,
     member: MemberId,
+    parts: Arc<Semaphore>,
 }
 
 /// Why there is no snapshot to be had from disk, or none to be brought there.
@@ -87,7 +95,7 @@ impl std::error::Error for SnapshotError {}
 impl SnapshotDir {
     /// A member's own among the files of `disk`.
     pub fn new(disk: Arc<dyn Disk>, cluster: u64, group: GroupId, member: MemberId) -> SnapshotDir {
-        SnapshotDir { disk, cluster, group, member }
+        SnapshotDir { disk, cluster, group, member, parts: Arc::new(Semaphore::new(MAX_PARTS)) }
     }
 
     /// Those of the member with these options, if it keeps any.
@@ -95,16 +103,28 @@ impl SnapshotDir {
         Some(SnapshotDir::new(options.snapshots.clone()?, options.cluster, options.group, options.member))
     }
 
-    /// Writes a cut, paced, and puts it in the place of earlier ones; `meta` says what it covers.
-    pub async fn save(&self, meta: &SnapshotMeta, cut: Pulling) -> Result<(), SnapshotError> {
-        self.written(cut).await?.finish(meta.clone()).await?.publish().await
+    /// Writes a cut, paced unless it `is_urgent`, in the place of earlier ones. `meta` says what it covers. Returns its length.
+    pub async fn save(
+        &self,
+        meta: &SnapshotMeta,
+        cut: Pulling,
+        is_urgent: impl Fn() -> bool,
+    ) -> Result<u64, SnapshotError> {
+        let file = self.written(cut, is_urgent).await?.finish(meta.clone()).await?;
+        let bytes = file.bytes;
+        file.publish().await.map(|()| bytes)
     }
 
     /// A file with all chunks of a cut.
-    async fn written(&self, mut cut: Pulling) -> Result<Unfinished, SnapshotError> {
+    async fn written(
+        &self,
+        mut cut: Pulling,
+        is_urgent: impl Fn() -> bool,
+    ) -> Result<Unfinished, SnapshotError> {
         let mut file = self.begin()?;
         loop {
-            let chunks = cut.pull(PAUSE).await.map_err(SnapshotError::Lost)?;
+            let pause = if is_urgent() { Duration::ZERO } else { PAUSE };
+            let chunks = cut.pull(pause).await.map_err(SnapshotError::Lost)?;
             if chunks.is_empty() {
                 return Ok(file);
             }
@@ -120,7 +140,7 @@ impl SnapshotDir {
         cut: Pulling,
         rest: Vec<Entry>,
     ) -> Result<(), SnapshotError> {
-        let mut file = self.written(cut).await?;
+        let mut file = self.written(cut, || false).await?;
         for entry in rest {
             file = file.add(ENTRY, vec![placed(&entry)]).await?;
         }
@@ -128,16 +148,14 @@ impl SnapshotDir {
         self.blocking(move || file.take_name(HEIR)).await
     }
 
-    /// Begins a file that takes chunks as they come.
+    /// Begins a file that takes chunks as they come. It does not wait for the disk: the first chunk creates the file.
     pub fn begin(&self) -> Result<Unfinished, SnapshotError> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
-        let name = format!("{}-{}-{}.part", self.group.0, self.member, COUNT.fetch_add(1, Ordering::Relaxed));
-        let file = self.disk.create(&name).map_err(|error| self.failed(&name, error))?;
-        let part = Part { disk: self.disk.clone(), name };
-        let mut unfinished = Unfinished { dir: self.clone(), file, part, length: 0, records: 0, unsynced: 0 };
-        let owner = [MAGIC, &self.group.0.to_le_bytes(), &self.member.to_le_bytes()].concat();
-        unfinished.append(OWNER, &owner)?;
-        Ok(unfinished)
+        let name =
+            format!("{}-{}-{}{PART}", self.group.0, self.member, COUNT.fetch_add(1, Ordering::Relaxed));
+        let permit = self.parts.clone().try_acquire_owned().map_err(|_| SnapshotError::Lost(BUSY))?;
+        let part = Part { disk: self.disk.clone(), name, file: None, permit: Some(permit) };
+        Ok(Unfinished { dir: self.clone(), part, length: 0, records: 0, unsynced: 0 })
     }
 
     /// Reads the newest snapshot into `staged`, chunk by chunk; what it covers and the entries behind it, `None` if there is
@@ -170,9 +188,10 @@ impl SnapshotDir {
     }
 
     /// Whether this member has a whole file, be it that of an heir that was never started.
-    pub fn has_any(&self) -> Result<bool, SnapshotError> {
-        Ok(self
-            .files()?
+    pub async fn has_any(&self) -> Result<bool, SnapshotError> {
+        let dir = self.clone();
+        let files = self.blocking(move || dir.files()).await?;
+        Ok(files
             .iter()
             .any(|file| file.member == self.member && (file.index.is_some() || file.name.ends_with(HEIR))))
     }
@@ -259,7 +278,7 @@ impl SnapshotDir {
         SnapshotError::Unfit(self.disk.place(""), error)
     }
 
-    /// Bytes of the newest file; 0: there is none.
+    /// Bytes of the newest file; 0: there is none. Blocking.
     pub fn bytes(&self) -> u64 {
         let newest = self.newest().ok().flatten();
         newest.and_then(|file| self.disk.open(&file.name).and_then(|file| file.length()).ok()).unwrap_or(0)
@@ -370,23 +389,37 @@ impl Named {
 }
 
 /// A file under its provisional name; removed when dropped, unless it was given its own.
-#[derive(Debug)]
 struct Part {
     disk: Arc<dyn Disk>,
     name: String,
+    /// Once it is created.
+    file: Option<Arc<dyn DiskFile>>,
+    /// One of [`MAX_PARTS`], held until the file is removed.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // It may have its name by now. If it cannot be removed, the next start does it.
-        let _ = self.disk.remove(&self.name);
+        let Some(file) = self.file.take() else { return };
+        let disk = self.disk.clone();
+        let name = std::mem::take(&mut self.name);
+        let permit = self.permit.take();
+        let remove = move || {
+            drop(file);
+            // It may have its name by now. If it cannot be removed, the next start does it.
+            let _ = disk.remove(&name);
+            drop(permit);
+        };
+        match Handle::try_current() {
+            Ok(runtime) if self.disk.blocks() => drop(runtime.spawn_blocking(remove)),
+            _ => remove(),
+        }
     }
 }
 
 /// A file that still takes chunks.
 pub struct Unfinished {
     dir: SnapshotDir,
-    file: Arc<dyn DiskFile>,
     part: Part,
     length: u64,
     records: u32,
@@ -417,15 +450,33 @@ impl Unfinished {
             let mut body = BytesMut::new();
             put_snapshot_meta(&mut body, &meta);
             file.append(END, &body)?;
-            file.file.sync().map_err(|error| file.failed(error))?;
-            Ok(Finished { dir: file.dir, part: file.part, index: meta.last_log_id.map_or(0, |id| id.index) })
+            file.created()?.sync().map_err(|error| file.failed(error))?;
+            Ok(Finished {
+                dir: file.dir,
+                part: file.part,
+                bytes: file.length,
+                index: meta.last_log_id.map_or(0, |id| id.index),
+            })
         })
         .await
     }
 
+    /// The file, which begins with its owner. Blocking.
+    fn created(&mut self) -> Result<Arc<dyn DiskFile>, SnapshotError> {
+        if let Some(file) = &self.part.file {
+            return Ok(file.clone());
+        }
+        let file = self.dir.disk.create(&self.part.name).map_err(|error| self.failed(error))?;
+        self.part.file = Some(file.clone());
+        let owner = [MAGIC, &self.dir.group.0.to_le_bytes(), &self.dir.member.to_le_bytes()].concat();
+        self.append(OWNER, &owner)?;
+        Ok(file)
+    }
+
     fn append(&mut self, kind: u8, body: &[u8]) -> Result<(), SnapshotError> {
+        let file = self.created()?;
         let record = records::encode(self.records, kind, body);
-        let written = self.file.write_at(self.length, &record);
+        let written = file.write_at(self.length, &record);
         self.records += 1;
         self.length += record.len() as u64;
         self.unsynced += record.len();
@@ -433,7 +484,7 @@ impl Unfinished {
             0..SYNC_EVERY => Ok(()),
             _ => {
                 self.unsynced = 0;
-                self.file.sync()
+                file.sync()
             }
         };
         written.and(synced).map_err(|error| self.failed(error))
@@ -445,14 +496,19 @@ impl Unfinished {
 }
 
 /// A file that is whole and on disk, under its provisional name.
-#[derive(Debug)]
 pub struct Finished {
     dir: SnapshotDir,
     part: Part,
     index: u64,
+    bytes: u64,
 }
 
 impl Finished {
+    /// Its length.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// The last index it covers.
     pub fn index(&self) -> u64 {
         self.index
@@ -566,6 +622,31 @@ mod tests {
         Pulling::new(Box::new(chunks.into_iter()), Workers::default())
     }
 
+    /// Waits until the files that were dropped are gone.
+    async fn removals(dir: &SnapshotDir) {
+        drop(dir.parts.acquire_many(MAX_PARTS as u32).await);
+    }
+
+    #[test]
+    fn files_are_neither_created_nor_removed_on_the_callers_thread() {
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let scratch = Scratch::new();
+        let dir = scratch.dir();
+        runtime.block_on(async {
+            let file = dir.begin().unwrap();
+            assert!(scratch.names().is_empty());
+            let file = file.write("chunk".into()).await.unwrap();
+            let (resume, hang) = std::sync::mpsc::channel::<()>();
+            spawn_blocking(move || hang.recv());
+            drop(file);
+            assert_eq!(scratch.names().len(), 1);
+            assert_eq!(Vec::from_iter((0..MAX_PARTS).flat_map(|_| dir.begin())).len(), MAX_PARTS - 1);
+            drop(resume);
+            removals(&dir).await;
+            assert!(scratch.names().is_empty());
+        });
+    }
+
     /// What is loaded: the meta and the chunks.
     fn load(dir: &SnapshotDir) -> Result<(Option<SnapshotMeta>, Vec<Bytes>), SnapshotError> {
         let seen = Arc::<Mutex<Vec<Bytes>>>::default();
@@ -585,19 +666,21 @@ mod tests {
         let scratch = Scratch::new();
         let dir = scratch.dir();
         assert!(load(&dir).unwrap().0.is_none(), "nothing there yet, the directory neither");
-        dir.save(&meta(5), cut(&["old"])).await.unwrap();
-        dir.save(&meta(9), cut(&["new", "est"])).await.unwrap();
+        dir.save(&meta(5), cut(&["old"]), || false).await.unwrap();
+        dir.save(&meta(9), cut(&["new", "est"]), || false).await.unwrap();
         let (loaded, chunks) = load(&dir).unwrap();
         assert_eq!((loaded, chunks), (Some(meta(9)), vec!["new".into(), "est".into()]));
         assert_eq!(scratch.names(), ["3-77-9-00000000000000ab.snap"]);
-        dir.save(&meta(7), cut(&["late"])).await.unwrap();
+        dir.save(&meta(7), cut(&["late"]), || false).await.unwrap();
+        removals(&dir).await;
         assert_eq!(scratch.names(), ["3-77-9-00000000000000ab.snap"], "an older one does not replace it");
         let successor = scratch.dir_of(78);
         assert!(load(&successor).unwrap().0.is_none(), "another member's is not mine");
-        successor.save(&meta(2), cut(&["again"])).await.unwrap();
+        successor.save(&meta(2), cut(&["again"]), || false).await.unwrap();
         assert_eq!(scratch.names(), ["3-78-2-00000000000000ab.snap"], "a successor's replaces it");
-        let skipped = dir.save(&meta(10), cut(&["too late"])).await;
+        let skipped = dir.save(&meta(10), cut(&["too late"]), || false).await;
         assert!(matches!(skipped, Err(SnapshotError::Lost(SUCCEEDED))), "what is not kept is no success");
+        removals(&dir).await;
         assert_eq!(scratch.names(), ["3-78-2-00000000000000ab.snap"], "and not the other way round");
     }
 
@@ -606,7 +689,7 @@ mod tests {
         let scratch = Scratch::new();
         let (former, heir) = (scratch.dir(), scratch.dir_of(1 << 60));
         let disk = Directory::open(&scratch.0.join("snapshots"), &std::env::temp_dir()).unwrap();
-        former.save(&meta(5), cut(&["old"])).await.unwrap();
+        former.save(&meta(5), cut(&["old"]), || false).await.unwrap();
         let proposal = Proposal { bytes: "last".into(), local: None };
         let rest = [EntryPayload::Blank, EntryPayload::Normal(proposal)].into_iter().zip(6..);
         let rest: Vec<Entry> =
@@ -620,7 +703,7 @@ mod tests {
             assert_eq!(scratch.names(), ["3-77-5-00000000000000ab.snap"]);
         }
         heir.found(&meta(5), cut(&["old"]), rest.clone()).await.unwrap();
-        former.save(&meta(6), cut(&["new"])).await.unwrap();
+        former.save(&meta(6), cut(&["new"]), || false).await.unwrap();
         for _ in 0..2 {
             let (loaded, behind) = heir.load(&mut *gathering(|_| Ok(()))()).unwrap().unwrap();
             assert_eq!((loaded, format!("{behind:?}")), (meta(5), format!("{rest:?}")));
@@ -634,8 +717,9 @@ mod tests {
         let dir = scratch.dir();
         let lost: Cut = Box::new([Ok(Bytes::from_static(b"a")), Err(CutLost("for a test"))].into_iter());
         let lost = Pulling::new(lost, Workers::default());
-        assert!(matches!(dir.save(&meta(5), lost).await, Err(SnapshotError::Lost(_))));
+        assert!(matches!(dir.save(&meta(5), lost, || false).await, Err(SnapshotError::Lost(_))));
         drop(dir.begin().unwrap().write(Bytes::from_static(b"a")).await.unwrap());
+        removals(&dir).await;
         assert_eq!(scratch.names(), Vec::<String>::new());
         // What a crash leaves half written is thrown away at the next start.
         fs::write(scratch.0.join("snapshots/3-77-0.part"), b"half").unwrap();
@@ -647,7 +731,7 @@ mod tests {
     async fn a_file_that_was_shortened_lengthened_or_changed_anywhere_is_refused() {
         let scratch = Scratch::new();
         let dir = scratch.dir();
-        dir.save(&meta(5), cut(&["some", "chunks"])).await.unwrap();
+        dir.save(&meta(5), cut(&["some", "chunks"]), || false).await.unwrap();
         let path = scratch.0.join("snapshots/3-77-5-00000000000000ab.snap");
         let whole = fs::read(&path).unwrap();
         let refused = |bytes: &[u8]| {
@@ -675,7 +759,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn another_members_file_under_this_ones_name_is_refused() {
         let scratch = Scratch::new();
-        scratch.dir_of(78).save(&meta(5), cut(&["a"])).await.unwrap();
+        scratch.dir_of(78).save(&meta(5), cut(&["a"]), || false).await.unwrap();
         let names = ["3-78-5-00000000000000ab.snap", "3-77-5-00000000000000ab.snap"]
             .map(|name| scratch.0.join("snapshots").join(name));
         fs::rename(&names[0], &names[1]).unwrap();

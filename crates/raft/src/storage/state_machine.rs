@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
@@ -27,6 +28,9 @@ use crate::workers::Strand;
 
 /// Bytes of entries that are handed over and not applied. Further ones stay in the log until there is room.
 const MAX_BACKLOG: usize = 8 << 20;
+
+/// Applying waits so long for a snapshot on its way to this node's disk, which is then given up. The log stays instead.
+const FILE_PATIENCE: Duration = Duration::from_millis(250);
 
 /// A snapshot on its way.
 pub enum SnapshotBody {
@@ -67,7 +71,11 @@ impl Adapter {
 
     /// The state behind all that was handed over, and what it covers; `None` if the machine has none to give.
     pub async fn cut(&mut self) -> Option<(SnapshotMeta, Pulling)> {
-        let cut = self.applier.call(Applier::cut).await.flatten()?;
+        self.cut_within(Some(FILE_PATIENCE)).await
+    }
+
+    async fn cut_within(&mut self, patience: Option<Duration>) -> Option<(SnapshotMeta, Pulling)> {
+        let cut = self.applier.call(move |applier| applier.cut(patience)).await.flatten()?;
         Some((self.handed.clone(), cut))
     }
 
@@ -163,7 +171,8 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         }
         let snapshot = match self.kept.leave_to_send() {
             Some(leave) => {
-                self.cut().await.map_or(SnapshotBody::Possible, |(_, cut)| SnapshotBody::Cut(cut, leave))
+                let cut = self.cut_within(None).await;
+                cut.map_or(SnapshotBody::Possible, |(_, cut)| SnapshotBody::Cut(cut, leave))
             }
             None => SnapshotBody::Possible,
         };
@@ -189,7 +198,6 @@ impl RaftSnapshotBuilder<TypeConfig> for Possible {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::{Receiver, Sender, channel};
-    use std::time::Duration;
 
     use bytes::Bytes;
     use futures::{FutureExt, stream};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use nix::errno::Errno;
 #[cfg(target_os = "linux")]
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::sys::statvfs::statvfs;
+use tokio::task::spawn_blocking;
 
 use crate::wal::speed::Speed;
 
@@ -28,6 +29,31 @@ pub fn is_shortage(error: &io::Error) -> bool {
             error.kind(),
             io::ErrorKind::OutOfMemory | io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
         )
+}
+
+/// Does work on a thread that may wait for the disk.
+pub async fn off_loop<T: Send + 'static>(
+    disk: &Arc<dyn Disk>,
+    work: impl FnOnce(&dyn Disk) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let disk = disk.clone();
+    if disk.blocks() { spawn_blocking(move || work(&*disk)).await? } else { work(&*disk) }
+}
+
+/// The unit in which `stat` counts a file's blocks.
+const STAT_BLOCK: u64 = 512;
+/// Some network file systems claim to be endless. They count as so many bytes, so that sums do not overflow.
+const MAX_VOLUME: u64 = 1 << 60;
+
+/// The file system that a directory is on.
+#[derive(Clone, Copy, Debug)]
+pub struct Volume {
+    /// Tells it from others.
+    pub device: u64,
+    /// Its bytes.
+    pub size: u64,
+    /// Those that are free.
+    pub free: u64,
 }
 
 /// A directory of files. Each call blocks until it is done.
@@ -58,7 +84,15 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn sync_names(&self) -> io::Result<()>;
     /// Bytes that are free, if that is known.
     fn free(&self) -> Option<u64> {
+        self.volume().map(|volume| volume.free)
+    }
+    /// Its file system, if that has a size.
+    fn volume(&self) -> Option<Volume> {
         None
+    }
+    /// The files, each with the bytes that it takes of the [volume](Disk::volume).
+    fn allocated(&self) -> io::Result<Vec<(String, u64)>> {
+        Ok(Vec::new())
     }
 }
 
@@ -170,9 +204,20 @@ impl Disk for Directory {
         self.file.sync_all()
     }
 
-    fn free(&self) -> Option<u64> {
-        let room = statvfs(&self.path).ok()?;
-        Some(room.blocks_available().saturating_mul(room.fragment_size()))
+    fn volume(&self) -> Option<Volume> {
+        let room = statvfs(&self.path).ok().filter(|room| room.blocks() > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(room.fragment_size()).min(MAX_VOLUME);
+        let device = self.file.metadata().ok()?.dev();
+        Some(Volume { device, size: bytes(room.blocks()), free: bytes(room.blocks_available()) })
+    }
+
+    fn allocated(&self) -> io::Result<Vec<(String, u64)>> {
+        // A file may be removed between the two calls.
+        let measure = |name: String| {
+            let blocks = fs::metadata(self.path.join(&name)).ok()?.blocks();
+            Some((name, blocks * STAT_BLOCK))
+        };
+        Ok(self.list()?.into_iter().filter_map(measure).collect())
     }
 }
 

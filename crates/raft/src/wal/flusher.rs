@@ -98,6 +98,7 @@ impl Flusher {
         // First, so that the writer knows of a failure that somebody else has met.
         self.tell();
         let mut writer = self.shared.writer.lock();
+        writer.resize();
         writer.retry();
         let mut front = self.shared.front.lock();
         // Only another sync shows that a slow disk has recovered.
@@ -181,9 +182,9 @@ impl Flusher {
         let wanted = self.shared.writer.lock().unprepared();
         if let Some((disk, called, size)) = wanted {
             // Without room for it the log goes on in a file that grows.
-            if let Ok(file) = zeroed(&*disk, &called, size) {
-                self.shared.writer.lock().prepared(file, &called, size);
-            } else if let Err(error) = disk.remove(&called) {
+            let is_used = zeroed(&*disk, &called, size)
+                .is_ok_and(|file| self.shared.writer.lock().prepared(file, &called, size));
+            if !is_used && let Err(error) = disk.remove(&called) {
                 tracing::debug!(%error, "no next segment");
             }
         }

@@ -22,7 +22,7 @@ use crate::wal::record::{Kind, Record};
 use crate::wal::shared::{Shared, Way};
 use crate::wal::timing::DiskTiming;
 use crate::wal::trust::Sync;
-use crate::wal::writer::Writer;
+use crate::wal::writer::{Sizes, Writer};
 use crate::wal::{Key, NODE};
 
 /// A disk that takes longer for the last flush is given up.
@@ -232,6 +232,11 @@ impl Wal {
     /// Whether the disk lags or is full, with at least so many bytes [waiting](crate::wal::backlog).
     pub fn lags_by(&self, bytes: usize) -> bool {
         self.shared.lags.load(Ordering::Relaxed) && self.shared.backlog.bytes() >= bytes
+    }
+
+    /// Gives its segments these sizes, from the flusher's next turn on.
+    pub(crate) fn resize(&self, sizes: Sizes) {
+        self.shared.catalog.lock().new_sizes = Some(sizes);
     }
 
     /// Says whether this node refuses growth for lack of room on the disk.

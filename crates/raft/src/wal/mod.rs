@@ -28,6 +28,7 @@ pub(crate) mod places;
 mod queue;
 pub mod record;
 pub mod recovery;
+pub(crate) mod reserve;
 pub mod scan;
 pub mod segment;
 mod shared;

@@ -8,6 +8,7 @@ use crate::wal::Key;
 use crate::wal::disk::{Disk, DiskFile};
 use crate::wal::flusher::Flusher;
 use crate::wal::log::Wal;
+use crate::wal::reserve;
 use crate::wal::scan::{Corrupt, Found, Scan};
 use crate::wal::segment::{FAILED, HEADER, Header, failure_name, name, number};
 use crate::wal::trust::{Boot, Sync, trust};
@@ -17,6 +18,9 @@ use crate::wal::writer::{Sizes, UNFINISHED, Writer};
 const GONE: &str = "gone";
 /// Bytes of a segment that are read at once: they stay in the processor's cache. More where records are long.
 const PIECE: u64 = 256 << 10;
+
+/// A start that finds no room takes from the reserve so many times: enough for all of it.
+const START_ATTEMPTS: usize = 80;
 
 /// How to open a log.
 #[derive(Clone)]
@@ -72,15 +76,38 @@ pub fn open(options: WalOptions) -> io::Result<(Wal, Flusher, Past)> {
         boot: options.boot,
         sync: options.sync,
     };
-    let writer =
-        Writer::begin(disk.clone(), (header, options.sizes), scan.ledger, &scan.members, scan.note.clone())?;
+    let writer = begin(&disk, header, options.sizes, &scan)?;
     let (wal, flusher) = Wal::new(disk, writer);
     Ok((wal, flusher, Past { note: scan.note, members: scan.members, distrusted, doubted }))
+}
+
+/// Begins the next segment, also on a volume that is full.
+fn begin(disk: &Arc<dyn Disk>, header: Header, mut sizes: Sizes, scan: &Scan) -> io::Result<Writer> {
+    let fitting = disk.volume().map(|volume| reserve::sizes_within(volume.free));
+    if let Some(smaller) = fitting.filter(|fitting| fitting.longest < sizes.longest) {
+        reserve::trim_segments(&**disk)?;
+        sizes = smaller;
+    }
+    let attempt = || {
+        Writer::begin(disk.clone(), (header, sizes), scan.ledger.clone(), &scan.members, scan.note.clone())
+    };
+    let is_full =
+        |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    for _ in 0..START_ATTEMPTS {
+        match attempt() {
+            Err(error) if is_full(&error) && reserve::release_for_start(&**disk)? => {}
+            begun => return begun,
+        }
+    }
+    attempt()
 }
 
 /// Sets a log aside, if there is one; a crash on the way leaves none that is believed.
 pub fn set_aside(disk: &dyn Disk) -> io::Result<()> {
     let names = disk.list()?;
+    for name in names.iter().filter(|name| reserve::is_piece(name)) {
+        disk.remove(name)?;
+    }
     let segments: Vec<&String> = names.iter().filter(|name| number(name).is_some()).collect();
     if segments.is_empty() && !names.iter().any(|name| name == GONE) {
         return Ok(());

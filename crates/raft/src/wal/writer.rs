@@ -60,6 +60,8 @@ pub(in crate::wal) struct Catalog {
     pub ledger: Ledger,
     /// Where the entries are that have been written.
     pub places: BTreeMap<Key, Places>,
+    /// The sizes that suit the volume, until the writer has taken them over.
+    pub new_sizes: Option<Sizes>,
 }
 
 /// See the module. Its owner locks it.
@@ -111,7 +113,7 @@ impl Writer {
             tail: Tail::new(file.clone(), sizes.room),
             size: sizes.first,
             sizes,
-            catalog: Arc::new(Mutex::new(Catalog { ledger, places })),
+            catalog: Arc::new(Mutex::new(Catalog { ledger, places, new_sizes: None })),
             heads,
             note,
             told: SmallVec::new(),
@@ -172,6 +174,18 @@ impl Writer {
         self.enter_next(next, false)
     }
 
+    /// Takes new sizes over. A segment that is far too long for them ends at once, so that it can be freed though nobody writes.
+    pub fn resize(&mut self) {
+        let Some(sizes) = self.catalog.lock().new_sizes.take() else { return };
+        self.sizes = sizes;
+        if self.failed.is_none()
+            && self.size.max(self.tail.at) > sizes.longest * 3 / 2
+            && let Err(error) = self.rotate()
+        {
+            self.note_error(&error);
+        }
+    }
+
     /// The file of the next segment, and its size.
     fn next_file(&mut self) -> io::Result<(Arc<dyn DiskFile>, u64)> {
         let called = name(self.header.number + 1);
@@ -205,11 +219,13 @@ impl Writer {
             .then(|| (self.disk.clone(), name(self.header.number + 1) + UNFINISHED, size))
     }
 
-    /// That was done for the segment after `number`.
-    pub fn prepared(&mut self, file: Arc<dyn DiskFile>, called: &str, size: u64) {
-        if called == name(self.header.number + 1) + UNFINISHED {
+    /// That was done. False: too late, the log has gone on without it.
+    pub fn prepared(&mut self, file: Arc<dyn DiskFile>, called: &str, size: u64) -> bool {
+        let is_next = called == name(self.header.number + 1) + UNFINISHED;
+        if is_next {
             self.prepared = Some((file, size));
         }
+        is_next
     }
 
     /// Writes a batch, or holds it back until there is room. Returns its buffer if that is free.
@@ -278,7 +294,7 @@ impl Writer {
 
     /// Notes what the records say that have just been written `at` an offset of this segment.
     fn note_records(&mut self, written: &[u8], at: u64) {
-        let Catalog { ledger, places } = &mut *self.catalog.lock();
+        let Catalog { ledger, places, .. } = &mut *self.catalog.lock();
         ledger.wrote(written.len() as u64);
         for (offset, record) in encoded(written) {
             let Record { kind, key, term, index, body } = record;

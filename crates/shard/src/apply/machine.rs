@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -15,7 +16,7 @@ use slotcast_base::version::FIRST;
 use slotcast_command::spec::Run;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
-use slotcast_raft::machine::{Cut, Local, Machine, Stager, TooNew, apply_each};
+use slotcast_raft::machine::{Cut, Local, Machine, Sizer, Stager, TooNew, apply_each};
 use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
@@ -468,7 +469,16 @@ impl Machine for ShardMachine {
     }
 
     fn snapshot(&mut self) -> Option<Cut> {
-        snapshot::write(&self.shard, &self.unfinished.lock())
+        snapshot::write(&self.shard, &self.unfinished.lock(), None)
+    }
+
+    fn snapshot_within(&mut self, patience: Duration) -> Option<Cut> {
+        snapshot::write(&self.shard, &self.unfinished.lock(), Some(patience))
+    }
+
+    fn sizer(&self) -> Option<Sizer> {
+        let keyspace = Arc::downgrade(&self.shard.keyspace);
+        Some(Box::new(move || keyspace.upgrade().map_or(0, |keyspace| keyspace.total_bytes())))
     }
 
     fn stager(&self) -> Stager {

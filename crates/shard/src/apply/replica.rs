@@ -2,10 +2,11 @@
 //! taken between its entries.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
-use slotcast_raft::machine::{Cut, Local, Machine, Stager, TooNew};
+use slotcast_raft::machine::{Cut, Local, Machine, Sizer, Stager, TooNew};
 use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_raft::workers::{Work, Workers};
 
@@ -85,6 +86,14 @@ impl Machine for Replica {
 
     fn snapshot(&mut self) -> Option<Cut> {
         self.machine.snapshot()
+    }
+
+    fn snapshot_within(&mut self, patience: Duration) -> Option<Cut> {
+        self.machine.snapshot_within(patience)
+    }
+
+    fn sizer(&self) -> Option<Sizer> {
+        self.machine.sizer()
     }
 
     fn stager(&self) -> Stager {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::iter::once;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -66,8 +67,11 @@ impl Iterator for Chunks {
 }
 
 /// Begins one. Any number may run at once, so there always is one.
-pub fn write(shard: &Shard, unfinished: &Unfinished) -> Option<Cut> {
+pub fn write(shard: &Shard, unfinished: &Unfinished, patience: Option<Duration>) -> Option<Cut> {
     let (cut, marks) = (cut(&shard.keyspace), shard.marks.lock().chunks());
+    if let Some(patience) = patience {
+        cut.limit_patience(patience);
+    }
     let import = shard.keyspace.import.status().encode().map(|status| Ok(labelled(IMPORT, &status)));
     let is_labelled = shard.keyspace.databases().count() > 1 || !marks.is_empty() || import.is_some();
     let cut = marks

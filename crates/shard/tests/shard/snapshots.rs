@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use slotcast_base::id::MemberId;
@@ -194,4 +195,34 @@ async fn a_learner_catches_up_by_stream_while_writes_go_on_and_has_it_on_disk() 
         on_disk >= 2_000
             && scratch.0.join(format!("snapshots/1-24-{on_disk}-0000000000000001.snap")).exists()
     );
+}
+
+#[test]
+fn a_snapshot_for_a_hung_disk_is_given_up_and_entries_are_applied() {
+    // The disk hangs while the only thread that may wait for it is taken.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
+    runtime.unwrap().block_on(async {
+        let scratch = Scratch::new();
+        let node = Node::start(1, None).await;
+        let (leader, _) = filled(&node, Some(&scratch.0)).await;
+        let value = "x".repeat(100_000);
+        // More than a snapshot may buffer.
+        let writes = || (0..400).map(|n| entry(&["SET", &format!("large:{n}"), &value]));
+        write_all(&leader, writes()).await;
+        for _ in 0..2 {
+            let (resume, hang) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || hang.recv());
+            let overwrite = async {
+                for bytes in writes() {
+                    let begun = Instant::now();
+                    write_all(&leader, std::iter::once(bytes)).await;
+                    assert!(begun.elapsed() < Duration::from_secs(2));
+                }
+                drop(resume);
+            };
+            let (saved, ()) = tokio::join!(leader.save_snapshot(), overwrite);
+            assert!(saved.unwrap_err().to_string().contains("given up"));
+        }
+        leader.save_snapshot().await.unwrap();
+    });
 }

@@ -1,0 +1,48 @@
+//! What a write meets when disk space is short. Only a shard's leader asks: one follower's small volume stops no write.
+
+use slotcast_command::error::CommandError;
+use slotcast_raft::space::budget::{Admission, DiskBudget};
+use slotcast_shard::Shard;
+use slotcast_shard::unit::Resolved;
+use tokio::time::Instant;
+
+use crate::server::Server;
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Refusal};
+
+/// It begins as the error at `maxmemory` does, because a client can do the same about both.
+const OUT_OF_DISK: CommandError = CommandError::text(
+    "OOM command not allowed when the disk is nearly full. Remove keys, or make room below 'dir'.",
+);
+
+impl Server {
+    /// The disk's budget, if writes have to ask it.
+    #[inline]
+    pub(crate) fn limited_disk(&self) -> Option<&DiskBudget> {
+        self.budget.disk.get().map(|disk| &**disk).filter(|disk| disk.is_limited())
+    }
+
+    /// Asks for so many bytes of a shard's log.
+    pub(crate) fn take_disk_room(&self, shard: &Shard, bytes: usize) -> Admission {
+        let disk = self.limited_disk().filter(|_| self.context.leads(shard.id));
+        disk.map_or(Admission::Granted, |disk| disk.admit(shard.id, bytes as u64, Instant::now))
+    }
+}
+
+impl Dispatch<'_> {
+    /// Admits requests that execute as one, and may add data.
+    #[inline]
+    pub(crate) fn admit_to_disk(&self, shard: &Shard, requests: &[Resolved<'_>]) -> Result<(), Refusal> {
+        if self.server.limited_disk().is_none() {
+            return Ok(());
+        }
+        let words = requests.iter().flat_map(|(_, args)| args.iter());
+        // A queued request is counted at EXEC.
+        let bytes = if self.session.transaction.is_open() { 0 } else { words.map(<[u8]>::len).sum() };
+        match self.server.take_disk_room(shard, bytes) {
+            Admission::Granted => Ok(()),
+            Admission::Deferred => Err(Refusal::Passing(Obstacle::Room)),
+            Admission::Refused => Err(Refusal::Lasting(OUT_OF_DISK)),
+        }
+    }
+}
