@@ -53,7 +53,7 @@ pub struct State<T> {
     pub stalls: u64,
     /// The time that tasks have taken, stalled ones aside.
     pub busy: Duration,
-    /// Whether a task that serves requests has begun since this was cleared.
+    /// Whether a task that may block has begun since this was cleared.
     pub is_in_use: bool,
     /// The threads that clients have stalled, unless they were found to wait for something.
     pub computing: BTreeSet<usize>,
@@ -99,7 +99,7 @@ impl<T> State<T> {
             None if may_poll => (Activity::Polling, Step::Poll),
             None => (Activity::Asleep, Step::Sleep),
         };
-        self.is_in_use |= class.is_some_and(Class::serves_requests);
+        self.is_in_use |= class.is_some_and(|class| class.serves_requests() || class == Class::Log);
         self.is_polled |= activity == Activity::Polling;
         self.is_controlled |= class == Some(Class::Control);
         self.threads[thread] = activity;
