@@ -107,7 +107,7 @@ async fn hand_over(group: &Group, wal: &Wal, identity: &NodeIdentity) {
     // Disks that have stalled together also recover together, and then the others' are no better.
     let has_caught_up = async {
         let is_stalled = *wal.condition().borrow() == Condition::Stalled;
-        is_stalled && tokio::time::timeout(LAG, wal.flush()).await.is_ok()
+        is_stalled && tokio::time::timeout(LAG, wal.flush()).await.is_ok_and(|flushed| flushed.is_ok())
     };
     if !suffice(&heirs) || has_caught_up.await {
         return;

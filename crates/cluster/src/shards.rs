@@ -11,6 +11,7 @@ use slotcast_raft::groups::Groups;
 use slotcast_raft::halt::Halt;
 use slotcast_raft::machine::Machine;
 use slotcast_raft::state::{GroupError, GroupOptions, Member};
+use slotcast_raft::wal::flush::Condition;
 use slotcast_topology::change::Change;
 use slotcast_topology::health::report::Position;
 use slotcast_topology::{Shard, Topology};
@@ -189,7 +190,9 @@ impl Shards {
     async fn discard_remains(&mut self, meta: &Group) {
         let is_recent = meta.as_of().is_some_and(|as_of| as_of.elapsed() < GLANCE);
         let topology = self.identity.topology().borrow().clone();
-        if !is_recent || self.swept == topology.epoch {
+        // Replicas still have to be opened and closed while a disk hangs.
+        let is_stalled = self.groups.wal().is_some_and(|wal| *wal.condition().borrow() == Condition::Stalled);
+        if !is_recent || is_stalled || self.swept == topology.epoch {
             return;
         }
         let wanted = self.wanted(&topology);
@@ -198,6 +201,9 @@ impl Shards {
         };
         let snapshots = self.identity.site.snapshots.as_ref();
         let left: Vec<_> = self.groups.remains(snapshots).await.into_iter().filter(is_left).collect();
+        if !left.is_empty() && !self.groups.has_stored_topology().await {
+            return;
+        }
         for (group, member) in left {
             self.groups.discard(&self.options(group, member)).await;
         }

@@ -59,6 +59,9 @@ const WITNESS_PACE: Duration = Duration::from_secs(1);
 /// restart is accused again.
 const CLEARED_AFTER: Duration = Duration::from_secs(10);
 
+/// For the sync before files are discarded; it is asked for again.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// All groups with a member on this node. A cheap handle.
 #[derive(Clone)]
 pub struct Groups {
@@ -296,9 +299,11 @@ impl Groups {
             Some(error) => durable.wal.fail(error),
             None => {}
         }
+        // It may have promised a leader not to vote for another within the lease, even before its first record was written.
+        if found.is_some() || !durable.promised.is_zero() {
+            sleep_until(self.bus.begun() + options.timing.election_max.max(durable.promised)).await;
+        }
         let Some(found) = Option::as_ref(&found) else { return restored };
-        // It may have promised a leader not to vote for another within the lease, and has forgotten when.
-        sleep_until(self.bus.begun() + options.timing.election_max.max(durable.promised)).await;
         let (applier, log) = restored?;
         eligibility.restored(durable.witnesses.clone());
         match options.group {
@@ -318,14 +323,17 @@ impl Groups {
         others.into_iter().map(|(_, member)| member).find(|other| *other > options.member)
     }
 
+    /// Whether files may go because of the topology: a restart would find it. On a full disk they may, to make room for it.
+    pub async fn has_stored_topology(&self) -> bool {
+        let Some(wal) = self.wal() else { return true };
+        let is_full = *wal.condition().borrow() == Condition::Full;
+        is_full || matches!(timeout(STORE_TIMEOUT, wal.flush()).await, Ok(Ok(())))
+    }
+
     /// Lets go of what a member has on the disk that belongs to its group no more and doesn't run.
     pub async fn discard(&self, options: &GroupOptions) {
         let Some(durable) = &self.durable else { return };
         let key = (options.group, options.member);
-        // The topology that has dropped the member must be stored before its files go, unless only their going makes room for it.
-        let mut condition = durable.wal.condition();
-        let is_full = async { condition.wait_for(|condition| *condition == Condition::Full).await.is_ok() };
-        futures::future::select(pin!(durable.wal.flush()), pin!(is_full)).await;
         if let Some(dir) = SnapshotDir::of(options)
             && let Err(error) = dir.clear().await
         {

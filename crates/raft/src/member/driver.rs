@@ -173,7 +173,8 @@ impl Driver {
 
     fn look_at_disk(&self, now: Instant) {
         let disk = self.inside.log.review_disk(now);
-        *self.inside.outside.disk.lock() = disk;
+        *self.inside.outside.disk.lock() =
+            if self.inside.inbox.is_disk_behind(now) { DiskState::Bad } else { disk };
         self.inside.fetch_if_lagging(now);
     }
 

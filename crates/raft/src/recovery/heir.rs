@@ -62,6 +62,10 @@ impl Group {
         let Some(disk) = options.snapshots.clone() else {
             return Err(GroupError::Refused("this node keeps nothing on disk (durability memory)".into()));
         };
+        // A restart that finds the heir's file has to find the topology that names it.
+        if let Some((wal, _)) = self.0.log.behind_it() {
+            wal.flush().await.map_err(|error| GroupError::Unavailable(error.to_string()))?;
+        }
         let (mut meta, cut) = self.0.cut().await?;
         let rest: Vec<_> = self.0.log.after(meta.last_log_id).into_iter().map(without_members).collect();
         if rest

@@ -239,6 +239,10 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
             return;
         }
         if doubt.is_over(inside.log.last()) {
+            // The witnesses forget their accusation afterwards, so entries that are only in memory do not count.
+            if !inside.log.pending.has_kept(doubt.bar.flatten().map(|bar| bar.index)) {
+                continue;
+            }
             inside.log.note_forgetful(false);
             *inside.outside.eligibility.doubt.lock() = None;
             inside.wake.notify_one();

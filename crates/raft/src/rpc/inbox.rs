@@ -41,6 +41,9 @@ const STALE: Duration = Duration::from_secs(30);
 /// After the disk could not take a snapshot others are refused for so long, before a byte of them is taken.
 const DISK_PAUSE: Duration = Duration::from_secs(5);
 
+/// A chunk that waits so long for its file is late.
+const LATE_CHUNK: Duration = Duration::from_millis(700);
+
 /// Between two looks whether a snapshot's file is loaded.
 const LOAD_LOOK: Duration = Duration::from_millis(20);
 
@@ -60,6 +63,8 @@ pub struct Inbox {
     pub freshness: Freshness,
     /// When a leader's last message was taken.
     heard: Mutex<Instant>,
+    /// When a chunk was last late to reach its file.
+    chunk_late_at: Mutex<Option<Instant>>,
     stager: Stager,
     workers: Workers,
     kept: Arc<Kept>,
@@ -132,7 +137,16 @@ impl Inbox {
     pub fn new(stager: Stager, workers: Workers, kept: Arc<Kept>) -> Inbox {
         let now = Instant::now();
         let (freshness, heard) = (Freshness::new(now, rand::random()), Mutex::new(now));
-        Inbox { incoming: Mutex::default(), disk: Mutex::default(), freshness, heard, stager, workers, kept }
+        Inbox {
+            incoming: Mutex::default(),
+            disk: Mutex::default(),
+            chunk_late_at: Mutex::default(),
+            freshness,
+            heard,
+            stager,
+            workers,
+            kept,
+        }
     }
 
     /// Answers a message.
@@ -250,6 +264,11 @@ impl Inbox {
         *self.heard.lock()
     }
 
+    /// Whether the disk is too slow for the snapshot that comes in. The log, which gets nothing meanwhile, does not show that.
+    pub fn is_disk_behind(&self, now: Instant) -> bool {
+        self.chunk_late_at.lock().is_some_and(|at| now < at + LATE_CHUNK)
+    }
+
     /// Lets go of a snapshot whose sender has given up.
     pub fn forget_stale(&self, now: Instant) {
         self.incoming.lock().take_if(|snapshot| snapshot.last_chunk + STALE < now);
@@ -268,7 +287,11 @@ impl Inbox {
         let (copy, has_file) = (chunk.clone(), file.is_some());
         let taken = staged.call(move |staged| staged.take(&copy, has_file));
         if let Some(file) = file {
+            let began = Instant::now();
             write(&file, chunk).await.inspect_err(|_| give_up()).map_err(|error| self.note_disk(&error))?;
+            if began.elapsed() >= LATE_CHUNK {
+                *self.chunk_late_at.lock() = Some(Instant::now());
+            }
         }
         taken.await.unwrap_or_else(|| Err(GIVEN_UP.into())).inspect_err(|_| give_up())
     }

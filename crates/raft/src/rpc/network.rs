@@ -45,8 +45,8 @@ const SNAPSHOT_WINDOW: usize = 16;
 const CHUNK_PAUSE: Duration = Duration::from_millis(1);
 /// Time to take a snapshot chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
-/// A leader's writes may wait for a snapshot that a follower takes too slowly. After so long the snapshot is given up; after one look
-/// if the follower's disk is known to be bad.
+/// A leader's writes may wait for a snapshot that a follower takes too slowly. It is given up after so long without a chunk
+/// taken, or after one look if the follower's disk is known to be bad.
 const MAX_HOLDUP: Duration = Duration::from_secs(1);
 /// Between two looks whether they wait.
 const HOLDUP_LOOK: Duration = Duration::from_millis(100);
@@ -269,15 +269,15 @@ impl Client {
         mut holdup: Option<&mut (Instant, u64)>,
     ) -> Result<Answer, AnyError> {
         let progress = &self.outside.progress;
-        let deadline = Instant::now() + CHUNK_TIMEOUT;
-        while Instant::now() < deadline {
+        let began = Instant::now();
+        while began.elapsed() < CHUNK_TIMEOUT {
             if let Some((since, applied)) = holdup.as_deref_mut() {
                 let has_moved = std::mem::replace(applied, progress.applied()) != *applied;
                 if has_moved || *applied >= progress.reached() {
                     *since = Instant::now();
                 }
                 let is_bad = self.outside.disk_of(self.target) == DiskState::Bad;
-                if since.elapsed() > if is_bad { HOLDUP_LOOK } else { MAX_HOLDUP } {
+                if is_bad && since.elapsed() > HOLDUP_LOOK || began.max(*since).elapsed() > MAX_HOLDUP {
                     return Err(AnyError::error("it takes the snapshot so slowly that writes wait"));
                 }
             }

@@ -37,7 +37,7 @@ use crate::wal::flush::Condition;
 use crate::wal::log::Wal;
 use crate::wal::places::PLACE_BYTES;
 use crate::wal::record::{Kind, Record};
-use crate::wal::timing::SLOW_SYNC;
+use crate::wal::timing::{LAG, SLOW_SYNC};
 
 /// Bytes of entries read for one append request, about; one entry may be longer.
 pub const READ_BYTES: usize = 1 << 20;
@@ -354,6 +354,19 @@ impl LogStore {
         }
     }
 
+    /// The same for a follower; nothing if the vote changes meanwhile. openraft would wait for a read that hangs before it purges,
+    /// and do nothing else.
+    async fn read_while_leading(&self, indexes: Range<u64>) -> Result<Vec<Entry>, io::Error> {
+        let vote = self.vote();
+        let mut read = std::pin::pin!(self.read_aside(indexes));
+        while self.vote() == vote {
+            if let Ok(entries) = tokio::time::timeout(LAG, &mut read).await {
+                return entries;
+            }
+        }
+        Ok(Vec::new())
+    }
+
     /// The entries after this one, which must not be before the last that is applied.
     pub fn after(&self, id: Option<LogId>) -> Vec<Entry> {
         self.entries(id.map_or(0, |id| id.index + 1)..)
@@ -397,7 +410,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let spilled = self.log.lock().spilled(start..end);
         if !spilled.is_empty() {
-            return if spilled.start == start { self.read_aside(spilled).await } else { Ok(Vec::new()) };
+            return if spilled.start == start {
+                self.read_while_leading(spilled).await
+            } else {
+                Ok(Vec::new())
+            };
         }
         let log = self.log.lock();
         if start < log.first() {
