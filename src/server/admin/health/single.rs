@@ -1,5 +1,6 @@
 //! How a single node is, in the form of CLUSTER HEALTH, which only a cluster has.
 
+use slotcast_keyspace::journal::queue::HUNG_SECONDS;
 use slotcast_session::context::Context;
 use slotcast_topology::health::impact::Impact;
 use slotcast_topology::health::import::Progress;
@@ -9,6 +10,7 @@ use tokio::time::Instant;
 use crate::server::Server;
 use crate::server::admin::health::findings::Findings;
 use crate::server::admin::refusals::{check_held_requests, evicts_nothing};
+use crate::server::wait::journaled::awaited_stage;
 
 /// What is wrong with this node, and what to do.
 pub fn of_single_node(server: &Server) -> Health {
@@ -36,6 +38,12 @@ fn check_disk(server: &Server, found: &mut Findings) {
             Impact::NoWrites,
             format!("cannot write its append-only log ({why}), so writes are refused. See to the disk."),
         );
+    } else if server.journal.lags(awaited_stage(&context.config.live()), HUNG_SECONDS) {
+        let sentence = "is far behind with its append-only log, so writes wait. See to the disk.";
+        found.trouble(Impact::NoWrites, sentence.to_owned());
+    }
+    if context.refuses_writes() {
+        found.impacts.insert(Impact::NoWrites);
     }
     if let Some(why) = context.saves.status().failed {
         found.trouble(Impact::Disk, format!("has failed to save ({why}). See to the disk, then run BGSAVE."));
