@@ -25,7 +25,8 @@ use std::sync::atomic::AtomicBool;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
-use slotcast_keyspace::journal::queue::Journal;
+use slotcast_config::setting::{Fsync, Live};
+use slotcast_keyspace::journal::queue::{Journal, Stage};
 use slotcast_raft::workers::Workers;
 use slotcast_session::Session;
 use slotcast_session::commands::pubsub::leave_all;
@@ -166,5 +167,14 @@ impl Server {
     pub fn follow_tracking(&self, session: &Session, outbox: &Arc<Outbox>) {
         let find = |id| self.publisher.outbox(id).or_else(|| self.redirects.as_ref()?.proxy(id));
         self.invalidation.follow(outbox, &session.tracking, session.proto, find);
+    }
+}
+
+/// How far a write has to come before a reply may tell of it.
+#[inline]
+pub(crate) fn awaited_stage(live: &Live) -> Stage {
+    match live.appendfsync {
+        Fsync::Always => Stage::Synced,
+        Fsync::EverySecond | Fsync::Never => Stage::Written,
     }
 }

@@ -16,8 +16,7 @@ use crate::node::journal::export;
 use crate::node::journal::folder::Folder;
 use crate::node::journal::rewrite::rewrite;
 use crate::node::single::{apart, first, own_directory};
-use crate::server::Server;
-use crate::server::wait::journaled::awaited_stage;
+use crate::server::{Server, awaited_stage};
 
 /// Between two looks whether anything is due.
 const LOOK: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ pub(crate) mod admission;
 pub(crate) mod afar;
 mod allocating;
 mod databases;
-mod disk_room;
+pub(crate) mod disk_room;
 mod failed_save;
 mod fills;
 mod import;
@@ -72,9 +72,8 @@ use crate::server::push::outbox::Outbox;
 use crate::server::recorder::{Ended, Recorded, Recorder};
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::counting::Counting;
-use crate::server::wait::journaled::awaited_stage;
 use crate::server::wait::written::Written;
-use crate::server::{SINGLE, Server, asker};
+use crate::server::{SINGLE, Server, asker, awaited_stage};
 
 /// What a replica answers to a write without keys (FLUSHALL), for which it could not name one master. Redis's words.
 const READ_ONLY: CommandError = CommandError::text("READONLY You can't write against a read only replica.");

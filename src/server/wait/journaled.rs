@@ -11,7 +11,6 @@ use std::time::Duration;
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::named_keys;
 use slotcast_command::spec::{Command, Flags};
-use slotcast_config::setting::{Fsync, Live};
 use slotcast_keyspace::journal::queue::{HUNG_SECONDS, Stage};
 use slotcast_session::entry::Entry;
 use slotcast_session::verdict::Copies;
@@ -20,6 +19,7 @@ use slotcast_wire::reply::Reply;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use crate::server::awaited_stage;
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Refusal};
@@ -39,15 +39,6 @@ const SHOW_NO_KEYS: &[&str] = &[
 
 fn shows_no_keys(entry: &Entry) -> bool {
     entry.session.is_some() && entry.name.split('|').next().is_some_and(|name| SHOW_NO_KEYS.contains(&name))
-}
-
-/// How far a write has to come before a reply may tell of it.
-#[inline]
-pub(crate) fn awaited_stage(live: &Live) -> Stage {
-    match live.appendfsync {
-        Fsync::Always => Stage::Synced,
-        Fsync::EverySecond | Fsync::Never => Stage::Written,
-    }
 }
 
 impl Pending {

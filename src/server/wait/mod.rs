@@ -9,7 +9,7 @@ pub(crate) mod copies;
 pub(crate) mod counting;
 mod fills;
 pub(crate) mod frames;
-pub(crate) mod journaled;
+mod journaled;
 mod migrating;
 pub(crate) mod pending;
 pub(crate) mod place;

@@ -7,10 +7,9 @@ use slotcast_topology::health::import::Progress;
 use slotcast_topology::health::{Health, State, is_nearly_full};
 use tokio::time::Instant;
 
-use crate::server::Server;
 use crate::server::admin::health::findings::Findings;
 use crate::server::admin::refusals::{check_held_requests, evicts_nothing};
-use crate::server::wait::journaled::awaited_stage;
+use crate::server::{Server, awaited_stage};
 
 /// What is wrong with this node, and what to do.
 pub fn of_single_node(server: &Server) -> Health {
