@@ -19,7 +19,7 @@ groups:
         for: 30s
         labels: { severity: page }
         annotations:
-          summary: Writes are refused or wait, because of the disks, maxmemory or a CLIENT PAUSE.
+          summary: Writes are refused or wait, because of the disks, maxmemory, a stopped import or a CLIENT PAUSE.
       - alert: SlotcastClientsRefused
         expr: max(slotcast_outage{of="connections"}) > 0 or sum(rate(slotcast_connections_rejected_total[5m])) > 0
         for: 30s

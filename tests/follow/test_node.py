@@ -142,6 +142,7 @@ def test_a_single_node_shows_each_state() -> None:
     to_all_shards(node, "BEGIN")
     wait("an import without a batch has stalled", lambda: node.info("import")["import_state"] == "stalled")
     slotcast("status", node.url).ends(1, "degraded", "Run slotcast follow again")
+    assert 'slotcast_outage{of="writes"} 1.0' in page(port, "/metrics")
 
     apply(node, shown=("copying", 1, 4, 0))
     apply(node, shown=("copying", 750, 1000, 0), source="other")
@@ -177,5 +178,6 @@ def test_a_node_without_a_replica_shows_the_clusters_import() -> None:
     assert node.info("import") == {"import_state": "unknown"}
     wait("the console has it", lambda: (json.loads(page(port, "/console/state.json"))["import"] or {}).get("copied") == 30)
     wait("the importer is missed", lambda: health(node).startswith("degraded An import has received nothing"))
+    wait("that is an outage", lambda: 'slotcast_outage{of="writes"} 1.0' in page(port, "/metrics"))
     wait("the node is ready all the same", lambda: page(port, "/ready") == "ready\n")
     wait("it is back", lambda: not refusal(cluster) and health(node).startswith("good An import is following"))

@@ -75,7 +75,8 @@ impl FileCheck {
             self.restart_due = now + RESTART_INTERVAL;
         }
         if let Some(trouble) = self.restart.trouble() {
-            findings.trouble(Impact::Restart, trouble);
+            // The files may be meant for the next release, and a rolling upgrade waits for `good`.
+            findings.warn(Impact::Restart, trouble);
         }
         if !startup.unixsocket.is_empty() && !startup.own_file(&startup.unixsocket).exists() {
             findings.trouble(

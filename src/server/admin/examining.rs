@@ -133,7 +133,9 @@ impl Examiner {
         let mut standing = self.inspector.standing();
         let budget = self.inspector.disk_budget();
         let refuses_growth = budget.refuses_growth(Instant::now());
-        found.remarks.extend(small_volume(&budget, limit));
+        if let Some(sentence) = small_volume(&budget, limit) {
+            found.warn(Impact::Disk, sentence);
+        }
         found.troubles.extend(refuses_growth.then(|| REFUSES_GROWTH.to_owned()));
         standing.troubles.extend(found.troubles);
         standing.remarks.extend(found.remarks);

@@ -18,7 +18,7 @@ const NO_PAGE: Option<&str> = None;
 /// Between two writes of a case's client.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// Cases that share a minute.
-const AT_ONCE: usize = 8;
+const AT_ONCE: usize = 6;
 
 /// A name, the number of nodes, the alert that pages, and the fault.
 type Case = (&'static str, usize, Option<&'static str>, fn(&mut Site));
@@ -86,7 +86,11 @@ fn a_leader_that_has_lost_its_majority_counts_as_none() {
     site.exports("slotcast_leaderless_shards 0");
 }
 
+/// `ALERT_CASES` chooses cases by parts of their names, with commas between them.
 fn check(cases: &[Case]) {
+    let chosen = std::env::var("ALERT_CASES").unwrap_or_default();
+    let is_chosen = |case: &&Case| chosen.split(',').any(|part| case.0.contains(part));
+    let cases: Vec<&Case> = cases.iter().filter(is_chosen).collect();
     let mut failures = Vec::new();
     for cases in cases.chunks(AT_ONCE) {
         scope(|threads| {

@@ -3,6 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use slotcast_testkit::authority::Authority;
+
 use super::site::{Site, console_health, get};
 use crate::nodes::{Connection, ask};
 
@@ -31,24 +33,26 @@ fn a_single_node_names_the_file_that_a_restart_could_not_load() {
     ] {
         originals.push((name, fs::read(site.path(name)).unwrap()));
         fs::write(site.path(name), text).unwrap();
-        warns(&site, "restart", "degraded", words);
+        warns(&site, "restart", "good", words);
         assert!(!console_health(site.metrics_ports[0]).unwrap().to_string().contains("hunter2"));
     }
     site.cluster.says(0, "this node would not start again: ");
     for (name, bytes) in originals {
         fs::write(site.path(name), bytes).unwrap();
     }
-    site.shows("good", "");
+    site.exports("slotcast_warning{of=\"restart\"} 0");
 }
 
 #[test]
 fn all_nodes_tell_of_files_that_are_gone() {
     let site = Site::start(3);
-    for (name, words) in [("shared.conf", "cannot load its configuration"), ("2", "has lost")] {
+    for (name, state, words) in
+        [("shared.conf", "good", "cannot load its configuration"), ("2", "degraded", "has lost")]
+    {
         fs::rename(site.path(name), site.path("away")).unwrap();
-        warns(&site, "restart", "degraded", words);
+        warns(&site, "restart", state, words);
         fs::rename(site.path("away"), site.path(name)).unwrap();
-        site.shows("good", "");
+        site.exports("slotcast_warning{of=\"restart\"} 0");
     }
 }
 
@@ -59,6 +63,10 @@ fn a_node_warns_before_it_refuses_connections() {
     warns(&site, "certificate", "good", "expires within 24 h");
     site.expire_certificate_in(DAY * 15);
     site.exports("slotcast_warning{of=\"certificate\"} 0");
+    let expired = Authority::new(&site.cluster.dir, "other").sign_until("cross-signed", 2001);
+    let chain = [site.path("node.crt"), expired.certificate.into()].map(|file| fs::read(file).unwrap());
+    fs::write(site.path("node.crt"), chain.concat()).unwrap();
+    warns(&site, "certificate", "good", "depends on an expired CA");
     site.order("CONFIG SET maxclients 10");
     let _crowd: Vec<Connection> = (0..8).map(|_| Connection::open(site.cluster.ports[0])).collect();
     warns(&site, "clients", "good", "has 9 clients, and maxclients is 10");

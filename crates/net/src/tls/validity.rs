@@ -16,31 +16,33 @@ const RENEWAL_PART: u32 = 5;
 pub struct Validity {
     /// When peers begin to accept the certificate.
     pub from: Duration,
-    /// When it should have been renewed.
+    /// When it, or a CA above it, should have been renewed.
     pub renewal: Duration,
     /// When it expires.
     pub until: Duration,
+    /// The first expiry among it and the CAs above it. Peers may know a path that avoids an expired CA.
+    pub chain_until: Duration,
 }
 
 impl Validity {
-    /// The period in which a whole chain is valid, and its CA if that is among `authorities`. `None`: no date can be read.
+    /// The dates of a chain, and of its CA if that is among `authorities`. `None`: the first certificate cannot be read.
     pub(crate) fn of_chain(
         chain: &[CertificateDer<'_>],
         authorities: &[CertificateDer<'_>],
     ) -> Option<Validity> {
         let parse = |der: &CertificateDer<'_>| Certificate::from_der(der).ok();
+        let mut validity = Validity::of(&parse(chain.first()?)?);
         let chain: Vec<Certificate> = chain.iter().filter_map(parse).collect();
         let issuer = chain.last()?.tbs_certificate().issuer();
         let issuers =
             authorities.iter().filter_map(parse).filter(|ca| ca.tbs_certificate().subject() == issuer);
-        // While a CA is being renewed, the files hold both of its certificates, and the newer one may not have begun.
+        // While a CA is being renewed, the files hold both of its certificates.
         let newest = issuers.map(|ca| Validity::of(&ca)).max_by_key(|validity| validity.until);
-        let authority = newest.map(|newest| Validity { from: Duration::ZERO, ..newest });
-        chain.iter().map(Validity::of).chain(authority).reduce(|one, other| Validity {
-            from: one.from.max(other.from),
-            renewal: one.renewal.min(other.renewal),
-            until: one.until.min(other.until),
-        })
+        for above in chain.iter().map(Validity::of).chain(newest) {
+            validity.renewal = validity.renewal.min(above.renewal);
+            validity.chain_until = validity.chain_until.min(above.until);
+        }
+        Some(validity)
     }
 
     fn of(certificate: &Certificate) -> Validity {
@@ -48,6 +50,6 @@ impl Validity {
         let from = dates.not_before.to_unix_duration();
         let until = dates.not_after.to_unix_duration();
         let notice = RENEWAL_NOTICE.min(until.saturating_sub(from) / RENEWAL_PART);
-        Validity { from, renewal: until - notice, until }
+        Validity { from, renewal: until - notice, until, chain_until: until }
     }
 }

@@ -124,6 +124,9 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     if found.iter().any(|(state, _)| *state == State::Down) {
         impacts.insert(Impact::NoRequests);
     }
+    if import.as_ref().is_some_and(import::Progress::needs_operator) {
+        impacts.insert(Impact::NoWrites);
+    }
     if let Some(sentence) = case.unwritable() {
         found.push((State::Down, sentence));
         impacts.insert(Impact::NoWrites);

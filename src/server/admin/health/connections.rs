@@ -38,7 +38,7 @@ pub fn check_limits(context: &Context, found: &mut Findings) {
 
 /// Checks the dates of the certificate in use. `now` counts from the Unix epoch.
 pub fn check_certificate(validity: Validity, now: Duration, found: &mut Findings) {
-    let subject = "has a TLS certificate, or a CA above it, that";
+    let subject = "has a TLS certificate that";
     let advice = "Replace the files; the node reads them by itself.";
     if now > validity.until {
         found
@@ -48,8 +48,13 @@ pub fn check_certificate(validity: Validity, now: Duration, found: &mut Findings
             Impact::NoConnections,
             format!("{subject} is not valid yet. Check its dates and the clock."),
         );
+    } else if now > validity.chain_until {
+        found.warn(Impact::Certificate, format!("{subject} depends on an expired CA. {advice}"));
     } else if now >= validity.renewal {
-        let hours = (validity.until - now).as_secs().div_ceil(3600);
-        found.warn(Impact::Certificate, format!("{subject} expires within {hours} h. {advice}"));
+        let hours = (validity.chain_until - now).as_secs().div_ceil(3600);
+        found.warn(
+            Impact::Certificate,
+            format!("has a TLS certificate or CA that expires within {hours} h. {advice}"),
+        );
     }
 }

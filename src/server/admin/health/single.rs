@@ -19,7 +19,11 @@ pub fn of_single_node(server: &Server) -> Health {
     check_disk(server, &mut found);
     check_memory(context, &mut found);
     let import = Progress::of_all(context.imports().into_values());
-    let is_good = found.troubles.is_empty() && !import.as_ref().is_some_and(Progress::needs_operator);
+    let is_import_stuck = import.as_ref().is_some_and(Progress::needs_operator);
+    if is_import_stuck {
+        found.impacts.insert(Impact::NoWrites);
+    }
+    let is_good = found.troubles.is_empty() && !is_import_stuck;
     let sentences =
         found.troubles.iter().chain(&found.remarks).map(|sentence| format!("This node {sentence}"));
     Health {

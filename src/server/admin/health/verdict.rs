@@ -24,6 +24,6 @@ pub async fn figures(server: &Server) -> HealthFigures {
         summary,
         disk: server.readings.writes.load().disk,
         free_bytes: server.readings.files.load().free,
-        certificate_expiry: server.readings.validity().map(|validity| validity.until),
+        certificate_expiry: server.readings.validity().map(|validity| validity.chain_until),
     }
 }
