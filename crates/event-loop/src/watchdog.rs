@@ -63,5 +63,5 @@ fn count_computing(state: &mut MutexGuard<'_, Locked>) {
 /// waiting, or two clients at a lock would stop all others.
 fn is_waiting(thread: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_none_or(|(_, state)| state.starts_with('S'))
+    stat.rsplit_once(") ").is_none_or(|(_, state)| state.starts_with(['S', 'D']))
 }

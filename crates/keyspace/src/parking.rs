@@ -146,12 +146,26 @@ impl Keyspace {
         }
         let own = awaited.filter(|awaited| Arc::ptr_eq(&awaited.keyspace, self)).map(|awaited| awaited.lock);
         let yields = matches!(priority, Priority::New) && QUEUES.load(Relaxed) > 0;
-        let is_queued = |lock| self.parked.0.lock().get(&lock).is_some_and(|queue| queue.has_precedence());
-        let mut others = locks.into_iter().filter(|lock| Some(*lock) != own);
-        match others.find(|lock| yields && is_queued(*lock) || self.stays_taken(*lock)) {
+        let obstacle = |lock| {
+            let queue = if yields { self.queue_ahead_of(lock) } else { None };
+            queue.or_else(|| self.stays_taken(lock).then_some(lock))
+        };
+        match locks.into_iter().filter(|lock| Some(*lock) != own).find_map(obstacle) {
             Some(lock) => Err(TakenLock { keyspace: self.clone(), lock, parks }),
             None => Ok(()),
         }
+    }
+
+    /// The queue that a new request for `lock` has to join, even if that lock is free.
+    fn queue_ahead_of(&self, lock: Lock) -> Option<Lock> {
+        let queues = self.parked.0.lock();
+        // Requests that share the gate may overlap for ever.
+        if lock == Lock::SharedGate
+            && queues.get(&Lock::ExclusiveGate).is_some_and(|queue| queue.is_starved.load(Relaxed))
+        {
+            return Some(Lock::ExclusiveGate);
+        }
+        queues.get(&lock)?.has_precedence().then_some(lock)
     }
 
     /// Lets starved requests go first. Apply and long scripts cannot park, and take a lock again right after they have freed it.
@@ -237,6 +251,21 @@ mod tests {
         assert!(probe(7).is_ok(), "no holder has delayed the last waiter");
         drop(runtime.block_on(late));
         assert!(keyspace.parked.0.lock().is_empty());
+    }
+
+    #[test]
+    fn no_new_request_shares_the_gate_past_a_starved_one() {
+        let runtime = runtime();
+        let _entered = runtime.enter();
+        let keyspace = Arc::new(Keyspace::new());
+        let _shared = keyspace.gate.read();
+        let taken = keyspace.probe([Lock::ExclusiveGate], Priority::New).unwrap_err();
+        assert!(keyspace.probe([Lock::SharedGate], Priority::New).is_ok());
+        let mut wait = pin!(taken.wait());
+        assert!(is_pending(wait.as_mut()));
+        runtime.block_on(tokio::time::sleep(2 * STARVATION));
+        assert!(is_pending(wait.as_mut()));
+        assert!(keyspace.probe([Lock::SharedGate], Priority::New).is_err());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use slotcast_event_loop::spawn_joined;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::lock_queue::Lock;
 use slotcast_keyspace::locked::Needs;
-use slotcast_keyspace::parking::{Priority, QueueHead, TakenLock};
+use slotcast_keyspace::parking::{Priority, TakenLock, is_contended};
 use slotcast_keyspace::territory::Territory;
 use slotcast_raft::group::Group;
 use slotcast_session::verdict::Copies;
@@ -36,6 +36,8 @@ use crate::server::wait::copies::Tally;
 
 /// Between two looks whether there is something for a waiter of a version 5 node, while entries come.
 const LOOK: Duration = Duration::from_millis(2);
+/// For so long a message waits for locks on its thread while no other request probes. Parking would make them all probe.
+const BRIEF_HOLD: Duration = Duration::from_millis(1);
 const TOO_LONG: &str = "ERR The reply is too long to be relayed: ask a node that has a replica of the shard";
 
 /// The outcome of each.
@@ -63,13 +65,21 @@ pub async fn answer(
     }
     let until = Instant::now() + patience(0);
     let mut head = None;
+    let mut has_parked = false;
     let outcomes = match errands.iter().all(|errand| *errand == Errand::Index) {
         true => vec![index(server, shard, group); errands.len()],
         false => loop {
             let (there, applied) =
                 ((server.clone(), shard.clone(), group.clone(), message.clone()), shard.history.applied());
-            let own_head = head.take();
-            let work = move || look(&there.0, (&there.1, &there.2), &there.3, until, own_head);
+            // The queue behind a head must not wait for a worker with it.
+            let own_head = head.take().filter(|_| shard.remote_readers.available_permits() > 0);
+            let work = move || {
+                let priority = match &own_head {
+                    None if has_parked => Priority::AheadOfQueues,
+                    head => Priority::of(head.as_ref()),
+                };
+                look(&there.0, (&there.1, &there.2), &there.3, until, priority)
+            };
             let found = match errands.iter().any(|errand| matches!(errand, Errand::Read { .. })) {
                 true => in_turn(server, shard, until, work).await,
                 // These copy little, and a crowd of them would start a worker each.
@@ -79,6 +89,7 @@ pub async fn answer(
             let (outcomes, is_final) = match found? {
                 Ok(found) => found,
                 Err(taken) => {
+                    has_parked = true;
                     head = timeout_at(until, taken.wait()).await.ok();
                     if head.is_some() {
                         continue;
@@ -115,7 +126,7 @@ fn look(
     (first, group): (&Arc<Shard>, &Group),
     message: &[u8],
     until: Instant,
-    head: Option<QueueHead>,
+    priority: Priority<'_>,
 ) -> Option<Result<(Vec<Bytes>, bool), TakenLock>> {
     let mut is_final = true;
     let mut each = |errand| match errand {
@@ -151,11 +162,17 @@ fn look(
     let (mut outcomes, mut length) = (Vec::<Bytes>::new(), 0);
     let errands = Errand::all_of(message).ok()?.1;
     let is_alone = errands.len() == 1;
+    let begun = std::time::Instant::now();
     for errand in errands {
         // A reply for which the answer has no room is not made, nor one that could make those before it miss their call.
         let is_full = length > MAX_JOINED || length > 0 && Instant::now() >= until;
         let is_put_off = is_full && matches!(errand, Errand::Read { .. });
-        let outcome = match probe(first, &errand, Priority::of(head.as_ref())) {
+        let mut probed = probe(first, &errand, priority);
+        while probed.is_err() && !is_contended() && begun.elapsed() < BRIEF_HOLD {
+            std::thread::yield_now();
+            probed = probe(first, &errand, priority);
+        }
+        let outcome = match probed {
             Err(taken) if is_alone => return Some(Err(taken)),
             Ok(()) if !is_put_off => each(errand),
             // Its sender repeats it alone.
