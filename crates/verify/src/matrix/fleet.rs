@@ -172,6 +172,11 @@ impl Fleet {
             }
             views.push(leads);
         }
+        // Health is good before a leadership returns to a healed disk, but the next victim is chosen by its role.
+        let is_led_at_home = views[0].first().is_some_and(|(_, leader)| *leader == self.nodes[0].address);
+        if self.scene.setup.event.disk_fault().is_some() && !is_led_at_home {
+            return Err("node 1 does not lead the first shard".into());
+        }
         views.dedup();
         (views.len() == 1).then_some(()).ok_or("the nodes disagree about the leaders".into())
     }
