@@ -86,6 +86,11 @@ fn turns_over(megabytes: usize, flags: &str) -> Volumes {
 
 fn outgrows(megabytes: [usize; NODES], flags: &str) {
     let mut volumes = Volumes::start(megabytes, flags);
+    if megabytes[0] == megabytes[1] {
+        for n in 0..NODES {
+            assert!(volumes.ask(n, &["SETRANGE", "sparse", "400000000", "x"]).starts_with(REFUSAL));
+        }
+    }
     let refusal = volumes.add(megabytes[1], &[0, 1, 2]).unwrap();
     assert!(refusal.starts_with(REFUSAL), "{refusal}");
     volumes.cluster.says(1, "refuses writes that add data");
@@ -104,8 +109,8 @@ fn outgrows(megabytes: [usize; NODES], flags: &str) {
 
 #[test]
 fn a_cache_turns_over_on_small_volumes_and_warns_of_them() {
-    let volumes = turns_over(20, "--cluster-shards 3");
-    volumes.cluster.says(0, "too small for a maxmemory of 6 MB");
+    let volumes = turns_over(7, "--cluster-shards 3");
+    volumes.cluster.says(0, "too small for a maxmemory of 2 MB");
     assert_eq!(volumes.ask(0, &["CONFIG", "SET", "maxmemory", "9mb"]), "+OK");
     volumes.cluster.says(0, "too small for a maxmemory of 9 MB");
     volumes.health_says("too small for a maxmemory of 9 MB");
@@ -113,21 +118,21 @@ fn a_cache_turns_over_on_small_volumes_and_warns_of_them() {
 
 #[test]
 fn keys_that_outgrow_the_volumes_are_refused_and_can_be_removed() {
-    outgrows([20; NODES], "--cluster-shards 1");
+    outgrows([6; NODES], "--cluster-shards 1");
 }
 
 #[test]
 fn a_leader_with_room_refuses_what_no_majority_has_room_for() {
-    outgrows([200, 20, 20], "--cluster-shards 1");
+    outgrows([200, 6, 6], "--cluster-shards 1");
 }
 
 #[test]
 fn one_small_volume_stops_no_write() {
-    let volumes = Volumes::start([12, 200, 200], "--cluster-shards 1");
+    let volumes = Volumes::start([5, 200, 200], "--cluster-shards 1");
     let value = "x".repeat(VALUE);
-    for n in 0..200 {
+    for n in 0..70 {
         let begun = Instant::now();
-        assert_eq!(volumes.cluster.ask(&["SET", &format!("large:{n}"), &value]), "+OK");
+        assert_eq!(volumes.ask(0, &["SET", &format!("large:{n}"), &value]), "+OK");
         assert!(begun.elapsed() < Duration::from_secs(2), "write {n}");
     }
 }
@@ -135,7 +140,7 @@ fn one_small_volume_stops_no_write() {
 #[test]
 fn on_volumes_that_other_files_fill_nodes_read_remove_and_start() {
     let mut volumes = Volumes::start([40; NODES], "--cluster-shards 3");
-    assert_eq!(volumes.add(3, &[0]), None);
+    assert_eq!(volumes.add(1, &[0]), None);
     volumes.disks.iter().for_each(SmallDisk::fill);
     volumes
         .cluster
@@ -155,8 +160,8 @@ fn on_volumes_that_other_files_fill_nodes_read_remove_and_start() {
 
 #[test]
 fn nodes_start_on_full_volumes_without_a_reserve() {
-    let mut volumes = Volumes::start([100; NODES], "--cluster-shards 1");
-    assert_eq!(volumes.add(15, &[0]), None);
+    let mut volumes = Volumes::start([20; NODES], "--cluster-shards 1");
+    assert_eq!(volumes.add(4, &[0]), None);
     volumes.cluster.has_equal_copies();
     volumes.kill();
     for disk in &volumes.disks {

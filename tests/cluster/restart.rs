@@ -104,7 +104,10 @@ fn a_node_whose_log_is_damaged_or_gone_is_brought_up_by_the_others() {
         let folder = cluster.dir.join("2/wal");
         for file in std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()) {
             let mut bytes = std::fs::read(&file).unwrap();
-            bytes[60] ^= 1;
+            // The files of the reserve are empty.
+            if let Some(byte) = bytes.get_mut(60) {
+                *byte ^= 1;
+            }
             if damage { std::fs::write(&file, bytes).unwrap() } else { std::fs::remove_file(&file).unwrap() }
         }
         cluster.run(2);

@@ -18,6 +18,8 @@ use crate::meta::sizes::AskNodes;
 const UNLED: Duration = Duration::from_secs(2);
 /// A replica whose state is older than this would hold up a failover. Entries say nothing of that: one may be a byte or a megabyte.
 const STALE: Duration = Duration::from_secs(1);
+/// So many snapshots in a row are not given up for one slow sync.
+const LOST_SNAPSHOTS: u32 = 4;
 
 /// Looks at this node's part. A cheap handle, usable from every thread.
 #[derive(Clone)]
@@ -38,6 +40,17 @@ impl Inspector {
             ));
         }
         let mut remarks = Vec::new();
+        if topology
+            .shards
+            .keys()
+            .filter_map(|id| identity.member_of(*id))
+            .any(|group| group.lost_snapshots() >= LOST_SNAPSHOTS)
+        {
+            remarks.push(
+                "keeps giving up snapshots, so its log grows. Its disk is too slow for the writes."
+                    .to_owned(),
+            );
+        }
         for (GroupId(shard), difference) in self.differences() {
             match difference {
                 Difference::Undecided => troubles.push(format!(

@@ -107,7 +107,14 @@ impl Group {
 
     /// Whether this member falls behind as a follower because of its disk, or is about to.
     pub fn is_held_back(&self) -> bool {
-        self.0.fetching.is_behind.load(Ordering::Relaxed) || self.0.log.lags_by(RELAY_BYTES)
+        self.0.fetching.is_behind.load(Ordering::Relaxed)
+            || self.0.log.lags_by(RELAY_BYTES)
+            || self.0.kept.budget.has_no_room()
+    }
+
+    /// How many snapshots for this member's disk have been given up since the last that was written.
+    pub fn lost_snapshots(&self) -> u32 {
+        self.0.kept.lost.load(Ordering::Relaxed)
     }
 
     /// The group as this member sees it, now and after each change (progress figures may lag by a heartbeat, on a follower to

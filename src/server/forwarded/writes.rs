@@ -33,11 +33,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::disk_room::may_amplify;
 use crate::server::dispatch::remote::on_behalf;
 use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::step::{Obstacle, Position, Refusal};
 use crate::server::forwarded::limits::patience;
 use crate::server::memory::budget::Charge;
+use crate::server::memory::room::amplifies;
 use crate::server::script::attendant::{Attendant, failed};
 
 /// How far a batch has come.
@@ -179,10 +181,13 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
         // the room on the disk.
         let is_plain = write.scripts.is_empty() && !shard.keyspace.reserved.is_any() && tag.kept.is_none();
         let mut charge = None;
-        let fits = |units: &[u8]| server.take_disk_room(shard, units.len()) == Admission::Granted;
         let steps = match ReadsBetween::take(&mut write.units) {
             None => Err(Refusal::Lasting(UNREADABLE)),
-            Some(_) if is_plain && !(measures && allocates(write.units)) && fits(write.units) => {
+            Some(_)
+                if is_plain
+                    && !(measures && allocates(write.units))
+                    && fits_disk(server, shard, write.units) =>
+            {
                 Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units))
             }
             Some(reads) => {
@@ -230,10 +235,21 @@ fn has_allocations(message: &[u8]) -> bool {
     })
 }
 
+/// Takes room on the disk for units, if there is some and their length says how much.
+fn fits_disk(server: &Server, shard: &Shard, units: &[u8]) -> bool {
+    server.limited_disk().is_none()
+        || !has_request(units, may_amplify)
+            && server.take_disk_room(shard, units.len() as u64) == Admission::Granted
+}
+
 fn allocates(units: &[u8]) -> bool {
+    has_request(units, may_allocate)
+}
+
+fn has_request(units: &[u8], matches: fn(&[u8]) -> bool) -> bool {
     Units::of(units).map_while(Result::ok).any(|unit| match unit {
-        Unit::Request(request) => may_allocate(request),
-        Unit::Transaction { requests, .. } => requests.into_iter().any(may_allocate),
+        Unit::Request(request) => matches(request),
+        Unit::Transaction { requests, .. } => requests.into_iter().any(matches),
         _ => false,
     })
 }
@@ -326,7 +342,7 @@ fn check(
         return dispatch.admit_among(shard, &requests, Some(&databases), Position::Further);
     }
     dispatch.wait_for_reservations(shard, &requests)?;
-    if is_contended() && requests.iter().any(|(command, _)| command.may_allocate()) {
+    if is_contended() && requests.iter().any(|(command, _)| command.may_allocate() || amplifies(command)) {
         dispatch.probe_requests(shard, &requests, Some(&databases))?;
     }
     let grows =

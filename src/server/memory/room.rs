@@ -91,7 +91,8 @@ impl Dispatch<'_> {
             true => args.iter().any(|word| queue_number(word).is_some()),
             false => command.may_allocate() || command.keys.iter().any(is_source),
         };
-        command.is_write() && (command.grows.is_some() || self.limits_memory && is_measured())
+        let is_limited = self.limits_memory || self.server.limited_disk().is_some();
+        command.is_write() && (command.grows.is_some() || is_limited && is_measured())
     }
 
     /// Bytes by which a shard may grow before writes have to wait, or are refused.
@@ -183,6 +184,14 @@ impl Dispatch<'_> {
         Ok(growth)
     }
 
+    /// What a write that [amplifies] adds to the next snapshot, about.
+    pub(crate) fn amplified(&self, shard: &Shard, (command, args): Resolved<'_>) -> u64 {
+        match command.grows {
+            Some(within) => self.lengthening(shard, within, args).unwrap_or(0),
+            None => self.copied(shard, (command, args)).1,
+        }
+    }
+
     fn lengthening(&self, shard: &Shard, within: GrowFn, args: Args<'_>) -> Result<u64, CommandError> {
         let (key, limit) =
             (args.at(1), usize::try_from(self.server.context.config.live().proto_max_bulk_len));
@@ -222,6 +231,11 @@ impl Dispatch<'_> {
         };
         (*destination as usize, sources.iter().map(size).fold(self.intake.values, u64::saturating_add))
     }
+}
+
+/// Whether a short request may store much, as SETRANGE and COPY do.
+pub(crate) fn amplifies(command: &Command) -> bool {
+    command.grows.is_some() || command.flags.has(Flags::DENYOOM) && command.keys.iter().any(is_source)
 }
 
 /// Whether a write only reads these keys.

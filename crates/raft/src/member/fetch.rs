@@ -86,6 +86,9 @@ impl Inside {
             && !self.differs_from(&message)
             && !progress.is_vacant();
         let (true, Message::Append { request, .. }) = (is_sound, message) else { return None };
+        if !self.inbox.has_room(self.options.group, &request.entries) {
+            return None;
+        }
         self.stir();
         // The first poll hands the entries to openraft, whose answer would wait for the disk.
         let _ = unconstrained(self.raft.append_entries(request)).now_or_never();

@@ -32,6 +32,7 @@ use crate::storage::applier::Applier;
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
 use crate::storage::pulling::Pulling;
+use crate::storage::snapshot_file::SnapshotError;
 use crate::storage::state_machine::Adapter;
 use crate::workers::Strand;
 
@@ -211,6 +212,9 @@ impl Inside {
         };
         let (meta, cut) = self.cut().await?;
         let saved = dir.save(&meta, cut, || self.kept.budget.is_compaction_due()).await;
+        if matches!(saved, Err(SnapshotError::Lost(_))) {
+            self.kept.lost.fetch_add(1, Ordering::Relaxed);
+        }
         let bytes = saved.map_err(|error| GroupError::Unavailable(error.to_string()))?;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.kept.note(index, bytes);

@@ -211,8 +211,7 @@ impl Inbox {
         if !request.entries.is_empty() && self.is_loading(outside) {
             return Err(LOADING.into());
         }
-        if self.kept.budget.is_limited() && outside.group != GroupId::META && !self.has_room(&request.entries)
-        {
+        if !self.has_room(outside.group, &request.entries) {
             return Err("its disk has no room until its log is compacted".into());
         }
         // A member that has dropped its state can use no entries, and says that they conflict until it gets a snapshot. But only a
@@ -250,7 +249,10 @@ impl Inbox {
     }
 
     /// Whether the disk's budget admits these entries. Elections and changes of members need none of it.
-    fn has_room(&self, entries: &[Entry]) -> bool {
+    pub fn has_room(&self, group: GroupId, entries: &[Entry]) -> bool {
+        if !self.kept.budget.is_limited() || group == GroupId::META {
+            return true;
+        }
         let length = |entry: &Entry| match &entry.payload {
             EntryPayload::Normal(proposal) => proposal.bytes.len() as u64,
             _ => 0,

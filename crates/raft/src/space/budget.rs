@@ -21,8 +21,12 @@ const GRACE: Duration = Duration::from_millis(1500);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A node whose writes have had no room for so long gives up leading, if another node has room.
 const CRAMPED_AFTER: Duration = Duration::from_millis(700);
-/// A write that was too long for the volume is remembered for so long.
-const OVERSIZED_MEMORY: Duration = Duration::from_secs(2);
+/// A write that found no room is remembered for so long after it last asked.
+const WANTED_MEMORY: Duration = Duration::from_secs(3);
+/// A node that a write was too long for stays cramped for so long, so that leaderships do not circle among equal volumes.
+const OVERSIZED_MEMORY: Duration = Duration::from_secs(60);
+/// A write of more than this part of the node's space says nothing about how full that is. If it does not fit, only it is refused.
+const OUTSIZED_PART: u64 = 4;
 /// Admitted bytes count as on their way to the log for about so long. Some never arrive: their request fails.
 const UNDER_WAY: Duration = Duration::from_secs(1);
 
@@ -41,6 +45,7 @@ pub enum Admission {
 #[derive(Default)]
 pub struct DiskBudget {
     is_limited: AtomicBool,
+    has_no_room: AtomicBool,
     /// Bytes that were admitted or followed since the last plan.
     charged: AtomicU64,
     /// Up to so many of them need no look at the state.
@@ -56,14 +61,21 @@ struct State {
     volume: Option<u64>,
     /// Bytes that were admitted before the plan, and had not reached the log.
     under_way: u64,
-    /// The longest write that was deferred since the plan.
-    wanted: u64,
+    /// The longest write that was deferred, and when it last asked.
+    wanted: Option<(u64, Instant)>,
     /// Since when there is no room.
     closed: Option<Instant>,
-    /// When the first and the last of a series of writes came that are too long.
-    oversized: Option<(Instant, Instant)>,
+    oversized: Option<Oversized>,
     /// The groups in which too many other voters refuse growth, and since when.
     outvoted: BTreeMap<GroupId, Instant>,
+}
+
+/// Writes that no compaction makes room for, while shorter ones fit.
+#[derive(Clone, Copy)]
+struct Oversized {
+    bytes: u64,
+    first: Instant,
+    last: Instant,
 }
 
 impl DiskBudget {
@@ -75,7 +87,7 @@ impl DiskBudget {
 
     /// Asks for a write of so many bytes to a group that this node leads. The time is read only if room is short.
     pub fn admit(&self, group: GroupId, bytes: u64, now: impl FnOnce() -> Instant) -> Admission {
-        let charged = self.charged.load(Relaxed) + bytes;
+        let charged = self.charged.load(Relaxed).saturating_add(bytes);
         let mut admission = Admission::Granted;
         if charged >= self.unchecked.load(Relaxed) {
             admission = self.state.lock().admit(group, bytes, charged, now());
@@ -87,6 +99,11 @@ impl DiskBudget {
             self.charged.fetch_add(bytes, Relaxed);
         }
         admission
+    }
+
+    /// Whether followers here may soon take no entries.
+    pub(crate) fn has_no_room(&self) -> bool {
+        self.has_no_room.load(Relaxed)
     }
 
     /// Whether a follower may take so many bytes of entries.
@@ -141,7 +158,7 @@ impl DiskBudget {
 
     /// The longest write that waits.
     pub(super) fn wanted(&self) -> u64 {
-        self.state.lock().wanted
+        self.state.lock().wanted.map_or(0, |(bytes, _)| bytes)
     }
 
     pub(super) fn set_volume(&self, bytes: u64) {
@@ -155,14 +172,15 @@ impl DiskBudget {
         let earlier = state.under_way as f64 * UNDER_WAY.saturating_sub(age).div_duration_f64(UNDER_WAY);
         state.under_way = (earlier as u64 + self.charged.swap(0, Relaxed)).saturating_sub(written);
         state.plan = Some((plan, now));
-        // A write that waits is remembered until there is room for it: it may not ask between every two plans.
-        let is_closed = plan.room <= state.wanted;
-        if !is_closed || plan.refuses_growth {
-            state.wanted = 0;
-        }
-        state.wanted = state.wanted.min(plan.longest_write.saturating_sub(1));
+        state.wanted = state.wanted.filter(|(bytes, asked)| {
+            (plan.room..plan.longest_write).contains(bytes) && now < *asked + WANTED_MEMORY
+        });
+        let is_closed = plan.room == 0 || state.wanted.is_some();
         state.closed = is_closed.then_some(state.closed.unwrap_or(now));
-        state.oversized = state.oversized.filter(|(_, last)| now < *last + OVERSIZED_MEMORY);
+        state.oversized = state
+            .oversized
+            .filter(|write| write.bytes >= plan.longest_write && now < write.last + OVERSIZED_MEMORY);
+        self.has_no_room.store(plan.room == 0, Relaxed);
         state.outvoted.retain(|group, _| outvoted.contains(group));
         for group in outvoted {
             state.outvoted.entry(*group).or_insert(now);
@@ -175,6 +193,7 @@ impl DiskBudget {
     /// The volume cannot be measured, so only the log's own limits hold.
     pub(super) fn lift(&self) {
         self.is_limited.store(false, Relaxed);
+        self.has_no_room.store(false, Relaxed);
         *self.state.lock() = State::default();
     }
 
@@ -187,28 +206,36 @@ impl State {
     fn admit(&mut self, group: GroupId, bytes: u64, charged: u64, now: Instant) -> Admission {
         let Some((plan, made)) = self.plan else { return Admission::Granted };
         let until = |end: Instant| if now < end { Admission::Deferred } else { Admission::Refused };
+        if let Some((_, asked)) = self.wanted.as_mut().filter(|(wanted, _)| *wanted <= bytes) {
+            *asked = now;
+        }
         if plan.refuses_growth {
             return until(self.closed.unwrap_or(made) + GRACE);
         }
         if let Some(since) = self.outvoted.get(&group) {
             return until(*since + GRACE);
         }
-        if self.under_way + charged < plan.room {
+        if self.under_way.saturating_add(charged) < plan.room {
             return Admission::Granted;
         }
         if bytes >= plan.longest_write {
-            let first = self.oversized.map_or(now, |(first, _)| first);
-            self.oversized = Some((first, now));
+            if bytes > plan.capacity / OUTSIZED_PART {
+                return Admission::Refused;
+            }
+            let first = self.oversized.map_or(now, |write| write.first);
+            self.oversized = Some(Oversized { bytes, first, last: now });
             return until(first + GRACE);
         }
-        self.wanted = self.wanted.max(bytes);
+        self.wanted = self.wanted.max(Some((bytes, now)));
         until(self.closed.unwrap_or(made) + PATIENCE)
     }
 
     fn is_exhausted(&self, now: Instant) -> bool {
         let wait = if self.plan.is_some_and(|(plan, _)| plan.refuses_growth) { GRACE } else { PATIENCE };
         self.closed.is_some_and(|since| since + wait <= now)
-            || self.oversized.is_some_and(|(first, last)| first + GRACE <= last)
+            || self
+                .oversized
+                .is_some_and(|write| write.first + GRACE <= write.last && now < write.last + WANTED_MEMORY)
     }
 }
 
@@ -216,6 +243,7 @@ impl State {
 mod tests {
     use super::Admission::{Deferred, Granted, Refused};
     use super::*;
+    use crate::space::plan::{Progress, Usage, plan};
 
     const SHARD: GroupId = GroupId(1);
     const PLAN: Plan = Plan {
@@ -242,11 +270,34 @@ mod tests {
     }
 
     #[test]
+    fn a_write_that_is_far_too_long_moves_no_leadership() {
+        let budget = DiskBudget::default();
+        let now = Instant::now();
+        budget.follow(PLAN, 0, &BTreeSet::new(), now);
+        assert_eq!([9000, 10].map(|bytes| budget.admit(SHARD, bytes, || now)), [Refused, Granted]);
+        assert!(!budget.is_cramped(now));
+    }
+
+    #[test]
+    fn a_write_that_stuck_compactions_make_no_room_for_is_refused() {
+        let budget = DiskBudget::default();
+        let mut now = Instant::now();
+        let mut usage = Usage { available: 4 << 20, log: 96 << 20, files: 96 << 20, ..Usage::default() };
+        for look in 0..100 {
+            usage.wanted = budget.wanted();
+            budget.follow(plan(&usage, Progress::Stuck), 0, &BTreeSet::new(), now);
+            assert_eq!(budget.admit(SHARD, 1 << 20, || now), if look > 10 { Refused } else { Deferred });
+            now += GRACE / 10;
+        }
+        assert!(budget.is_cramped(now) && budget.refuses_growth(now));
+    }
+
+    #[test]
     fn every_wait_ends_in_a_refusal() {
         let table = [
             (Plan { room: 0, refuses_growth: true, ..PLAN }, 1, None, GRACE),
             (Plan { room: 0, ..PLAN }, 1, None, PATIENCE),
-            (PLAN, 3000, None, GRACE),
+            (PLAN, 2200, None, GRACE),
             (PLAN, 1, Some(SHARD), GRACE),
         ];
         for (plan, bytes, outvoted, wait) in table {

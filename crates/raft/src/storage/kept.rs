@@ -1,7 +1,7 @@
 //! What a member keeps of its snapshots, and the leave to send one: shared by its state machine, inbox and handle.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
@@ -31,6 +31,8 @@ pub struct Kept {
     /// The budget of the disk that the files are on.
     pub budget: Arc<DiskBudget>,
     sizer: Option<Sizer>,
+    /// Snapshots that were given up since the newest file.
+    pub lost: AtomicU32,
 }
 
 impl Kept {
@@ -38,7 +40,18 @@ impl Kept {
     pub fn new(dir: Option<SnapshotDir>, wal: Option<Wal>, sending: Arc<Semaphore>) -> Kept {
         let (newest, saving) = (Mutex::default(), tokio::sync::Mutex::default());
         let (newest_bytes, running) = Default::default();
-        Kept { dir, wal, newest, newest_bytes, sending, saving, running, budget: Arc::default(), sizer: None }
+        Kept {
+            dir,
+            wal,
+            newest,
+            newest_bytes,
+            sending,
+            saving,
+            running,
+            budget: Arc::default(),
+            sizer: None,
+            lost: AtomicU32::new(0),
+        }
     }
 
     /// The same within a node's budget.
@@ -117,6 +130,7 @@ impl Kept {
 
     /// A file of so many bytes that goes up to this index has been published.
     pub fn note(&self, index: u64, bytes: u64) {
+        self.lost.store(0, Ordering::Relaxed);
         let mut newest = self.newest.lock();
         if *newest < Some(index) {
             *newest = Some(index);
