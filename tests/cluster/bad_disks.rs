@@ -1,6 +1,7 @@
 //! A slow or hung disk costs one replica, never the cluster. These tests judge time, so the gate runs them alone.
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use slotcast_testkit::availability::{Access, Availability, Ports};
@@ -14,6 +15,7 @@ const MAX_UNSERVED: Duration = Duration::from_secs(2);
 /// Longer than a request is parked, and than a node that cannot serve keeps its standalone connections.
 const LONG_HANG: Duration = Duration::from_secs(8);
 const MEGABYTE: usize = 1 << 20;
+const ALL_SLOTS: RangeInclusive<u16> = 0..=16_383;
 
 /// A cluster of one shard that node 0 leads. Every node has all kinds of ports, and a disk that can go bad.
 struct Nodes {
@@ -53,7 +55,7 @@ impl Nodes {
     }
 
     fn watch(&self) -> Availability {
-        Availability::watch(&self.ports, &[0..=16_383], MEGABYTE).unwrap()
+        Availability::watch(&self.ports, &[ALL_SLOTS], MEGABYTE).unwrap()
     }
 
     fn peak_memory(&self, node: usize) -> usize {
@@ -143,7 +145,7 @@ fn an_election_ends_within_five_slow_syncs() {
 
 #[test]
 fn a_spare_node_takes_over_from_a_disk_that_stays_hung() {
-    const REPLACE_AFTER: Duration = Duration::from_secs(3);
+    const REPLACE_AFTER: Duration = Duration::from_secs(5);
     let seconds = REPLACE_AFTER.as_secs().to_string();
     let mut nodes = Nodes::start(NODES + 1, "spare-disk", &["--cluster-replace-after", &seconds]);
     let spares = || Vec::from_iter((0..=NODES).filter(|node| !nodes.has_replica(*node)));
@@ -154,7 +156,7 @@ fn a_spare_node_takes_over_from_a_disk_that_stays_hung() {
     nodes.disks[0].hang();
     nodes.cluster.eventually("the spare node has a replica", || nodes.has_replica(spare));
     let took = begun.elapsed();
-    assert!((REPLACE_AFTER..4 * REPLACE_AFTER).contains(&took), "the replica moved after {took:.1?}");
+    assert!((REPLACE_AFTER..3 * REPLACE_AFTER).contains(&took), "the replica moved after {took:.1?}");
     let is_done =
         || ask(nodes.cluster.ports[spare], &["CLUSTER", "ARRANGE"]).is_ok_and(|steps| steps == "*0");
     nodes.cluster.eventually("no step is left", is_done);
@@ -167,4 +169,14 @@ fn a_spare_node_takes_over_from_a_disk_that_stays_hung() {
     nodes.cluster.kill(if spare == 1 { 2 } else { 1 });
     nodes.cluster.write(20..40);
     nodes.cluster.has(0..40);
+}
+
+#[test]
+fn sigterm_ends_a_node_whose_disk_and_output_hang() {
+    let nodes = Nodes::start(3, "hung-sigterm", &[]);
+    nodes.disks[0].hold_output();
+    nodes.disks[0].hang();
+    nodes.cluster.signal(0, "TERM");
+    let stat = format!("/proc/{}/stat", nodes.cluster.pid(0));
+    nodes.cluster.eventually("it exits", || std::fs::read_to_string(&stat).unwrap().contains(") Z "));
 }
