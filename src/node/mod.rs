@@ -239,15 +239,20 @@ impl Node {
         let arm = |patience| {
             ExitGuard::arm(self.server.context.config.startup.dir.clone().into(), Duration::ZERO, patience)
         };
+        let mut wish = self.server.context.saves.status().at_end;
         let mut able = pin!(single::until_able_to_save(&self.server));
-        while single::patience_at_end(&self.server).is_none() {
+        while single::patience_at_end(&self.server, wish).is_none() {
             tokio::select! {
                 () = &mut able => break,
                 () = self.stop_request(signals) => {}
             }
+            // A plain SIGTERM must not take back a SHUTDOWN SAVE.
+            let later = self.server.context.saves.status().at_end;
+            wish.save = later.save.or(wish.save);
+            wish.force |= later.force;
         }
-        let _while_saving = single::patience_at_end(&self.server).map(arm);
-        single::end(&self.server).await?;
+        let _while_saving = single::patience_at_end(&self.server, wish).map(arm);
+        single::end(&self.server, wish).await?;
         Ok(arm(PATIENCE))
     }
 }

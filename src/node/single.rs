@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use slotcast_base::time::Clock;
 use slotcast_cluster::directory::lock;
 use slotcast_config::Config;
+use slotcast_config::shutdown::AtEnd;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::journal::queue::Stage;
 use slotcast_session::shared::saves::Saves;
@@ -251,8 +252,7 @@ async fn would_reopen_import(server: &Server) -> bool {
 }
 
 /// How long the stop that was asked for waits for a hung disk. `None`: without a limit, since keys would be lost.
-pub fn patience_at_end(server: &Server) -> Option<Duration> {
-    let wish = server.context.saves.status().at_end;
+pub fn patience_at_end(server: &Server, wish: AtEnd) -> Option<Duration> {
     let live = server.context.config.live();
     let lacks_log = live.appendonly && !server.journal.has_base() || server.journal.is_spoiled();
     let must_save = wish.save.unwrap_or(!live.save.is_empty() || lacks_log);
@@ -275,9 +275,8 @@ pub async fn until_able_to_save(server: &Server) {
 /// Saves a last time, if there is reason to; from then on nothing is answered. An error: the node had better go on.
 ///
 /// A journal is such a reason: a release that knows none, or a backup of `dump.rdb`, is to find all writes.
-pub async fn end(server: &Server) -> Result<(), String> {
+pub async fn end(server: &Server, wish: AtEnd) -> Result<(), String> {
     let (context, journal) = (&server.context, &server.journal);
-    let wish = context.saves.status().at_end;
     let is_due =
         wish.save.unwrap_or(!context.config.live().save.is_empty() || would_reopen_import(server).await);
     let mut is_saved = false;

@@ -149,13 +149,22 @@ fn writers_do_not_pile_up_behind_a_hung_log() {
 }
 
 #[test]
+fn expiry_on_a_slow_disk_starves_no_write() {
+    let scene = Scene::start(&folder("slow-syncs"), &["--appendonly", "yes", "--appendfsync", "always"]);
+    assert_eq!(scene.ask("EVAL for\ti=1,600\tdo\tredis.call('set',i,1,'px',i*100)end 0"), "(nil)");
+    scene.disk.delay_syncs(Duration::from_millis(2200));
+    assert_eq!([scene.ask("SET a 1"), scene.ask("SET a 2")], ["OK", "OK"]);
+}
+
+#[test]
 fn a_stop_that_must_save_serves_until_the_disk_is_back() {
     let dir = folder("hung-save");
-    let mut scene = Scene::start(&dir, &["--shutdown-on-sigterm", "save"]);
+    let mut scene = Scene::start(&dir, &[]);
     scene.disk.hang();
     assert_eq!([scene.ask("SET a 1"), scene.ask("BGSAVE")], ["OK", "Background saving started"]);
-    scene.terminate();
+    assert_eq!(scene.ask("SHUTDOWN SAVE"), "closed");
     until("it is stopping", || request(scene.metrics_port, "GET", "/ready", "").0 == 503);
+    scene.terminate();
     // Longer than the interval of the node's looks at its files.
     std::thread::sleep(Duration::from_millis(1500));
     scene.assert_serves();

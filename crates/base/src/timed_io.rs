@@ -7,18 +7,27 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+/// Callers that may queue behind a call which has taken [`SLOW`]. Each blocks a thread, so further ones fail at once.
+const MAX_WAITERS: usize = 4;
+const SLOW: Duration = Duration::from_millis(100);
+
 /// Runs one call at a time. While a call is overdue, later ones fail at once, so a hung disk costs one thread and one timeout.
 pub struct TimedIo {
     timeout: Duration,
-    /// The deadline of the call under way.
-    running: Mutex<Option<Instant>>,
+    state: Mutex<State>,
     ended: Condvar,
 }
 
+struct State {
+    /// When the call under way began.
+    running: Option<Instant>,
+    waiters: usize,
+}
+
 impl TimedIo {
-    /// Each call gets `timeout`.
+    /// Each caller waits for `timeout` at most, including its time in the queue.
     pub const fn new(timeout: Duration) -> Self {
-        Self { timeout, running: Mutex::new(None), ended: Condvar::new() }
+        Self { timeout, state: Mutex::new(State { running: None, waiters: 0 }), ended: Condvar::new() }
     }
 
     /// Blocks for the call's result. After [`ErrorKind::TimedOut`] the call may still take effect.
@@ -27,21 +36,26 @@ impl TimedIo {
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let timed_out = || io::Error::new(ErrorKind::TimedOut, "the disk does not answer");
-        let mut running = self.running.lock();
-        while let Some(deadline) = *running {
-            if Instant::now() >= deadline {
+        let deadline = Instant::now() + self.timeout;
+        let mut state = self.state.lock();
+        while let Some(begun) = state.running {
+            let patience = if state.waiters < MAX_WAITERS { self.timeout } else { SLOW };
+            let until = deadline.min(begun + patience);
+            if Instant::now() >= until {
                 return Err(timed_out());
             }
-            self.ended.wait_until(&mut running, deadline);
+            state.waiters += 1;
+            self.ended.wait_until(&mut state, until);
+            state.waiters -= 1;
         }
         let (sender, result) = sync_channel(1);
         thread::Builder::new().name("file".into()).spawn(move || {
             let _ = sender.send(call());
-            *self.running.lock() = None;
+            self.state.lock().running = None;
             self.ended.notify_all();
         })?;
-        *running = Some(Instant::now() + self.timeout);
-        drop(running);
-        result.recv_timeout(self.timeout).map_err(|_| timed_out())?
+        state.running = Some(Instant::now());
+        drop(state);
+        result.recv_timeout(deadline.saturating_duration_since(Instant::now())).map_err(|_| timed_out())?
     }
 }

@@ -79,7 +79,8 @@ impl Dispatch<'_> {
         if let Some(why) = self.server.journal.failure() {
             return Err(CommandError(format!("MISCONF Errors writing to the AOF file: {why}").into()).into());
         }
-        if self.server.journal.is_congested(self.journal_stage) {
+        if self.server.journal.is_congested(self.journal_stage, self.session.journaled.has_waited) {
+            self.session.journaled.depend_on_all(&self.server.journal);
             return Err(Refusal::Passing(Obstacle::Journal));
         }
         self.session.journaled.is_writing = true;
@@ -156,10 +157,11 @@ impl Connection {
         }
     }
 
-    /// Waits until the disk has all that is appended now, or fails.
+    /// Waits until the disk has all that was appended when a write was held back, or fails.
     pub(super) async fn wait_out_congestion(&mut self) {
-        self.note_any_write();
         poll_fn(|task| self.poll_journal(task)).await;
+        self.session.journaled.is_writing = false;
+        self.session.journaled.has_waited = true;
     }
 
     /// WAITAOF on a single node, which has no replicas to wait for.

@@ -175,9 +175,10 @@ impl Journal {
     }
 
     /// Whether a write should wait before it executes. Until then it takes no memory here, and holds up no reader of its keys.
+    /// It waits for the lag only once: expiry can keep a slow disk behind for ever.
     #[inline]
-    pub fn is_congested(&self, stage: Stage) -> bool {
-        self.lags(stage, 1) || self.appended() > self.reached(Stage::Written) + MAX_UNWRITTEN
+    pub fn is_congested(&self, stage: Stage, has_waited: bool) -> bool {
+        !has_waited && self.lags(stage, 1) || self.appended() > self.reached(Stage::Written) + MAX_UNWRITTEN
     }
 
     /// The position that a reply about a key has to wait for. To be asked after the key was read.

@@ -11,6 +11,8 @@ pub struct Journaled {
     pub seen: u64,
     /// Since it produced them, it has let other connections add their entries to the batch.
     pub has_yielded: bool,
+    /// Its next write was held back, and the disk has caught up with that moment.
+    pub has_waited: bool,
     /// Its own writes end before this.
     written: u64,
 }
@@ -21,6 +23,7 @@ impl Journaled {
         if self.is_writing {
             self.written = journal.appended();
             self.seen = self.written;
+            self.has_waited = false;
         }
         self.has_yielded = false;
     }
