@@ -9,6 +9,7 @@ pub(crate) mod afar;
 mod allocating;
 mod databases;
 pub(crate) mod disk_room;
+pub(crate) mod expiry;
 mod failed_save;
 mod fills;
 mod import;
@@ -558,6 +559,9 @@ impl<'a> Dispatch<'a> {
     fn read(&mut self, shard: &Arc<Shard>, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
         let (occasion, mark, moment) =
             (self.occasion(shard), self.out.len(), shard.keyspace.reserved.moment());
+        if self.view.is_some() && expiry::is_overdue(shard, (command, args), occasion.now, self.now) {
+            return Step::Retry(Obstacle::Rejection);
+        }
         let reply = &mut Reply::new(self.out, self.session.proto);
         let Lookups { hits, misses } = shard.read((command, args), needs, occasion, reply);
         // Asked behind the read: if the slot is still here, it was so before.

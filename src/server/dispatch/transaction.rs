@@ -30,6 +30,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::asker;
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::expiry::is_overdue;
 use crate::server::dispatch::logs::{pin_behind, reads_logs, reads_only_versions};
 use crate::server::dispatch::scripts::{Scripted, Unfinished};
 use crate::server::dispatch::step::{Obstacle, Plan, Position, Refusal, Step, Task};
@@ -96,6 +97,11 @@ impl<'a> Dispatch<'a> {
         let renewed = data.iter().try_for_each(|request| self.wait_for_renewal(shard, *request));
         renewed.map_err(|refusal| self.discard(refusal))?;
         self.probe_transaction(shard, queued, scripted, selections.as_deref())?;
+        if self.view.is_some()
+            && data.iter().any(|request| is_overdue(shard, *request, self.time_of(shard), self.now))
+        {
+            return Err(Step::Retry(Obstacle::Rejection));
+        }
         self.execute_here(shard, queued, scripted, selections)
     }
 

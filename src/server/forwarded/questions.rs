@@ -28,6 +28,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::Server;
+use crate::server::dispatch::expiry::is_overdue;
 use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, patience};
 use crate::server::forwarded::queues;
 use crate::server::forwarded::readers::in_turn;
@@ -235,6 +236,9 @@ fn read(
         let needs = needs(command, args).map_or(Needs::Nothing, Needs::closed);
         let occasion =
             Occasion::local(shard.stamp.now(), shard.stamp.seed(), Asker { stamped, ..Asker::default() });
+        if is_overdue(shard, (command, args), occasion.now, server.context.clock.now()) {
+            return Outcome::Again.bytes();
+        }
         let reply = &mut Reply::new(&mut bytes, proto);
         let spared =
             Spared::of(server, shard).filter(|spared| spared.concerns(shard, (command, args), occasion.now));

@@ -19,7 +19,7 @@ use futures::future::LocalBoxFuture;
 
 use crate::application::Language;
 use crate::matrix::scene::Case;
-use crate::matrix::setup::Setup;
+use crate::matrix::setup::{Setup, Way};
 
 type Start = fn(Case) -> LocalBoxFuture<'static, ()>;
 
@@ -80,6 +80,8 @@ pub static WORKLOADS: [Workload; 13] = [
     Workload { suits: tracking::suits, ..row("tracking", |case| tracking::run(case).boxed_local()) },
     Workload {
         audit: |case| walks::audit(case).boxed_local(),
+        // Its script writes with all slots reserved, so while no disk takes that entry, every read depends on it.
+        suits: |setup| setup.event.disk_fault().is_none() || setup.way == Way::Cluster,
         ..row("walks", |case| walks::run(case).boxed_local())
     },
     Workload {
