@@ -14,8 +14,11 @@ groups:
         labels: { severity: page }
         annotations:
           summary: Some keys are neither read nor written, or no node answers at all.
+      # Leaders may come and go on bad disks, so a short gap does not end the outage.
       - alert: SlotcastWritesRefused
-        expr: max(slotcast_outage{of="writes"}) > 0 or sum(rate(slotcast_errors_total{code="OOM"}[5m])) > 0
+        expr: >-
+          max(max_over_time(slotcast_outage{of="writes"}[20s])) > 0
+          or sum(rate(slotcast_errors_total{code="OOM"}[5m])) > 0
         for: 30s
         labels: { severity: page }
         annotations:

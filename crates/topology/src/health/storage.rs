@@ -1,4 +1,4 @@
-//! Writes that fail for lack of a working disk, of room or of memory, although their shard has a leader.
+//! Writes that fail for lack of a working disk, of room or of memory.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +16,10 @@ impl Case<'_> {
         for (id, shard) in &self.view.topology.shards {
             let storing = shard.voting().filter(|node| self.lives(*node) && !troubled.contains(node));
             let lacks_majority = 2 * storing.count() <= shard.voting().count();
-            let has_bad_disk = shard.voting().any(|node| troubled.contains(&node));
-            if lacks_majority && has_bad_disk && self.leader(*id).is_some() {
+            let bad_disks = shard.voting().filter(|node| troubled.contains(node)).count();
+            // A node that sees no leader may be cut off, so then silent nodes prove nothing.
+            let is_certain = self.leader(*id).is_some() || 2 * bad_disks >= shard.voting().count();
+            if lacks_majority && bad_disks > 0 && is_certain {
                 shards.push(id.0.to_string());
             }
         }
