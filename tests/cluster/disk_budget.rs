@@ -88,7 +88,8 @@ fn outgrows(megabytes: [usize; NODES], flags: &str) {
     let mut volumes = Volumes::start(megabytes, flags);
     if megabytes[0] == megabytes[1] {
         for n in 0..NODES {
-            assert!(volumes.ask(n, &["SETRANGE", "sparse", "400000000", "x"]).starts_with(REFUSAL));
+            let reply = volumes.ask(n, &["SETRANGE", "sparse", "400000000", "x"]);
+            assert!(reply.starts_with(REFUSAL), "{reply}");
         }
     }
     let refusal = volumes.add(megabytes[1], &[0, 1, 2]).unwrap();

@@ -478,7 +478,7 @@ impl Machine for ShardMachine {
 
     fn sizer(&self) -> Option<Sizer> {
         let keyspace = Arc::downgrade(&self.shard.keyspace);
-        Some(Box::new(move || keyspace.upgrade().map_or(0, |keyspace| keyspace.total_bytes())))
+        Some(Box::new(move || keyspace.upgrade().map_or(0, |keyspace| snapshot::estimate(&keyspace))))
     }
 
     fn stager(&self) -> Stager {

@@ -66,6 +66,14 @@ impl Iterator for Chunks {
     }
 }
 
+/// Bytes of the versions of a database's slots, which a snapshot has even after a flush.
+const SLOT_VERSION_BYTES: u64 = 176 << 10;
+
+/// Bytes of a snapshot that began now. Records take less there than in memory, as a rule.
+pub fn estimate(first: &Arc<Keyspace>) -> u64 {
+    first.total_bytes() + first.databases().count() as u64 * SLOT_VERSION_BYTES
+}
+
 /// Begins one. Any number may run at once, so there always is one.
 pub fn write(shard: &Shard, unfinished: &Unfinished, patience: Option<Duration>) -> Option<Cut> {
     let (cut, marks) = (cut(&shard.keyspace), shard.marks.lock().chunks());
