@@ -88,7 +88,7 @@ fn outgrows(megabytes: [usize; NODES], flags: &str) {
     let mut volumes = Volumes::start(megabytes, flags);
     if megabytes[0] == megabytes[1] {
         for n in 0..NODES {
-            let reply = volumes.ask(n, &["SETRANGE", "sparse", "400000000", "x"]);
+            let reply = volumes.ask(n, &["SETRANGE", "sparse", "20000000", "x"]);
             assert!(reply.starts_with(REFUSAL), "{reply}");
         }
     }
