@@ -9,10 +9,10 @@ use slotcast_base::id::{MemberId, NodeId};
 use slotcast_net::bus::call::Peer;
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::Groups;
-use slotcast_raft::state::{DiskState, GroupState};
+use slotcast_raft::state::GroupState;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_raft::wal::log::Wal;
-use slotcast_raft::wal::timing::LAG;
+use slotcast_raft::wal::timing::{DiskState, LAG};
 use slotcast_topology::{Shard, Topology};
 use tokio::time::{Instant, sleep_until, timeout_at};
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use slotcast_base::id::{MemberId, NodeId};
 use slotcast_raft::group::Group;
 use slotcast_raft::groups::Groups;
-use slotcast_raft::state::{DiskState, GroupError, GroupState};
+use slotcast_raft::state::{GroupError, GroupState};
+use slotcast_raft::wal::timing::DiskState;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::meta::identity::NodeIdentity;

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::halt::Halt;
 use crate::wal::disk::Disk;
+use crate::wal::timing::DiskState;
 
 /// Where a member lives.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,18 +65,6 @@ pub struct GroupOptions {
     pub log_bytes: usize,
     /// Where the node keeps its snapshots; `None`: nothing is kept on disk.
     pub snapshots: Option<Arc<dyn Disk>>,
-}
-
-/// What a member says of its node's disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DiskState {
-    /// Nothing is known against it, or there is none.
-    #[default]
-    Good = 0,
-    /// Its syncs are slow: the node keeps its leaderships, and gets none back.
-    Slow = 1,
-    /// It is stalled, cramped, full or failed: others should lead.
-    Bad = 2,
 }
 
 /// A follower as its leader sees it.

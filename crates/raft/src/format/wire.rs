@@ -21,7 +21,7 @@ use crate::proposal::Proposal;
 use crate::reads::freshness::{ClockEcho, FreshnessGrant};
 use crate::reads::lease::Promise;
 use crate::runtime::types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
-use crate::state::DiskState;
+use crate::wal::timing::DiskState;
 
 /// The bus service of all groups.
 pub const RAFT_SERVICE: u8 = 1;

@@ -24,9 +24,10 @@ use crate::recovery::doubt::NOBODY;
 use crate::rpc::quorum::Quorum;
 use crate::runtime::draw;
 use crate::runtime::types::TypeConfig;
-use crate::state::{DiskState, Follower, GroupState};
+use crate::state::{Follower, GroupState};
 use crate::storage::retention::{AWAY, CATCH_UP, Lacking, MAX_UNSENT, PROMPT, Trim, UNSURE, findable};
 use crate::storage::saving::Saving;
+use crate::wal::timing::DiskState;
 
 /// While entries come their progress is published this often, or as often as heartbeats are sent; who leads and who belongs,
 /// at once.

@@ -14,7 +14,8 @@ use std::time::Duration;
 use slotcast_base::id::{MemberId, NodeId};
 use tokio::time::Instant;
 
-use crate::state::{DiskState, GroupState, Member};
+use crate::state::{GroupState, Member};
+use crate::wal::timing::DiskState;
 
 /// A member that answered its leader within this time lives.
 const LIVE_WITHIN: Duration = Duration::from_secs(1);

@@ -17,8 +17,6 @@ use slotcast_base::suspend::was_suspended;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use crate::state::DiskState;
-
 /// A group's lease on this node, shared between the group and whoever reads. Cheap to clone and to check.
 #[derive(Clone, Debug)]
 pub struct Lease {

@@ -24,9 +24,9 @@ use crate::recovery::continuity::Continuity;
 use crate::recovery::witness::Eligibility;
 use crate::rpc::quorum::Quorum;
 use crate::runtime::types::{LogId, TypeConfig};
-use crate::state::DiskState;
 use crate::storage::applier::Progress;
 use crate::storage::log_store::LogStore;
+use crate::wal::timing::DiskState;
 
 /// What openraft wants to hear from a call.
 pub type RpcResult<T> = Result<T, RPCError<TypeConfig>>;

@@ -27,10 +27,11 @@ use crate::format::wire::{Answer, Message};
 use crate::rpc::client::{Client, KeptFrom, Outside, RpcResult, understood, unexpected, unreachable};
 use crate::rpc::pipeline::{Pipeline, stream_result};
 use crate::runtime::types::{LogId, TypeConfig, Vote};
-use crate::state::{DiskState, Member};
+use crate::state::Member;
 use crate::storage::pulling::Pulling;
 use crate::storage::retention::CATCH_UP;
 use crate::storage::state_machine::{RaftSnapshot, SnapshotBody};
+use crate::wal::timing::DiskState;
 
 /// For a vote, which the voter syncs before it answers. Nothing waits for this call, and a late vote counts as any other.
 const VOTE: Duration = Duration::from_secs(60);

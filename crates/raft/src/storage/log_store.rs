@@ -28,7 +28,6 @@ use crate::format::stored::{decode_payload, encode_payload};
 use crate::format::wire::{MEMBERSHIP, NORMAL};
 use crate::proposal::VITAL;
 use crate::runtime::types::{Entry, LogId, TypeConfig, Vote};
-use crate::state::DiskState;
 use crate::storage::pending::Pending;
 use crate::storage::retention::Extent;
 use crate::wal::Key;
@@ -37,7 +36,7 @@ use crate::wal::flush::Condition;
 use crate::wal::log::Wal;
 use crate::wal::places::PLACE_BYTES;
 use crate::wal::record::{Kind, Record};
-use crate::wal::timing::{LAG, SLOW_SYNC};
+use crate::wal::timing::{DiskState, LAG, SLOW_SYNC};
 
 /// Bytes of entries read for one append request, about; one entry may be longer.
 pub const READ_BYTES: usize = 1 << 20;

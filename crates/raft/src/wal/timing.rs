@@ -23,6 +23,18 @@ const SLOW_WRITE: Duration = Duration::from_millis(1);
 /// and at most so many.
 const MAX_WRITES_ASIDE: u32 = 1000;
 
+/// What a member says of its node's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskState {
+    /// Nothing is known against it, or there is none.
+    #[default]
+    Good = 0,
+    /// Its syncs are slow: the node keeps its leaderships, and gets none back.
+    Slow = 1,
+    /// It is stalled, cramped, full or failed: others should lead.
+    Bad = 2,
+}
+
 /// The disk's speed at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskTiming {
