@@ -21,6 +21,8 @@ const GRACE: Duration = Duration::from_millis(1500);
 const PATIENCE: Duration = Duration::from_secs(5);
 /// A node whose writes have had no room for so long gives up leading, if another node has room.
 const CRAMPED_AFTER: Duration = Duration::from_millis(700);
+/// The same if no compaction will make room. One measurement may be off, while files come and go.
+const REFUSING_CRAMPED_AFTER: Duration = Duration::from_millis(100);
 /// A write that found no room is remembered for so long after it last asked.
 const WANTED_MEMORY: Duration = Duration::from_secs(3);
 /// A node that a write was too long for stays cramped for so long, so that leaderships do not circle among equal volumes.
@@ -153,7 +155,9 @@ impl DiskBudget {
     /// Whether another node had better lead.
     pub(super) fn is_cramped(&self, now: Instant) -> bool {
         let state = self.state.lock();
-        state.oversized.is_some() || state.closed.is_some_and(|since| since + CRAMPED_AFTER <= now)
+        let refuses = state.plan.is_some_and(|(plan, _)| plan.refuses_growth);
+        let delay = if refuses { REFUSING_CRAMPED_AFTER } else { CRAMPED_AFTER };
+        state.oversized.is_some() || state.closed.is_some_and(|since| since + delay <= now)
     }
 
     /// The longest write that waits.
