@@ -17,6 +17,8 @@ use slotcast_base::suspend::was_suspended;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use crate::wal::timing::DiskState;
+
 /// A group's lease on this node, shared between the group and whoever reads. Cheap to clone and to check.
 #[derive(Clone, Debug)]
 pub struct Lease {
