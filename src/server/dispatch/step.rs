@@ -42,6 +42,7 @@ pub enum Obstacle {
     /// Nobody is known to lead its slot. It waits for other routes, for a while.
     Leader,
     /// The log has not taken it. Most often its leader or its slot is moving; but an entry can also be void under the same routes.
+    /// Or it is a read that waits for the lease, or for an entry that cannot commit.
     Rejection,
     /// This node has just started, and does not know yet whether one shard has all keys.
     Layout,

@@ -258,7 +258,8 @@ impl Connection {
             }
             Obstacle::Lease(shard) => {
                 if !self.confirm(shard).await {
-                    return Deferred::unrouted();
+                    // The lease may come back under the same routes.
+                    return Deferred::rejected();
                 }
             }
             Obstacle::Fills(unsettled) => {
