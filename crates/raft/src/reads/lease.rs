@@ -19,8 +19,6 @@ use tokio::time::Instant;
 
 use crate::wal::timing::DiskState;
 
-use crate::wal::timing::DiskState;
-
 /// A group's lease on this node, shared between the group and whoever reads. Cheap to clone and to check.
 #[derive(Clone, Debug)]
 pub struct Lease {
