@@ -39,15 +39,15 @@ WORKLOADS = {
 }
 
 
-def measured(setup: Setup, name: str, workload: Workload, ours: Nodes, theirs: Replicated) -> Row:
+def measured(setup: Setup, name: str, workload: Workload, ours: list[Nodes], theirs: Replicated) -> Row:
     plain, waiting = Side(theirs), Side(theirs, waits=True)
-    sides = [Side(ours), plain, *([waiting] if workload.case.op == "set" else [])]
+    sides = [*map(Side, ours), plain, *([waiting] if workload.case.op == "set" else [])]
     pace = ["--rate", workload.rate] if workload.rate else []
     row: Row = rows_of(f"replicated {name}", compare(setup, sides, sending(setup, workload.case, *pace)))
     row.further_goals = tuple((f"{figure} / {side.name}", *goal)
                               for side, goals in ((plain, workload.goals), (waiting, workload.goals_with_wait))
                               for figure, goal in goals.items())
-    for target in (ours, theirs):
+    for target in (*ours, theirs):
         target.settle()
         row.notes += target.take_notes()
     return row
@@ -60,7 +60,10 @@ def cluster(setup: Setup) -> Iterator[Row]:
         if not wanted:
             continue
         with ExitStack() as stack:
-            ours, theirs = Nodes(stack, shards=shards), Replicated(stack, beside_valkey(setup)[1], shards=shards)
-            fill(setup, [ours, theirs])
+            ours = [Nodes(stack, shards=shards)]
+            if setup.earlier:
+                ours.append(Nodes(stack, shards=shards, earlier=setup.earlier))
+            theirs = Replicated(stack, beside_valkey(setup)[1], shards=shards)
+            fill(setup, [*ours, theirs])
             for workload in wanted:
                 yield measured(setup, workload.name(shards), workload, ours, theirs)
