@@ -146,9 +146,10 @@ fn on_volumes_that_other_files_fill_nodes_read_remove_and_start() {
     volumes
         .cluster
         .eventually("growth is refused", || volumes.ask(0, &["SET", "a", "1"]).starts_with(REFUSAL));
+    // More than the room that a log has taken in advance. Only once: the other files below take what a compaction has left of the reserve.
+    assert_eq!(volumes.cluster.ask(&["DEL", &"x".repeat(3 * VALUE)]), ":0");
+    volumes.cluster.has_equal_copies();
     for round in 0..2 {
-        // More than the room that a log has taken in advance.
-        assert_eq!(volumes.cluster.ask(&["DEL", &"x".repeat(3 * VALUE)]), ":0");
         volumes.reads_and_removes(round);
         volumes.kill();
         volumes.disks.iter().for_each(SmallDisk::fill);

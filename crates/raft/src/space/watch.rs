@@ -152,7 +152,7 @@ impl Watch {
             self.reserve_changed = Some(now);
             off_loop(&self.wal.disk(), move |disk| reserve::release(disk, missing)).await?;
         } else if !is_full
-            && plan.room > 0
+            && (plan.room > 0 || plan.compaction.is_none() && measured.usage.unfinished == 0)
             && measured.reserved < reserve::size(size)
             && has_rested(REFILL_PACE)
         {

@@ -46,11 +46,12 @@ pub fn is_releasable(name: &str) -> bool {
     is_piece(name) && name != FOR_START
 }
 
-/// Takes what the reserve lacks on a volume of this size.
+/// Takes what the reserve lacks on a volume of this size, but leaves a piece's worth free: the log would ask for that at once.
 pub fn fill(disk: &dyn Disk, volume: u64) -> io::Result<()> {
-    for piece in 0..PIECES {
+    let bytes = size(volume) / PIECES;
+    for piece in (0..PIECES).take_while(|_| disk.free().is_none_or(|free| free >= 2 * bytes)) {
         let name = format!("{PREFIX}{piece}");
-        disk.open(&name).or_else(|_| disk.create(&name))?.take_room(0..size(volume) / PIECES)?;
+        disk.open(&name).or_else(|_| disk.create(&name))?.take_room(0..bytes)?;
     }
     Ok(())
 }
