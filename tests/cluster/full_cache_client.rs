@@ -3,11 +3,12 @@
 //! What is redirected or has no answer is sent again, so requests must bear being done twice.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::TcpStream;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::client::read_some;
 use slotcast_wire::args;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 use slotcast_wire::slot::{SLOTS, slot_of};
@@ -224,7 +225,7 @@ impl Cache {
             taken += used;
             match reply {
                 Some(reply) => replies.push(reply),
-                None => match stream.read(&mut chunk)? {
+                None => match read_some(&mut stream, &mut chunk)? {
                     0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                     read => received.extend_from_slice(&chunk[..read]),
                 },

@@ -1,11 +1,12 @@
 //! The stream of invalidations goes on where it stood: after a reconnect, at another node, through the death of a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::client::read_some;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 use slotcast_wire::invalidation::{Push, Reason, read_push, read_stamp};
 use slotcast_wire::position::Position;
@@ -79,7 +80,7 @@ impl Stream {
                 return frame;
             }
             let mut bytes = [0; 4096];
-            let count = self.socket.read(&mut bytes).unwrap();
+            let count = read_some(&mut self.socket, &mut bytes).unwrap();
             assert!(count > 0, "the connection is closed");
             self.received.extend_from_slice(&bytes[..count]);
         }

@@ -1,6 +1,6 @@
 //! A cluster whose nodes speak TLS with each other and with clients.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use slotcast_near_cache::cache::NearCache;
 use slotcast_near_cache::options::Options;
 use slotcast_testkit::authority::{Authority, Identity, directory};
+use slotcast_testkit::client::read_some;
 
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
 
@@ -26,7 +27,7 @@ fn ask_secure(port: u16, config: &Arc<ClientConfig>, request: &str) -> Result<St
     let mut stream = StreamOwned::new(client, stream);
     stream.write_all(format!("{request}\r\n").as_bytes()).map_err(|error| error.to_string())?;
     let mut reply = vec![0; 8 << 10];
-    let length = stream.read(&mut reply).map_err(|error| error.to_string())?;
+    let length = read_some(&mut stream, &mut reply).map_err(|error| error.to_string())?;
     Ok(String::from_utf8_lossy(&reply[..length]).into_owned())
 }
 

@@ -1,10 +1,11 @@
 //! What a cache may rely on that was filled from a leader or from a copy: each node tells the clients it serves, and
 //! one that no longer hears of changes tells them so.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::client::read_some;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
@@ -52,7 +53,7 @@ impl Tracking {
                 }
                 Some(reply) => return Some(reply),
                 None => {
-                    let count = self.stream.read(&mut chunk).unwrap();
+                    let count = read_some(&mut self.stream, &mut chunk).unwrap();
                     assert!(count > 0, "the connection is closed");
                     self.unread.extend_from_slice(&chunk[..count]);
                 }

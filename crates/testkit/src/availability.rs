@@ -4,7 +4,7 @@
 //! does, so a request that hangs counts even if a new one would be served.
 
 use std::collections::HashMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -14,6 +14,8 @@ use slotcast_wire::args;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::slot::slot_of;
+
+use crate::client::read_some;
 
 /// Between two requests of a probe.
 const PACE: Duration = Duration::from_millis(50);
@@ -287,7 +289,7 @@ impl Client {
         let mut received = Vec::new();
         let mut chunk = [0; 4096];
         loop {
-            let count = stream.read(&mut chunk)?;
+            let count = read_some(&mut stream, &mut chunk)?;
             if count == 0 {
                 return Err(io::Error::other("the node closes the connection"));
             }

@@ -18,6 +18,16 @@ pub fn connect(port: u16) -> Client {
     Client { stream, decoder: FrameDecoder::default(), unread: Vec::new() }
 }
 
+/// One read that no signal ends. On a socket with a timeout, the exit of any test's child process may interrupt the call.
+pub fn read_some(mut from: impl Read, buffer: &mut [u8]) -> std::io::Result<usize> {
+    loop {
+        match from.read(buffer) {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            read => return read,
+        }
+    }
+}
+
 /// A connection.
 pub struct Client {
     /// For tests that shut it down or change its timeouts.
@@ -42,7 +52,7 @@ impl Client {
             if frame.is_some() {
                 return frame;
             }
-            match self.stream.read(&mut chunk) {
+            match read_some(&mut self.stream, &mut chunk) {
                 Ok(0) => return None,
                 Ok(count) => self.unread.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return None,

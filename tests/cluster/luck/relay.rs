@@ -1,12 +1,14 @@
 //! A network that takes its time: a node listens at one address and is known by another, where a relay is.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
+
+use slotcast_testkit::client::read_some;
 
 use crate::nodes::Cluster;
 
@@ -68,7 +70,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, line: Arc<Line>) {
     let ((sender, under_way), one_way) = (channel(), line.one_way);
     spawn(move || {
         let mut buffer = vec![0; 64 << 10];
-        while let Ok(count @ 1..) = from.read(&mut buffer) {
+        while let Ok(count @ 1..) = read_some(&mut from, &mut buffer) {
             let _ = sender.send((Instant::now() + one_way, buffer[..count].to_vec()));
         }
     });

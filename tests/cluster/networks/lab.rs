@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::client::read_some;
 use slotcast_wire::frame::{Frame, FrameDecoder};
 
 use crate::nodes::LIMIT;
@@ -185,7 +186,7 @@ pub fn ask(address: &str, request: &str) -> String {
         stream.write_all(format!("{request}\r\n").as_bytes())?;
         let (mut unread, mut chunk) = (Vec::new(), [0; 4096]);
         loop {
-            match stream.read(&mut chunk)? {
+            match read_some(&mut stream, &mut chunk)? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 count => unread.extend_from_slice(&chunk[..count]),
             }
