@@ -60,6 +60,13 @@ struct Listeners {
 }
 
 impl Listeners {
+    /// By id: the order in which connections are woken must not depend on the map's seed, or a simulation would not replay.
+    fn in_order(&self) -> impl Iterator<Item = (&u64, &Arc<Listener>)> {
+        let mut all = Vec::from_iter(&self.by_id);
+        all.sort_unstable_by_key(|(id, _)| **id);
+        all.into_iter()
+    }
+
     fn enter(&mut self, listener: Arc<Listener>) {
         let (id, target) = (listener.source.client().id, listener.tracking.redirect);
         for prefix in &listener.tracking.prefixes {
@@ -209,7 +216,7 @@ impl Invalidation {
     /// Tells every connection to drop everything (FLUSHALL).
     fn forget_all(&self) {
         self.table.take_all(|_, _| true, |_, _| {});
-        for listener in self.listeners.read().by_id.values() {
+        for (_, listener) in self.listeners.read().in_order() {
             listener.hear(None, Outbox::invalidate_all);
         }
     }
@@ -224,7 +231,7 @@ impl Invalidation {
         let affected = |id, listener: &&Arc<Listener>| {
             listener.tracking.scope == Scope::Broadcast || affected.contains(id)
         };
-        for (_, listener) in listeners.by_id.iter().filter(|(id, listener)| affected(id, listener)) {
+        for (_, listener) in listeners.in_order().filter(|(id, listener)| affected(id, listener)) {
             listener.hear(None, Outbox::invalidate_all);
         }
     }
