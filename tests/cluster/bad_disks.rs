@@ -123,6 +123,25 @@ fn reads_go_on_while_all_disks_hang() {
 }
 
 #[test]
+fn no_overdue_key_is_served_behind_a_write_that_cannot_commit() {
+    let nodes = Nodes::start(NODES, "overdue", &[]);
+    let leader = nodes.cluster.ports[0];
+    let script = ["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "brief"];
+    nodes.cluster.ask(&["SCRIPT", "LOAD", script[1]]);
+    assert_eq!(nodes.cluster.ask(&["SET", "brief", "overdue", "PX", "1000"]), "+OK");
+    for disk in &nodes.disks {
+        disk.hang();
+    }
+    let mut writer = slotcast_testkit::client::connect(leader);
+    writer.send(b"SET other 1\r\n");
+    std::thread::sleep(Duration::from_millis(2200));
+    for request in [&["GET", "brief"][..], &script] {
+        assert_ne!(ask(leader, request).unwrap(), "overdue", "{request:?}");
+    }
+    nodes.cluster.has(0..20);
+}
+
+#[test]
 fn an_election_ends_within_five_slow_syncs() {
     const SYNC: Duration = Duration::from_secs(1);
     let Nodes { mut cluster, disks, .. } = Nodes::start(NODES, "slow-syncs", &[]);

@@ -30,6 +30,7 @@ use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::expiry::is_overdue;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::room::Shortage;
 use crate::server::script::caller::{Client, used_bytes};
@@ -118,6 +119,10 @@ impl<'a> Dispatch<'a> {
             return Err(busy.map_or(Unfinished::Step(Step::Retry(Obstacle::Script)), Unfinished::Error));
         }
         let (occasion, mark) = (self.occasion(shard), out.len());
+        let shows_overdue_key = |request: &Resolved<'_>| is_overdue(shard, *request, occasion.now, self.now);
+        if self.view.is_some() && scripted.requests.iter().any(shows_overdue_key) {
+            return Err(Unfinished::Step(Step::Retry(Obstacle::Rejection)));
+        }
         let time = match self.view {
             None => ON_ITS_THREAD.min(self.server.context.config.live().busy_reply_threshold).max(ALLOWANCE),
             Some(_) if self.runs_scripts_once() => ALLOWANCE,
