@@ -113,8 +113,8 @@ pub fn consecutive_slow_writes_starve_no_reader(port: u16) {
     let mut writer = connect(port);
     let members = String::from_iter((0..50_000).map(|n| format!(" {n} {n}")));
     writer.ask(&format!("ZADD {{a}}set{members}"));
-    writer.send("INCR {a}done\r\nZUNIONSTORE {a}union 2 {a}set {a}set\r\n".repeat(WRITES).as_bytes());
     let mut readers = Vec::from_iter((0..WRITES / 2).map(|_| connect(port)));
+    writer.send("INCR {a}done\r\nZUNIONSTORE {a}union 2 {a}set {a}set\r\n".repeat(WRITES).as_bytes());
     while readers[0].ask("EXISTS {a}done") != "(integer) 1" {}
     for reader in &mut readers {
         reader.send(b"EXISTS {a}done\r\n");
