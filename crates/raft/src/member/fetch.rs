@@ -49,7 +49,8 @@ impl Inside {
     }
 
     fn should_fetch(&self, now: Instant) -> bool {
-        self.log.pending.waited(now) >= LAG
+        // After the disk has recovered, the leader goes on from the last acknowledgement, perhaps with a snapshot.
+        (self.log.pending.waited(now) >= LAG || self.inbox.is_ahead.load(Relaxed))
             && !self.state.borrow().am_leader
             && !self.is_stopped()
             && !self.log.has_failed()
@@ -88,6 +89,9 @@ impl Inside {
         let (true, Message::Append { request, .. }) = (is_sound, message) else { return None };
         if !self.inbox.has_room(self.options.group, &request.entries) {
             return None;
+        }
+        if self.log.pending.waited(Instant::now()) >= LAG {
+            self.inbox.is_ahead.store(true, Relaxed);
         }
         self.stir();
         // The first poll hands the entries to openraft, whose answer would wait for the disk.

@@ -1,6 +1,7 @@
 //! What other members ask of this one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -63,6 +64,8 @@ pub struct Inbox {
     pub freshness: Freshness,
     /// When a leader's last message was taken.
     heard: Mutex<Instant>,
+    /// Whether [fetching](crate::member::fetch) has taken this log beyond what the leader sends by itself.
+    pub is_ahead: AtomicBool,
     /// When a chunk was last late to reach its file.
     chunk_late_at: Mutex<Option<Instant>>,
     stager: Stager,
@@ -141,6 +144,7 @@ impl Inbox {
             incoming: Mutex::default(),
             disk: Mutex::default(),
             chunk_late_at: Mutex::default(),
+            is_ahead: AtomicBool::new(false),
             freshness,
             heard,
             stager,
@@ -224,6 +228,9 @@ impl Inbox {
             (request.entries, request.leader_commit) = (Vec::new(), None);
         }
         let last = request.last_log_id();
+        if self.is_ahead.load(Relaxed) && last >= log.committed() {
+            self.is_ahead.store(false, Relaxed);
+        }
         let arrived = Instant::now();
         let response = match raft.append_entries(request).await.map_err(stopped)? {
             Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote),
