@@ -17,7 +17,7 @@ use slotcast_net::bus::call::Peer;
 use tokio::time::{Instant, sleep_until};
 
 use crate::member::inside::Inside;
-use crate::member::roles::Roles;
+use crate::member::roles::watch_roles;
 use crate::member::stall::Stall;
 use crate::member::succession::{Link, Succession};
 use crate::recovery::doubt::NOBODY;
@@ -49,7 +49,7 @@ type Metrics = RaftMetrics<TypeConfig>;
 /// Runs until the member stops.
 pub async fn drive(inside: Arc<Inside>) {
     let mut metrics: WatchReceiverOf<TypeConfig, Metrics> = inside.raft.metrics();
-    let mut roles = Roles::new(inside.raft.server_metrics());
+    let mut roles = watch_roles(inside.raft.server_metrics());
     let driver = &mut Driver {
         published: Published::default(),
         succession: Succession::new(Instant::now(), draw(Duration::ZERO, inside.options.timing.election_min)),
@@ -74,7 +74,7 @@ pub async fn drive(inside: Arc<Inside>) {
             () = driver.inside.wake.notified() => false,
             () = driver.inside.outside.progress.stops.notified() => false,
             changed = roles.changed() => {
-                runs = changed;
+                runs = changed.is_ok();
                 false
             }
             // Each entry changes these several times.
