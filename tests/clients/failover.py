@@ -84,7 +84,8 @@ def run_upgrade(cluster, log):
 
     before, cluster.binary = version(), None
     restarts = [run_fault(cluster, log, "SIGTERM", cluster.terminate, cluster.restart, node) for node in (1, 2, 3)]
-    wait_until(f"the cluster is beyond version {before}", lambda: version() > before, 30)
+    newest = int(fields(cluster.ask(1, "INFO", "server"))["slotcast_version"].split(".")[1])
+    wait_until(f"the cluster is at version {newest}", lambda: version() == newest, 30)
     log(f"# the cluster went from version {before} to {version()}")
     time.sleep(SETTLE_S)
     restarts[-1].end = now_ms()
