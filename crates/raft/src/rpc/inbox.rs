@@ -64,7 +64,7 @@ pub struct Inbox {
     pub freshness: Freshness,
     /// When a leader's last message was taken.
     heard: Mutex<Instant>,
-    /// Whether [fetching](crate::member::fetch) has taken this log beyond what the leader sends by itself.
+    /// Whether fetching has taken this log beyond what the leader sends by itself.
     pub is_ahead: AtomicBool,
     /// When a chunk was last late to reach its file.
     chunk_late_at: Mutex<Option<Instant>>,
