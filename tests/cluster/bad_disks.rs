@@ -123,6 +123,21 @@ fn reads_go_on_while_all_disks_hang() {
 }
 
 #[test]
+fn a_leader_keeps_its_lead_and_its_reads_when_the_other_disks_fill_a_moment_later() {
+    let nodes = Nodes::start(NODES, "fill-in-turn", &[]);
+    let leader = nodes.cluster.ports[0];
+    assert_eq!(nodes.cluster.ask(&["SET", "kept", "value"]), "+OK");
+    let _load = nodes.watch();
+    nodes.disks[0].set_capacity(0);
+    std::thread::sleep(Duration::from_millis(150));
+    for disk in &nodes.disks {
+        disk.set_capacity(0);
+    }
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(ask(leader, &["GET", "kept"]).unwrap(), "value");
+}
+
+#[test]
 fn no_overdue_key_is_served_behind_a_write_that_cannot_commit() {
     let nodes = Nodes::start(NODES, "overdue", &[]);
     let leader = nodes.cluster.ports[0];

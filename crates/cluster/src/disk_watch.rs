@@ -14,7 +14,7 @@ use slotcast_raft::wal::flush::Condition;
 use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::timing::{DiskState, LAG};
 use slotcast_topology::{Shard, Topology};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::meta::identity::NodeIdentity;
 use crate::meta::message::hello;
@@ -26,6 +26,9 @@ const SURVEY: Duration = Duration::from_secs(1);
 /// A follower's disk is better than this node's if it syncs within the first time; or within half of this disk's lag, up to the
 /// second.
 const PROOF: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(3));
+/// Replicas on equal volumes run out of room within moments of each other. So a node that has just done so waits for this long
+/// before it asks for proof, or its heir could be left without room for its first entry, and so unable to serve reads.
+const FILLING: Duration = Duration::from_millis(400);
 /// A disk has recovered when it has been good for so long: a slow one catches up now and then.
 const RECOVERED: Duration = Duration::from_secs(10);
 /// No disk loses its replicas sooner, whatever `cluster-replace-after` says: one hiccup counts as bad for some seconds.
@@ -51,6 +54,7 @@ pub async fn watch_own(wal: Wal, groups: Groups, identity: Arc<NodeIdentity>) {
     let mut condition = wal.condition();
     let mut logged = Condition::Good;
     let mut episode = Episode::default();
+    let mut was_bad = false;
     loop {
         let current = condition.borrow_and_update().clone();
         if current != logged {
@@ -58,7 +62,13 @@ pub async fn watch_own(wal: Wal, groups: Groups, identity: Arc<NodeIdentity>) {
             logged = current;
         }
         *identity.bad_disk_for.lock() = episode.look(wal.is_bad(), Instant::now());
-        if wal.is_bad() && !wal.has_failed() {
+        let is_bad = wal.is_bad() && !wal.has_failed();
+        let is_new = !std::mem::replace(&mut was_bad, is_bad);
+        if is_bad && is_new && logged != Condition::Stalled {
+            sleep(FILLING).await;
+            continue;
+        }
+        if is_bad {
             join_all(groups.all().iter().map(|group| hand_over(group, &wal, &identity))).await;
         }
         let _ = timeout_at(identity.bus.tick(LOOK), condition.changed()).await;
