@@ -1,0 +1,80 @@
+"""What the table consists of: a cell is a client at a port with its settings, and a scenario is what all cells live through at once."""
+
+from dataclasses import dataclass
+
+LANGUAGES = {
+    "spring": "java",
+    "lettuce": "java",
+    "jedis": "java",
+    "redisson": "java",
+    "go-redis": "go",
+    "rueidis": "go",
+    "redis-py": "python",
+    "ioredis5": "node",
+    "ioredis6": "node",
+    "node-redis": "node",
+    "valkey-glide": "node",
+}
+CACHING = ("jedis", "redisson", "rueidis")
+# Even with the manual's settings, these stay with a frozen node, on Redis too.
+WAIT_FOR_THAW = {("spring", "sentinel"), ("lettuce", "sentinel"), ("valkey-glide", "cluster")}
+PORTS = ("cluster", "standalone", "sentinel")
+SETTINGS = ("default", "manual")
+SERVERS = ("slotcast", "redis")
+SHARDS = (1, 3)
+EVENTS = ("kill", "freeze", "restart")
+
+
+@dataclass(frozen=True)
+class Cell:
+    client: str
+    port: str
+    settings: str
+
+    def __str__(self):
+        return f"{self.client}/{self.port}/{self.settings}"
+
+    @property
+    def is_manual(self):
+        return self.settings == "manual"
+
+    @property
+    def worker(self):
+        """The name of its process. While node-redis looks for a master, it keeps the event loop from other clients."""
+        return f"node-redis-{self.settings}" if (self.client, self.port) == ("node-redis", "sentinel") else LANGUAGES[self.client]
+
+
+@dataclass(frozen=True)
+class Scenario:
+    server: str
+    shards: int
+    event: str
+    is_secure: bool = False  # TLS and a password
+
+    def __str__(self):
+        return f"{self.server}-{self.shards}-{self.event}" + ("-tls" if self.is_secure else "")
+
+
+def ports_of(client):
+    """valkey-glide has no Sentinel mode."""
+    return PORTS[:2] if client == "valkey-glide" else PORTS
+
+
+CELLS = [Cell(client, port, settings) for client in LANGUAGES for port in ports_of(client) for settings in SETTINGS]
+
+
+def whole_table():
+    plan = {Scenario(server, shards, event): CELLS for server in SERVERS for shards in SHARDS for event in EVENTS}
+    plan[Scenario("slotcast", 3, "kill", is_secure=True)] = [cell for cell in CELLS if cell.is_manual]
+    return plan
+
+
+def gate():
+    """Every client meets every event and every port, with the manual's settings."""
+    scenarios = [Scenario("slotcast", 1, "kill", is_secure=True), Scenario("slotcast", 3, "freeze"), Scenario("slotcast", 3, "restart")]
+    plan = {scenario: [] for scenario in scenarios}
+    for row, client in enumerate(LANGUAGES):
+        ports = ports_of(client)
+        for column, scenario in enumerate(scenarios):
+            plan[scenario].append(Cell(client, ports[(row + column) % len(ports)], "manual"))
+    return plan
