@@ -1,4 +1,4 @@
-# From the repository's root: docker build --file deploy/Dockerfile --tag slotcast:0.6.0 .
+# From the repository's root: docker build --file deploy/Dockerfile --tag slotcast:0.7.0 .
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /source

@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 pub const FIRST: u16 = 1;
 /// What this one understands. The first change after a release that adds something new raises it by one, and with it the
 /// second number of the workspace's version.
-pub const NEWEST: u16 = 6;
+pub const NEWEST: u16 = 7;
 
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
 const LIMIT: &str = "SLOTCAST_VERSION";

@@ -42,12 +42,24 @@ const VERSION_2: &[&str] = &[
 /// Those that came with version 3.
 const VERSION_3: &[&str] = &["show", "xackdel", "xdelex"];
 
+/// Those that came with version 6.
+#[rustfmt::skip]
+const VERSION_6: &[&str] = &[
+    "abort", "apply", "begin", "bf.add", "bf.card", "bf.debug", "bf.exists", "bf.info", "bf.insert",
+    "bf.loadchunk", "bf.madd", "bf.mexists", "bf.reserve", "bf.scandump", "end", "import", "json.arrappend",
+    "json.arrindex", "json.arrinsert", "json.arrlen", "json.arrpop", "json.arrtrim", "json.clear",
+    "json.debug", "json.del", "json.forget", "json.get", "json.merge", "json.mget", "json.mset",
+    "json.numincrby", "json.nummultby", "json.objkeys", "json.objlen", "json.resp", "json.set",
+    "json.strappend", "json.strlen", "json.toggle", "json.type", "status",
+];
+
 /// The first version that knows a data command of this name.
 pub const fn since(name: &str) -> u16 {
     match (is_among(name, VERSION_1), is_among(name, VERSION_2), is_among(name, VERSION_3)) {
         (true, ..) => FIRST,
         (_, true, _) => 2,
         (.., true) => 3,
+        _ if is_among(name, VERSION_6) => 6,
         _ => NEWEST,
     }
 }
@@ -72,7 +84,6 @@ const fn is_same(a: &[u8], b: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::Command;
     use crate::table::rows;
 
     #[test]
@@ -80,17 +91,11 @@ mod tests {
         assert_eq!([since("set"), since("se"), since("sett"), since("zadd")], [FIRST, NEWEST, NEWEST, 2]);
         let known = || rows().flat_map(|row| std::iter::once(row).chain(row.subcommands));
         let is_gone = |name: &&&str| !known().any(|row| row.name == **name);
-        let gone: Vec<_> = VERSION_1.iter().chain(VERSION_2).chain(VERSION_3).filter(is_gone).collect();
+        let gone: Vec<_> =
+            VERSION_1.iter().chain(VERSION_2).chain(VERSION_3).chain(VERSION_6).filter(is_gone).collect();
         assert!(gone.is_empty(), "logs may hold {gone:?}");
-        let (of_modules, others): (Vec<&Command>, Vec<_>) =
-            known().partition(|row| matches!(row.group, "json" | "bf"));
-        assert!(of_modules.iter().all(|row| row.version == NEWEST));
-        let new: Vec<_> =
-            others.into_iter().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
-        assert_eq!(
-            new,
-            ["import", "begin", "status", "apply", "end", "abort"],
-            "these are refused during an upgrade"
-        );
+        assert!(known().filter(|row| matches!(row.group, "json" | "bf")).all(|row| row.version == 6));
+        let new: Vec<_> = known().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
+        assert!(new.is_empty(), "these are refused during an upgrade: {new:?}");
     }
 }
