@@ -214,8 +214,34 @@ impl Bus {
         self.0.outgoing.reach.connections(node)
     }
 
-    /// Changes (a counter) whenever [`Bus::is_reachable`] or [`Bus::connections`] would answer differently for some
-    /// node.
+    /// Tells how often [`Bus::is_reachable`] has turned false for a node. A service can hold it without keeping the bus alive.
+    pub fn absences(&self) -> impl Fn(NodeId) -> u64 + Send + Sync + use<> {
+        let reach = self.0.outgoing.reach.clone();
+        move |node| reach.absences(node)
+    }
+
+    /// Since when another node has been reachable without a break.
+    pub fn reachable_since(&self, node: NodeId) -> Option<Instant> {
+        self.0.outgoing.reach.answers_since(node)
+    }
+
+    /// Notes that a node stops in order. For a peer that holds until it is connected to anew.
+    pub fn note_stopping(&self, node: NodeId) {
+        self.0.outgoing.reach.note_stopping((node != self.me()).then_some(node));
+    }
+
+    /// Whether a node stops in order, or has done so and is not back.
+    pub fn is_stopping(&self, node: NodeId) -> bool {
+        self.0.outgoing.reach.is_stopping((node != self.me()).then_some(node))
+    }
+
+    /// Whether a node can be given work: it answers, and is not stopping.
+    pub fn is_available(&self, node: NodeId) -> bool {
+        self.is_reachable(node) && !self.is_stopping(node)
+    }
+
+    /// Changes (a counter) whenever [`Bus::is_reachable`], [`Bus::connections`] or [`Bus::is_stopping`] would answer differently for
+    /// some node.
     pub fn reachability(&self) -> watch::Receiver<u64> {
         self.0.outgoing.reach.changes()
     }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ const MOST: usize = 4096;
 pub struct Reach {
     nodes: Mutex<HashMap<NodeId, Found>>,
     changes: watch::Sender<u64>,
+    /// This node itself is stopping.
+    is_stopping: AtomicBool,
     /// When this node's bus began.
     pub begun: Instant,
 }
@@ -37,12 +40,21 @@ struct Found {
     since: Instant,
     /// How often it was connected to.
     connections: u64,
+    /// How often it has ceased to answer.
+    absences: u64,
+    /// The process at its last connection has said that it stops.
+    is_stopping: bool,
 }
 
 impl Reach {
     /// Nobody answers yet.
     pub fn new() -> Reach {
-        Reach { nodes: Mutex::default(), changes: watch::Sender::new(0), begun: Instant::now() }
+        Reach {
+            nodes: Mutex::default(),
+            changes: watch::Sender::new(0),
+            is_stopping: AtomicBool::new(false),
+            begun: Instant::now(),
+        }
     }
 
     /// Notes whether `node` answers at `addr`; wakes the watchers if it answers now and did not before, or the other way
@@ -55,7 +67,14 @@ impl Reach {
             longest.and_then(|longest| nodes.remove(&longest));
         }
         let (since, answers_at) = (Instant::now(), Vec::new());
-        let found = nodes.entry(node).or_insert(Found { answers_at, addr, since, connections: 0 });
+        let found = nodes.entry(node).or_insert(Found {
+            answers_at,
+            addr,
+            since,
+            connections: 0,
+            absences: 0,
+            is_stopping: false,
+        });
         let before = !found.answers_at.is_empty();
         match answers {
             true if !found.answers_at.contains(&addr) => found.answers_at.push(addr),
@@ -66,6 +85,7 @@ impl Reach {
         let now = !found.answers_at.is_empty();
         if now != before {
             found.since = since;
+            found.absences += u64::from(before);
             drop(nodes);
             let what = if now { "a peer answers" } else { "a peer no longer answers" };
             tracing::debug!(node = %node.short(), %addr, "{what}");
@@ -78,6 +98,7 @@ impl Reach {
         self.note(node, addr, true);
         if let Some(found) = self.nodes.lock().get_mut(&node) {
             found.connections += 1;
+            found.is_stopping = false;
         }
         self.changes.send_modify(|count| *count += 1);
     }
@@ -85,6 +106,39 @@ impl Reach {
     /// How often `node` was connected to.
     pub fn connections(&self, node: NodeId) -> u64 {
         self.nodes.lock().get(&node).map_or(0, |found| found.connections)
+    }
+
+    /// How often `node` has ceased to answer.
+    pub fn absences(&self, node: NodeId) -> u64 {
+        self.nodes.lock().get(&node).map_or(0, |found| found.absences)
+    }
+
+    /// Since when `node` answers without a break.
+    pub fn answers_since(&self, node: NodeId) -> Option<Instant> {
+        self.nodes.lock().get(&node).filter(|found| !found.answers_at.is_empty()).map(|found| found.since)
+    }
+
+    /// Notes that a peer stops, or with `None` this node.
+    pub fn note_stopping(&self, peer: Option<NodeId>) {
+        let was_known = match peer {
+            Some(peer) => self
+                .nodes
+                .lock()
+                .get_mut(&peer)
+                .is_none_or(|found| std::mem::replace(&mut found.is_stopping, true)),
+            None => self.is_stopping.swap(true, SeqCst),
+        };
+        if !was_known {
+            self.changes.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Whether that was noted.
+    pub fn is_stopping(&self, peer: Option<NodeId>) -> bool {
+        match peer {
+            Some(peer) => self.nodes.lock().get(&peer).is_some_and(|found| found.is_stopping),
+            None => self.is_stopping.load(SeqCst),
+        }
     }
 
     /// Whether `node` answers.
@@ -137,6 +191,19 @@ mod tests {
 
     fn addr(n: u8) -> SocketAddr {
         ([10, 0, 0, n], 17000).into()
+    }
+
+    #[test]
+    fn a_node_is_stopping_until_its_next_connection() {
+        let reach = Reach::new();
+        reach.connected(NODE, addr(1));
+        reach.note_stopping(Some(NODE));
+        reach.note(NODE, addr(1), false);
+        assert!(reach.is_stopping(Some(NODE)) && !reach.is_stopping(None));
+        assert_eq!(reach.answers_since(NODE), None);
+        reach.connected(NODE, addr(1));
+        assert!(!reach.is_stopping(Some(NODE)));
+        assert_eq!(reach.absences(NODE), 1);
     }
 
     #[test]

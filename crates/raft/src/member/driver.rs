@@ -274,6 +274,8 @@ impl Driver {
             voted_at.map_or(due, |at| due.max(self.succession.end_of_round(at, inside.log.sync_time())));
         // Members with good disks go first.
         let delay = if *inside.outside.disk.lock() == DiskState::Bad { lease / 2 } else { Duration::ZERO };
+        // A node that stops stands last. It has to at all, since it may be the only one with the whole log.
+        let delay = if bus.is_stopping(bus.me()) { lease * 2 } else { delay };
         inside.log.pending.has_kept(None).then_some(due + delay)
     }
 

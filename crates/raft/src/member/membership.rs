@@ -63,7 +63,7 @@ pub struct Situation<'a> {
     pub state: &'a GroupState,
     /// What it should become.
     pub wanted: &'a Wanted,
-    /// Nodes that don't answer, by what the bus knows.
+    /// Nodes that don't answer or are stopping, by what the bus knows.
     pub unreachable: &'a BTreeSet<NodeId>,
     /// The time of all this.
     pub now: Instant,
