@@ -2,6 +2,7 @@
 
 use crate::cli::output::say;
 use crate::client::connection::{Connection, PATIENCE};
+use crate::client::listing::processes;
 use crate::client::nodes::is_no_cluster;
 use crate::client::reply::{bytes, elements, field, printable};
 use crate::client::target::Target;
@@ -47,21 +48,21 @@ pub struct Member {
     pub leads: String,
 }
 
-/// The masters that a node knows, by address.
+/// The nodes that a node knows, by address.
 pub fn members(node: &mut Connection) -> Result<Vec<Member>, String> {
-    let member = |line: &[u8]| {
-        let line = printable(line);
+    let member = |line: &str| {
+        let line = printable(line.as_bytes());
         let words: Vec<&str> = line.split_whitespace().collect();
         let ([_, address, flags, ..], slots) = words.split_at_checked(8)? else { return None };
         let slots: Vec<&str> = slots.iter().copied().filter(|word| !word.starts_with('[')).collect();
-        flags.contains("master").then(|| Member {
+        Some(Member {
             address: address.split('@').next().unwrap_or_default().to_owned(),
             state: if flags.contains("fail") { "silent" } else { "up" },
             leads: if slots.is_empty() { "no slots".into() } else { slots.join(" ") },
         })
     };
     let reply = node.command(&["CLUSTER", "NODES"])?;
-    let mut members: Vec<_> = bytes(&reply).split(|byte| *byte == b'\n').filter_map(member).collect();
+    let mut members: Vec<_> = processes(&String::from_utf8_lossy(bytes(&reply))).filter_map(member).collect();
     members.sort_by(|one, other| one.address.cmp(&other.address));
     Ok(members)
 }

@@ -5,6 +5,7 @@
 pub mod connection;
 pub mod failure;
 pub mod large;
+pub mod listing;
 pub mod nodes;
 pub mod reply;
 pub mod sentinel;

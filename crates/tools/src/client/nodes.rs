@@ -110,7 +110,7 @@ impl Nodes {
         }
     }
 
-    /// The other nodes that are up. CLUSTER SLOTS names only masters, and a cluster with one shard has no second one.
+    /// The other nodes that are up. CLUSTER SLOTS need not name them all.
     fn others(&self) -> Vec<Address> {
         let listed = self.command(&["CLUSTER", "NODES"]).unwrap_or(OwnedFrame::Null);
         let address = |line: &str| {

@@ -10,6 +10,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::client::connection::{Connection, PATIENCE, explain};
 use crate::client::failure::{Failure, first_error};
+use crate::client::listing::processes;
 use crate::client::nodes::{Nodes, RETRY_FOR, slot_map};
 use crate::client::reply::{bytes, field, printable, setting};
 use crate::client::target::{Address, Target};
@@ -50,7 +51,8 @@ impl Leaders {
             true => nodes.command_at(&address, &["CLUSTER", "NODES"])?,
             false => OwnedFrame::Null,
         };
-        let mut members = Vec::from_iter(String::from_utf8_lossy(bytes(&listed)).lines().filter_map(member));
+        let mut members =
+            Vec::from_iter(processes(&String::from_utf8_lossy(bytes(&listed))).filter_map(member));
         members.sort_by_key(|member| *member != address);
         let target = Target { address, ..nodes.target };
         Ok(Self { target, members, by_slot: BTreeMap::new(), open: BTreeMap::new() })
@@ -127,12 +129,10 @@ impl Leaders {
     }
 }
 
-/// The address in a line of CLUSTER NODES, unless it is a `replica-port`.
+/// The address in a line of CLUSTER NODES.
 fn member(line: &str) -> Option<Address> {
-    let mut words = line.split(' ').skip(1);
-    let ((host, port), flags) = (words.next()?.split('@').next()?.rsplit_once(':')?, words.next()?);
-    let address = Address { host: printable(host.as_bytes()).into(), port: port.parse().ok()? };
-    flags.contains("master").then_some(address)
+    let (host, port) = line.split(' ').nth(1)?.split('@').next()?.rsplit_once(':')?;
+    Some(Address { host: printable(host.as_bytes()).into(), port: port.parse().ok()? })
 }
 
 /// The `port` of the node whose standalone port has answered.
