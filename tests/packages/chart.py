@@ -69,6 +69,9 @@ def rendering(folder: Path) -> None:
         expect(f"\n#since-format-6 maxmemory {percent}%\n" in text, f"{values} gives maxmemory {percent}%")
     text = objects("--set", "shards=1")["ConfigMap", "cache-slotcast"]["data"]["slotcast.conf"]
     expect("\nmaxmemory 40%\n" in text, "an earlier image keeps room for a shard twice")
+    for grace, linger in {15: 0, 25: 5, 60: 10}.items():
+        text = objects("--set", f"terminationGracePeriodSeconds={grace}")["ConfigMap", "cache-slotcast"]["data"]["slotcast.conf"]
+        expect(f"\n#since-format-7 shutdown-linger {linger}\n" in text, f"a stop fits into {grace} s")
     reused = objects("--set", "zones=null,staleNameSeconds=null,persistence.autoRecover=null")["StatefulSet", "cache-slotcast"]
     expect(reused["spec"]["template"] == three, "the values of an earlier release get the new defaults")
     own = "topologySpreadConstraints[0].maxSkew=2,topologySpreadConstraints[0].topologyKey"

@@ -307,6 +307,14 @@ impl Config {
         self.named.lock().contains(name)
     }
 
+    /// Lets a directive be [adopted](Config::adopt) again, if it still has the value that has become the cluster's.
+    pub fn release(&self, name: &str, value: &str) {
+        let _no_set = self.watchers.lock();
+        if self.matching(&[name]).iter().any(|(_, live)| live == value) {
+            self.named.lock().remove(name);
+        }
+    }
+
     /// Takes a value from the other nodes, unless CONFIG SET has named the directive here. Whether it is a new one.
     pub fn adopt(&self, name: &str, value: &str) -> bool {
         let watchers = self.watchers.lock();
@@ -398,6 +406,7 @@ fn read_line(
         return Err(error(unknown(name)));
     };
     startup.is_dir_given |= row.name == "dir";
+    startup.are_events_given |= row.name == "notify-keyspace-events";
     // Once only: some directives add to what is there.
     let Err(reason) = row.read(startup, live, values) else { return Ok(()) };
     let written = if SECRETS.contains(&row.name) { String::new() } else { format!(" {}", values.join(" ")) };

@@ -65,6 +65,8 @@ pub struct Startup {
     pub supervised: Supervisor,
     /// Whether a setting has named `dir`.
     pub is_dir_given: bool,
+    /// Whether a setting has named `notify-keyspace-events`.
+    pub are_events_given: bool,
     /// Of a single node; a cluster has one.
     pub databases: u32,
     pub enable_debug_command: DebugAccess,
@@ -165,6 +167,8 @@ pub struct Live {
     pub busy_reply_threshold: Duration,
     /// How long a node that is told to stop waits for copies that lag.
     pub shutdown_timeout: Duration,
+    /// `shutdown-linger`.
+    pub shutdown_linger: Duration,
     /// SHUTDOWN's options for SIGTERM.
     pub shutdown_on_sigterm: OnSignal,
     /// The same for SIGINT.

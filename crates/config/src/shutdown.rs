@@ -1,12 +1,14 @@
 //! The options of SHUTDOWN, which `shutdown-on-sigterm` and `shutdown-on-sigint` take too.
 
-/// What they say about a single node's last save. In a cluster the log holds what was acknowledged.
+/// What they ask for. Only a single node saves: in a cluster the log holds what was acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AtEnd {
     /// SAVE, NOSAVE.
     pub save: Option<bool>,
     /// FORCE: end even if it fails.
     pub force: bool,
+    /// NOW: a cluster's node waits neither for replicas nor for clients.
+    pub now: bool,
 }
 
 impl AtEnd {
@@ -16,8 +18,7 @@ impl AtEnd {
             b"nosave" if self.save != Some(true) => Some(Self { save: Some(false), ..self }),
             b"save" if self.save != Some(false) => Some(Self { save: Some(true), ..self }),
             b"force" => Some(Self { force: true, ..self }),
-            // A single node has no replicas to wait for.
-            b"now" => Some(self),
+            b"now" => Some(Self { now: true, ..self }),
             _ => None,
         }
     }

@@ -350,9 +350,12 @@ pub static DIRECTIVES: &[Directive] = &[
     live("shutdown-timeout", "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
         "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other copies lack some of the \
          log, so that nobody notices its end. Nodes that don't answer are not waited for."),
+    live("shutdown-linger", "10", Field::Seconds(|s| &mut s.shutdown_linger, 0, INT_MAX),
+        "Seconds that a cluster node stays at most after it has handed its shards over, to redirect the clients that still come. \
+         A node that no client uses does not wait."),
     live("shutdown-on-sigterm", "default", Field::OnSignal(|s| &mut s.shutdown_on_sigterm),
-        "SHUTDOWN's options for a single node that gets SIGTERM. save: write dump.rdb even without save rules. nosave: do not \
-         write it. force: stop even if that fails."),
+        "SHUTDOWN's options for SIGTERM. save: a single node is to write dump.rdb even without save rules. nosave: do not \
+         write it. force: stop even if that fails. now: a cluster node skips shutdown-timeout and shutdown-linger."),
     live("shutdown-on-sigint", "default", Field::OnSignal(|s| &mut s.shutdown_on_sigint),
         "The same as shutdown-on-sigterm, for SIGINT."),
 ];

@@ -18,7 +18,7 @@ use crate::disk::Disk;
 use crate::network::{cache_address, enter, other_address};
 
 /// A node that has not ended so long after SIGTERM hangs.
-pub const STOP: Duration = Duration::from_secs(20);
+pub const STOP: Duration = Duration::from_secs(30);
 /// Within this a process sees that its clock was set.
 pub const CLOCK_NOTICED: Duration = Duration::from_millis(1_100);
 /// How libfaketime is to work: it reads its file once a second, and fakes the wall clock alone.

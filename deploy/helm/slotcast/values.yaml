@@ -75,6 +75,7 @@ clusterDomain: cluster.local
 staleNameSeconds: 35
 # Seconds that a pod may take to load its data.
 startupSeconds: 900
+# Seconds that a pod may take to stop. Below 30 it redirects its clients for less than 10 s (shutdown-linger).
 terminationGracePeriodSeconds: 60
 
 # On OpenShift, set runAsUser, runAsGroup and fsGroup to null.

@@ -116,6 +116,8 @@ maxmemory {{ int .Values.maxmemoryPercent | default (include "slotcast.formerPer
 # The image's entrypoint puts the next lines in force. To an earlier image they are comments.
 #since-format-6 maxmemory {{ int .Values.maxmemoryPercent | default (include "slotcast.maxmemoryPercent" .) }}%
 #since-format-6 cluster-dns-ttl {{ include "slotcast.staleSeconds" . }}
+{{- /* The rest of a stop takes up to 20 s: the preStop hook, shutdown-timeout, the handover and the last replies. */}}
+#since-format-7 shutdown-linger {{ sub (int .Values.terminationGracePeriodSeconds) 20 | max 0 | min 10 }}
 {{- if and (not .Values.persistence.enabled) (dig "autoRecover" true .Values.persistence) }}
 #since-format-6 cluster-auto-recover yes
 {{- end }}
