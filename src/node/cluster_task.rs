@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures::future::{BoxFuture, join, join3, join4};
+use futures::future::{join, join3, join4};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
 use slotcast_cluster::directory::{lock, node_id};
@@ -28,16 +28,13 @@ use slotcast_topology::gathering::Gathering;
 use slotcast_topology::view::View;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::Instant;
 
 use crate::node::comparison::compare;
 use crate::node::hosted::Hosted;
 use crate::node::migration::migrate;
 use crate::node::settings::secret;
-
-/// After handing its leaderships over a stopping node goes on redirecting for so long, so that clients leave it by
-/// MOVED, with an answer to everything they have asked. Shorter than a leadership takes to come home.
-const LINGER: Duration = Duration::from_millis(300);
+use crate::node::stopping::withdraw;
+use crate::server::Server;
 
 /// Shards that wait for their home to be changed (CLUSTER FAILOVER); a client that asks for more is refused.
 const HOMES: usize = 64;
@@ -71,8 +68,8 @@ pub struct ClusterTask {
     stop: mpsc::Sender<Stop>,
 }
 
-/// What has to end before the node leaves its cluster, and whom to tell when it has left.
-type Stop = (BoxFuture<'static, ()>, oneshot::Sender<()>);
+/// Whose clients have to go before the node leaves its cluster, and whom to tell when it has left.
+type Stop = (Arc<Server>, oneshot::Sender<()>);
 
 impl ClusterTask {
     /// Starts it on the event loop, whose reactor this is.
@@ -112,10 +109,10 @@ impl ClusterTask {
         })
     }
 
-    /// Hands leaderships over and leaves in order. Its clients `drain` in between, while requests can still be forwarded.
-    pub async fn stop(&self, drain: BoxFuture<'static, ()>) {
+    /// Hands leaderships over and leaves in order. Its clients drain in between, while requests can still be forwarded.
+    pub async fn stop(&self, server: Arc<Server>) {
         let (done, stopped) = oneshot::channel();
-        if self.stop.send((drain, done)).await.is_ok() {
+        if self.stop.send((server, done)).await.is_ok() {
             let _ = stopped.await;
         }
     }
@@ -204,27 +201,24 @@ async fn live(config: Arc<Config>, hosted: Hosted, transport: Arc<dyn Transport>
     let shape = Shape { shards: config.startup.cluster_shards, copies: config.startup.cluster_copies };
     let keep = join(migrate(&cluster, &hosted, config.clone()), compare(&cluster, &hosted));
     let arrange = join(keep, cluster.arrange(hosted.clock, shape));
-    let stop = tokio::select! {
-        _ = join4(hosted.follow(cluster.opened(), cluster.view(), &config), go_home, change, arrange) => stopping.recv().await,
-        stop = stopping.recv() => stop,
+    let work = async {
+        join4(hosted.follow(cluster.opened(), cluster.view(), &config), go_home, change, arrange).await;
+        std::future::pending().await
     };
-    let (drain, done) = stop.unzip();
-    leave(&cluster, Instant::now() + config.live().shutdown_timeout, drain).await;
+    // The node goes on with its work for as long as it has clients.
+    let leave = async {
+        let (server, done) = stopping.recv().await?;
+        withdraw(&cluster, &server).await;
+        Some(done)
+    };
+    let done = tokio::select! {
+        done = leave => done,
+        never = work => never,
+    };
+    cluster.stop().await;
     if let Some(done) = done {
         let _ = done.send(());
     }
-}
-
-async fn leave(cluster: &Cluster, until: Instant, drain: Option<BoxFuture<'static, ()>>) {
-    cluster.wait_until_spared(until).await;
-    cluster.hand_over().await;
-    tokio::time::sleep(LINGER).await;
-    // The new leaders have found out by now whether the others follow them.
-    cluster.wait_until_spared(until).await;
-    if let Some(drain) = drain {
-        drain.await;
-    }
-    cluster.stop().await;
 }
 
 /// Between two looks whether this node has caught up with the metadata group.

@@ -8,13 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{AbortHandle, abortable, select};
 use futures::stream::{FuturesUnordered, StreamExt};
-use parking_lot::Mutex;
-use slotcast_base::codec::{Malformed, put_short, read_short};
-use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::id::GroupId;
 use slotcast_base::time::Alarm;
 use slotcast_cluster::draining;
 use slotcast_event_loop::behind_clients;
@@ -28,52 +25,20 @@ use slotcast_shard::forwarding::queue_update::QUEUES_SINCE;
 use slotcast_shard::forwarding::tag::QUESTIONS;
 use tokio::time::{Instant, sleep};
 
+use crate::node::errand_calls::{self, COUNTED_SINCE, Call, PART_BYTES};
 use crate::node::hosted::Hosted;
 use crate::server::Server;
-use crate::server::forwarded;
-use crate::server::forwarded::limits::patience;
 
-/// The bus's service numbers: for whole messages, and for the parts of long ones.
-const ERRAND_SERVICE: u8 = 12;
-const PART_SERVICE: u8 = 13;
-/// Bytes of a part. The log's entries travel between two.
-const PART_BYTES: usize = 1 << 20;
-/// Long messages that are put together at once; the parts of further ones are refused.
-const MAX_UNFINISHED: usize = 64;
-/// One whose parts stop coming for so long is forgotten.
-const STALE: Duration = Duration::from_secs(10);
 /// Between two looks at open errands.
 const LOOK: Duration = Duration::from_millis(10);
 /// Between two looks at which replicas run here, unless the routes change.
 const SURVEY: Duration = Duration::from_millis(200);
-/// For a message's way there and back.
-const TRAVEL: Duration = Duration::from_millis(500);
-
-/// Long messages by sender and number, with when their last part came.
-type Unfinished = Mutex<BTreeMap<(NodeId, u64), (Instant, Vec<u8>)>>;
 
 /// Does other nodes' errands from now on.
 pub fn serve(server: &Arc<Server>, bus: &Bus) {
-    let server = Arc::downgrade(server);
-    let there = server.clone();
+    let there = Arc::downgrade(server);
     draining::serve(bus, move |shard| there.upgrade().is_some_and(|server| needs_replica(&server, shard)));
-    let whole = move |from: NodeId, message: Bytes| {
-        let is_member = |server: &Arc<Server>| {
-            server.context.view().is_some_and(|view| view.topology.nodes.contains_key(&from))
-        };
-        match server.upgrade().filter(is_member) {
-            Some(server) => forwarded::serve(server, from, message).boxed(),
-            None => std::future::ready(Bytes::new()).boxed(),
-        }
-    };
-    bus.serve(ERRAND_SERVICE, Arc::new(whole.clone()));
-    let unfinished = Unfinished::default();
-    let part = move |from, part: Bytes| match add_part(&unfinished, from, &part, Instant::now()) {
-        Ok(Some(message)) => whole(from, message.into()),
-        Ok(None) => std::future::ready(Bytes::from_static(b"+")).boxed(),
-        Err(Malformed) => std::future::ready(Bytes::new()).boxed(),
-    };
-    bus.serve(PART_SERVICE, Arc::new(part));
+    errand_calls::serve(server, bus);
 }
 
 /// Whether requests would miss their replies if this node's replica of a shard went now. A node that is being removed goes with its
@@ -83,30 +48,6 @@ fn needs_replica(server: &Server, shard: GroupId) -> bool {
         server.context.view().is_some_and(|view| view.topology.staying().all(|id| id != view.me));
     server.shards.load().get(&shard).is_some_and(|replica| replica.outbound.is_busy())
         || is_removed && server.stand_ins.load().values().any(|stand_in| stand_in.outbound.is_busy())
-}
-
-/// The message, if this was its last part.
-fn add_part(
-    unfinished: &Unfinished,
-    from: NodeId,
-    mut part: &[u8],
-    now: Instant,
-) -> Result<Option<Vec<u8>>, Malformed> {
-    let (number, offset, length) = (read_short(&mut part)?, read_short(&mut part)?, read_short(&mut part)?);
-    let mut unfinished = unfinished.lock();
-    unfinished.retain(|_, (last, _)| now < *last + STALE);
-    let mut message = unfinished.remove(&(from, number)).map(|(_, so_far)| so_far).unwrap_or_default();
-    if message.len() as u64 != offset || unfinished.len() >= MAX_UNFINISHED {
-        return Err(Malformed);
-    }
-    // At once, because growing would copy it in a task that heartbeats wait for.
-    message.try_reserve_exact(length.saturating_sub(offset) as usize).map_err(|_| Malformed)?;
-    message.extend_from_slice(part);
-    if message.len() as u64 >= length {
-        return Ok(Some(message));
-    }
-    unfinished.insert((from, number), (now, message));
-    Ok(None)
 }
 
 /// Keeps a stand-in for each shard, and sends the errands of those and of the replicas, for ever.
@@ -155,6 +96,7 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
 /// Sends one shard's errands to whoever leads it, for ever.
 async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Outbound>) {
     let Some(mut routes) = server.routes.clone() else { return };
+    let absences = AtomicU64::new(0);
     let (mut calls, mut leader, mut alarm, mut look) =
         (FuturesUnordered::new(), None, Alarm::default(), Instant::now());
     while let Some(view) = server.context.view() {
@@ -162,14 +104,18 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
         let peer = |node| Some(Peer { node: Some(node), addr: view.topology.nodes.get(&node)?.bus });
         if std::mem::replace(&mut leader, view.leader(shard).and_then(peer)) != leader {
             calls.clear();
+            absences.store(0, Relaxed);
             outbound.begin_again();
         }
-        if let Some(leader) = leader {
-            let call = |message: Message| {
-                call(server, bus, (leader, lane_of(&message)), message.bytes)
-                    .map(|answer| (message.numbers, answer))
-            };
-            calls.extend(outbound.messages().into_iter().map(call));
+        let is_held = server.fence.holds(&server.context, server.context.clock.now());
+        if let Some(leader) = leader.filter(|_| !is_held) {
+            for message in outbound.messages(server.fence.last_client()) {
+                let has_writes = message.numbers.first().is_some_and(|number| *number < QUESTIONS);
+                let is_counted = has_writes && view.topology.version >= COUNTED_SINCE;
+                let absences = is_counted.then(|| (absences.load(Relaxed), &absences));
+                let call = Call { leader, lane: lane_of(&message), absences };
+                calls.push(call.make(server, bus, message.bytes).map(|answer| (message.numbers, answer)));
+            }
         }
         tokio::select! {
             biased;
@@ -197,34 +143,4 @@ fn lane_of(Message { numbers, bytes }: &Message) -> Lane {
     let asks_for_index = numbers.first().is_some_and(|number| *number >= QUESTIONS)
         && Errand::all_of(bytes).is_ok_and(|(_, errands)| errands.iter().all(is_index));
     if asks_for_index { Lane::Control } else { Lane::Bulk }
-}
-
-/// The leader's answer to a message, if one comes.
-async fn call(
-    server: &Arc<Server>,
-    bus: &Bus,
-    (leader, lane): (Peer, Lane),
-    message: Bytes,
-) -> Option<Bytes> {
-    static LONG_MESSAGES: AtomicU64 = AtomicU64::new(0);
-    if leader.node == Some(server.context.me) {
-        return Some(forwarded::serve(server.clone(), server.context.me, message).await);
-    }
-    let limit = 2 * patience(message.len()) + TRAVEL;
-    if message.len() <= PART_BYTES {
-        return bus.call(leader, lane, ERRAND_SERVICE, message, limit).await.ok();
-    }
-    let (number, mut answer) = (LONG_MESSAGES.fetch_add(1, Relaxed), None);
-    for (offset, bytes) in (0..).step_by(PART_BYTES).zip(message.chunks(PART_BYTES)) {
-        let mut part = Vec::new();
-        [number, offset, message.len() as u64].into_iter().for_each(|field| put_short(&mut part, field));
-        part.extend_from_slice(bytes);
-        answer = Some(
-            bus.call(leader, Lane::Bulk, PART_SERVICE, part.into(), limit)
-                .await
-                .ok()
-                .filter(|taken| !taken.is_empty())?,
-        );
-    }
-    answer
 }

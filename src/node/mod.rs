@@ -2,10 +2,12 @@
 //!
 //! Connections, Raft and apply run on the [event loop](slotcast_event_loop). The calling thread keeps the house.
 
+mod absence;
 mod cluster_task;
 pub mod comparison;
 mod descriptors;
 mod dump;
+mod errand_calls;
 mod first_keys;
 pub mod forwarding;
 mod health;
@@ -18,14 +20,17 @@ mod listening;
 pub mod memory;
 pub mod migration;
 mod mirroring;
+mod opinions;
 mod outage_watch;
 mod relay;
 pub mod salvage;
 mod saving;
+mod sentinel_master;
 mod settings;
 mod signals;
 mod single;
 pub mod stall_watch;
+mod stopping;
 mod supervision;
 mod vouching;
 
@@ -34,6 +39,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures::FutureExt;
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
 use slotcast_base::time::Clock;
@@ -205,12 +211,14 @@ impl Node {
                     tell_stopping(startup);
                     let handover = context.config.live().shutdown_timeout;
                     let guard = ExitGuard::arm(startup.dir.clone().into(), handover, PATIENCE);
-                    let server = self.server.clone();
-                    let drain = async move {
-                        server.drain.run(&server.context.clients).await;
-                        server.publisher.flush().await;
-                    };
-                    cluster.stop(Box::pin(drain)).await;
+                    let mut stopped = pin!(cluster.stop(self.server.clone()));
+                    loop {
+                        tokio::select! {
+                            () = &mut stopped => break,
+                            // A further request may say NOW.
+                            () = self.stop_request(&mut signals) => {}
+                        }
+                    }
                     return guard;
                 }
                 None => match self.stop_single(&mut signals).await {
@@ -320,6 +328,9 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterTask) {
     settings::start(server, &cluster.bus);
     forwarding::serve(server, &cluster.bus);
     mirroring::serve(server, &cluster.bus);
+    opinions::serve(server, &cluster.bus);
+    spawn(Class::Control, absence::watch(server.clone(), cluster.bus.clone()).map(drop));
+    tokio::spawn(sentinel_master::keep(server.clone(), cluster.bus.clone(), cluster.inspector.clone()));
     spawn(Class::Client, mirroring::keep(server.clone(), cluster.bus.clone()));
     tokio::spawn(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
@@ -431,6 +442,7 @@ impl Rooms {
             journal: journal.unwrap_or_default(),
             stand_ins: Default::default(),
             forwarded_scripts: Default::default(),
+            replica_scripts: Default::default(),
             invalidation: self.invalidation,
             publisher: self.publisher,
             monitors: Default::default(),
@@ -444,6 +456,8 @@ impl Rooms {
             is_stopping: Default::default(),
             has_filled: Default::default(),
             drain: Default::default(),
+            latecomers: Default::default(),
+            fence: Default::default(),
             budget: Default::default(),
             scripts: Arc::default(),
             workers: Workers::default(),

@@ -1,5 +1,6 @@
 //! The tasks that reconcile a node's configuration with its cluster.
 
+mod events;
 mod memory;
 mod peers;
 pub mod secret;
@@ -19,6 +20,8 @@ pub fn start(server: &Arc<Server>, bus: &Bus) {
     let peers = Peers::begin(context.clone(), bus.clone(), examiner.settings.clone());
     server.budget.is_provisional.store(true, Relaxed);
     tokio::spawn(memory::reconcile(server.clone(), peers.clone()));
+    tokio::spawn(events::follow(server.clone()));
+    tokio::spawn(events::record(server.clone(), peers.clone()));
     tokio::spawn(users::reconcile(context.clone(), peers.clone()));
     tokio::spawn(secret::follow(
         context.clone(),

@@ -10,7 +10,9 @@ pub mod connection;
 pub(crate) mod console;
 pub mod dispatch;
 pub mod drain;
+pub(crate) mod fence;
 pub mod forwarded;
+pub(crate) mod latecomers;
 pub(crate) mod memory;
 pub mod push;
 pub(crate) mod recorder;
@@ -27,16 +29,20 @@ use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use slotcast_config::setting::{Fsync, Live};
 use slotcast_keyspace::journal::queue::{Journal, Stage};
+use slotcast_lua::sources::Sources;
 use slotcast_raft::workers::Workers;
 use slotcast_session::Session;
 use slotcast_session::commands::pubsub::leave_all;
 use slotcast_session::context::Context;
 use slotcast_session::entry::Entry;
 use slotcast_session::shared::clients::Client;
+use slotcast_session::shared::proposed::Proposed;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Asker;
+use slotcast_topology::PortKind;
+use slotcast_topology::change::Change;
 use slotcast_wire::args::Args;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tracing::info;
 
 use crate::server::admin::all_nodes::AllNodes;
@@ -47,6 +53,8 @@ use crate::server::admin::health::readings::Readings;
 use crate::server::connection::handshakes::Handshakes;
 use crate::server::console::Console;
 use crate::server::drain::Drain;
+use crate::server::fence::Fence;
+use crate::server::latecomers::Latecomers;
 use crate::server::memory::budget::Budget;
 use crate::server::push::invalidation::Invalidation;
 use crate::server::push::monitoring::Monitors;
@@ -65,6 +73,8 @@ pub struct Server {
     pub stand_ins: ArcSwap<BTreeMap<GroupId, Arc<Shard>>>,
     /// The tags of the forwarded scripts that run aside, or wait to. A connection has one at most.
     pub forwarded_scripts: Mutex<BTreeSet<(u64, u64)>>,
+    /// The scripts that cluster clients have loaded at this node as a replica.
+    pub replica_scripts: Sources,
     /// A single node's append-only log; never on in a cluster.
     pub journal: Arc<Journal>,
     /// Tracking.
@@ -97,6 +107,10 @@ pub struct Server {
     pub has_filled: AtomicBool,
     /// Its connections answer what they have begun, before it stops.
     pub drain: Drain,
+    /// The clients that still come before that.
+    pub latecomers: Latecomers,
+    /// Holds requests back after a stall.
+    pub fence: Fence,
     /// How writes stand to `maxmemory`.
     pub budget: Budget,
     /// The scripts that run on threads of their own.
@@ -123,6 +137,12 @@ pub fn asker(session: &Session) -> Asker {
 pub const SINGLE: GroupId = GroupId(1);
 
 impl Server {
+    /// Whether the slot map lists this port as a replica.
+    pub(crate) fn is_cluster_replica(&self, port: PortKind) -> bool {
+        !port.standalone
+            && (port.replica || self.context.view().is_some_and(|view| view.followed(view.me).is_some()))
+    }
+
     /// Unsent bytes beyond which a connection is closed; 0: no limit.
     pub fn output_limit(&self, session: &Session) -> u64 {
         let limits = self.context.config.live().client_output_buffer_limit;
@@ -151,6 +171,13 @@ impl Server {
     #[inline]
     pub fn drains(&self, client: &Client) -> bool {
         self.drain.is_on() || client.is_dismissed()
+    }
+
+    /// Brings a change into the metadata group's log; whether it is known to be there.
+    pub async fn propose(&self, change: Change) -> bool {
+        let (done, outcome) = oneshot::channel();
+        let Some(changes) = &self.context.changes else { return false };
+        changes.try_send(Proposed { change, done }).is_ok() && outcome.await == Ok(Ok(()))
     }
 
     /// A connection has closed: nobody needs to know it any more.

@@ -62,15 +62,7 @@ impl Recorded {
     /// Ends what held for one request only, and takes its reply at `mark` back if the client wants none (CLIENT REPLY).
     pub fn end_request(&mut self, session: &mut Session, name: &str, (out, mark): (&mut Vec<u8>, usize)) {
         self.is_shown = false;
-        session.asking = session.asking && name == "asking";
-        // As in Redis, CLIENT CACHING holds across further CLIENT commands, and for a whole transaction.
-        session.tracking.caching =
-            session.tracking.caching && (session.transaction.is_open() || name.starts_with("client|"));
-        // The confirmations of Pub/Sub are no replies.
-        if session.is_muted() && (!name.ends_with("subscribe") || name.contains('|')) {
-            out.truncate(mark);
-        }
-        session.end_request();
+        session.finish_request(name, out, mark);
     }
 }
 

@@ -185,6 +185,12 @@ impl Cluster {
         self.nodes[n].as_ref().unwrap().id()
     }
 
+    /// STOP, after which the node keeps its connections: for tests of the rules that hold without its fence.
+    pub fn freeze_unfenced(&self, n: usize) {
+        assert_eq!(ask(self.ports[n], &["DEBUG", "SET-FENCE", "0"]).unwrap(), "+OK");
+        self.signal(n, "STOP");
+    }
+
     /// STOP or CONT. Returns from STOP when the node stands still.
     pub fn signal(&self, n: usize, signal: &str) {
         let pid = self.nodes[n].as_ref().unwrap().id().to_string();

@@ -28,8 +28,8 @@ impl Nodes {
         cluster.is_led_at_home();
         for port in &sentinel {
             cluster.eventually("all nodes have named their ports", || {
-                said(*port, "AUTH default secret\r\nSENTINEL SENTINELS mymaster").matches("runid").count()
-                    == 2
+                let requests = "AUTH default secret\r\nSENTINEL SENTINELS mymaster\r\nQUIT\r\n";
+                exchange(*port, requests).matches("runid").count() == 2
             });
         }
         Nodes { cluster, standalone, sentinel, metrics }
@@ -182,7 +182,7 @@ fn sentinels_and_probes_follow_the_loss_of_nodes() {
     assert!(said(sentinel[0], "AUTH wrong").starts_with("-WRONGPASS"));
     let described = said(sentinel[1], "HELLO 3 AUTH default secret\r\nSENTINEL MASTERS");
     let expected =
-        format!("mode sentinel modules *0 *1 %9 name mymaster ip 127.0.0.1 port {} runid", standalone[0]);
+        format!("mode sentinel modules *0 *1 %11 name mymaster ip 127.0.0.1 port {} runid", standalone[0]);
     assert!(described.contains(&expected) && described.contains("flags master"), "{described}");
     assert!(asked(0, "SENTINEL SENTINELS mymaster").contains(&format!("port {}", sentinel[2])));
     assert_eq!(asked(0, "SENTINEL REPLICAS mymaster\r\nSENTINEL GET-MASTER-ADDR-BY-NAME other"), "*0 *-1");
@@ -193,16 +193,22 @@ fn sentinels_and_probes_follow_the_loss_of_nodes() {
 
     let mut listening = Connection::open(sentinel[1]);
     assert_eq!(listening.ask("AUTH secret"), "+OK");
-    listening.send("SUBSCRIBE +switch-master\r\nPSUBSCRIBE +s*\r\nPING\r\n");
+    listening.send("SUBSCRIBE +switch-master\r\nPSUBSCRIBE +sw*\r\nPING\r\n");
     let confirmed = [(); 3].map(|()| message(&mut listening));
-    assert_eq!(confirmed, ["subscribe +switch-master :1", "psubscribe +s* :2", "pong "]);
+    assert_eq!(confirmed, ["subscribe +switch-master :1", "psubscribe +sw* :2", "pong "]);
+    let mut losses = Connection::open(sentinel[1]);
+    assert_eq!(losses.ask("AUTH secret"), "+OK");
+    losses.send("SUBSCRIBE +sdown\r\n");
+    assert_eq!(message(&mut losses), "subscribe +sdown :1");
     cluster.kill(0);
+    let demoted = format!("message +sdown slave 127.0.0.1:{} ", standalone[0]);
+    assert!((0..3).any(|_| message(&mut losses).starts_with(&demoted)), "also without replica ports");
     let switched = message(&mut listening);
     let to = |n: usize| {
         format!("message +switch-master mymaster 127.0.0.1 {} 127.0.0.1 {}", standalone[0], standalone[n])
     };
     assert!([to(1), to(2)].contains(&switched), "{switched}");
-    assert_eq!(message(&mut listening), switched.replace("message", "pmessage +s*"));
+    assert_eq!(message(&mut listening), switched.replace("message", "pmessage +sw*"));
     cluster.ask(&["SET", "after", "1"]);
     cluster.eventually("both name the new leader", || master(1) == master(2) && master(1) != address(0));
     cluster.eventually("the others are ready", || status(metrics[1], "/ready") == "200");
@@ -210,7 +216,34 @@ fn sentinels_and_probes_follow_the_loss_of_nodes() {
 
     cluster.kill(2);
     cluster.eventually("the last one sends clients away", || {
-        master(1) == "*-1" && status(metrics[1], "/ready") == "503"
+        master(1) != address(1)
+            && asked(1, "SENTINEL MASTERS").contains("flags s_down,master")
+            && status(metrics[1], "/ready") == "503"
     });
     assert_eq!(status(metrics[1], "/live"), "200");
+    assert!(asked(1, "SENTINEL FAILOVER mymaster").starts_with("-NOGOODSLAVE"));
+}
+
+#[test]
+fn an_open_sentinel_port_gives_no_way_around_the_nodes_rights() {
+    let Nodes { cluster, standalone, sentinel, .. } =
+        Nodes::start("open-sentinel", &["--cluster-shards", "1"]);
+    let mut application = Connection::open(standalone[0]);
+    assert_eq!(application.ask("CLIENT SETNAME application"), "+OK");
+    let id = application.ask("CLIENT ID");
+    assert!(!said(sentinel[0], "CLIENT LIST").contains("application"));
+    assert_eq!(said(sentinel[0], &format!("CLIENT KILL ID {}", &id[1..])), ":0");
+    let _listening = subscriber(sentinel[0], "SUBSCRIBE news");
+    assert_eq!(application.ask("PUBLISH news hello"), ":0");
+    assert_eq!(said(sentinel[0], "CLIENT KILL TYPE pubsub"), ":1");
+    assert!(said(sentinel[0], &format!("COMMAND DOCS{}", " client".repeat(31))).starts_with("-ERR Too many"));
+
+    let mut operator = Connection::open(cluster.ports[0]);
+    for rules in ["-@admin", "+@all >secret"] {
+        assert_eq!(operator.ask(&format!("ACL SETUSER default {rules} +acl")), "+OK");
+        for request in ["CLIENT LIST", "CLIENT KILL TYPE normal", "SENTINEL FAILOVER mymaster"] {
+            assert!(said(sentinel[0], request).starts_with("-NOPERM"), "{request} under {rules}");
+        }
+        assert_eq!(said(sentinel[0], "CLIENT TRACKING ON BCAST\r\nCLIENT NO-EVICT ON"), "+OK +OK");
+    }
 }

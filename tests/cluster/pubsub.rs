@@ -107,7 +107,7 @@ fn a_node_that_stops_first_passes_on_the_messages_that_it_has_acknowledged() {
     let message = OwnedArgs::from_iter(["PUBLISH", "news", &"x".repeat(24 << 20)]);
     let (most, last) = message.encoded().split_at(message.encoded().len() - 1);
     publisher.send(most);
-    cluster.signal(1, "STOP");
+    cluster.freeze_unfenced(1);
     publisher.send(last);
     assert_eq!(publisher.next().expect("a reply").to_string(), "(integer) 0");
     cluster.signal(3, "TERM");

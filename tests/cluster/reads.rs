@@ -52,7 +52,7 @@ fn a_copy_that_was_stopped_serves_nothing_older_than_it_may_be() {
         reader.line();
     }
     // What its leader says meanwhile waits in its socket, as do these reads.
-    cluster.signal(follower, "STOP");
+    cluster.freeze_unfenced(follower);
     assert_eq!(ask(cluster.ports[leader], &["SET", "key:0", "newer"]).unwrap(), "+OK");
     readers.iter_mut().for_each(|reader| reader.send(&"GET key:0\r\n".repeat(READS)));
     std::thread::sleep(Duration::from_millis(600)); // longer than a copy may be behind

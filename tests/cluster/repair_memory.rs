@@ -99,7 +99,7 @@ fn a_node_returns_to_one_shard_with_several_databases() {
 fn a_node_without_files_was_stopped_for_longer_than_the_log_reaches() {
     let cluster = filled("repair-memory", &["--cluster-shards", "1", "--durability", "memory"], 3);
     let full = peak_rss(&cluster, AWAY);
-    cluster.signal(AWAY, "STOP");
+    cluster.freeze_unfenced(AWAY);
     let value = "v".repeat(MB);
     for _ in 0..40 {
         assert_eq!(ask(cluster.ports[0] + OFFSET, &["SET", "busy", &value]).unwrap(), "+OK");

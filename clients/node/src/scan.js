@@ -32,6 +32,6 @@ export async function* scan({ client, prefix }, start, timeoutMs) {
       cursor = String(next);
     } while (cursor !== "0");
   }
-  // A node lists only the slots that it leads.
+  // A shard that has moved between two masters may have been at neither when that was asked.
   if ((await leaders()) !== before) throw new Error("slots have changed their leader during the iteration, so keys may be missing");
 }

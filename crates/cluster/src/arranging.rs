@@ -117,7 +117,10 @@ fn next(
         let state = state.borrow();
         !state.members_committed || state.joint || state.voters.values().any(|member| member.node == id)
     };
+    let is_stopping = |id: &NodeId| identity.bus.is_reachable(*id) && identity.bus.is_stopping(*id);
     match change {
+        // It could be given replicas or slots.
+        Change::Arrange(_) if topology.nodes.keys().any(is_stopping) => None,
         Change::Forget { id } if is_counted_on(id) => None,
         change => Some(change),
     }

@@ -101,7 +101,7 @@ async fn hand_over(group: &Group, wal: &Wal, identity: &NodeIdentity) {
     let state = group.state().borrow().clone();
     let may_lead = |id: &MemberId| {
         state.followers.get(id).is_some_and(|follower| follower.disk != DiskState::Bad)
-            && state.voters.get(id).is_some_and(|voter| identity.bus.is_reachable(voter.node))
+            && state.voters.get(id).is_some_and(|voter| identity.bus.is_available(voter.node))
     };
     let candidates: Vec<MemberId> = state.voters.keys().copied().filter(may_lead).collect();
     // A disk that is only cramped still takes part.

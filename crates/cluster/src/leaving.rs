@@ -58,7 +58,7 @@ pub async fn hand_over(groups: &[Group], identity: &NodeIdentity, limit: Duratio
         let has_fresh_name = |(_, node): &(MemberId, NodeId)| !topology.has_stale_name(*node);
         for attempt in 0u32.. {
             let mut heirs =
-                heirs(&group.state().borrow(), group.member(), |node| identity.bus.is_reachable(node));
+                heirs(&group.state().borrow(), group.member(), |node| identity.bus.is_available(node));
             if heirs.is_empty() {
                 return;
             }

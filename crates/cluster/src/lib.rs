@@ -19,6 +19,7 @@ mod observer;
 pub mod options;
 pub mod shards;
 pub mod standing;
+mod stopping;
 mod storage;
 mod summoning;
 mod tasks;

@@ -26,6 +26,11 @@ const LOST_SNAPSHOTS: u32 = 4;
 pub struct Inspector(pub(crate) Arc<NodeIdentity>);
 
 impl Inspector {
+    /// Whether this node leads the metadata group.
+    pub fn leads_metadata(&self) -> bool {
+        self.0.leading_group().is_some()
+    }
+
     /// How it stands now.
     pub fn standing(&self) -> Standing {
         let identity = &self.0;

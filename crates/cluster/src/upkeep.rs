@@ -34,7 +34,7 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
         let silent = if group.id() == GroupId::META {
             identity.silent(&now)
         } else {
-            now.nodes.keys().copied().filter(|id| !identity.bus.is_reachable(*id)).collect()
+            now.nodes.keys().copied().filter(|id| !identity.bus.is_available(*id)).collect()
         };
         let wanted = wanted(&now, group.id(), &silent);
         draining.note(&now, group.id());
@@ -78,7 +78,7 @@ fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIde
     let state = group.state();
     let state = state.borrow();
     let nodes = wanted.voters.values().map(|member| member.node);
-    let unreachable: BTreeSet<NodeId> = nodes.filter(|node| !identity.bus.is_reachable(*node)).collect();
+    let unreachable: BTreeSet<NodeId> = nodes.filter(|node| !identity.bus.is_available(*node)).collect();
     let (me, now) = (group.member(), Instant::now());
     home.next(&Situation { me, state: &state, wanted, unreachable: &unreachable, now })
 }

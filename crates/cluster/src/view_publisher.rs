@@ -17,7 +17,7 @@ use slotcast_net::bus::call::Peer;
 use slotcast_topology::view::{SeenLeadership, View};
 use slotcast_topology::{Node, Topology};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::meta::message::{Hello, hello};
 
@@ -50,8 +50,7 @@ impl ViewPublisher {
         topology: watch::Receiver<Arc<Topology>>,
         waits: watch::Receiver<Option<String>>,
     ) -> ViewPublisher {
-        let (me, observed, unreachable) = (bus.me(), BTreeMap::new(), BTreeSet::new());
-        let view = View { me, topology: topology.borrow().clone(), observed, unreachable, waits: None };
+        let view = View::new(bus.me(), topology.borrow().clone());
         let view = Arc::new(ArcSwap::from_pointee(view));
         let (facts, changes) = (Mutex::default(), watch::Sender::new(0));
         ViewPublisher { bus, topology, waits, facts, view, changes }
@@ -145,19 +144,26 @@ impl ViewPublisher {
         let unreachable: BTreeSet<NodeId> = strangers.map(|(id, _)| *id).collect();
         let before = self.view.load_full();
         let waits = self.waits.borrow().clone();
-        let same = Arc::ptr_eq(&before.topology, &topology) && before.waits == waits;
+        let stopping = topology.nodes.keys().copied().filter(|id| self.bus.is_stopping(*id)).collect();
+        let same =
+            Arc::ptr_eq(&before.topology, &topology) && before.waits == waits && before.stopping == stopping;
         if same && before.unreachable == unreachable && before.observed == facts.observed {
             return;
         }
-        let view = View { me: before.me, topology, observed: facts.observed.clone(), unreachable, waits };
+        let observed = facts.observed.clone();
+        let mut view = View { observed, unreachable, stopping, waits, ..View::new(before.me, topology) };
+        view.succeed(&before, Instant::now());
         tell(&before, &view);
         self.view.store(Arc::new(view));
         self.changes.send_modify(|changes| *changes += 1);
     }
 }
 
-/// One log line for each node that falls silent or answers again, with the shards it leads.
+/// One log line for each node that stops, falls silent or answers again, with the shards it leads.
 fn tell(before: &View, now: &View) {
+    for node in now.stopping.difference(&before.stopping).filter(|node| **node != now.me) {
+        tracing::info!("node {} is stopping", node.short());
+    }
     for node in now.unreachable.difference(&before.unreachable) {
         let Some(known) = now.topology.nodes.get(node).filter(|_| before.topology.nodes.contains_key(node))
         else {

@@ -149,7 +149,10 @@ impl Context {
             // A name that is no UTF-8 cannot be looked up by what is shown of it.
             let has_user = profile.user.contains(char::REPLACEMENT_CHARACTER)
                 || self.users.exists(profile.user.as_bytes());
-            has_user && !client.is_killed() && port.is_none_or(|port| port.replica == profile.port.replica)
+            let is_shown_at = |port: PortKind| {
+                port.replica == profile.port.replica && (profile.port.sentinel || !port.sentinel)
+            };
+            has_user && !client.is_killed() && port.is_none_or(is_shown_at)
         });
         clients
     }

@@ -214,6 +214,20 @@ impl Session {
         self.replies = self.replies.after_request();
     }
 
+    /// Ends what held only for the command `name`, and drops its reply, which begins at `mark`, if CLIENT REPLY says so.
+    #[inline]
+    pub fn finish_request(&mut self, name: &str, out: &mut Vec<u8>, mark: usize) {
+        self.asking = self.asking && name == "asking";
+        // As in Redis, CLIENT CACHING holds across further CLIENT commands, and for a whole transaction.
+        self.tracking.caching =
+            self.tracking.caching && (self.transaction.is_open() || name.starts_with("client|"));
+        // The confirmations of Pub/Sub are no replies.
+        if self.is_muted() && (!name.ends_with("subscribe") || name.contains('|')) {
+            out.truncate(mark);
+        }
+        self.end_request();
+    }
+
     /// Changes the RESP version.
     pub fn speak(&mut self, proto: Proto) {
         self.proto = proto;

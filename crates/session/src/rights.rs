@@ -32,14 +32,20 @@ impl Session {
         name: &[u8],
         password: &[u8],
     ) -> Result<(), CommandError> {
-        match Login::with_password(&context.users, name, password) {
+        let login = if self.port.sentinel {
+            Login::with_sentinel_password(&context.config.startup.sentinel_password, name, password)
+        } else {
+            Login::with_password(&context.users, name, password)
+        };
+        match login {
             Some(login) => {
                 self.become_user(login);
                 self.make_known(context);
                 Ok(())
             }
             None => {
-                self.note_denial(context, self.place(), "auth", command, name);
+                let object = if self.port.sentinel { b"sentinel" } else { command };
+                self.note_denial(context, self.place(), "auth", object, name);
                 Err(WRONG_PASSWORD)
             }
         }
@@ -73,7 +79,9 @@ impl Session {
 
     /// Keeps its place among the connections from here on, if it has said who it is or need not.
     pub fn make_known(&self, context: &Context) {
-        if self.login.is_authenticated() {
+        // An open Sentinel port must not keep clients out of the other ports.
+        let gives_way = self.port.sentinel && context.config.startup.sentinel_password.is_empty();
+        if self.login.is_authenticated() && !gives_way {
             context.clients.recognise(self.client.id);
         }
     }

@@ -21,6 +21,7 @@ use crate::entry::Entry;
 use crate::introspection::categories::categories;
 use crate::introspection::{details, docs, keys, modules};
 use crate::row::{Refused, Row};
+use crate::sentinel::commands::{SENTINEL, adapt};
 use crate::users::vocabulary::Vocabulary;
 use crate::verdict::Verdict;
 use crate::{Session, cluster, info};
@@ -62,23 +63,48 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let only_on_keys =
         on_keys.iter().filter(|command| session.iter().all(|row| row.command.name != command.name));
     entries.extend(only_on_keys.map(|command| Entry::of_command(command, &HELP)));
-    entries.sort_by_key(|entry| entry.name);
-    let entries: &'static [Entry] = entries.leak();
-    Table { entries, by_name: NameTable::new(entries.iter().map(|entry| (entry.name, entry))) }
+    Table::new(entries)
 });
+
+/// The commands of the Sentinel port.
+static SENTINEL_TABLE: LazyLock<Table> = LazyLock::new(|| {
+    Table::new(entries().iter().filter_map(adapt).chain([Entry::of_row(&SENTINEL, &[], &HELP)]).collect())
+});
+
+impl Table {
+    fn new(mut entries: Vec<Entry>) -> Self {
+        entries.sort_by_key(|entry| entry.name);
+        let entries: &'static [Entry] = entries.leak();
+        Self { entries, by_name: NameTable::new(entries.iter().map(|entry| (entry.name, entry))) }
+    }
+
+    /// The commands at a session's port.
+    fn of(session: &Session) -> &'static Self {
+        if session.port.sentinel { &SENTINEL_TABLE } else { &TABLE }
+    }
+
+    #[inline]
+    fn find(&self, name: &[u8]) -> Option<&'static Entry> {
+        self.by_name.find(name).copied()
+    }
+
+    fn find_full(&self, name: &[u8]) -> Option<&'static Entry> {
+        match name.iter().position(|byte| *byte == b'|') {
+            None => self.find(name),
+            Some(bar) => self.find(&name[..bar])?.subcommand(&name[bar + 1..]),
+        }
+    }
+}
 
 /// Finds a command by its first word, in any case.
 #[inline]
 pub fn find(name: &[u8]) -> Option<&'static Entry> {
-    TABLE.by_name.find(name).copied()
+    TABLE.find(name)
 }
 
 /// Finds a command by its whole name: `get`, `cluster|slots`.
 pub fn find_full(name: &[u8]) -> Option<&'static Entry> {
-    match name.iter().position(|byte| *byte == b'|') {
-        None => find(name),
-        Some(bar) => find(&name[..bar])?.subcommand(&name[bar + 1..]),
-    }
+    TABLE.find_full(name)
 }
 
 /// All commands, containers once, by name.
@@ -98,7 +124,17 @@ pub fn vocabulary() -> &'static Vocabulary {
 /// The row that executes this request: of the command, or of the subcommand. The number of arguments fits.
 #[inline]
 pub fn entry_of(args: Args<'_>) -> Result<&'static Entry, CommandError> {
-    let Some(mut entry) = find(args.name()) else {
+    entry_in(&TABLE, args)
+}
+
+/// As [`entry_of`], at the Sentinel port.
+pub(crate) fn sentinel_entry_of(args: Args<'_>) -> Result<&'static Entry, CommandError> {
+    entry_in(&SENTINEL_TABLE, args)
+}
+
+#[inline]
+fn entry_in(table: &Table, args: Args<'_>) -> Result<&'static Entry, CommandError> {
+    let Some(mut entry) = table.find(args.name()) else {
         return Err(CommandError::unknown_command(args));
     };
     if !entry.subcommands.is_empty() && args.len() > 1 {
@@ -139,12 +175,14 @@ static HELP: Row =
     Row::new("help", 2, help).flags(ALWAYS).docs("", "5.0.0", "O(1)", "Shows what the subcommands are for.");
 
 fn help(
-    _: &mut Session,
+    session: &mut Session,
     _: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let Some(container) = find(args.name()) else { return Err(CommandError::unknown_command(args)) };
+    let Some(container) = Table::of(session).find(args.name()) else {
+        return Err(CommandError::unknown_command(args));
+    };
     let upper = container.name.to_uppercase();
     reply.array(1 + 2 * container.subcommands.len());
     reply.simple(&format!("{upper} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
@@ -188,8 +226,13 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("server", "7.0.0", "O(N) where N is the total number of commands", "Returns commands' names."),
 ];
 
-fn all(_: &mut Session, _: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Result<Verdict, CommandError> {
-    let entries = entries();
+fn all(
+    session: &mut Session,
+    _: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    let entries = Table::of(session).entries;
     reply.array(entries.len());
     entries.iter().for_each(|entry| details::write(entry, reply));
     Ok(Verdict::Replied)
@@ -207,7 +250,7 @@ fn some(
     }
     reply.array(names.len());
     for name in names {
-        match find_full(name) {
+        match Table::of(session).find_full(name) {
             Some(entry) => details::write(entry, reply),
             None => reply.null_array(),
         }
@@ -215,34 +258,40 @@ fn some(
     Ok(Verdict::Replied)
 }
 
-fn count(_: &mut Session, _: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Result<Verdict, CommandError> {
-    reply.integer(entries().len() as i64);
+fn count(
+    session: &mut Session,
+    _: &Context,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    reply.integer(Table::of(session).entries.len() as i64);
     Ok(Verdict::Replied)
 }
 
 fn documentation(
-    _: &mut Session,
+    session: &mut Session,
     _: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let names = args.from(2);
     if names.is_empty() {
-        docs::write_all(entries().iter(), reply);
+        docs::write_all(Table::of(session).entries.iter(), reply);
     } else {
-        docs::write_all(names.iter().filter_map(find_full), reply);
+        docs::write_all(names.iter().filter_map(|name| Table::of(session).find_full(name)), reply);
     }
     Ok(Verdict::Replied)
 }
 
 /// COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]: names of commands and subcommands.
 fn list(
-    _: &mut Session,
+    session: &mut Session,
     _: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let deep = entries().iter().flat_map(|entry| std::iter::once(entry).chain(entry.subcommands));
+    let deep =
+        Table::of(session).entries.iter().flat_map(|entry| std::iter::once(entry).chain(entry.subcommands));
     if args.len() == 2 {
         return write_names(deep, reply);
     }
@@ -281,26 +330,26 @@ fn write_names<'a>(
 }
 
 fn request_keys(
-    _: &mut Session,
+    session: &mut Session,
     _: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let request = args.from(2);
-    let keys = keys::of(request_row(request)?, request)?;
+    let keys = keys::of(request_row(session, request)?, request)?;
     reply.array(keys.len());
     keys.iter().for_each(|(at, _)| reply.bulk(request.at(*at)));
     Ok(Verdict::Replied)
 }
 
 fn keys_and_flags(
-    _: &mut Session,
+    session: &mut Session,
     _: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let request = args.from(2);
-    let keys = keys::of(request_row(request)?, request)?;
+    let keys = keys::of(request_row(session, request)?, request)?;
     reply.array(keys.len());
     for (at, flags) in keys {
         reply.array(2);
@@ -311,8 +360,8 @@ fn keys_and_flags(
 }
 
 /// The row that a request given to GETKEYS means.
-fn request_row(request: Args<'_>) -> Result<&'static Command, CommandError> {
-    let entry = find(request.name());
+fn request_row(session: &Session, request: Args<'_>) -> Result<&'static Command, CommandError> {
+    let entry = Table::of(session).find(request.name());
     let entry = match request.get(1) {
         Some(word) if entry.is_some_and(|entry| !entry.subcommands.is_empty()) => {
             entry.and_then(|entry| entry.subcommand(word))

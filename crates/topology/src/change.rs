@@ -14,7 +14,7 @@ use crate::migrations::survey::{self, Holdings};
 use crate::migrations::{self, Ranges, Wanted};
 use crate::skips::{self, Skip};
 use crate::slot_map::SlotMap;
-use crate::{Founder, Leadership, Node, Shard, Topology, regions, revival};
+use crate::{Founder, Leadership, Node, Shard, Topology, regions, revival, standalone};
 
 /// One change, as it goes through the metadata group's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +134,20 @@ pub enum Change {
     },
     /// No replica is to apply an entry.
     Skip(Skip),
+    /// The Sentinels name another master.
+    NameMaster {
+        /// Which.
+        node: NodeId,
+        /// Nothing happens unless this is the recorded one.
+        instead_of: Option<NodeId>,
+    },
+    /// Clients have set `notify-keyspace-events` for the cluster.
+    KeyspaceEvents {
+        /// The new value.
+        events: String,
+        /// Nothing happens unless this is the recorded one.
+        instead_of: String,
+    },
     /// A shard's leader says so itself.
     Lead {
         /// Which shard.
@@ -153,6 +167,7 @@ impl Change {
             Change::Arrange(_) | Change::Forget { .. } => false,
             Change::Reshape(_) | Change::Promote { .. } | Change::Spared { .. } => true,
             Change::Revive { .. } | Change::Skip(_) => true,
+            Change::NameMaster { .. } | Change::KeyspaceEvents { .. } => true,
             Change::Renew { id, .. } | Change::Home { id, .. } => *id == node,
             Change::Lead { leadership, .. } => leadership.node == node,
             Change::Accounts(_) | Change::Migrate { .. } | Change::CancelMigrations { .. } => true,
@@ -177,6 +192,8 @@ impl Change {
             Change::Promote { .. } => regions::SINCE,
             Change::Revive { .. } => revival::SINCE,
             Change::Skip(_) => skips::SINCE,
+            Change::NameMaster { .. } => standalone::MASTER_SINCE,
+            Change::KeyspaceEvents { .. } => Topology::EVENTS_SINCE,
             Change::Surveyed { .. } => survey::SINCE,
             Change::Reshape(_) | Change::Arrange(_) | Change::Spared { .. } | Change::Forget { .. } => {
                 arrangement::SINCE
@@ -206,6 +223,13 @@ impl Topology {
             Change::Spared { shard, since, copies } => self.spare(*shard, *since, copies),
             Change::Skip(skip) => skips::add(&mut self.skips, *skip),
             Change::Forget { id } => self.forget(*id),
+            Change::NameMaster { node, instead_of } => {
+                self.sentinel_master == *instead_of && self.name_master(*node)
+            }
+            Change::KeyspaceEvents { events, instead_of } => {
+                self.keyspace_events == *instead_of
+                    && std::mem::replace(&mut self.keyspace_events, events.clone()) != *events
+            }
             Change::Accounts(change) => self.accounts.apply(change).is_ok(),
             Change::Lead { shard, leadership } => self.lead(*shard, *leadership),
             Change::Migrate { wanted, now } => {
@@ -340,8 +364,12 @@ impl Topology {
     }
 
     fn rehome(&mut self, shard: GroupId, id: NodeId) -> bool {
-        let shard = self.shards.get_mut(&shard).filter(|shard| shard.votes(id) && shard.home != id);
-        shard.map(|shard| shard.home = id).is_some()
+        let is_first = self.shards.keys().next() == Some(&shard);
+        let Some(shard) = self.shards.get_mut(&shard).filter(|shard| shard.votes(id)) else { return false };
+        let has_moved = std::mem::replace(&mut shard.home, id) != id;
+        // CLUSTER FAILOVER is also how an operator moves the Sentinels' master.
+        let is_named = is_first && self.sentinel_master.is_some() && self.name_master(id);
+        has_moved || is_named
     }
 
     fn lead(&mut self, shard: GroupId, leadership: Leadership) -> bool {

@@ -18,10 +18,12 @@ pub mod health;
 pub mod memory_settings;
 pub mod migrations;
 pub mod origin;
+pub mod past;
 mod placement;
 pub mod planning;
 pub mod regions;
 pub mod revival;
+mod roles;
 pub mod route;
 pub mod skips;
 pub mod slot_map;
@@ -81,6 +83,12 @@ pub struct Topology {
     /// Entries of shards' logs that no replica applies. The newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skips: Vec<Skip>,
+    /// The node that Sentinels name for as long as it serves. Recorded since [`standalone::MASTER_SINCE`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel_master: Option<NodeId>,
+    /// The `notify-keyspace-events` that clients have set for the cluster. Recorded since [`Topology::EVENTS_SINCE`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub keyspace_events: String,
 }
 
 /// How a cluster is to be divided.
@@ -192,6 +200,9 @@ fn is_zero(port: &u16) -> bool {
 }
 
 impl Topology {
+    /// Earlier versions would lose `keyspace_events` from their snapshots.
+    pub const EVENTS_SINCE: u16 = 7;
+
     /// The only shard, while there is no other: then any keys can be used together, and there are several databases.
     pub fn undivided(&self) -> Option<GroupId> {
         self.shards.keys().next().copied().filter(|_| self.shards.len() == 1)

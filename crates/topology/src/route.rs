@@ -37,7 +37,7 @@ pub fn route(view: &View, slot: u16, readonly: bool, port: PortKind) -> Route {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     use super::*;
@@ -69,7 +69,7 @@ mod tests {
         let seen = |leader, serving| SeenLeadership { term: 3, leader, serving };
         let observed =
             BTreeMap::from([(GroupId(1), seen(Some(A), true)), (GroupId(2), seen(Some(B), false))]);
-        View { me: A, topology: Arc::new(topology), observed, unreachable: BTreeSet::new(), waits: None }
+        View { observed, ..View::new(A, Arc::new(topology)) }
     }
 
     const MAIN: PortKind = PortKind { tls: false, replica: false, standalone: false, sentinel: false };

@@ -1,11 +1,22 @@
 //! What follows from the nodes' standalone ports: whether the cluster is one Redis to its clients, and whom Sentinels name.
 
+use std::collections::BTreeSet;
+
 use slotcast_base::id::{GroupId, NodeId};
 
 use crate::view::View;
 use crate::{Node, Topology};
 
+/// Earlier versions would lose [`Topology::sentinel_master`] from their snapshots.
+pub const MASTER_SINCE: u16 = 7;
+
 impl Topology {
+    /// Records the Sentinels' master; whether that is news.
+    pub(crate) fn name_master(&mut self, id: NodeId) -> bool {
+        self.nodes.get(&id).is_some_and(|node| !node.standalone.are_none())
+            && self.sentinel_master.replace(id) != Some(id)
+    }
+
     /// Whether applications may be using keys of any slots together, and several databases. Only an operator ends that.
     pub fn is_one_redis(&self) -> bool {
         self.undivided().is_some() && self.nodes.values().any(|node| !node.standalone.are_none())
@@ -21,24 +32,57 @@ impl View {
         })
     }
 
-    /// The node that Sentinels name as the master: the first shard's leader, where requests take the shortest way. While that does not
-    /// answer, or is being removed, any other node will do, since all serve the same keys.
-    /// None on a node that is cut off: its clients then ask the next one.
+    /// The node that Sentinels name as the master; none on a node that is cut off.
     pub fn sentinel_master(&self) -> Option<(NodeId, &Node)> {
-        let (id, shard) =
-            self.topology.shards.first_key_value().filter(|(id, _)| self.reaches_quorum(**id))?;
-        let candidates = self.master(*id).into_iter().chain(shard.voting()).chain(self.topology.staying());
+        self.topology.shards.keys().next().filter(|first| self.reaches_quorum(**first))?;
+        self.master_candidates().into_iter().find(|(id, _)| !self.unreachable.contains(id))
+    }
+
+    /// The same, or on a node that is cut off the one that the others are likeliest to name.
+    pub fn last_sentinel_master(&self) -> Option<(NodeId, &Node)> {
+        let of_the_others = || self.master_candidates().into_iter().min_by_key(|(id, _)| *id == self.me);
+        self.sentinel_master().or_else(of_the_others)
+    }
+
+    /// Who could be the Sentinels' master, the best first, whether they answer or not.
+    ///
+    /// All serve the same keys, and every switch makes clients repeat writes. So the recorded master comes first, and the order of the
+    /// others depends on no election: all nodes name the same successor at once, before it is recorded.
+    pub fn master_candidates(&self) -> Vec<(NodeId, &Node)> {
+        let topology = &self.topology;
+        let Some((first, shard)) = topology.shards.first_key_value() else { return Vec::new() };
+        // Nodes of earlier versions name the first shard's leader.
+        let preferred = if topology.version < MASTER_SINCE {
+            [self.master(*first), None]
+        } else {
+            [topology.sentinel_master, Some(shard.home)]
+        };
+        let mut seen = BTreeSet::new();
+        let ids = preferred.into_iter().flatten().chain(shard.voting()).chain(topology.staying());
+        let mut candidates: Vec<(NodeId, &Node)> = ids
+            .filter(|id| seen.insert(*id) && !topology.removed.contains(id))
+            .filter_map(|id| Some((id, topology.nodes.get(&id)?)))
+            .filter(|(_, node)| !node.standalone.are_none())
+            .collect();
+        candidates.sort_by_key(|(id, _)| self.drawbacks(*id));
         candidates
-            .filter(|id| !self.unreachable.contains(id) && !self.topology.removed.contains(id))
-            .filter_map(|id| Some((id, self.topology.nodes.get(&id)?)))
-            .find(|(_, node)| !node.standalone.are_none())
+    }
+
+    /// Whether a node would be named if it were the recorded master.
+    pub fn would_keep_as_master(&self, node: NodeId) -> bool {
+        let is_as_good = |(named, _)| self.drawbacks(node) <= self.drawbacks(named);
+        self.is_available(node) && self.sentinel_master().is_some_and(is_as_good)
+    }
+
+    /// The worst first. A node without a vote is in another region, or lacks the replica that tracking needs.
+    fn drawbacks(&self, node: NodeId) -> [bool; 3] {
+        let votes = self.topology.shards.values().next().is_some_and(|first| first.votes(node));
+        [self.stopping.contains(&node), !votes, self.topology.has_stale_name(node)]
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
     use super::*;
     use crate::arrangement::Wish;
     use crate::change::Change;
@@ -81,13 +125,27 @@ mod tests {
         let master = |standalone: &[u8], unreachable: &[u8]| {
             let (topology, unreachable) =
                 (topology(standalone).into(), unreachable.iter().copied().map(id).collect());
-            let view = View { me: id(3), topology, observed: BTreeMap::new(), unreachable, waits: None };
+            let view = View { unreachable, ..View::new(id(3), topology) };
             view.sentinel_master().map(|(id, _)| id)
         };
         assert_eq!(master(&[1, 2, 3], &[]), Some(id(2)));
         assert_eq!(master(&[1, 2, 3], &[2]), Some(id(1)));
         assert_eq!(master(&[3], &[]), Some(id(3)), "the leader has no such port");
         assert_eq!(master(&[1, 2, 3], &[1, 2]), None, "cut off");
+    }
+
+    #[test]
+    fn the_recorded_master_stays_until_it_fails_or_stops_or_is_moved() {
+        let mut topology = Topology { version: MASTER_SINCE, ..topology(&[1, 2, 3]) };
+        topology.apply(3, &Change::NameMaster { node: id(3), instead_of: None });
+        topology.apply(4, &Change::NameMaster { node: id(2), instead_of: None });
+        let view = View::new(id(2), topology.clone().into());
+        let master = |view: &View| view.sentinel_master().map(|(id, _)| id);
+        assert_eq!(master(&view), Some(id(3)));
+        assert_eq!(master(&View { unreachable: [id(3)].into(), ..view.clone() }), Some(id(1)));
+        assert_eq!(master(&View { stopping: [id(3), id(1)].into(), ..view }), Some(id(2)));
+        topology.apply(5, &Change::Home { shard: GroupId(1), id: id(2) });
+        assert_eq!(topology.sentinel_master, Some(id(2)));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use slotcast_base::id::{GroupId, NodeId};
 
+use crate::past::Past;
 use crate::{Leadership, Shard, Topology};
 
 /// One node's view of the cluster at one moment.
@@ -22,6 +23,10 @@ pub struct View {
     pub observed: BTreeMap<GroupId, SeenLeadership>,
     /// Nodes that don't answer, or not as the incarnation the topology names.
     pub unreachable: BTreeSet<NodeId>,
+    /// Nodes that stop in order, or have done so and are not back. This one may be among them.
+    pub stopping: BTreeSet<NodeId>,
+    /// What clients may remember of earlier views.
+    pub past: Past,
     /// What this node waits for before it can do its part, in words for the operator.
     pub waits: Option<String>,
 }
@@ -38,6 +43,24 @@ pub struct SeenLeadership {
 }
 
 impl View {
+    /// That of a node which has found out nothing itself.
+    pub fn new(me: NodeId, topology: Arc<Topology>) -> View {
+        View {
+            me,
+            topology,
+            observed: BTreeMap::new(),
+            unreachable: BTreeSet::new(),
+            stopping: BTreeSet::new(),
+            past: Past::default(),
+            waits: None,
+        }
+    }
+
+    /// Whether clients may be sent to a node: it answers, and is not stopping.
+    pub fn is_available(&self, node: NodeId) -> bool {
+        (node == self.me || !self.unreachable.contains(&node)) && !self.stopping.contains(&node)
+    }
+
     /// The leader of a shard, though it may be gone: the newest known.
     pub fn master(&self, shard: GroupId) -> Option<NodeId> {
         let published = self.topology.shards.get(&shard)?.leadership;
@@ -64,7 +87,7 @@ impl View {
     pub fn listed(&self, shard: GroupId) -> Option<NodeId> {
         let leader = self.master(shard)?;
         let shard = self.topology.shards.get(&shard)?;
-        let lives = |node: &NodeId| !self.unreachable.contains(node) && *node != leader;
+        let lives = |node: &NodeId| self.is_available(*node) && *node != leader;
         if leader == self.me || !self.unreachable.contains(&leader) {
             return Some(leader);
         }
@@ -151,7 +174,7 @@ mod tests {
         let mut topology = Topology::default();
         topology.apply(1, &Change::Form { nodes, meta, shards: 3, copies: 3 });
         let unreachable = unreachable.iter().copied().map(id).collect();
-        View { me: id(1), topology: topology.into(), observed: BTreeMap::new(), unreachable, waits: None }
+        View { unreachable, ..View::new(id(1), topology.into()) }
     }
 
     #[test]

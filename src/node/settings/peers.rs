@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
+use slotcast_base::id::NodeId;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_session::context::Context;
@@ -56,7 +57,12 @@ impl Peers {
 
     /// Those of the others, as far as they come.
     pub async fn ask(&self, view: &View) -> Vec<Report> {
-        let others = view.topology.nodes.iter().filter(|(id, node)| **id != view.me && node.version >= SINCE);
+        self.ask_among(view, |id| id != view.me).await
+    }
+
+    /// The same of some of them.
+    pub async fn ask_among(&self, view: &View, is_asked: impl Fn(NodeId) -> bool) -> Vec<Report> {
+        let others = view.topology.nodes.iter().filter(|(id, node)| is_asked(**id) && node.version >= SINCE);
         let calls = others.map(|(id, node)| {
             let peer = Peer { node: Some(*id), addr: node.bus };
             self.bus.call(peer, Lane::Control, SETTINGS_SERVICE, Bytes::new(), POLL)

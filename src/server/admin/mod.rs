@@ -7,7 +7,7 @@ pub(crate) mod examining;
 pub(crate) mod health;
 pub(crate) mod key_counts;
 pub(crate) mod merging;
-mod readiness;
+pub mod readiness;
 pub(crate) mod refusals;
 pub(crate) mod scraping;
 pub(crate) mod sentinel;

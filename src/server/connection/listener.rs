@@ -13,6 +13,7 @@ use slotcast_topology::PortKind;
 use slotcast_wire::reply::{Proto, Reply};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use crate::server::Server;
@@ -37,17 +38,27 @@ pub async fn accept(listener: TcpListener, port: PortKind, server: Arc<Server>) 
     let next = || async move {
         Ok(Accepted { stream: listener.accept().await?.0.into_std()?, port, is_unix: false })
     };
-    serve_each(next, &server).await;
+    serve_each(SockRef::from(listener), next, &server).await;
 }
 
 /// The same with any kind of listener.
 pub(super) async fn serve_each<F: Future<Output = io::Result<Accepted>>>(
+    listener: SockRef<'_>,
     accept: impl Fn() -> F,
     server: &Arc<Server>,
 ) {
     let mut has_failed = false;
+    let mut closings = server.fence.closings();
     loop {
-        let accepted = match accept().await {
+        let accepted = tokio::select! {
+            biased;
+            Ok(()) = closings.changed() => {
+                discard_backlog(&listener, server.context.config.startup.tcp_backlog);
+                continue;
+            }
+            accepted = accept() => accepted,
+        };
+        let accepted = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 if !std::mem::replace(&mut has_failed, true) {
@@ -59,8 +70,17 @@ pub(super) async fn serve_each<F: Future<Output = io::Result<Accepted>>>(
         };
         server.context.metrics.connections_received.add(1);
         has_failed = false;
-        if let Err(error) = serve(accepted, server) {
+        if let Err(error) = serve(accepted, server, &closings) {
             debug!(%error, "a connection was gone before it was served");
+        }
+    }
+}
+
+/// Closes the connections that the kernel has accepted while the node stood still. They may hold old requests too.
+fn discard_backlog(listener: &SockRef<'_>, length: u32) {
+    for _ in 0..=length {
+        if listener.accept().is_err_and(|error| error.kind() != io::ErrorKind::ConnectionAborted) {
+            return;
         }
     }
 }
@@ -73,7 +93,7 @@ fn refuse(mut stream: std::net::TcpStream) {
 }
 
 /// Starts serving an accepted connection.
-fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
+fn serve(accepted: Accepted, server: &Arc<Server>, closings: &watch::Receiver<()>) -> io::Result<()> {
     let live = server.context.config.live();
     if !server.context.clients.has_room(live.maxclients) {
         server.context.metrics.connections_rejected.add(1);
@@ -84,11 +104,20 @@ fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
         return Ok(());
     }
     let stream = TcpStream::from_std(accepted.stream)?;
+    let register = |addr, local_addr| {
+        let client = server.context.clients.register(addr, local_addr, server.context.clock.now());
+        client.profile.lock().port = accepted.port;
+        // The fence may have closed between the accept and now.
+        if closings.has_changed().unwrap_or(false) {
+            client.kill();
+        }
+        client
+    };
     if accepted.is_unix {
         // For whatever goes by addresses it is a client on this machine, at the node's port.
         let here = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let startup = &server.context.config.startup;
-        let client = server.context.clients.register(here(0), here(startup.port), server.context.clock.now());
+        let client = register(here(0), here(startup.port));
         client.profile.lock().unix_socket = Some(startup.unixsocket.as_str().into());
         begin(server, socket::Socket::Plain(stream), client, accepted.port);
         return Ok(());
@@ -99,7 +128,7 @@ fn serve(accepted: Accepted, server: &Arc<Server>) -> io::Result<()> {
         SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
     }
     let (addr, local_addr) = (stream.peer_addr()?, stream.local_addr()?);
-    let client = server.context.clients.register(addr, local_addr, server.context.clock.now());
+    let client = register(addr, local_addr);
     if accepted.port.tls {
         spawn(Class::Client, secure(server.clone(), stream, client, accepted.port));
     } else {

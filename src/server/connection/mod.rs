@@ -10,6 +10,7 @@
 //! `client-output-buffer-limit`, or after [`STALL_LIMIT`].
 
 pub(crate) mod batch;
+mod closing;
 pub(crate) mod handshakes;
 pub(crate) mod input;
 pub mod listener;
@@ -42,12 +43,11 @@ use tracing::{debug, info};
 use crate::server::Server;
 use crate::server::connection::batch::Batch;
 use crate::server::connection::input::Input;
-use crate::server::connection::refused::hear_out;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::piece::{Gather, first_request};
-use crate::server::dispatch::step::{Obstacle, Step, Task};
+use crate::server::dispatch::step::{Step, Task};
 use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
@@ -107,6 +107,8 @@ pub(crate) struct Connection {
     pub(super) closing: bool,
     /// Whatever it still sends is ignored: its bytes are no request, or the node stops.
     refused: bool,
+    /// Its client has closed it, or has been told to drop its cache.
+    knows_of_close: bool,
     /// Pushes are queued, and are to leave in the next turn.
     pub(super) gathering: bool,
     /// A wait to be taken up again, when the pushes that have interrupted it are sent.
@@ -136,6 +138,8 @@ enum Turn {
     Wait(Pending),
     /// Its replies are kept until other nodes have had their say in them.
     Amend,
+    /// The [fence](crate::server::fence) holds its requests back.
+    Held,
     Close,
 }
 
@@ -145,6 +149,7 @@ enum Halt {
     Starved,
     /// Enough replies to write first.
     Full,
+    Held,
     Close,
     Wait(Pending),
 }
@@ -173,6 +178,7 @@ impl Connection {
             runnable: false,
             closing: false,
             refused: false,
+            knows_of_close: false,
             gathering: false,
             interrupted: None,
             confirmed: Confirmed::default(),
@@ -198,6 +204,7 @@ impl Connection {
                     if shows_writes { self.note_any_write() } else { self.note_replies() }
                 }
                 Ok(Turn::Amend) => {}
+                Ok(Turn::Held) => Box::pin(self.server.fence.released(&self.server.context)).await,
                 Ok(Turn::Close) => break,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
@@ -218,22 +225,6 @@ impl Connection {
         }
         self.server.farewell(&mut self.session);
         self.socket.close();
-    }
-
-    /// See [`hear_out`]. Ends when it is to close: others may need its place.
-    async fn hear_out(&mut self) {
-        let client = self.session.client.clone();
-        let all_is_said = async {
-            match &mut self.socket {
-                Socket::Plain(stream) => hear_out(stream).await,
-                Socket::Secure(stream) => hear_out(&mut **stream).await,
-                Socket::Simulated(wire) => hear_out(wire).await,
-            }
-        };
-        tokio::select! {
-            () = all_is_said => {}
-            () = client.until_killed() => {}
-        }
     }
 
     fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
@@ -343,14 +334,13 @@ impl Connection {
                     if self.is_journal_working() {
                         ready!(self.poll_journal(task));
                     }
+                    self.invalidate_cache();
                     let _ = self.poll_flush(task)?;
                     return Poll::Ready(Ok(Turn::Close));
                 }
                 // What cannot be sent yet stays in the outbox, which is bounded.
                 ready!(self.poll_flush(task))?;
-                // A push would stand in the file.
-                let is_backup = |pending: &Pending| matches!(pending.awaited, Awaited::Task(Task::Backup(_)));
-                let may_push = !self.holds_pushes() && !self.interrupted.as_ref().is_some_and(is_backup);
+                let may_push = !self.holds_pushes() && !self.sends_backup();
                 if may_push
                     && !self.gathers(task)
                     && self.outbox.drain(self.session.push_form(), &mut self.output)
@@ -359,6 +349,8 @@ impl Connection {
                     ready!(self.poll_flush(task))?;
                 }
                 if self.closing {
+                    self.invalidate_cache();
+                    ready!(self.poll_flush(task))?;
                     return Poll::Ready(Ok(Turn::Close));
                 }
                 if may_push {
@@ -371,7 +363,9 @@ impl Connection {
                 if let Some(pending) = self.interrupted.take() {
                     return Poll::Ready(Ok(Turn::Wait(pending)));
                 }
-                if (self.server.drains(&self.session.client) || self.serving.is_none()) && self.is_drained() {
+                if (self.server.drains(&self.session.client) || self.serving.is_none())
+                    && ready!(self.poll_drained(task))?
+                {
                     // A single node goes on if it cannot save its keys, so its idle clients stay until it has.
                     self.refused = self.server.context.cluster.is_some() || self.serving.is_some();
                     return if self.refused { Poll::Ready(Ok(Turn::Close)) } else { Poll::Pending };
@@ -421,6 +415,10 @@ impl Connection {
         match halt {
             Halt::Starved => {}
             Halt::Full => self.runnable = true,
+            Halt::Held => {
+                self.runnable = true;
+                return Ok(Some(Turn::Held));
+            }
             Halt::Close => self.closing = true,
             // It may wait for ever, so the replies before it leave first.
             Halt::Wait(pending)
@@ -431,20 +429,6 @@ impl Connection {
             Halt::Wait(pending) => return Ok(Some(Turn::Wait(pending))),
         }
         Ok(is_amended.then_some(Turn::Amend))
-    }
-
-    /// Whether the node stops or sends this client away, and all that has executed is answered.
-    #[cold]
-    fn is_drained(&mut self) -> bool {
-        // Counted first, then asked: either this sees a stop that begins now, or that waits for this.
-        self.serving = Some(self.server.drain.serve());
-        let is_drained = self.server.drains(&self.session.client) && !self.input.has_replies();
-        // An exit with unread requests in the socket would reset it, and discard the replies that are on their way. So a client that
-        // pipelines is waited for until it has closed its end.
-        if is_drained && !self.is_pipelining() {
-            self.serving = None;
-        }
-        is_drained
     }
 
     /// Whether anything has arrived behind the first unanswered request.
@@ -489,6 +473,7 @@ impl Connection {
             return Poll::Pending;
         };
         if count == 0 {
+            self.knows_of_close = true;
             return Poll::Ready(Ok(Halt::Close));
         }
         // What a change has queued that was acknowledged before this was sent goes before the answer.
@@ -565,6 +550,10 @@ impl Connection {
         let confirmed = if stand_ins.is_some() { confirmed.clone() } else { std::mem::take(confirmed) };
         let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
         let mut dispatch = Dispatch::new(server, session, outbox, out, shards, confirmed);
+        // In this order: the fence opens again only when it has killed.
+        if server.fence.holds(&server.context, dispatch.now) || dispatch.session.client.is_killed() {
+            return (0, Halt::Held);
+        }
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         dispatch.recorder.recorded = *recorded;
         dispatch.queue_head = self.queue_head.take();
@@ -616,7 +605,9 @@ impl Connection {
             *deadlines = Deadlines::default();
         }
         *recorded = dispatch.recorder.recorded;
-        if let Halt::Wait(Pending { awaited: Awaited::Obstacle(Obstacle::Lock(_)), .. }) = halt {
+        if let Halt::Wait(Pending { awaited: Awaited::Obstacle(obstacle), .. }) = &halt
+            && obstacle.keeps_confirmations()
+        {
             self.confirmed = std::mem::take(&mut dispatch.confirmed);
         }
         dispatch.session.show();

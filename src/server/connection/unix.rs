@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use slotcast_config::setting::Startup;
 use slotcast_topology::PortKind;
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 use tokio::net::UnixListener;
 
 use crate::server::Server;
@@ -89,5 +89,5 @@ pub async fn accept(listener: UnixListener, server: Arc<Server>) {
         let stream = OwnedFd::from(listener.accept().await?.0.into_std()?).into();
         Ok(Accepted { stream, port: PortKind::default(), is_unix: true })
     };
-    serve_each(next, &server).await;
+    serve_each(SockRef::from(listener), next, &server).await;
 }

@@ -21,7 +21,9 @@ pub(crate) mod piece;
 mod ports;
 mod reads;
 pub(crate) mod remote;
+mod replica_scripts;
 pub(crate) mod scripts;
+pub(crate) mod stale_maps;
 pub(crate) mod standalone;
 pub(crate) mod step;
 mod subscribing;
@@ -167,7 +169,7 @@ impl<'a> Dispatch<'a> {
         let now = server.context.clock.now();
         pace::follow_load(now);
         let (live, is_paused) = (server.context.config.live(), server.context.clients.pause.is_on(now));
-        let is_screened = is_paused || Self::needs_screening(session, &server.context);
+        let is_screened = is_paused || Self::needs_screening(session, server);
         // Time goes back for nobody, whichever thread asks.
         single.iter().for_each(|shard| _ = shard.stamp.advance(shard.stamp.clock.at(now)));
         Self {
@@ -372,7 +374,7 @@ impl<'a> Dispatch<'a> {
         self.recorder.follow(&live);
         self.is_paused = context.clients.pause.is_on(self.now);
         self.is_screened = self.is_paused
-            || Self::needs_screening(self.session, context)
+            || Self::needs_screening(self.session, self.server)
             || self.outbox.amendments.count() > 0;
         self.limits_memory = self.server.limits_memory(&live);
         self.journal_stage = awaited_stage(&live);
@@ -422,6 +424,11 @@ impl<'a> Dispatch<'a> {
             && let Some(afar) = self.afar(command, args)
         {
             return Step::Wait(Task::Afar(afar));
+        }
+        if slot.is_none()
+            && let Some(step) = self.on_replica_scripts(entry, args)
+        {
+            return step;
         }
         if command.flags.has(Flags::ALLOW_BUSY) && self.server.scripts.are_any() {
             return self.about_scripts(command, args);

@@ -12,16 +12,17 @@ use slotcast_command::error::CommandError;
 use slotcast_session::shared::proposed::{Proposed, Takeover};
 use slotcast_session::state::dry_run::DryRun;
 use slotcast_shard::Shard;
-use slotcast_topology::Topology;
 use slotcast_topology::arrangement::Wish;
 use slotcast_topology::change::Change;
 use slotcast_topology::health::placement::sizes;
 use slotcast_topology::migrations::{State, Wanted, each};
 use slotcast_topology::view::View;
+use slotcast_topology::{PortKind, Topology};
 use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::server::Server;
 use crate::server::admin::{merging, skipping};
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
@@ -62,7 +63,7 @@ impl Dispatch<'_> {
 impl Connection {
     /// Changes the topology, and answers when the change holds here.
     pub(crate) async fn change_topology(&mut self, change: &Change) {
-        let changed = self.changed_topology(change).await;
+        let changed = changed_topology(&self.server, self.session.port, change).await;
         let mut reply = Reply::new(&mut self.output, self.session.proto);
         match changed {
             Ok(()) => reply.ok(),
@@ -111,38 +112,38 @@ impl Connection {
             }
         }
     }
+}
 
-    async fn changed_topology(&self, change: &Change) -> Result<(), CommandError> {
-        let context = &self.server.context;
-        let unknown =
-            |why: &str| CommandError(format!("UNCERTAIN It may or may not take effect: {why}").into());
-        let (Some(changes), Some(mut routes)) = (&context.changes, self.server.routes.clone()) else {
-            return Err(CommandError::text("ERR This node cannot change the cluster"));
-        };
-        if matches!(change, Change::Migrate { .. }) && context.is_importing() {
-            return Err(CommandError::text(
-                "ERR Slots do not move during an import: finish or abort it first",
-            ));
-        }
-        if let (Change::Skip(skip), Some(examiner), Some(view)) =
-            (change, &self.server.examiner, context.view())
-        {
-            skipping::check(*skip, &view.topology, &examiner.ask_all(&view).await)?;
-        }
-        let (done, answer) = oneshot::channel();
-        let proposed = Proposed { change: change.clone(), done };
-        changes.try_send(proposed).map_err(|_| CommandError::text("ERR Too many changes are under way"))?;
-        answer.await.map_err(|_| unknown("this node stops"))?.map_err(|why| unknown(&why))?;
-        let holds = |_: &u64| context.view().is_some_and(|now| holds(change, &now.topology));
-        if timeout(ARRIVAL, routes.wait_for(holds)).await.is_err() {
-            return Err(CommandError::text("ERR The cluster has changed meanwhile, try again"));
-        }
-        if self.session.port.standalone && matches!(change, Change::Reshape(Wish { shards: Some(1), .. })) {
-            let is_merged = |_: &u64| context.view().is_some_and(|now| now.topology.undivided().is_some());
-            let _ = timeout(MERGE, routes.wait_for(is_merged)).await;
-        }
-        Ok(())
+/// Proposes a change for a client at `port`, and waits until it holds on this node.
+pub(crate) async fn changed_topology(
+    server: &Server,
+    port: PortKind,
+    change: &Change,
+) -> Result<(), CommandError> {
+    let context = &server.context;
+    let unknown = |why: &str| CommandError(format!("UNCERTAIN It may or may not take effect: {why}").into());
+    let (Some(changes), Some(mut routes)) = (&context.changes, server.routes.clone()) else {
+        return Err(CommandError::text("ERR This node cannot change the cluster"));
+    };
+    if matches!(change, Change::Migrate { .. }) && context.is_importing() {
+        return Err(CommandError::text("ERR Slots do not move during an import: finish or abort it first"));
     }
+    if let (Change::Skip(skip), Some(examiner), Some(view)) = (change, &server.examiner, context.view()) {
+        skipping::check(*skip, &view.topology, &examiner.ask_all(&view).await)?;
+    }
+    let (done, answer) = oneshot::channel();
+    let proposed = Proposed { change: change.clone(), done };
+    changes.try_send(proposed).map_err(|_| CommandError::text("ERR Too many changes are under way"))?;
+    answer.await.map_err(|_| unknown("this node stops"))?.map_err(|why| unknown(&why))?;
+    let holds = |_: &u64| context.view().is_some_and(|now| holds(change, &now.topology));
+    if timeout(ARRIVAL, routes.wait_for(holds)).await.is_err() {
+        return Err(CommandError::text("ERR The cluster has changed meanwhile, try again"));
+    }
+    if port.standalone && matches!(change, Change::Reshape(Wish { shards: Some(1), .. })) {
+        let is_merged = |_: &u64| context.view().is_some_and(|now| now.topology.undivided().is_some());
+        let _ = timeout(MERGE, routes.wait_for(is_merged)).await;
+    }
+    Ok(())
 }
 
 /// Whether a change that clients ask for has come true.
@@ -162,6 +163,7 @@ fn holds(change: &Change, now: &Topology) -> bool {
             let leaves = |id| now.removed.contains(id);
             is_shape && without.iter().all(leaves) && !with.iter().any(leaves)
         }
+        Change::NameMaster { node, .. } => now.sentinel_master == Some(*node),
         Change::Promote { region } => now.home == *region,
         _ => true,
     }

@@ -319,7 +319,8 @@ pub fn propose(
     propose_as((session, asker(session)), shard, steps, units)
 }
 
-fn propose_as(
+/// The same on behalf of another asker than the session's own.
+pub fn propose_as(
     (session, asker): (&Session, Asker),
     shard: &Shard,
     steps: Vec<PieceStep>,

@@ -1,6 +1,8 @@
 //! What the standalone and replica ports add to a request's way: replies that the other nodes [amend](crate::server::push::amendments),
 //! the refusal during an outage, and the replica port's service for the clients of Sentinels.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_session::Session;
@@ -11,6 +13,7 @@ use slotcast_session::shared::outage::Outage;
 use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
 
+use crate::server::Server;
 use crate::server::admin::all_nodes::{CLIENTS_SINCE, is_error, is_for_all_nodes};
 use crate::server::admin::key_counts;
 use crate::server::dispatch::logs::reads_log;
@@ -38,16 +41,21 @@ fn is_named_replica(session: &Session, context: &Context) -> bool {
 impl Dispatch<'_> {
     /// Whether a connection's requests have to pass [`Dispatch::screen`].
     #[inline]
-    pub(super) fn needs_screening(session: &Session, context: &Context) -> bool {
+    pub(super) fn needs_screening(session: &Session, server: &Server) -> bool {
+        let context = &*server.context;
         session.port.standalone && context.clients.outage.is_on()
             || is_named_replica(session, context)
             || context.refuses_writes()
+            || server.is_stopping.load(Relaxed)
     }
 
     /// What becomes of a permitted request instead of its execution.
     #[cold]
     pub(super) fn screen(&mut self, entry: &Entry, args: Args<'_>) -> Option<Step> {
         let (context, amendments) = (&self.server.context, self.outbox.amendments.count());
+        if entry.session.is_none() && self.server.is_stopping.load(Relaxed) {
+            self.server.latecomers.note(self.session, self.now);
+        }
         // Whatever else follows a message takes effect after that has reached all nodes.
         if amendments > 0 && (amendments >= MAX_MESSAGES || !matches!(entry.name, "publish" | "spublish")) {
             return Some(Step::Retry(Obstacle::Turn));

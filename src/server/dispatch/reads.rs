@@ -143,6 +143,9 @@ impl Dispatch<'_> {
     /// A command without keys, in a cluster: over all shards that this node leads, each under its lease; or over all others,
     /// if each copy is new enough.
     pub(crate) fn everywhere(&mut self, command: &'static Command, args: Args<'_>, needs: &Needs) -> Step {
+        if !self.session.port.replica && self.is_too_early_for(command) {
+            return Step::Retry(Obstacle::Rejection);
+        }
         // A script comes here only where there is no shard.
         if command.is_write() && !command.runs_scripts() {
             return Step::Wait(Task::ProposeAll);
@@ -152,6 +155,10 @@ impl Dispatch<'_> {
         if replica && !view.topology.shards.keys().all(|group| view.has_copy(*group)) {
             return self.error(&MASTER_DOWN);
         }
+        let followed = match self.followed_in_walk(&view, command) {
+            Ok(followed) => followed,
+            Err(step) => return step,
+        };
         let Some(any) = self.any_led() else {
             if command.runs_scripts() && !view.topology.shards.is_empty() {
                 // It could neither tell the time nor publish.
@@ -161,13 +168,21 @@ impl Dispatch<'_> {
             answer_nowhere(command, args, &mut Reply::new(self.out, self.session.proto));
             return Step::Done;
         };
-        let is_shown = |id| if replica { view.keeps_copy(id) && !view.serves(id) } else { view.serves(id) };
+        let is_shown = |id| {
+            if replica {
+                view.keeps_copy(id) && !view.serves(id)
+            } else {
+                view.serves(id) || followed.contains(&id)
+            }
+        };
         let mut shown = Shown { view: &view, shards: BTreeMap::new() };
         for (group, shard) in shards.iter().filter(|(group, _)| is_shown(**group)) {
             if replica && (self.session.linearizable || !has_all(&view, shard) || !self.is_fresh(shard)) {
                 return self.error(&MASTER_DOWN);
             }
-            if !replica && let Err(step) = self.under_lease(shard) {
+            if view.serves(*group)
+                && let Err(step) = self.under_lease(shard)
+            {
                 return step;
             }
             if is_contended()

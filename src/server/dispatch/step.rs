@@ -32,6 +32,13 @@ pub enum Step {
     Wait(Task),
 }
 
+impl Obstacle {
+    /// Whether the shards that were confirmed for a request stay so. One that walks several has them confirmed one by one.
+    pub fn keeps_confirmations(&self) -> bool {
+        matches!(self, Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_))
+    }
+}
+
 impl Step {
     /// Nobody is known to lead its slot.
     pub const PARK: Step = Step::Retry(Obstacle::Leader);
@@ -50,6 +57,8 @@ pub enum Obstacle {
     Move,
     /// No lease says that this replica is current, so that has to be confirmed.
     Lease(Arc<Shard>),
+    /// This replica has to catch up with its leader, for a client of the node's `port`.
+    ReadIndex(Arc<Shard>),
     /// It would miss early fills that are acknowledged and not yet applied.
     Fills(Unsettled),
     /// It reads the invalidation log of a shard whose mirror is still being filled.

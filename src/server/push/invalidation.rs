@@ -129,6 +129,18 @@ impl Invalidation {
         &self.table
     }
 
+    /// The node is about to close a connection: the one that it redirects to is told to drop everything. Returns whether invalidations
+    /// come to the connection itself.
+    pub fn warn_of_close(&self, id: u64) -> bool {
+        let listeners = self.listeners.read();
+        match listeners.by_id.get(&id).and_then(|listener| listener.told.as_ref()) {
+            Some(told) if told.client().id == id => return true,
+            Some(target) => target.invalidate_all(),
+            None => {}
+        }
+        listeners.redirected.contains_key(&id)
+    }
+
     /// A connection has closed, and cannot be found any more; those that redirect to it are told so.
     pub fn close(&self, id: u64) {
         let mut listeners = self.listeners.write();

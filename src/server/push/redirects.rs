@@ -65,6 +65,7 @@ pub struct Redirects {
     invalidation: Arc<Invalidation>,
     bus: Bus,
     proxies: Mutex<BTreeMap<u64, (Target, Arc<Outbox>)>>,
+    callers: Callers,
 }
 
 impl Redirects {
@@ -75,6 +76,7 @@ impl Redirects {
         bus: Bus,
     ) -> Arc<Self> {
         let (asked, runtime, callers) = (Arc::downgrade(&context), Handle::current(), Callers::default());
+        let known_callers = callers.clone();
         let answer = move |from: NodeId, body: Bytes| {
             let (asked, publisher, callers) = (asked.clone(), publisher.clone(), callers.clone());
             let answered =
@@ -82,7 +84,12 @@ impl Redirects {
             answered.map(|answer| answer.ok().flatten().unwrap_or_default()).boxed()
         };
         bus.serve(REDIRECT_SERVICE, Arc::new(answer));
-        Arc::new(Self { context, invalidation, bus, proxies: Mutex::default() })
+        Arc::new(Self { context, invalidation, bus, proxies: Mutex::default(), callers: known_callers })
+    }
+
+    /// Whether connections of other nodes redirect to one of this node.
+    pub fn is_target(&self, id: u64) -> bool {
+        self.callers.lock().keys().any(|(_, target)| *target == id)
     }
 
     /// The proxy for a connection, if there is one.

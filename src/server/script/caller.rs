@@ -200,6 +200,17 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         let counts = |shard: &&Arc<Shard>| {
             !is_standalone || server.context.cluster.is_none() || server.context.leads(shard.id)
         };
-        server.shards.load().values().filter(counts).find_map(|shard| shard.keyspace.scripts.find(sha, false))
+        let logged = server
+            .shards
+            .load()
+            .values()
+            .filter(counts)
+            .find_map(|shard| shard.keyspace.scripts.find(sha, false));
+        logged.or_else(|| {
+            server
+                .replica_scripts
+                .find(sha, true)
+                .filter(|_| server.is_cluster_replica(self.session.borrow().port))
+        })
     }
 }

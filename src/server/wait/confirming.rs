@@ -43,7 +43,7 @@ impl Connection {
         false
     }
 
-    async fn ask_leaders(&mut self, shard: &Arc<Shard>) -> bool {
+    pub(super) async fn ask_leaders(&mut self, shard: &Arc<Shard>) -> bool {
         let (begun, others) = (Instant::now(), self.followed_ahead(shard));
         // By then a replica that lags is passed over.
         let times = match others.is_empty() {

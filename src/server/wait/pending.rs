@@ -99,7 +99,11 @@ impl Awaited {
         let task = match self {
             Awaited::Run(_) => return Conduct { has_begun: true, ..held },
             Awaited::Obstacle(
-                Obstacle::Lease(_) | Obstacle::Fills(_) | Obstacle::Lock(_) | Obstacle::Turn,
+                Obstacle::Lease(_)
+                | Obstacle::ReadIndex(_)
+                | Obstacle::Fills(_)
+                | Obstacle::Lock(_)
+                | Obstacle::Turn,
             ) => return held,
             // It is short, and each push would begin it anew.
             Awaited::Obstacle(Obstacle::Rejection) => return Conduct { may_be_dropped: true, ..held },

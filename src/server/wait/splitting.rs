@@ -92,7 +92,10 @@ impl Connection {
             while !self.input.is_empty() && !self.closing {
                 match self.interrupted.take().or_else(|| self.serve_unsent()) {
                     Some(pending) => self.settle(pending).await,
-                    None => tokio::task::yield_now().await,
+                    None => {
+                        self.server.fence.released(&self.server.context).await;
+                        tokio::task::yield_now().await;
+                    }
                 }
                 self.closing |= self.session.client.is_killed();
             }

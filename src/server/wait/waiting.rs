@@ -14,7 +14,7 @@ use slotcast_base::id::GroupId;
 use slotcast_command::execute::answer_nowhere;
 use slotcast_session::sampling::pace;
 use slotcast_session::shared::clients::Unblocked;
-use slotcast_shard::asker::PieceReply;
+use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, PieceStep, outcome_timeout};
 use slotcast_shard::log::proposal::put_request;
 use slotcast_shard::log::request::parse_logged;
@@ -30,7 +30,8 @@ use crate::server::admin::backup::Backup;
 use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::afar::Afar;
-use crate::server::dispatch::piece::{first_request, propose, with_first_request};
+use crate::server::dispatch::piece::{first_request, propose, propose_as, with_first_request};
+use crate::server::dispatch::stale_maps::led_lately;
 use crate::server::dispatch::step::{Obstacle, Task};
 use crate::server::push::mirrored::await_log;
 use crate::server::recorder::{Ended, Recorder};
@@ -80,7 +81,8 @@ impl Connection {
         }
         if !matches!(
             pending.awaited,
-            Awaited::Run(_) | Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::Lock(_))
+            Awaited::Run(_)
+                | Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_))
         ) {
             // What comes next takes effect after this, which may have taken long.
             self.confirmed.clear();
@@ -262,6 +264,11 @@ impl Connection {
                     return Deferred::rejected();
                 }
             }
+            Obstacle::ReadIndex(shard) => {
+                if !Box::pin(self.ask_leaders(shard)).await {
+                    return self.give_up(name);
+                }
+            }
             Obstacle::Fills(unsettled) => {
                 if !Box::pin(self.wait_for_fills(unsettled)).await {
                     return self.give_up(name);
@@ -433,7 +440,7 @@ impl Connection {
         Deferred::Answered
     }
 
-    /// Proposes a request to every shard this node leads, `but` one.
+    /// Proposes a request to every shard this node leads, `but` one. A flush also goes to those that it has [led lately](led_lately).
     pub(super) async fn propose_to_led(
         &self,
         request: &[u8],
@@ -445,6 +452,18 @@ impl Connection {
         let led =
             shards.values().filter(|shard| Some(shard.id) != but && self.server.context.leads(shard.id));
         let asked = led.map(|shard| propose(&self.session, shard, vec![PieceStep::Logged], units.clone()));
-        join_all(asked.map(|reply| timeout(OUTCOME_TIMEOUT, reply))).await
+        let mut asked = Vec::from_iter(asked);
+        let is_flush = parse_logged(request, &mut Request::default())
+            .is_some_and(|command| matches!(command.name, "flushall" | "flushdb"));
+        if let Some(view) = self.server.context.view().filter(|_| is_flush) {
+            let stand_ins = self.server.stand_ins.load();
+            let asker =
+                Asker { is_forwarded: true, author: Some(self.session.client.id), ..Asker::default() };
+            let former = led_lately(&view, Instant::now()).filter(|id| Some(*id) != but);
+            for shard in former.filter_map(|id| stand_ins.get(&id)) {
+                asked.push(propose_as((&self.session, asker), shard, vec![PieceStep::Logged], units.clone()));
+            }
+        }
+        join_all(asked.into_iter().map(|reply| timeout(OUTCOME_TIMEOUT, reply))).await
     }
 }

@@ -12,7 +12,7 @@ fn a_leader_with_a_longer_election_timeout_than_its_followers_gives_no_stale_rea
         until(|| said(cluster.ports[0], "SET key old"), |reply| reply == "+OK");
         let mut reader = Connection::open(cluster.ports[0]);
         assert_eq!(reader.ask("PING"), "+PONG");
-        cluster.signal(0, "STOP");
+        cluster.freeze_unfenced(0);
         let write = || cluster.ports[1..].iter().any(|port| said(*port, "SET key newer") == "+OK");
         until(write, |is_written| *is_written);
         reader.send("STRLEN key\r\n");

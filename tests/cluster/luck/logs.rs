@@ -51,7 +51,7 @@ fn followers_that_vote_acknowledge_nothing_that_their_full_disks_have_not_taken(
     std::thread::sleep(Duration::from_millis(50));
     // The leader is to get their answers, on the connections that it has opened, and not their requests for its vote.
     relays[0].cut();
-    cluster.signal(0, "STOP");
+    cluster.freeze_unfenced(0);
     std::thread::sleep(ELECTION);
     (1..NODES).for_each(|n| cluster.kill(n));
     cluster.signal(0, "CONT");

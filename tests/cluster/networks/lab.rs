@@ -99,6 +99,11 @@ impl Lab {
         sh(&format!("nsenter --net=/run/netns/{name} ip route add blackhole {address}"));
     }
 
+    /// Ends that.
+    pub fn heal(&self, name: &str, address: &str) {
+        sh(&format!("nsenter --net=/run/netns/{name} ip route delete blackhole {address}"));
+    }
+
     /// A machine that reaches [`HOST`] and no other machine. Returns its address.
     pub fn container(&mut self, name: &str) -> String {
         let (address, gateway) = (format!("172.17.{}.2", self.links), format!("172.17.{}.1", self.links));

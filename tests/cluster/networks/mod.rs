@@ -1,6 +1,7 @@
 //! Nodes on machines of their own: behind port mappings, under names that come late and move, and bound to every address.
 
 mod lab;
+mod partitions;
 mod pods;
 
 use std::time::Instant;

@@ -132,7 +132,7 @@ fn a_fill_that_a_failover_loses_is_a_miss_and_wait_says_so() {
     let version = client.ask("VERSION k");
     others.into_iter().for_each(|node| cluster.kill(node));
     client.says("SET k lost", "OK");
-    cluster.signal(old, "STOP");
+    cluster.freeze_unfenced(old);
     others.into_iter().for_each(|node| cluster.run(node));
     cluster.eventually("another node leads", || {
         others.iter().any(|node| ask(cluster.ports[*node], &["EXISTS", "k"]).is_ok_and(|reply| reply == ":0"))

@@ -68,7 +68,7 @@ fn a_subscriber_hears_all_after_a_stall_or_is_closed_and_nobody_else_is() {
     idle.says("PING", "PONG");
 
     // The publisher is answered when the connection to that node has been given up.
-    cluster.signal(2, "STOP");
+    cluster.freeze_unfenced(2);
     publisher.says("PUBLISH news 1; PING; PUBLISH news 2", "1; PONG; 1");
     cluster.signal(2, "CONT");
     publisher.ask("PUBLISH news 3");
@@ -77,7 +77,7 @@ fn a_subscriber_hears_all_after_a_stall_or_is_closed_and_nobody_else_is() {
     assert!(heard == all || has_dropped() && all.starts_with(&heard), "{heard:?}");
 
     let mut far = subscriber(cluster.ports[2] + OFFSET);
-    cluster.signal(2, "STOP");
+    cluster.freeze_unfenced(2);
     let dropped = || {
         let stats = Plain::at(&cluster, 0).ask("INFO stats");
         stats.lines().find(|line| line.starts_with("pubsub_dropped_messages:")).map(str::to_owned)

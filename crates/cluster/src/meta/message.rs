@@ -166,6 +166,8 @@ pub enum Request {
     Copies,
     /// If you are empty, what is your host name? Answered by [`Answer::EmptyName`].
     EmptyName,
+    /// I am stopping: choose me for nothing. Answered by [`Answer::Hello`].
+    Stopping,
 }
 
 /// A node's answer.

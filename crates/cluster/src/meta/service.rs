@@ -72,6 +72,10 @@ impl Desk {
         };
         match request {
             Request::Hello => Answer::Hello(self.identity.hello()),
+            Request::Stopping => {
+                self.identity.bus.note_stopping(from);
+                Answer::Hello(self.identity.hello())
+            }
             Request::EmptyName => Answer::EmptyName(empty_name(&self.identity)),
             Request::Meet(theirs) => {
                 // A member is found by all that ask it; whom it is told to meet it asks itself.

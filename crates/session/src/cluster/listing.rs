@@ -53,9 +53,18 @@ fn slots_node(endpoint: &Endpoint<'_>, tls: bool, naming: Naming, reply: &mut Re
 
 /// CLUSTER SHARDS: one entry a master with all its ranges (a client keeps one entry an address).
 pub fn shards(view: &View, naming: Naming, reply: &mut Reply<'_>) {
-    let masters = masters(view);
+    let mut masters = masters(view);
+    // As in Redis, a failed master stands in its successor's entry. go-redis would go on calling one that has an entry of its own.
+    let successor = |master: &Master<'_>| {
+        let id = Some(master.endpoint.id).filter(|_| !master.endpoint.answers && master.ranges.is_empty())?;
+        let (shard, _) =
+            view.topology.shards.iter().min_by_key(|(_, shard)| (shard.home != id, !shard.votes(id)))?;
+        view.listed(*shard).filter(|node| !view.unreachable.contains(node))
+    };
+    let failed = Vec::from_iter(masters.extract_if(.., |master| successor(master).is_some()));
     reply.array(masters.len());
     for master in masters {
+        let former = failed.iter().filter(|failed| successor(failed) == Some(master.endpoint.id));
         reply.map(2);
         reply.bulk(b"slots");
         reply.array(2 * master.ranges.len());
@@ -64,9 +73,12 @@ pub fn shards(view: &View, naming: Naming, reply: &mut Reply<'_>) {
             reply.integer((*last).into());
         }
         reply.bulk(b"nodes");
-        reply.array(1 + master.replicas.len());
+        reply.array(1 + master.replicas.len() + former.clone().count());
         shard_node(&master.endpoint, "master", naming, reply);
         master.replicas.iter().for_each(|replica| shard_node(replica, "replica", naming, reply));
+        for failed in former {
+            shard_node(&failed.endpoint, "master", naming, reply);
+        }
     }
 }
 
@@ -108,7 +120,8 @@ fn zone<'v>(endpoint: &Endpoint<'v>) -> Option<&'v str> {
 pub fn nodes(view: &View, port: PortKind, naming: Naming) -> String {
     let masters = masters(view);
     let replicas = followers(view, &masters);
-    let replicas = replicas.iter().filter(|(replica, _)| replica.ports.of(port.tls) != 0);
+    let replicas =
+        replicas.iter().filter(|(replica, _)| !replica.is_replica_port || replica.ports.of(port.tls) != 0);
     let replicas =
         replicas.map(|(replica, master)| line(replica, Some(*master), port, naming, view.topology.epoch));
     let replicas: Vec<String> = replicas.collect();
@@ -144,7 +157,7 @@ fn line(
     epoch: u64,
 ) -> String {
     let hostname = endpoint.node.name().map(|name| format!(",{name}")).unwrap_or_default();
-    let myself = if endpoint.myself && port.replica == master.is_some() { "myself," } else { "" };
+    let myself = if endpoint.myself && port.replica == endpoint.is_replica_port { "myself," } else { "" };
     let (ip, port, bus_port) =
         (naming.ip(endpoint.node), endpoint.ports.of(port.tls), endpoint.node.bus.port());
     let role = if master.is_none() { "master" } else { "slave" };

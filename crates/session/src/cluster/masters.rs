@@ -1,5 +1,6 @@
-//! The view turned into what clients are shown: every process once, as master of the slots whose shards it leads, and once
-//! more as a replica if it has ports for that (`replica-port`). To clients the two are different nodes.
+//! The view turned into what clients are shown: every process once, as master of the slots whose shards it leads, or as a replica if
+//! it leads none (`View::followed`). One with a `replica-port` is a master, and once more a replica there. To clients the two are
+//! different nodes.
 //!
 //! While a shard's leader does not answer, a copy that does is listed in its place (`View::listed`).
 
@@ -7,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_topology::view::View;
-use slotcast_topology::{Node, Ports};
+use slotcast_topology::{Node, PortKind, Ports};
 
 /// What clients take for a node: a process in one role, at the ports where it has it.
 pub struct Endpoint<'v> {
@@ -19,7 +20,9 @@ pub struct Endpoint<'v> {
     pub ports: Ports,
     /// Is it this process?
     pub myself: bool,
-    /// Does it answer this node?
+    /// Is it at a `replica-port`?
+    pub is_replica_port: bool,
+    /// Does it answer this node? A replica that is stopping counts as gone.
     pub answers: bool,
 }
 
@@ -50,25 +53,29 @@ impl<'v> Endpoint<'v> {
     pub fn master(view: &'v View, id: NodeId) -> Option<Self> {
         let node = view.topology.nodes.get(&id)?;
         let answers = id == view.me || !view.unreachable.contains(&id);
-        Some(Self { id, node, ports: node.ports(), myself: id == view.me, answers })
+        Some(Self { id, node, ports: node.ports(), myself: id == view.me, is_replica_port: false, answers })
     }
 
-    /// A process as a replica, if it has ports for that.
+    /// A process as a replica: at its `replica-port`, or else at its only one.
     pub fn replica(view: &'v View, id: NodeId) -> Option<Self> {
         let master = Self::master(view, id)?;
         let ports = master.node.replica_ports;
-        let answers = master.answers && master.node.is_addressable();
-        (!ports.are_none()).then(|| Self { id: id.as_replica(), ports, answers, ..master })
+        let answers = view.is_available(id) && master.node.is_addressable();
+        if ports.are_none() {
+            return Some(Self { answers, ..master });
+        }
+        Some(Self { id: id.as_replica(), ports, is_replica_port: true, answers, ..master })
     }
 }
 
 /// All slots that belong to a shard, ascending.
 pub fn ranges(view: &View) -> Vec<Range> {
     let mut ranges: Vec<Range> = Vec::new();
+    let followed = view.topology.nodes.keys().filter_map(|id| Some((*id, view.followed(*id)?))).collect();
     for range in view.topology.slots.ranges() {
         let is_known = |id: &NodeId| view.topology.nodes.contains_key(id);
         let Some(master) = view.listed(range.shard).filter(is_known) else { continue };
-        let replicas = replicas(view, range.shard, master);
+        let replicas = replicas(view, range.shard, master, &followed);
         match ranges.last_mut() {
             Some(before)
                 if before.last + 1 == range.first
@@ -83,14 +90,16 @@ pub fn ranges(view: &View) -> Vec<Range> {
     ranges
 }
 
-fn replicas(view: &View, shard: GroupId, master: NodeId) -> Vec<NodeId> {
+fn replicas(view: &View, shard: GroupId, master: NodeId, followed: &BTreeMap<NodeId, NodeId>) -> Vec<NodeId> {
     let Some(shard) = view.topology.shards.get(&shard) else { return Vec::new() };
-    let is_read =
-        |id: &NodeId| view.topology.nodes.get(id).is_some_and(|node| !node.replica_ports.are_none());
+    let is_read = |id: &NodeId| {
+        followed.get(id) == Some(&master)
+            || view.topology.nodes.get(id).is_some_and(|node| !node.replica_ports.are_none())
+    };
     shard.copies.keys().copied().filter(|id| *id != master && is_read(id)).collect()
 }
 
-/// All processes as masters, by id.
+/// All masters, by id.
 pub fn masters(view: &View) -> Vec<Master<'_>> {
     let master = |id: &NodeId| {
         Some((
@@ -111,17 +120,21 @@ pub fn masters(view: &View) -> Vec<Master<'_>> {
             }
         }
     }
+    masters.retain(|id, master| !master.ranges.is_empty() || view.followed(*id).is_none());
     masters.into_values().collect()
 }
 
-/// The master that this node is shown with as a replica; none: it is no replica.
-pub fn followed(view: &View) -> Option<Endpoint<'_>> {
+/// The master that this node is shown with at one of its ports; none: it is no replica there.
+pub fn followed(view: &View, port: PortKind) -> Option<Endpoint<'_>> {
+    if !port.replica {
+        return Endpoint::master(view, (!port.standalone).then(|| view.followed(view.me))??);
+    }
     let me = |(replica, _): &(Endpoint<'_>, NodeId)| replica.myself;
     let (_, master) = followers(view, &masters(view)).into_iter().find(me)?;
     Endpoint::master(view, master)
 }
 
-/// All processes as replicas, each with its master's id.
+/// All replicas, each with its master's id.
 ///
 /// A replica of Redis has one master, and CLUSTER NODES has room for one. Here it may follow several. It is shown with one of
 /// them such that every master has a replica that answers, as far as that is possible: clients that read CLUSTER NODES can
@@ -138,7 +151,8 @@ pub fn followers<'v>(view: &'v View, masters: &[Master<'v>]) -> Vec<(Endpoint<'v
             Some(master) => masters.get(*master),
             None => masters.iter().find(follows),
         };
-        Some((replica, master.map_or(*id, |master| master.endpoint.id)))
+        let master = master.map(|master| master.endpoint.id).or(replica.is_replica_port.then_some(*id))?;
+        Some((replica, master))
     };
     view.topology.nodes.keys().filter_map(follower).collect()
 }
@@ -194,7 +208,7 @@ mod tests {
             let mut topology = Topology::default();
             topology.apply(1, &Change::Form { nodes, meta, shards: 7, copies: 2 });
             let (observed, unreachable) = (BTreeMap::new(), BTreeSet::new());
-            let view = View { me: id(0), topology: topology.into(), observed, unreachable, waits: None };
+            let view = View { observed, unreachable, ..View::new(id(0), topology.into()) };
             let followers = followers(&view, &masters(&view));
             let shown: BTreeSet<NodeId> = followers.iter().map(|(_, master)| *master).collect();
             assert_eq!((followers.len(), shown.len()), (7, 7));

@@ -1,8 +1,8 @@
 //! CLUSTER: the cluster as clients and tools are told to see it.
 //!
-//! Every node leads some shards and follows others, but at its port it is shown only as master of the slots it leads:
-//! several clients lose whole shards, silently, when one address stands in two roles. Where it is a replica too it has
-//! another address and another id (`replica-port`). So `masters` turns the view into one master a process, and its
+//! A node may lead some shards and follow others, but at its port it is shown in one role: as master of the slots it leads, or as a
+//! replica if it leads none. Several clients lose whole shards, silently, when one address stands in two roles. Where it is a replica
+//! too it has another address and another id (`replica-port`). So `masters` turns the view into masters and their
 //! replicas, and SLOTS, SHARDS and NODES (`listing`) only print that. All nodes print the same, apart from `myself`:
 //! tools compare. Nothing here decides about redirects, and nothing but FAILOVER,
 //! `arrangement`, `promotion` and `migrations` changes the topology.
@@ -118,7 +118,7 @@ const SUBCOMMANDS: &[Row] = &[
     Row::new("links", 2, links).flags(PUBLIC).tips(VARIES)
         .docs("cluster", "7.0.0", "O(N) where N is the total number of Cluster nodes", "Returns the peers this node reaches."),
     Row::new("replicas", 3, replicas).flags(ADMIN).tips(VARIES)
-        .docs("cluster", "5.0.0", "O(1)", "Returns a master's replicas: the nodes with copies of its slots, if they have a replica-port."),
+        .docs("cluster", "5.0.0", "O(1)", "Returns a master's replicas: the nodes with copies of its slots that lead nothing or have a replica-port."),
     Row::new("slaves", 3, replicas).flags(ADMIN).tips(VARIES)
         .docs("cluster", "3.0.0", "O(1)", "The older name of REPLICAS."),
 ];
@@ -198,7 +198,7 @@ fn my_shard_id(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    let followed = masters::followed(&view).filter(|_| session.port.replica);
+    let followed = masters::followed(&view, session.port);
     reply.bulk(followed.map_or(view.me, |master| master.id).to_string().as_bytes());
     Ok(Verdict::Replied)
 }
@@ -227,6 +227,9 @@ fn failover(
     let from = words.next().map(|id| known_node(&view, id)).transpose()?;
     if words.next().is_some() {
         return Err(CommandError::SYNTAX);
+    }
+    if view.stopping.contains(&view.me) {
+        return Err(CommandError::text("ERR This node is shutting down"));
     }
     let shards = replicated_here(&view, from);
     if shards.is_empty() {

@@ -3,6 +3,7 @@
 use slotcast_base::metrics::Metrics;
 use slotcast_topology::view::View;
 use slotcast_wire::slot::SLOTS;
+use tokio::time::Instant;
 
 use crate::context::Context;
 
@@ -11,7 +12,7 @@ use crate::context::Context;
 pub struct Status {
     /// Slots that belong to a shard.
     pub assigned: usize,
-    /// Of these, slots whose shard has a leader that answers and has a majority, and a copy here if there should be one.
+    /// Of these, slots whose shard has a leader that answers and has a majority, or is being handed over; and a copy here if there should be one.
     pub served: usize,
     /// Nodes, this one included.
     pub nodes: usize,
@@ -31,13 +32,15 @@ impl Status {
     /// Reads them off the view.
     pub fn of(context: &Context, view: &View) -> Self {
         let ranges = view.topology.slots.ranges();
-        let served = |shard| !context.is_leaderless(view, shard) && view.has_copy(shard);
+        let now = Instant::now();
+        let is_led = |shard| !context.is_leaderless(view, shard) || view.is_in_handover(shard, now);
+        let served = |shard| is_led(shard) && view.has_copy(shard);
         let served = ranges.iter().filter(|range| served(range.shard));
         let masters = crate::cluster::masters::masters(view);
         Self {
             assigned: view.topology.slots.assigned(),
             served: served.map(|range| usize::from(range.last - range.first) + 1).sum(),
-            nodes: masters.len().max(1),
+            nodes: view.topology.nodes.len().max(1),
             masters: masters.iter().filter(|master| !master.ranges.is_empty()).count(),
             shards: view.topology.shards.len(),
             epoch: view.topology.epoch,

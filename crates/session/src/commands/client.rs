@@ -11,6 +11,7 @@ use crate::context::Context;
 use crate::row::Row;
 use crate::shared::client_line::{Filter, Kind, line};
 use crate::shared::clients::Unblocked;
+use crate::users::DEFAULT;
 use crate::verdict::Verdict;
 use crate::{Replies, Session};
 
@@ -222,12 +223,14 @@ fn kill(
     } else {
         Filter::for_kill(args.from(2), session.client.id)?
     };
-    if let Some(user) = filter.user.as_ref().filter(|user| context.users.find(user.as_bytes()).is_none()) {
+    let exists =
+        |user: &[u8]| if session.port.sentinel { user == DEFAULT } else { context.users.exists(user) };
+    if let Some(user) = filter.user.as_ref().filter(|user| !exists(user.as_bytes())) {
         return Err(CommandError(format!("ERR No such user '{user}'").into()));
     }
     let now = context.clock.now();
-    // At either port: whoever throws a user out must not leave it a connection at the other.
-    let clients = context.connections(None);
+    // At either port: whoever throws a user out must not leave it a connection at the other. A Sentinel reaches only its own.
+    let clients = context.connections(Some(session.port).filter(|port| port.sentinel));
     let mut verdict = Verdict::Replied;
     let mut killed = 0;
     for client in clients.iter().filter(|client| filter.admits(client, now)) {

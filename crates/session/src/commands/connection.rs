@@ -54,16 +54,16 @@ pub const ROWS: &[Row] = &[
         .docs("cluster", "3.0.0", "O(1)", "Sent before a request that follows an -ASK redirect."),
 ];
 
-pub(crate) const NO_PASSWORD_SET: CommandError = CommandError::text(
+const NO_PASSWORD_SET: CommandError = CommandError::text(
     "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
 );
-pub(crate) const HELLO_NEEDS_AUTH: CommandError = CommandError::text(
+const HELLO_NEEDS_AUTH: CommandError = CommandError::text(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
 );
 
 /// What HELLO's options ask for.
 #[derive(Default)]
-pub(crate) struct Hello<'a> {
+struct Hello<'a> {
     pub proto: Option<Proto>,
     pub login: Option<(&'a [u8], &'a [u8])>,
     pub name: Option<String>,
@@ -98,7 +98,7 @@ fn hello(
     Ok(Verdict::Replied)
 }
 
-pub(crate) fn parse_hello(args: Args<'_>) -> Result<Hello<'_>, CommandError> {
+fn parse_hello(args: Args<'_>) -> Result<Hello<'_>, CommandError> {
     let mut asked = Hello::default();
     if let Some(version) = args.get(1) {
         asked.proto = Some(match parse_i64(version) {
@@ -128,7 +128,7 @@ pub(crate) fn parse_hello(args: Args<'_>) -> Result<Hello<'_>, CommandError> {
 
 fn describe(session: &Session, context: &Context, reply: &mut Reply<'_>) {
     let zone = context.config.live().announce.zone();
-    reply.map(7 + usize::from(!zone.is_empty()));
+    reply.map(if session.port.sentinel { 6 } else { 7 + usize::from(!zone.is_empty()) });
     for (field, text) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply.bulk(field.as_bytes());
         reply.bulk(text.as_bytes());
@@ -137,7 +137,13 @@ fn describe(session: &Session, context: &Context, reply: &mut Reply<'_>) {
     reply.integer(if session.proto == Proto::Resp3 { 3 } else { 2 });
     reply.bulk(b"id");
     reply.integer(session.client.id as i64);
-    let is_replica = session.port.replica || session.port.standalone && context.outage().is_some();
+    if session.port.sentinel {
+        for word in ["mode", "sentinel", "modules"] {
+            reply.bulk(word.as_bytes());
+        }
+        return reply.array(0);
+    }
+    let is_replica = session.port.replica || context.followed(session.port).is_some();
     let role = if is_replica { "replica" } else { "master" };
     let mode = if context.shows_cluster(session.port) { "cluster" } else { "standalone" };
     for (field, text) in [("mode", mode), ("role", role)] {
@@ -158,10 +164,13 @@ fn auth(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
+    let is_open = if session.port.sentinel {
+        context.config.startup.sentinel_password.is_empty()
+    } else {
+        context.users.find(DEFAULT).is_some_and(|known| known.user.is_open())
+    };
     let (user, password) = match args.len() {
-        2 if context.users.find(DEFAULT).is_some_and(|known| known.user.is_open()) => {
-            return Err(NO_PASSWORD_SET);
-        }
+        2 if is_open => return Err(NO_PASSWORD_SET),
         2 => (DEFAULT, args.at(1)),
         3 => (args.at(1), args.at(2)),
         _ => return Err(CommandError::SYNTAX),

@@ -1,5 +1,6 @@
 //! DEBUG: the few subcommands that clients' tests call. Refused unless `enable-debug-command` allows it, as in Redis.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_command::error::CommandError;
@@ -54,6 +55,10 @@ fn debug(
         (b"digest", 2) => reply.simple(&format!("{:040x}", digest_of_all(context)?)),
         (b"object", 3..) => object(session, context, args.at(2), reply)?,
         (b"diverge", 3) => reply.integer(diverge(context, args.at(2)) as i64),
+        (b"set-fence", 3) => {
+            context.clients.are_unfenced.store(args.at(2) == b"0", Relaxed);
+            reply.ok();
+        }
         (b"protocol", 3) => protocol(args.at(2), reply)?,
         _ => {
             let word = String::from_utf8_lossy(args.at(1));

@@ -103,7 +103,8 @@ fn sunsubscribe(session: &mut Session, context: &Context, args: Args<'_>, reply:
 
 fn join(session: &mut Session, context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
     for name in args.from(1) {
-        if session.subscriptions.add(kind, name).map_err(|_| TOO_MANY)? {
+        // The Sentinel port's channels are apart from the applications'.
+        if session.subscriptions.add(kind, name).map_err(|_| TOO_MANY)? && !session.port.sentinel {
             context.subscribers.subscribe(kind, name, session.client.id, session.port);
         }
         confirm(session, kind, words(kind).0, Some(name), reply);
@@ -119,7 +120,7 @@ fn leave(session: &mut Session, context: &Context, kind: Kind, args: Args<'_>, r
     let named = args.from(1).iter();
     let names: Vec<&[u8]> = named.chain(all.iter().map(|name| &**name)).collect();
     for name in &names {
-        if session.subscriptions.remove(kind, name) {
+        if session.subscriptions.remove(kind, name) && !session.port.sentinel {
             context.subscribers.unsubscribe(kind, name, session.client.id, session.port);
         }
         confirm(session, kind, left, Some(name), reply);

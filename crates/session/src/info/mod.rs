@@ -59,7 +59,7 @@ fn asks_for_calls(name: &[u8]) -> bool {
 }
 
 /// Whether INFO with these arguments has this section.
-fn is_asked_for(title: &str, asked: Args<'_>) -> bool {
+pub(crate) fn is_asked_for(title: &str, asked: Args<'_>) -> bool {
     let names = |word: &str| asked.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
     (asked.is_empty() || names("default")) && !BY_COMMAND.contains(&title)
         || asked.iter().any(asks_for_all)

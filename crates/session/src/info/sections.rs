@@ -195,9 +195,14 @@ fn replication(facts: &Facts) -> Vec<(String, String)> {
             "master_host": host,
             "master_port": port,
             "master_link_status": if *answers { "up" } else { "down" },
+            "slave_read_repl_offset": offset,
             "slave_repl_offset": offset,
+            "slave_priority": 100,
             "slave_read_only": 1,
+            "replica_announced": 1,
             "connected_slaves": 0,
+            "master_failover_state": "no-failover",
+            "master_repl_offset": offset,
         };
     }
     let mut lines = lines! { "role": "master", "connected_slaves": facts.replicas.nodes.len() };

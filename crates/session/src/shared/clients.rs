@@ -246,6 +246,8 @@ pub struct Clients {
     pub pause: Pause,
     /// Whether they are sent to other nodes.
     pub outage: Declared,
+    /// DEBUG SET-FENCE 0: they are kept even if the node was given up.
+    pub are_unfenced: AtomicBool,
     /// Held by whoever chooses connections to close: one at a time is enough.
     choosing: Mutex<()>,
 }
@@ -265,11 +267,16 @@ impl Clients {
 
     /// Registers a connection.
     pub fn register(&self, addr: SocketAddr, local_addr: SocketAddr, now: Millis) -> Arc<Client> {
-        let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = self.next.fetch_add(1, Ordering::SeqCst) + 1;
         let client = self.client(id, (addr, local_addr), now);
         self.all.lock().insert(id, client.clone());
         self.strangers.lock().insert(id, client.clone());
         client
+    }
+
+    /// The newest id that was given.
+    pub fn last_id(&self) -> u64 {
+        self.next.load(Ordering::SeqCst)
     }
 
     /// What stands for a connection to another node. It is in no list.

@@ -70,8 +70,8 @@ impl Context {
         if port.standalone && self.outage().is_some() {
             return Some(Followed { host: "?".to_owned(), port: 0, answers: false, offset: 0 });
         }
-        let view = self.view().filter(|_| port.replica)?;
-        let master = followed(&view)?;
+        let view = self.view()?;
+        let master = followed(&view, port)?;
         let groups = self.groups.load();
         let of_master = groups.iter().filter(|(shard, _)| view.listed(**shard) == Some(master.id));
         let offset = of_master.map(|(_, group)| group.state().borrow().last_log).sum();

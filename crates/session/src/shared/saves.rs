@@ -124,7 +124,7 @@ impl Saves {
 
     /// Notes the options of a SHUTDOWN or a signal.
     pub fn at_end(&self, wish: AtEnd) {
-        self.note(|status| status.at_end = wish);
+        self.note(|status| status.at_end = AtEnd { now: wish.now || status.at_end.now, ..wish });
     }
 
     /// Whether one of these points is reached.

@@ -50,6 +50,18 @@ impl Login {
         Some(Self { early, ..Self::new(name, known.clone(), true, version) })
     }
 
+    /// The only user of the Sentinel port. It is not among the node's users: that port's command table limits it.
+    pub(crate) fn at_sentinel(authenticated: bool) -> Self {
+        Self { unlimited: authenticated, ..Self::new(DEFAULT, Known::default(), authenticated, 0) }
+    }
+
+    /// Checks a name and a password against `sentinel-password`. Hashes are compared, so the time taken tells nothing.
+    pub(crate) fn with_sentinel_password(known: &[String], name: &[u8], password: &[u8]) -> Option<Self> {
+        let given = hash(password);
+        let is_right = known.is_empty() || known.iter().any(|known| hash(known.as_bytes()) == given);
+        (name == DEFAULT && is_right).then(|| Self::at_sentinel(true))
+    }
+
     /// A user who has logged in at another node.
     pub fn vouched_for(users: &Users, name: &[u8]) -> Option<Self> {
         let (version, table) = (users.version(), users.table());

@@ -85,7 +85,7 @@ fn cluster(name: Option<&str>) -> View {
     topology.apply(1, &Change::Form { nodes, meta, shards: 3, copies: 3 });
     let me = id(PORTS[0]);
     let (observed, unreachable) = (BTreeMap::new(), [].into());
-    let mut view = View { me, topology: topology.into(), observed, unreachable, waits: None };
+    let mut view = View { observed, unreachable, ..View::new(me, topology.into()) };
     PORTS.iter().zip(1..).for_each(|(port, shard)| lead(&mut view, *port, shard));
     view
 }

@@ -190,12 +190,17 @@ impl Outbound {
     }
 
     /// What is due, to be sent now. Questions do not travel with writes, whose answers wait for the log.
-    pub fn messages(&self) -> Vec<Message> {
+    ///
+    /// The writes of clients whose ids are up to `fenced` are left out. They stay open, since the log may have them already.
+    pub fn messages(&self, fenced: u64) -> Vec<Message> {
         let State { open, due, fetching, .. } = &mut *self.state.lock();
         let (mut messages, mut gathered) = (Vec::new(), <[(Vec<u64>, Vec<u8>); 2]>::default());
         let message = |(numbers, bytes): (Vec<u64>, Vec<u8>)| Message { numbers, bytes: bytes.into() };
         for number in due.drain(..) {
             let Some(errand) = open.get_mut(&number) else { continue };
+            if number < QUESTIONS && errand.piece.asker.author.is_some_and(|id| (1..=fenced).contains(&id)) {
+                continue;
+            }
             errand.was_sent = true;
             if fetching.length(number).is_some() {
                 fetching.ask_again(number);
@@ -396,7 +401,7 @@ mod tests {
         let each = |message: Message| {
             Vec::from_iter(Errand::all_of(&message.bytes).unwrap().1.into_iter().filter_map(of))
         };
-        outbound.messages().into_iter().flat_map(each).collect()
+        outbound.messages(0).into_iter().flat_map(each).collect()
     }
 
     #[test]

@@ -23,7 +23,7 @@ async fn a_new_shard_that_does_not_lead_yet_refuses_a_piece_of_any_size() {
     let (group, _) = node.join(11, 1 << 20).await;
     let (observed, unreachable) = Default::default();
     let topology = Topology { version: NEWEST, ..Topology::default() }.into();
-    let view = ArcSwap::from_pointee(View { me: node.id, topology, observed, unreachable, waits: None });
+    let view = ArcSwap::from_pointee(View { observed, unreachable, ..View::new(node.id, topology) });
     let proposer = Proposer::new(
         group,
         Arc::new(Stamper::new(Clock::System, 1)),

@@ -569,7 +569,7 @@ mod tests {
         let mut topology = Topology::default();
         topology.apply(1, &Change::Form { nodes, meta, shards: 3, copies });
         let unreachable = unreachable.iter().copied().map(id).collect();
-        View { me: id(1), topology: topology.into(), observed: BTreeMap::new(), unreachable, waits: None }
+        View { unreachable, ..View::new(id(1), topology.into()) }
     }
 
     fn leading(shards: &[u32]) -> Report {

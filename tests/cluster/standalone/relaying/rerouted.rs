@@ -37,7 +37,7 @@ fn an_xread_that_is_routed_again_skips_no_entry() {
     let mut reader = Plain::at(&cluster, RELAY);
     block(&cluster, RELAY, &mut reader, "XREAD BLOCK 0 STREAMS stream $; PING");
     // Its node gives the open poll up, and with it all tickets.
-    cluster.signal(RELAY, "STOP");
+    cluster.freeze_unfenced(RELAY);
     std::thread::sleep(OUTCOME_TIMEOUT);
     Plain::at(&cluster, 0).says("XADD stream 1-1 f v", "1-1");
     cluster.signal(RELAY, "CONT");
@@ -70,7 +70,7 @@ fn a_blocking_request_for_a_slot_that_stays_frozen_ends_like_any_other() {
         let (source, target) = (round % 2, (round + 1) % 2);
         migrate(&cluster, source, target);
         std::thread::sleep(Duration::from_micros(round as u64 / 2 % 24 * 500));
-        cluster.signal(target, "STOP");
+        cluster.freeze_unfenced(target);
         let says = |words: &[&str]| ask(cluster.ports[source], words).unwrap();
         let has_them = |line: &str| line.contains("myself") && line.contains(" 0-");
         if says(&["EXISTS", key]).starts_with("-CLUSTERDOWN")

@@ -99,7 +99,8 @@ async fn each_leader(
 ) -> Option<[Option<BTreeSet<String>>; 2]> {
     let (mut scanned, mut listed, mut visited) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for key in keys {
-        if scanned.contains(key) {
+        // A shard's former master lists it for a while, which may end between the two.
+        if scanned.contains(key) && listed.contains(key) {
             continue;
         }
         // Follows the redirect, if the key is elsewhere by now.

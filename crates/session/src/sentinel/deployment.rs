@@ -1,0 +1,107 @@
+//! The cluster in a Sentinel's terms: one master, its replicas, and the other Sentinels.
+
+use std::sync::Arc;
+
+use slotcast_base::id::NodeId;
+use slotcast_topology::Ports;
+use slotcast_topology::view::View;
+
+use crate::Session;
+use crate::cluster::naming::Naming;
+use crate::context::Context;
+
+/// The version from which a replica port serves the clients of Sentinels.
+const REPLICAS_SINCE: u16 = 6;
+
+/// One port of a node.
+pub struct Instance {
+    pub node: NodeId,
+    pub host: String,
+    pub port: u16,
+    /// Redis's `s_down`: this node cannot tell that the port serves.
+    pub is_down: bool,
+}
+
+impl Instance {
+    /// Clients know an instance by its address alone.
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+}
+
+/// What one client is told at one moment.
+pub struct Deployment {
+    /// `sentinel-name`.
+    pub name: String,
+    /// A standalone port.
+    pub master: Instance,
+    /// The other nodes' replica ports. A standalone port says that it is a master, which clients refuse of a replica.
+    pub replicas: Vec<Instance>,
+    /// The other nodes' Sentinel ports.
+    pub sentinels: Vec<Instance>,
+    /// A majority of the first shard's voters.
+    pub quorum: usize,
+    /// What all this was derived from.
+    pub view: Arc<View>,
+}
+
+impl Deployment {
+    /// `None` while the node starts: it knows no master, or replays topologies that name former ones.
+    pub fn seen_by(session: &Session, context: &Context) -> Option<Self> {
+        let view = context.view().filter(|_| !context.users.table().is_behind)?;
+        let naming = Naming::of(context, &session.client);
+        let tls = session.port.tls;
+        let topology = &view.topology;
+        let instance = |id: NodeId, ports: Ports| {
+            let node = topology.nodes.get(&id)?;
+            // Clients set TLS for Sentinels and for masters separately, so a port of the other kind will do.
+            let port = [ports.of(tls), ports.of(!tls)].into_iter().find(|port| *port != 0)?;
+            let is_down = view.unreachable.contains(&id) || !node.is_addressable();
+            Some(Instance { node: id, host: naming.host(node), port, is_down })
+        };
+
+        let known = view.sentinel_master().filter(|_| context.clients.outage.current(&view).is_none());
+        let named = known.map(|(id, _)| id).or_else(|| likely_master(&view))?;
+        let mut master = instance(named, topology.nodes.get(&named)?.standalone.data)?;
+        master.is_down = known.is_none();
+
+        let mut replicas = Vec::new();
+        for id in topology.staying().filter(|id| *id != named && topology.version >= REPLICAS_SINCE) {
+            let node = topology.nodes.get(&id).filter(|node| !node.standalone.sentinel.are_none());
+            if let Some(mut replica) = node.and_then(|node| instance(id, node.replica_ports)) {
+                replica.is_down |= view.stopping.contains(&id) || id == view.me && master.is_down;
+                replicas.push(replica);
+            }
+        }
+        let sentinels = topology
+            .nodes
+            .iter()
+            .filter(|(id, node)| **id != view.me && node.standalone.sentinel.of(tls) != 0)
+            .filter_map(|(id, node)| instance(*id, node.standalone.sentinel))
+            .collect();
+        let quorum = topology.shards.values().next()?.voting().count() / 2 + 1;
+        let name = context.config.startup.sentinel_name.clone();
+        Some(Self { name, master, replicas, sentinels, quorum, view })
+    }
+
+    /// Whether the master is only this node's guess: it misses the recorded one, which the others may still reach.
+    pub fn is_tentative(&self) -> bool {
+        let is_missed = |id| self.view.unreachable.contains(&id) && !self.view.stopping.contains(&id);
+        !self.master.is_down && self.view.topology.sentinel_master.is_some_and(is_missed)
+    }
+
+    /// The Sentinels that answer, including this one.
+    pub fn usable_sentinels(&self) -> usize {
+        1 + self.sentinels.iter().filter(|sentinel| !self.view.unreachable.contains(&sentinel.node)).count()
+    }
+}
+
+/// Whom a node names that cannot serve. A Redis Sentinel always names a master, and some clients ask no second Sentinel.
+///
+/// Every standalone port on the majority's side serves all keys. A node in a minority finds those among the nodes that it cannot reach.
+fn likely_master(view: &View) -> Option<NodeId> {
+    let is_cut_off = view.sentinel_master().is_none();
+    let may_serve = |id: &NodeId| *id != view.me && view.unreachable.contains(id) == is_cut_off;
+    let mut candidates = view.master_candidates().into_iter().map(|(id, _)| id);
+    candidates.find(may_serve).or_else(|| view.last_sentinel_master().map(|(id, _)| id))
+}

@@ -1,0 +1,157 @@
+//! Notices that this node has been away, and [fences](crate::server::fence) its clients if the cluster has given it up meanwhile.
+//!
+//! A node is away while it stands still. The Sentinels' master is also away while it is cut off, since its clients are sent elsewhere.
+//! The other nodes are asked, because a clock cannot tell: they may have been paused too, as when one machine runs them all.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures::future::join_all;
+use slotcast_base::id::NodeId;
+use slotcast_base::time::Millis;
+use slotcast_net::bus::Bus;
+use slotcast_session::shared::outage::is_cut_off;
+use slotcast_topology::view::View;
+use tokio::time::{sleep, sleep_until};
+use tracing::warn;
+
+use crate::node::opinions::{self, Opinion, SINCE};
+use crate::server::Server;
+
+/// Between two renewals of the fence's lease. The bus's pings wake the thread as often.
+const PULSE: Duration = Duration::from_millis(100);
+/// That lease. The bus gives a node up after 400 ms of silence at the earliest.
+const LEASE: Millis = 350;
+/// A node that stalls again each time that it asks counts as given up after so many attempts.
+const ATTEMPTS: usize = 3;
+/// Where no other node can be asked, so does one that was away for this long.
+const SURELY_GIVEN_UP: Millis = 500;
+
+/// What is remembered between two renewals.
+struct Watch {
+    server: Arc<Server>,
+    bus: Bus,
+    /// The last moment at which this node is known to have run.
+    awake: Millis,
+    /// The last view, if this node was the Sentinels' master in it.
+    as_master: Option<Arc<View>>,
+    /// Since when that master has been cut off.
+    cut_since: Option<Millis>,
+}
+
+/// Watches for ever.
+pub async fn watch(server: Arc<Server>, bus: Bus) -> Option<()> {
+    let context = server.context.clone();
+    let mut routes = server.routes.clone()?;
+    // Nobody can give up a node that has yet to arrive.
+    while is_cut_off(&*context.view()?) {
+        routes.changed().await.ok()?;
+    }
+    let mut watch = Watch { server, bus, awake: context.clock.now(), as_master: None, cut_since: None };
+    loop {
+        watch.look(context.view()?).await;
+        tokio::select! {
+            () = sleep_until(watch.bus.tick(PULSE)) => {}
+            changed = routes.changed() => changed.ok()?,
+        }
+    }
+}
+
+impl Watch {
+    async fn look(&mut self, view: Arc<View>) {
+        let server = self.server.clone();
+        let context = &*server.context;
+        let last = std::mem::replace(&mut self.awake, context.clock.now());
+        let stall = self.awake.saturating_sub(last);
+        let is_on = !context.clients.are_unfenced.load(Relaxed);
+        if is_on && stall > LEASE && self.was_given_up(&view, last).await {
+            let clients = server.fence.close(context, |_| true);
+            warn!(
+                clients,
+                "this node stood still for {stall} ms and was given up: its connections are closed unread"
+            );
+        } else if is_on && self.was_replaced(&view).await {
+            // No Sentinel has sent these away, and messages are kept through a short partition.
+            let clients = server.fence.close(context, |client| {
+                let profile = client.profile.lock();
+                !profile.port.sentinel && (profile.port.standalone || !profile.is_subscriber())
+            });
+            warn!(
+                clients,
+                "the Sentinels gave this master up in a partition: its connections are closed unread"
+            );
+        }
+        // A node that has just started may know an old record.
+        let is_master = view.topology.sentinel_master == Some(view.me)
+            && !view.stopping.contains(&view.me)
+            && !context.users.table().is_behind;
+        let since = self.cut_since.unwrap_or(self.awake.saturating_sub(LEASE));
+        self.cut_since = (is_master && is_cut_off(&view)).then_some(since);
+        server.fence.renew(self.awake + LEASE, if is_master { view.unreachable.len() } else { 0 });
+        self.as_master = is_master.then_some(view);
+    }
+
+    /// Whether some node has lost sight of this one since then, or none can say.
+    async fn was_given_up(&mut self, view: &View, since: Millis) -> bool {
+        let absence = self.awake.saturating_sub(since);
+        let asked = self.in_reach(view);
+        if asked.is_empty() {
+            return view.topology.nodes.len() > 1 && absence >= SURELY_GIVEN_UP;
+        }
+        let has_kept = |answer: &Opinion| answer.reached_for >= Duration::from_millis(absence);
+        let answers = self.ask(&asked).await.unwrap_or_default();
+        answers.len() < asked.len() || !answers.iter().all(has_kept)
+    }
+
+    /// Whether the Sentinels have sent this master's clients elsewhere while its requests may have been waiting for a leader.
+    async fn was_replaced(&mut self, view: &View) -> bool {
+        let Some(before) = self.as_master.take().filter(|before| !before.unreachable.is_empty()) else {
+            return false;
+        };
+        if view.topology.sentinel_master != Some(view.me) {
+            return !view.stopping.contains(&view.me);
+        }
+        if view.unreachable.len() >= before.unreachable.len() {
+            return false;
+        }
+        if let Some(since) = self.cut_since {
+            return self.was_given_up(view, since).await;
+        }
+        // Not the node that is back: it may be starting, and slow to answer.
+        let mut stayed = self.in_reach(view);
+        stayed.retain(|node| !before.unreachable.contains(node));
+        let names_another = |answer: &Opinion| {
+            answer.master.is_some_and(|(epoch, master)| epoch > view.topology.epoch && master != view.me)
+        };
+        self.ask(&stayed).await.is_none_or(|answers| answers.iter().any(names_another))
+    }
+
+    /// The other nodes that can be asked.
+    fn in_reach(&self, view: &View) -> Vec<NodeId> {
+        let able = view.topology.nodes.iter().filter(|(id, node)| **id != view.me && node.version >= SINCE);
+        able.map(|(id, _)| *id).filter(|id| self.bus.is_reachable(*id)).collect()
+    }
+
+    /// The answers that come. They are asked for again if this node stalls meanwhile; `None`: it does so each time.
+    async fn ask(&mut self, nodes: &[NodeId]) -> Option<Vec<Opinion>> {
+        for _ in 0..ATTEMPTS {
+            let mut answers =
+                join_all(nodes.iter().map(|node| opinions::ask(&self.server, &self.bus, *node)));
+            loop {
+                let answered = tokio::select! {
+                    answers = &mut answers => Some(answers),
+                    () = sleep(PULSE) => None,
+                };
+                let last = std::mem::replace(&mut self.awake, self.server.context.clock.now());
+                if self.awake > last + LEASE {
+                    break;
+                }
+                if let Some(answers) = answered {
+                    return Some(answers.into_iter().flatten().collect());
+                }
+            }
+        }
+        None
+    }
+}

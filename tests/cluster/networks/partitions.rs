@@ -1,0 +1,60 @@
+//! A partition that ends before the requests behind it have timed out.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use super::lab::{Lab, ask, in_lab, tells, until};
+use super::{MACHINES, place};
+use crate::nodes::LIMIT;
+
+#[test]
+fn a_master_that_was_cut_off_forwards_no_write_from_before_its_return() {
+    in_lab(|lab| loses_its_name_and_returns(lab, 2));
+}
+
+#[test]
+fn nor_does_one_that_was_replaced_while_it_lacked_only_a_leader() {
+    in_lab(|lab| loses_its_name_and_returns(lab, 1));
+}
+
+/// The first node is the Sentinels' master, and is cut off from so many of the next ones.
+fn loses_its_name_and_returns(lab: &mut Lab, lost: usize) {
+    let addresses = place(lab, 10);
+    let seeds = addresses.clone().map(|address| address + ":6379").join(" ");
+    for (node, address) in MACHINES.iter().zip(&addresses) {
+        let ports = format!("--bind {address} --standalone-port 6381 --sentinel-port 26379");
+        lab.run(node, &format!("{ports} --cluster-shards 3 --cluster-seeds {seeds}"));
+    }
+    let [master, other] = [0, 1].map(|n| format!("{}:6381", addresses[n]));
+    let named = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+    let sentinel = format!("{}:26379", addresses[1]);
+    tells(&master, "CLUSTER HEALTH", &["good"]);
+    tells(&sentinel, named, &[&addresses[0]]);
+    // The master forwards this key's writes.
+    tells(&format!("{}:6379", addresses[1]), "SET c first", &["OK"]);
+    tells(&master, "SET c first", &["OK"]);
+    let send = |request: &str| {
+        let mut client = TcpStream::connect(&master).unwrap();
+        client.set_read_timeout(Some(LIMIT)).unwrap();
+        client.write_all(format!("{request}\r\nQUIT\r\n").as_bytes()).unwrap();
+        client
+    };
+
+    for address in &addresses[1..=lost] {
+        lab.cut(MACHINES[0], address);
+    }
+    let under_way = send("SET c old");
+    until(&sentinel, named, |reply| !reply.contains(&addresses[0]));
+    until(&format!("{}:26379", addresses[2]), named, |reply| !reply.contains(&addresses[0]));
+    let parked = send("SET {c}session valid");
+    tells(&other, "SET c new", &["OK"]);
+    for address in &addresses[1..=lost] {
+        lab.heal(MACHINES[0], address);
+    }
+    for mut client in [under_way, parked] {
+        let _ = client.read_to_end(&mut Vec::new());
+    }
+    // This takes the same connection between the nodes, or one that has replaced it.
+    tells(&master, "SET {c}probe 1", &["OK"]);
+    assert_eq!(ask(&other, "MGET c {c}session"), " new (nil) ");
+}

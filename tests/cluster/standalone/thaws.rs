@@ -1,0 +1,97 @@
+//! A node that wakes from a freeze runs no request that its clients may have repeated elsewhere.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use slotcast_testkit::client::connect;
+
+use super::{OFFSET, Plain, start};
+use crate::nodes::{Cluster, NODES, ask, is_arranged};
+
+fn one_shard(name: &str) -> Cluster {
+    let cluster = start(name, &["--cluster-shards", "1"]);
+    cluster.is_led_at_home();
+    cluster.eventually("all nodes know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster
+}
+
+fn until_given_up(cluster: &Cluster, node: usize, by: usize) {
+    let address = format!(":{}@", cluster.ports[node]);
+    cluster.eventually("the node is given up", || {
+        let nodes = ask(cluster.ports[by], &["CLUSTER", "NODES"]).unwrap_or_default();
+        nodes.lines().any(|line| line.contains(&address) && line.contains(",fail"))
+    });
+}
+
+/// Whatever the node had left to forward has gone before this write.
+fn until_it_forwards(cluster: &Cluster, node: usize) {
+    let write = || ask(cluster.ports[node] + OFFSET, &["SET", "probe", "2"]);
+    cluster.eventually("it serves again", || write().is_ok_and(|reply| reply == "+OK"));
+}
+
+#[test]
+fn a_thawed_node_closes_its_old_connections_unread_at_every_port() {
+    let cluster = one_shard("thawed");
+    for frozen in [0, 1] {
+        let mut pooled = Plain::at(&cluster, frozen);
+        let mut clustered = Plain(connect(cluster.ports[frozen]));
+        pooled.says("PING", "PONG");
+        clustered.says("PING", "PONG");
+        cluster.signal(frozen, "STOP");
+        // The kernel accepts this one for the node.
+        let mut unaccepted = Plain::at(&cluster, frozen);
+        pooled.send("SET key old");
+        unaccepted.send("SET session valid");
+        clustered.send("PUBLISH news old");
+        until_given_up(&cluster, frozen, 2);
+        let mut elsewhere = Plain::at(&cluster, 2);
+        elsewhere.says("SET key new; SET session valid; DEL session", "OK; OK; 1");
+        cluster.signal(frozen, "CONT");
+        for mut old in [pooled, clustered, unaccepted] {
+            assert_eq!(old.0.next(), None);
+        }
+        until_it_forwards(&cluster, frozen);
+        elsewhere.says("MGET key session", "[new (nil)]");
+    }
+}
+
+#[test]
+fn a_thawed_node_does_not_resend_a_write_that_was_on_its_way() {
+    let mut cluster = one_shard("thawed-sender");
+    let mut client = Plain::at(&cluster, 1);
+    client.says("SET key first", "OK");
+    // The write goes to a leader that will never read it, and nobody can be elected meanwhile.
+    cluster.kill(2);
+    cluster.signal(0, "STOP");
+    client.send("SET key old");
+    until_given_up(&cluster, 0, 1);
+    cluster.signal(1, "STOP");
+    cluster.kill(0);
+    for node in [0, 2] {
+        cluster.run(node);
+    }
+    until_it_forwards(&cluster, 2);
+    Plain::at(&cluster, 2).says("SET key new", "OK");
+    cluster.signal(1, "CONT");
+    assert_ne!(client.0.next().map(|reply| reply.to_string()).as_deref(), Some("OK"));
+    until_it_forwards(&cluster, 1);
+    Plain::at(&cluster, 2).says("GET key", "new");
+}
+
+#[test]
+fn a_node_that_was_not_given_up_runs_what_has_waited_even_if_its_sender_has_closed() {
+    let cluster = one_shard("paused-together");
+    let mut staying = Plain::at(&cluster, 1);
+    staying.says("PING", "PONG");
+    let signal_all = |signal| {
+        let pids = (0..NODES).map(|node| cluster.pid(node).to_string());
+        assert!(std::process::Command::new("kill").arg(signal).args(pids).status().unwrap().success());
+    };
+    signal_all("-STOP");
+    sleep(Duration::from_secs(1));
+    Plain::at(&cluster, 1).send("SET sent 1");
+    staying.send("INCR n");
+    signal_all("-CONT");
+    assert_eq!(staying.next(), "1");
+    cluster.eventually("it has run", || cluster.ask(&["EXISTS", "sent"]) == ":1");
+}
