@@ -40,8 +40,10 @@ class Cell:
 
     @property
     def worker(self):
-        """The name of its process. While node-redis looks for a master, it keeps the event loop from other clients."""
-        return f"node-redis-{self.settings}" if (self.client, self.port) == ("node-redis", "sentinel") else LANGUAGES[self.client]
+        """The name of its process. In Node, a client that reconnects busily would keep the event loop from the others."""
+        if self.client == "node-redis":
+            return f"{self.client}-{self.port}"
+        return self.client if LANGUAGES[self.client] == "node" else LANGUAGES[self.client]
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,8 @@ NODES = (1, 2, 3)
 VICTIM = 1
 PATIENCE_S = 120
 MAX_REDIRECTS = 5
-# New connections go to the first node that is ready. Existing ones are cut only when their node stops answering.
+# New connections go to the first node that is ready, and by the weights of 0 to no other.
+# Existing ones are cut only when their node stops answering.
 BALANCER = """
 global
   nbthread 1
@@ -31,7 +32,7 @@ backend ready
   {ready_servers}
 listen standalone
   bind 127.0.0.1:{port}
-  option redispatch 1
+  retries 0
   {alive}
   {servers}
 """
@@ -77,7 +78,9 @@ class Deployment:
 
     def launch(self, node, name, words):
         with (self.folder / f"{name}.log").open("a") as log:
-            self.processes[node].append(subprocess.Popen(list(map(str, words)), stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+            # Linux may share the cores out by session, and then the clients' many threads cannot starve a server.
+            process = subprocess.Popen(list(map(str, words)), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        self.processes[node].append(process)
 
     def send(self, node, which):
         for process in self.processes[node]:
@@ -101,7 +104,7 @@ class Deployment:
     def start_balancer(self, checked):
         """`checked` names the port of the health checks."""
         ready = [f"server n{node} 127.0.0.1:{self.client_port('standalone', node)} check port {self.port(checked, node)}" for node in NODES]
-        servers = [f"{server} on-marked-down shutdown-sessions" for server in ready]
+        servers = [f"{server} weight 0 on-marked-down shutdown-sessions" for server in ready]
         servers += [f"use-server n{node} if {{ srv_is_up(ready/n{node}) }}" for node in NODES]
         port = self.port("balancer", 1)
         lists = {"ready": self.READY, "alive": self.ALIVE, "ready_servers": ready, "servers": servers}

@@ -26,6 +26,12 @@ def pair(results, cell, shards, event):
     return [results.get(str(Scenario(server, shards, event)), {}).get(str(cell)) for server in SERVERS]
 
 
+def figure(verdict):
+    if not verdict:
+        return "?"
+    return "stuck" if verdict["is_stuck"] else f"{verdict['pause']:.1f}"
+
+
 def table(results):
     columns = [(shards, event) for event in EVENTS for shards in SHARDS]
     heads = ["client", "port", "settings", *(f"{event}, {shards} shard{'s' * (shards > 1)}" for shards, event in columns)]
@@ -33,7 +39,7 @@ def table(results):
     for cell in CELLS:
         row = [cell.client, cell.port, cell.settings]
         for column in columns:
-            row.append(" / ".join(f"{verdict['pause']:.1f}" if verdict else "?" for verdict in pair(results, cell, *column)))
+            row.append(" / ".join(map(figure, pair(results, cell, *column))))
         rows.append(row)
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)
 

@@ -24,6 +24,8 @@ MAX_OPEN_TIMEOUTS = 5
 TIMEOUT = re.compile(r"time(d )?out", re.IGNORECASE)
 # Longer than the minute after which Lettuce gives up a command and go-redis rereads the slots, by default.
 RECOVERY_S = 75
+# On Redis some clients never recover, and each scenario would wait for them.
+REDIS_RECOVERY_S = 20
 POLL_S = 0.1
 
 
@@ -66,8 +68,9 @@ class Play:
                 return behind
 
     async def require_rounds(self, is_required, when):
-        for cell, loop in await self.wait_for_rounds(lambda cell, loop: not self.faults[cell] and is_required(cell, loop), RECOVERY_S):
-            self.faults[cell].append(f"{loop} did not work within {RECOVERY_S} s {when}")
+        patience = RECOVERY_S if self.scenario.server == "slotcast" else REDIS_RECOVERY_S
+        for cell, loop in await self.wait_for_rounds(lambda cell, loop: not self.faults[cell] and is_required(cell, loop), patience):
+            self.faults[cell].append(f"{loop} did not work within {patience} s {when}")
 
     def must_work_when_healthy(self, cell, loop):
         if self.scenario.server == "redis":
@@ -148,6 +151,7 @@ class Play:
         verdicts = {cell: verdict(cell, records.get(cell, []), began, ended) for cell in cells}
         for cell in cells:
             verdicts[cell]["faults"][:0] = self.faults[cell]
+            verdicts[cell]["is_stuck"] = bool(self.faults[cell])
         return verdicts
 
     def keep_logs(self, folder):

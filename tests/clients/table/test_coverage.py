@@ -7,8 +7,6 @@ import manual
 
 
 class Coverage(unittest.TestCase):
-    maxDiff = None
-
     def test_the_manual_prints_the_tested_recipes(self):
         self.assertIn("Lettuce", manual.tested_recipes())
         self.assertEqual(manual.printed_recipes(), manual.tested_recipes(), "run --update-manual copies them")

@@ -2,14 +2,16 @@
 
 import asyncio
 import itertools
+import random
 import time
 
 from cells import CACHING
-from judge import Operation
+from judge import KEYED, Operation
 
 TAGS = ("{b}", "{c}", "{a}")  # one in each third of the slots
 TICK_S = 0.1
 SLOW_TICK_S = 0.5
+RARE_TICK_S = 3
 # A write that takes longer may have been sent twice by its library.
 SUSPECT_S = 0.3
 # Every Spring application hears of every deletion.
@@ -48,9 +50,11 @@ class Application:
             operation.ended = time.monotonic()
             if operation.is_ok:
                 return operation.result
-            await asyncio.sleep(TICK_S)
+            await asyncio.sleep(TICK_S if kind in KEYED else SLOW_TICK_S)
 
     async def repeat(self, loop):
+        # Cells that began together would send their requests in bursts.
+        await asyncio.sleep(random.Random(f"{self.cell} {loop}").random())
         while True:
             began = time.monotonic()
             if await self.loops[loop]():
@@ -87,7 +91,8 @@ class Application:
             self.listed = [f"{self.cell}:listed:{tag}" for tag in TAGS]
             for key in self.listed:
                 await self.call("set", key, next(self.serials))
-        await asyncio.sleep(SLOW_TICK_S)
+        # Listings cost the nodes more than all else, so they are frequent only where an old slot map must not make them partial.
+        await asyncio.sleep(SLOW_TICK_S if self.cell.port == "cluster" and self.cell.is_manual else RARE_TICK_S)
         await self.call("list", f"{self.cell}:listed:*", " ".join(self.listed))
         return True
 

@@ -25,6 +25,7 @@ func openRueidis(c cell) (client, error) {
 		options.ConnWriteTimeout = time.Second
 		options.Dialer.Timeout = time.Second
 		options.Sentinel.Dialer.Timeout = time.Second
+		options.Sentinel.TopologyRefreshInterval = time.Second
 		options.ClusterOption.ShardsRefreshInterval = 500 * time.Millisecond
 		// end of recipe
 	}

@@ -9,19 +9,28 @@ function operations(client, list) {
   return { set: (key, value) => client.set(key, value), get: (key) => client.get(key), delete: (key) => client.del([key]), list };
 }
 
+// recipe: ioredis listing
+async function keysOfAllMasters(cluster, pattern) {
+  const nodes = new Map(cluster.nodes().map((node) => [`${node.options.host}:${node.options.port}`, node]));
+  const masters = [...new Set(cluster.slots.map((addresses) => addresses[0]))].map((address) => nodes.get(address));
+  if (masters.length === 0 || masters.includes(undefined)) throw new Error("a master is disconnected");
+  return (await Promise.all(masters.map((node) => node.keys(pattern)))).flat();
+}
+// end of recipe
+
 function ioredis(name, { port, isManual, nodes, password }) {
   const { Cluster, Redis } = load("ioredis", name);
   const tls = password && {};
   // recipe: ioredis
   const timeouts = { connectTimeout: 1000, socketTimeout: 1500 };
-  const forRedis = { ...timeouts, retryStrategy: () => 100, sentinelCommandTimeout: 500, failoverDetector: true };
+  const forRedis = { ...timeouts, retryStrategy: () => 100, sentinelCommandTimeout: 500 };
   const forCluster = { redisOptions: timeouts, slotsRefreshInterval: 1000 };
   // end of recipe
   if (port === "cluster") {
     const options = isManual ? forCluster : {};
     const cluster = new Cluster(nodes, { ...options, redisOptions: { ...options.redisOptions, password, tls } });
     cluster.on("error", () => {});
-    return operations(cluster, (pattern) => Promise.all(cluster.nodes("master").map((node) => node.keys(pattern))));
+    return operations(cluster, (pattern) => keysOfAllMasters(cluster, pattern));
   }
   const sentinels = { name: MASTER, sentinels: nodes, sentinelTLS: tls, enableTLSForSentinelMode: Boolean(tls) };
   const client = new Redis({ ...(port === "sentinel" ? sentinels : nodes[0]), ...(isManual && forRedis), password, tls });
@@ -53,7 +62,7 @@ async function nodeRedis({ port, isManual, nodes, password }) {
 }
 
 async function glide({ port, isManual, nodes, password }) {
-  const { ClusterScanCursor, GlideClient, GlideClusterClient, Logger } = load("caches", "@valkey/valkey-glide");
+  const { GlideClient, GlideClusterClient, Logger } = load("caches", "@valkey/valkey-glide");
   Logger.setLoggerConfig("off");
   // recipe: valkey-glide
   const options = { requestTimeout: 1000, periodicChecks: { duration_in_sec: 1 } };
@@ -62,15 +71,13 @@ async function glide({ port, isManual, nodes, password }) {
   const kind = port === "cluster" ? GlideClusterClient : GlideClient;
   const client = await kind.createClient({ addresses: nodes, ...login, ...(isManual && options) });
   if (port !== "cluster") return operations(client, (pattern) => client.customCommand(["KEYS", pattern]));
-  return operations(client, async (match) => {
-    const found = [];
-    let cursor = new ClusterScanCursor();
-    while (!cursor.isFinished()) {
-      const [next, keys] = await client.scan(cursor, { match, count: 10_000 });
-      found.push(...keys);
-      cursor = next;
-    }
-    return found;
+  return operations(client, async (pattern) => {
+    // recipe: valkey-glide listing
+    const ranges = await client.customCommand(["CLUSTER", "SLOTS"], { route: "randomNode" });
+    const routes = ranges.map(([, , [host, port]]) => ({ type: "routeByAddress", host, port }));
+    const keys = await Promise.all(routes.map((route) => client.customCommand(["KEYS", pattern], { route })));
+    // end of recipe
+    return keys.flat();
   });
 }
 

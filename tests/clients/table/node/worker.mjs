@@ -12,13 +12,13 @@ async function call(name, operation, key, value) {
   clients.set(name, await libraries[library]({ port, isManual: settings === "manual", nodes, password: value || undefined }));
 }
 
-// One library's stray rejection must not end the cells of the others.
+// One client's stray rejection must not end the other cells.
 process.on("unhandledRejection", (error) => console.error("unhandled rejection:", error));
 
 for await (const line of createInterface({ input: process.stdin })) {
   const [number, ...request] = line.split("\t");
   call(...request).then(
-    (result) => process.stdout.write(`${number}\tok\t${[result].flat(2).join(" ")}\n`),
+    (result) => process.stdout.write(`${number}\tok\t${[result].flat().join(" ")}\n`),
     (error) => process.stdout.write(`${number}\terror\t${`${error?.constructor.name}: ${error?.message}`.replace(/\s+/g, " ")}\n`),
   );
 }

@@ -21,7 +21,7 @@ final class LettuceSettings {
         .enablePeriodicRefresh(Duration.ofSeconds(1))
         .adaptiveRefreshTriggersTimeout(Duration.ofMillis(250));
     return options.topologyRefreshOptions(refresh.build())
-        .nodeFilter(node -> !node.is(NodeFlag.FAIL) && !node.is(NodeFlag.EVENTUAL_FAIL))
+        .nodeFilter(node -> !(node.is(NodeFlag.FAIL) && node.hasNoSlots()))
         .validateClusterNodeMembership(false);
   }
   // end of recipe
