@@ -40,10 +40,8 @@ class Cell:
 
     @property
     def worker(self):
-        """The name of its process. In Node, a client that reconnects busily would keep the event loop from the others."""
-        if self.client == "node-redis":
-            return f"{self.client}-{self.port}"
-        return self.client if LANGUAGES[self.client] == "node" else LANGUAGES[self.client]
+        """The name of its process. Libraries do not share one, nor do node-redis's cells, which keep the event loop busy as they reconnect."""
+        return str(self).replace("/", "-") if self.client == "node-redis" else self.client
 
 
 @dataclass(frozen=True)

@@ -22,9 +22,9 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 BUILD_S = 1800
 # A JVM that compiles cheaply and collects on one thread leaves the cores to the nodes.
-JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms512m", "-Xmn64m", "-XX:MetaspaceSize=256m"]
+JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms256m", "-Xmn64m", "-XX:MetaspaceSize=256m"]
 COMMANDS = {
-    "java": ["java", *JVM, "-cp", f"{HERE}/java/target/classes:{HERE}/java/target/dependency/*", "table.Worker"],
+    "java": ["java", *JVM, "-XX:-BytecodeVerificationRemote", "-cp", f"{HERE}/java/target/classes:{HERE}/java/target/dependency/*", "table.Worker"],
     "go": [HERE / "go/target/worker"],
     "python": [HERE.parent / "redis-py/.venv/bin/python", HERE / "python/worker.py"],
     "node": ["node", HERE / "node/worker.mjs"],
@@ -63,8 +63,9 @@ class Worker:
 
     async def __aenter__(self):
         with self.log.open("w") as log:
-            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
-            self.process = await asyncio.create_subprocess_exec(*COMMANDS[self.language], env=self.environment, **streams)
+            # In a session of its own, a worker with one thread gets its share of the cores beside the JVMs.
+            options = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log, "start_new_session": True}
+            self.process = await asyncio.create_subprocess_exec(*COMMANDS[self.language], env=self.environment, **options)
         self.reader = asyncio.create_task(self.read_replies())
         return self
 

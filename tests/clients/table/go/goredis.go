@@ -20,10 +20,11 @@ func openGoRedis(c cell) client {
 	cluster := options.Cluster()
 	if c.isManual {
 		// recipe: go-redis
-		options.DialTimeout = time.Second
+		options.DialTimeout = 10 * time.Second // must outlast four reads from a silent Sentinel
 		options.ReadTimeout = time.Second
 		options.DialerRetries = 1
 		cluster = options.Cluster() // for NewClusterClient
+		cluster.DialTimeout = time.Second
 		cluster.ClusterStateReloadInterval = 500 * time.Millisecond
 		// end of recipe
 	}

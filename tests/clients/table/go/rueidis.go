@@ -25,6 +25,7 @@ func openRueidis(c cell) (client, error) {
 		options.ConnWriteTimeout = time.Second
 		options.Dialer.Timeout = time.Second
 		options.Sentinel.Dialer.Timeout = time.Second
+		options.Sentinel.Dialer.KeepAlive = time.Second // or it never leaves a silent Sentinel
 		options.Sentinel.TopologyRefreshInterval = time.Second
 		options.ClusterOption.ShardsRefreshInterval = 500 * time.Millisecond
 		// end of recipe
