@@ -24,7 +24,7 @@ BUILD_S = 1800
 # A JVM that compiles cheaply and collects on one thread leaves the cores to the nodes.
 JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms256m", "-Xmn64m", "-XX:MetaspaceSize=256m"]
 COMMANDS = {
-    "java": ["java", *JVM, "-XX:-BytecodeVerificationRemote", "-cp", f"{HERE}/java/target/classes:{HERE}/java/target/dependency/*", "table.Worker"],
+    "java": ["java", *JVM, "-cp", f"{HERE}/java/target/classes:{HERE}/java/target/dependency/*", "table.Worker"],
     "go": [HERE / "go/target/worker"],
     "python": [HERE.parent / "redis-py/.venv/bin/python", HERE / "python/worker.py"],
     "node": ["node", HERE / "node/worker.mjs"],
