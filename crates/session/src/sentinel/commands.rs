@@ -122,18 +122,18 @@ fn master_address(session: &mut Session, context: &Context, args: Args<'_>, repl
 
 fn master(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
     let Some(deployment) = named(session, context, args)? else { return Ok(Verdict::Close) };
-    describe_master(context, &deployment, reply);
+    describe_master(&deployment, reply);
     Ok(Verdict::Replied)
 }
 
 fn masters(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Ran {
     let Some(deployment) = Deployment::seen_by(session, context) else { return Ok(Verdict::Close) };
     reply.array(1);
-    describe_master(context, &deployment, reply);
+    describe_master(&deployment, reply);
     Ok(Verdict::Replied)
 }
 
-fn describe_master(context: &Context, deployment: &Deployment, reply: &mut Reply<'_>) {
+fn describe_master(deployment: &Deployment, reply: &mut Reply<'_>) {
     let further = [
         ("role-reported", "master"),
         ("config-epoch", &deployment.view.topology.epoch.to_string()),
@@ -141,7 +141,7 @@ fn describe_master(context: &Context, deployment: &Deployment, reply: &mut Reply
         ("num-other-sentinels", &deployment.sentinels.len().to_string()),
         ("quorum", &deployment.quorum.to_string()),
     ];
-    describe(context, &deployment.master, "master", &deployment.name, &further, reply);
+    describe(&deployment.master, "master", &deployment.name, &further, reply);
 }
 
 fn replicas(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
@@ -156,7 +156,7 @@ fn replicas(session: &mut Session, context: &Context, args: Args<'_>, reply: &mu
             ("slave-priority", "100"),
             ("replica-announced", "1"),
         ];
-        describe(context, replica, "slave", &replica.address(), &further, reply);
+        describe(replica, "slave", &replica.address(), &further, reply);
     }
     Ok(Verdict::Replied)
 }
@@ -165,20 +165,13 @@ fn sentinels(session: &mut Session, context: &Context, args: Args<'_>, reply: &m
     let Some(deployment) = named(session, context, args)? else { return Ok(Verdict::Close) };
     reply.array(deployment.sentinels.len());
     for sentinel in &deployment.sentinels {
-        describe(context, sentinel, "sentinel", &sentinel.node.to_string(), &[], reply);
+        describe(sentinel, "sentinel", &sentinel.node.to_string(), &[], reply);
     }
     Ok(Verdict::Replied)
 }
 
 /// Writes the fields that every instance has, and `further` ones.
-fn describe(
-    context: &Context,
-    instance: &Instance,
-    role: &str,
-    name: &str,
-    further: &[(&str, &str)],
-    reply: &mut Reply<'_>,
-) {
+fn describe(instance: &Instance, role: &str, name: &str, further: &[(&str, &str)], reply: &mut Reply<'_>) {
     let id = if role == "slave" { instance.node.as_replica() } else { instance.node };
     let flags = if instance.is_down { format!("s_down,{role},disconnected") } else { role.to_owned() };
     let fields = [
@@ -187,7 +180,6 @@ fn describe(
         ("port", &instance.port.to_string()),
         ("runid", &id.to_string()),
         ("flags", &flags),
-        ("down-after-milliseconds", &context.config.live().cluster_node_timeout.as_millis().to_string()),
     ];
     reply.map(fields.len() + further.len());
     for (field, value) in fields.iter().chain(further) {
