@@ -17,6 +17,7 @@ import random
 import signal
 import subprocess
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -45,11 +46,13 @@ def claimed_ports() -> Iterator[int]:
 
 
 PORTS = claimed_ports()
+PORTS_LOCK = threading.Lock()
 
 
 def new_port() -> int:
     """A port that no other test takes, nor its bus port."""
-    return next(PORTS)
+    with PORTS_LOCK:
+        return next(PORTS)
 
 
 class Process:

@@ -23,11 +23,15 @@ class Skipped(Exception):
 def install() -> None:
     """Before tests run side by side. What cannot be installed makes its tests skip."""
     find_valkey()
+    install_redis_8()
+    if not BULLMQ.exists():
+        attempt([str(ROOT / "tests/clients/run"), "--install", "--only", "BullMQ"])
+
+
+def install_redis_8() -> None:
     if not REDIS_8.exists() and shutil.which("micromamba"):
         words = ["micromamba", "create", "-q", "-y", "-p", str(REDIS_8.parents[1]), "-c", "conda-forge", "redis-server=8.8"]
         attempt(words)
-    if not BULLMQ.exists():
-        attempt([str(ROOT / "tests/clients/run"), "--install", "--only", "BullMQ"])
 
 
 def attempt(words: list[str]) -> None:

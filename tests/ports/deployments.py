@@ -1,0 +1,145 @@
+"""The same deployments of Redis 8 and of slotcast: three hosts, one of which has the master."""
+
+import itertools
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from clusters import SLOTS
+from harness import HOST, Redis, Server, new_port, wait
+from probe import ask
+from resp import fields
+
+NAME = "mymaster"
+# All keys have this hash tag. Its slot is in the first of three shards.
+TAG = "{b}"
+
+
+@dataclass(eq=False)
+class Host:
+    """What fails together, and its ports. A Redis has one port for both roles."""
+
+    servers: list[Server]
+    master_port: int
+    replica_port: int
+    sentinel_port: int = 0
+
+    def ports(self) -> set[int]:
+        return {self.servers[0].port, self.master_port, self.replica_port, self.sentinel_port}
+
+    def end(self, how: str) -> None:
+        for server in self.servers:
+            if how == "stop":
+                server.terminate()
+            else:
+                server.kill()
+
+    def start(self) -> None:
+        for server in self.servers:
+            server.launch()
+
+
+class Deployment:
+    def __init__(self) -> None:
+        self.hosts: list[Host] = []
+
+    def others(self, *hosts: Host) -> list[Host]:
+        return [host for host in self.hosts if host not in hosts]
+
+    def at(self, port: object) -> Host:
+        return {str(own): host for host in self.hosts for own in host.ports()}[str(port)]
+
+    def named_by(self, host: Host) -> Host | None:
+        """The master, as the host's Sentinel says."""
+        address = ask(host.sentinel_port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME).plain()
+        return self.at(address[1]) if address else None
+
+    def listed_by(self, host: Host) -> Host:
+        """The master of the first slots, as the host's slot map says."""
+        return self.at(min(host.servers[0].call("CLUSTER", "SLOTS"))[2][1])
+
+    def let_decide(self, host: Host) -> None:
+        """Makes the host's Sentinel the one that leads failovers, where there is such a thing."""
+
+    def promote(self, host: Host) -> None:
+        """Replaces a cluster's dead master, where the cluster does not do so by itself."""
+
+    @contextmanager
+    def isolating(self, host: Host) -> Iterator[None]:
+        """Freezes the other hosts. The host cannot tell that from a network that drops its packets."""
+        servers = [server for other in self.others(host) for server in other.servers]
+        for server in servers:
+            server.pause()
+        yield
+        for server in servers:
+            server.resume()
+
+    def close(self) -> None:
+        for host in self.hosts:
+            host.end("death")
+
+
+class QuickSentinel(Server):
+    """Discovers its peers quickly, and takes no freeze for a jump of its clock. A shorter PING-PERIOD would make it reject replicas."""
+
+    def launch(self) -> None:
+        super().launch()
+        self.call("SENTINEL", "DEBUG", "INFO-PERIOD", 500, "PUBLISH-PERIOD", 200, "TILT-TRIGGER", 600_000)
+
+
+class RedisSentinels(Deployment):
+    def __init__(self) -> None:
+        super().__init__()
+        master = Redis("redis8")
+        # With a quorum above their number, Sentinels vote but begin no failover. So no vote is ever split.
+        settings = f"sentinel monitor {NAME} {HOST} {master.port} 4\nsentinel down-after-milliseconds {NAME} 1000\n"
+        for redis in (master, master.new_replica(), master.new_replica()):
+            file = redis.folder / "sentinel.conf"
+            file.write_text(settings)
+            sentinel = QuickSentinel("redis8", [file, "--sentinel"])
+            self.hosts.append(Host([redis, sentinel], redis.port, redis.port, sentinel.port))
+
+    def let_decide(self, host: Host) -> None:
+        host.servers[1].call("SENTINEL", "SET", NAME, "quorum", 2)
+
+
+class RedisShard(Deployment):
+    def __init__(self) -> None:
+        super().__init__()
+        nodes = [Redis("redis8", "--cluster-enabled", "yes", "--cluster-node-timeout", 2000) for _ in range(3)]
+        self.hosts = [Host([node], node.port, node.port) for node in nodes]
+        master, *replicas = nodes
+        master.call("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1)
+        for one, other in itertools.combinations(nodes, 2):
+            one.call("CLUSTER", "MEET", HOST, other.port)
+        for replica in replicas:
+            wait("a replica knows its master", lambda r=replica: r.call("CLUSTER", "REPLICATE", master.call("CLUSTER", "MYID")))
+        wait("the replicas are in sync", lambda: all(replica.is_in_sync() for replica in replicas))
+        wait("the cluster is up", lambda: all(fields(node.call("CLUSTER", "INFO"))["cluster_state"] == "ok" for node in nodes))
+
+    def promote(self, host: Host) -> None:
+        host.servers[0].call("CLUSTER", "FAILOVER", "TAKEOVER")
+
+
+class Nodes(Deployment):
+    """slotcast. Without `replica_ports`, a follower's own port is the replica."""
+
+    def __init__(self, shards: int = 1, sentinels: bool = False, replica_ports: bool = True) -> None:
+        super().__init__()
+        ports = sorted(new_port() for _ in range(3))
+        for port in ports:
+            host = Host([], port, port)
+            flags = ["--cluster-enabled", "yes", "--cluster-shards", shards, "--cluster-seeds", *(f"{HOST}:{seed}" for seed in ports)]
+            if replica_ports:
+                host.replica_port = new_port()
+                flags += ["--replica-port", host.replica_port]
+            if sentinels:
+                host.master_port = new_port()
+                host.sentinel_port = new_port()
+                flags += ["--standalone-port", host.master_port, "--sentinel-port", host.sentinel_port]
+            host.servers.append(Server("slotcast", flags, port))
+            self.hosts.append(host)
+        wait("the cluster is healthy", lambda: all(host.servers[0].call("CLUSTER", "HEALTH")[0] == "good" for host in self.hosts))
+        wait("the preferred node leads", lambda: all(self.listed_by(host) is self.hosts[0] for host in self.hosts))
+        if sentinels:
+            wait("the master is recorded", lambda: any("the Sentinels name" in host.servers[0].output() for host in self.hosts))
