@@ -40,7 +40,8 @@ final class RedissonMapsClient implements Client {
       servers.setTimeout(1000).setConnectTimeout(1000);
       servers.setRetryAttempts(10).setRetryDelay(soon).setReconnectionDelay(soon);
       if (servers instanceof ClusterServersConfig cluster) {
-        cluster.setScanInterval(500).setReadMode(ReadMode.MASTER);
+        cluster.setScanInterval(250).setReadMode(ReadMode.MASTER);
+        cluster.setMasterConnectionMinimumIdleSize(4); // opened before a new master is used
         cluster.setShardedSubscriptionMode(ShardedSubscriptionMode.OFF);
       } else if (servers instanceof SentinelServersConfig sentinels) {
         sentinels.setScanInterval(500).setReadMode(ReadMode.MASTER);
