@@ -12,6 +12,7 @@
 pub(crate) mod batch;
 mod closing;
 pub(crate) mod handshakes;
+mod holding;
 pub(crate) mod input;
 pub mod listener;
 mod refused;
@@ -42,6 +43,7 @@ use tracing::{debug, info};
 
 use crate::server::Server;
 use crate::server::connection::batch::Batch;
+use crate::server::connection::holding::Delay;
 use crate::server::connection::input::Input;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
@@ -109,6 +111,7 @@ pub(crate) struct Connection {
     refused: bool,
     /// Its client has closed it, or has been told to drop its cache.
     knows_of_close: bool,
+    delay: Delay,
     /// Pushes are queued, and are to leave in the next turn.
     pub(super) gathering: bool,
     /// A wait to be taken up again, when the pushes that have interrupted it are sent.
@@ -138,7 +141,7 @@ enum Turn {
     Wait(Pending),
     /// Its replies are kept until other nodes have had their say in them.
     Amend,
-    /// The [fence](crate::server::fence) holds its requests back.
+    /// Its requests [may be too old](holding).
     Held,
     Close,
 }
@@ -152,6 +155,12 @@ enum Halt {
     Held,
     Close,
     Wait(Pending),
+}
+
+impl Halt {
+    fn keeps_confirmations(&self) -> bool {
+        matches!(self, Halt::Wait(Pending { awaited: Awaited::Obstacle(obstacle), .. }) if obstacle.keeps_confirmations())
+    }
 }
 
 impl Connection {
@@ -179,6 +188,7 @@ impl Connection {
             closing: false,
             refused: false,
             knows_of_close: false,
+            delay: Delay::default(),
             gathering: false,
             interrupted: None,
             confirmed: Confirmed::default(),
@@ -199,12 +209,13 @@ impl Connection {
                     if self.server.journal.is_on() {
                         Box::pin(self.send_journaled()).await;
                     }
+                    self.delay.note_wait(&pending.awaited);
                     let shows_writes = pending.may_show_writes();
                     self.settle(pending).await;
                     if shows_writes { self.note_any_write() } else { self.note_replies() }
                 }
                 Ok(Turn::Amend) => {}
-                Ok(Turn::Held) => Box::pin(self.server.fence.released(&self.server.context)).await,
+                Ok(Turn::Held) => self.closing |= !Box::pin(self.wait_out_hold()).await,
                 Ok(Turn::Close) => break,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
@@ -466,6 +477,7 @@ impl Connection {
     /// Takes what has arrived and executes what is whole.
     fn poll_receive(&mut self, task: &mut TaskContext<'_>, scratch: &mut Scratch) -> Poll<io::Result<Halt>> {
         let Poll::Ready(count) = self.poll_read(task, scratch)? else {
+            self.delay.end();
             // A pipeline may take many reads. It is over when nothing more comes, and no part of a request is left.
             if self.waited_in_vain.is_some() && self.received() == 0 && !self.socket.has_unread() {
                 self.waited_in_vain = None;
@@ -550,8 +562,7 @@ impl Connection {
         let confirmed = if stand_ins.is_some() { confirmed.clone() } else { std::mem::take(confirmed) };
         let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
         let mut dispatch = Dispatch::new(server, session, outbox, out, shards, confirmed);
-        // In this order: the fence opens again only when it has killed.
-        if server.fence.holds(&server.context, dispatch.now) || dispatch.session.client.is_killed() {
+        if self.delay.holds(&dispatch, recorded.is_split) {
             return (0, Halt::Held);
         }
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
@@ -605,9 +616,7 @@ impl Connection {
             *deadlines = Deadlines::default();
         }
         *recorded = dispatch.recorder.recorded;
-        if let Halt::Wait(Pending { awaited: Awaited::Obstacle(obstacle), .. }) = &halt
-            && obstacle.keeps_confirmations()
-        {
+        if halt.keeps_confirmations() {
             self.confirmed = std::mem::take(&mut dispatch.confirmed);
         }
         dispatch.session.show();

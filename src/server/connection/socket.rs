@@ -103,6 +103,11 @@ impl Socket {
         }
     }
 
+    /// Whether the client's system has refused what was sent.
+    pub fn is_reset(&self) -> bool {
+        self.stream().is_ok_and(|stream| SockRef::from(stream).peer_addr().is_err())
+    }
+
     /// Whether bytes have arrived that were not read.
     pub fn has_unread(&self) -> bool {
         let peek = |stream| SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);

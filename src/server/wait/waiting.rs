@@ -247,15 +247,8 @@ impl Connection {
                 }
             }
             Obstacle::Layout => {
-                let users = self.server.context.users.clone();
-                let has_shards = self.routed_by.as_ref().is_some_and(|view| !view.topology.shards.is_empty());
-                // Catching up with the metadata group need not change the routes.
-                tokio::select! {
-                    biased;
-                    true = users.catch_up(), if has_shards => {}
-                    is_rerouted = self.park() => if !is_rerouted {
-                        return self.give_up(name);
-                    },
+                if !self.await_layout().await {
+                    return self.give_up(name);
                 }
             }
             Obstacle::Lease(shard) => {
@@ -294,6 +287,18 @@ impl Connection {
             Obstacle::Turn => {}
         }
         Deferred::Again
+    }
+
+    /// False: it has waited long enough.
+    async fn await_layout(&mut self) -> bool {
+        let users = self.server.context.users.clone();
+        let has_shards = self.routed_by.as_ref().is_some_and(|view| !view.topology.shards.is_empty());
+        // Catching up with the metadata group need not change the routes.
+        tokio::select! {
+            biased;
+            true = users.catch_up(), if has_shards => true,
+            is_rerouted = self.park() => is_rerouted,
+        }
     }
 
     /// A leader's scripts give slots back as they go. A single node's keeps its databases to its end, and is waited for until it is

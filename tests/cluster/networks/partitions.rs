@@ -45,8 +45,8 @@ fn loses_its_name_and_returns(lab: &mut Lab, lost: usize) {
     }
     let under_way = send("SET c old");
     until(&sentinel, named, |reply| !reply.contains(&addresses[0]));
-    until(&format!("{}:26379", addresses[2]), named, |reply| !reply.contains(&addresses[0]));
     let parked = send("SET {c}session valid");
+    until(&format!("{}:26379", addresses[2]), named, |reply| !reply.contains(&addresses[0]));
     tells(&other, "SET c new", &["OK"]);
     for address in &addresses[1..=lost] {
         lab.heal(MACHINES[0], address);

@@ -95,3 +95,23 @@ fn a_node_that_was_not_given_up_runs_what_has_waited_even_if_its_sender_has_clos
     assert_eq!(staying.next(), "1");
     cluster.eventually("it has run", || cluster.ask(&["EXISTS", "sent"]) == ":1");
 }
+
+#[test]
+fn writes_behind_a_wait_for_a_frozen_node_run_only_if_their_client_has_not_given_up() {
+    let cluster = one_shard("held-up");
+    let mut impatient = Plain::at(&cluster, 0);
+    let mut patient = Plain::at(&cluster, 0);
+    impatient.says("CLIENT SETNAME impatient; PUBLISH news first", "OK; 0");
+    cluster.signal(2, "STOP");
+    impatient.send("PUBLISH news second; SET key old");
+    patient.send("PUBLISH news third; SET other 1");
+    patient.0.stream.shutdown(std::net::Shutdown::Write).unwrap();
+    drop(impatient);
+    until_given_up(&cluster, 2, 0);
+    Plain::at(&cluster, 0).says("SET key new", "OK");
+    assert_eq!([patient.next(), patient.next()], ["0", "OK"]);
+    cluster.eventually("it has gone", || {
+        !ask(cluster.ports[0], &["CLIENT", "LIST"]).unwrap().contains("impatient")
+    });
+    Plain::at(&cluster, 0).says("GET key", "new");
+}

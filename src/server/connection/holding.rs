@@ -1,0 +1,79 @@
+//! Requests that may be too old to run: those behind the [fence](crate::server::fence), and those that a connection has kept waiting.
+//!
+//! In Redis a slow request holds up all clients. Here it holds up only its own connection, as when a PUBLISH waits for a frozen
+//! node. Its client may give up, and repeat the requests behind it on another connection, where they overtake the first ones.
+
+use std::time::Duration;
+
+use slotcast_base::time::Millis;
+use slotcast_session::verdict::Verdict;
+use tokio::time::{sleep, timeout};
+
+use crate::server::connection::Connection;
+use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::step::{Obstacle, Task};
+use crate::server::wait::pending::Awaited;
+
+/// A client may have given up behind a request that took so long.
+const LONG: Millis = 500;
+/// A client that has closed its socket answers a reply with a reset by then. One that has only stopped sending does not.
+const RESET: Duration = Duration::from_millis(200);
+/// Between two looks for that.
+const LOOK: Duration = Duration::from_millis(10);
+
+/// How long a connection has left its next requests waiting.
+#[derive(Default)]
+pub(super) struct Delay {
+    /// When the last requests began; `None`: nothing has waited behind them.
+    since: Option<Millis>,
+    /// The next turn begins with the request that has waited, which runs in any case.
+    is_repeat: bool,
+    was_long: bool,
+}
+
+impl Delay {
+    /// Nothing waits.
+    #[inline]
+    pub fn end(&mut self) {
+        self.since = None;
+    }
+
+    /// A request waits. A client that has asked for a long one, or is paused with all others, means what it has sent behind that.
+    #[inline]
+    pub fn note_wait(&mut self, awaited: &Awaited) {
+        self.is_repeat = matches!(awaited, Awaited::Obstacle(_));
+        if let Awaited::Task(Task::Aside(_) | Task::Session(Verdict::Sleep(_)))
+        | Awaited::Obstacle(Obstacle::Pause) = awaited
+        {
+            self.end();
+        }
+    }
+
+    /// Whether the requests that a turn is about to begin have to [wait](Connection::wait_out_hold).
+    #[inline]
+    pub fn holds(&mut self, turn: &Dispatch<'_>, is_split: bool) -> bool {
+        let are_new = turn.view.is_some() && !is_split && !std::mem::take(&mut self.is_repeat);
+        self.was_long = are_new && self.since.replace(turn.now).is_some_and(|since| turn.now >= since + LONG);
+        // In this order: the fence opens again only when it has killed.
+        self.was_long
+            || turn.server.fence.holds(&turn.server.context, turn.now)
+            || turn.session.client.is_killed()
+    }
+}
+
+impl Connection {
+    /// Waits until its requests may run; false: their client has given them up.
+    pub(super) async fn wait_out_hold(&mut self) -> bool {
+        let reset = async {
+            while !self.socket.is_reset() {
+                sleep(LOOK).await;
+            }
+        };
+        if self.delay.was_long && self.socket.is_abandoned() && timeout(RESET, reset).await.is_ok() {
+            return false;
+        }
+        self.server.fence.released(&self.server.context).await;
+        self.delay.end();
+        true
+    }
+}
