@@ -3,14 +3,13 @@
 //! A command without keys gets no `MOVED`, so a client with an old slot map sends `KEYS` or `FLUSHALL` to the masters of that map
 //! and would miss a shard without any error. The shard's former master therefore goes on answering for it.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::id::GroupId;
 use tokio::time::Instant;
 
-use crate::view::View;
+use crate::view::{Masters, View};
 
 /// How long clients are expected to go on using a slot map that has been replaced.
 pub const MAP_LIFETIME: Duration = Duration::from_secs(15);
@@ -20,20 +19,6 @@ const MAX_MAPS: usize = 64;
 const HANDOVER: Duration = Duration::from_secs(1);
 /// A new cluster's leaderships have gone home by then, if they can.
 const FORMING: Duration = Duration::from_secs(10);
-
-/// The node that clients are told for each shard.
-type Masters = BTreeMap<GroupId, NodeId>;
-
-/// See the module's documentation.
-#[derive(Clone, Debug, Default)]
-pub struct Past {
-    /// When each was replaced; the oldest first.
-    maps: VecDeque<(Instant, Arc<Masters>)>,
-    /// From when on maps are remembered. A cluster that is being formed has no keys to miss.
-    formed: Option<Instant>,
-    /// When each shard without a leader lost its last one.
-    vacant_since: BTreeMap<GroupId, Instant>,
-}
 
 impl View {
     /// Carries on the past of the view that this one replaces.

@@ -41,11 +41,16 @@ impl View {
                 led.entry(master).or_default().push(shard);
             }
         }
+        // Its shard is about to come back, and Redisson would go on reading it as another master's replica.
+        let is_home = self.topology.shards.values().any(|shard| shard.home == node);
+        if is_home && led.len() > 1 && !self.stopping.contains(&node) {
+            return None;
+        }
         let is_held = |shard: &&Shard| shard.copies.contains_key(&node);
         // Clients read all of a master's slots from its replica. Only a sole master needs one even if that redirects some of them.
         let fits =
             |shards: &[&Shard]| shards.iter().all(is_held) || led.len() == 1 && shards.iter().any(is_held);
-        // The leader of its own shard first: to clients that shard's way home then looks like a replica's promotion.
+        // The leader of its own shard first: a client with an old map expects that shard here.
         led.iter()
             .filter(|(_, shards)| fits(shards))
             .min_by_key(|(_, shards)| Reverse(shards.iter().any(|shard| shard.home == node)))

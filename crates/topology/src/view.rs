@@ -3,12 +3,12 @@
 //! The published leader of a shard is late by a round through the metadata group; a member of the shard's group
 //! knows earlier. The newer term wins. A view is immutable and replaced whole, so a request sees one moment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use slotcast_base::id::{GroupId, NodeId};
+use tokio::time::Instant;
 
-use crate::past::Past;
 use crate::{Leadership, Shard, Topology};
 
 /// One node's view of the cluster at one moment.
@@ -40,6 +40,20 @@ pub struct SeenLeadership {
     pub leader: Option<NodeId>,
     /// Whether this node leads and may serve: an entry of its own term is applied.
     pub serving: bool,
+}
+
+/// The node that clients are told for each shard.
+pub(crate) type Masters = BTreeMap<GroupId, NodeId>;
+
+/// What is remembered of earlier views; `past.rs` keeps and reads it.
+#[derive(Clone, Debug, Default)]
+pub struct Past {
+    /// When each was replaced; the oldest first.
+    pub(crate) maps: VecDeque<(Instant, Arc<Masters>)>,
+    /// From when on maps are remembered. A cluster that is being formed has no keys to miss.
+    pub(crate) formed: Option<Instant>,
+    /// When each shard without a leader lost its last one.
+    pub(crate) vacant_since: BTreeMap<GroupId, Instant>,
 }
 
 impl View {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use slotcast_base::id::NodeId;
 use slotcast_net::bus::call::Peer;
 use slotcast_topology::Node;
+use slotcast_topology::change::Change;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -115,13 +116,17 @@ impl Desk {
             Request::Copies => Answer::Copies(self.identity.copies()),
             Request::Follow(call) => follow(&self.identity, call).await,
             Request::Propose(change) if !change.may_be_asked_by(from) => foreign(from),
-            Request::Propose(change) => match self.identity.leading_group() {
-                None => Answer::NotLeader(self.identity.leader()),
-                Some(_) if !self.identity.topology().borrow().nodes.contains_key(&from) => foreign(from),
-                Some(group) => match propose_here(&self.identity, &group, &change).await {
-                    Ok(()) => Answer::Applied,
-                    Err(why) => Answer::Unavailable(why),
-                },
+            Request::Propose(change) => self.propose(from, &change).await,
+        }
+    }
+
+    async fn propose(&self, from: NodeId, change: &Change) -> Answer {
+        match self.identity.leading_group() {
+            None => Answer::NotLeader(self.identity.leader()),
+            Some(_) if !self.identity.topology().borrow().nodes.contains_key(&from) => foreign(from),
+            Some(group) => match propose_here(&self.identity, &group, change).await {
+                Ok(()) => Answer::Applied,
+                Err(why) => Answer::Unavailable(why),
             },
         }
     }
