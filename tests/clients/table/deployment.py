@@ -114,18 +114,18 @@ class Deployment:
         self.launch("balancer", "haproxy", [program, "-db", "-f", file])
         wait_until("HAProxy listens", lambda: Connection(port).close() is None, PATIENCE_S)
 
-    def read_back(self, name, keys):
-        """The values of keys that were written at such a port, read without any client under test."""
+    def read_back(self, name, reads):
+        """The values of keys that were written at such a port, without any client under test. `reads` has each key's command."""
         port = self.port("cluster", VICTIM) if name == "cluster" else self.port("standalone", self.named_master(VICTIM))
         connections = {}
         values = {}
         with ExitStack() as stack:
-            for key in keys:
+            for key, words in reads.items():
                 for _ in range(MAX_REDIRECTS):
                     if port not in connections:
                         connections[port] = stack.enter_context(self.connect(port))
                     try:
-                        values[key] = connections[port].call("GET", key) or ""
+                        values[key] = connections[port].call(*words) or ""
                         break
                     except ReplyError as error:
                         if not str(error).startswith("MOVED"):

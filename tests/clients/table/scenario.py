@@ -13,11 +13,11 @@ from pathlib import Path
 
 from cells import CACHING, LANGUAGES, WAIT_FOR_THAW
 from deployment import NODES, VICTIM
-from judge import CACHE_BOUND_S, Operation, verdict
+from judge import CACHE_BOUND_S, WRITES, Operation, verdict
 from on_redis import OnRedis
 from on_slotcast import OnSlotcast
 from workers import Worker, trusting
-from workload import Application
+from workload import SUSPECT_S, Application
 
 OPEN_S = 180
 MAX_OPEN_TIMEOUTS = 5
@@ -82,7 +82,13 @@ class Play:
             return False
         return self.scenario.server == "slotcast" and cell.is_manual and loop in ("writes", "cache")
 
+    def has_held_a_write(self, since):
+        now = time.monotonic()
+        writes = (operation for app in self.applications for operation in app.record if operation.kind in WRITES)
+        return any(min(write.ended, now) - max(write.began, since) > SUSPECT_S for write in writes)
+
     async def take_out_victim(self):
+        began = time.monotonic()
         is_kill = self.scenario.event == "kill"
         if is_kill:
             await asyncio.to_thread(self.deployment.stop, VICTIM, signal.SIGKILL)
@@ -92,8 +98,10 @@ class Play:
         self.note("return")
         if is_kill:
             self.deployment.start(VICTIM)
-        else:
+        elif self.has_held_a_write(began):
             self.deployment.send(VICTIM, signal.SIGCONT)
+        else:
+            raise RuntimeError("the freeze held up no write, so the thaw could replay none")
         await asyncio.to_thread(self.deployment.wait_healthy)
 
     async def restart_all(self):
@@ -123,9 +131,11 @@ class Play:
     async def audit(self, application):
         if application.cell.client in CACHING:
             await asyncio.wait_for(application.call("hits"), RECOVERY_S)
-        keys = sorted({operation.key for operation in application.record if operation.kind == "set"})
+        reads = {operation.key: ("GET", operation.key) for operation in application.record if operation.kind in WRITES}
+        if application.cell.client == "redisson":
+            reads |= {name: ("HGET", name, "field") for name in application.cached}
         began = time.monotonic()
-        for key, value in self.deployment.read_back(application.cell.port, keys).items():
+        for key, value in self.deployment.read_back(application.cell.port, reads).items():
             application.record.append(Operation("audit", key, "", began, time.monotonic(), True, value))
 
     async def run(self, cells):

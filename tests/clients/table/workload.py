@@ -9,13 +9,14 @@ from cells import CACHING
 from judge import KEYED, Operation
 
 TAGS = ("{b}", "{c}", "{a}")  # one in each third of the slots
+KEYS_PER_SHARD = 4
 TICK_S = 0.1
 SLOW_TICK_S = 0.5
 RARE_TICK_S = 3
 # A write that takes longer may have been sent twice by its library.
 SUSPECT_S = 0.3
 # Every Spring application hears of every deletion.
-ROUNDS_PER_DELETE = 8
+ROUNDS_PER_DELETE = 4
 EXPIRY_POLLS = 10
 SESSIONS_PER_ROUND = 4
 
@@ -27,7 +28,7 @@ class Application:
         self.record = []
         self.serials = map(str, itertools.count(1))
         self.rounds = itertools.count()
-        self.keys = self.new_keys(2)
+        self.keys = self.new_keys(KEYS_PER_SHARD)
         self.listed = []
         self.cached = self.new_keys(1)
         self.loops = {"writes": self.write, "listings": self.list_keys}
@@ -65,16 +66,19 @@ class Application:
         return [loop for loop, began in self.progress.items() if began < moment]
 
     async def write(self):
+        """Reads every key shortly before its next write, which would hide the loss of the last one. Each tick stays in one shard and
+        begins with the write, so that it is mostly a write that meets a fault."""
+        deletes = next(self.rounds) % ROUNDS_PER_DELETE == 1
         for index in range(len(self.keys)):
             await asyncio.sleep(TICK_S)
             began = time.monotonic()
-            await self.call("set", self.keys[index], next(self.serials))
+            if deletes and index == 0:
+                await self.call("delete", self.keys[index])
+            else:
+                await self.call("set", self.keys[index], next(self.serials))
+            await self.call("get", self.keys[(index + len(TAGS)) % len(self.keys)])
             if time.monotonic() - began > SUSPECT_S:
                 await self.retire(index)
-            elif index % 2:
-                await self.call("get", self.keys[index - len(TAGS)])
-        if next(self.rounds) % ROUNDS_PER_DELETE == 0:
-            await self.call("delete", self.keys[0])
         return True
 
     async def retire(self, index):
@@ -84,7 +88,7 @@ class Application:
             await self.call("delete", self.keys[index])
         else:
             await self.call("set", self.keys[index], next(self.serials))
-        self.keys = self.new_keys(2)
+        self.keys = self.new_keys(KEYS_PER_SHARD)
 
     async def list_keys(self):
         if not self.listed:
