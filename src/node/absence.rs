@@ -12,6 +12,7 @@ use slotcast_base::id::NodeId;
 use slotcast_base::time::Millis;
 use slotcast_net::bus::Bus;
 use slotcast_session::shared::outage::is_cut_off;
+use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_topology::view::View;
 use tokio::time::{sleep, sleep_until};
 use tracing::warn;
@@ -34,8 +35,10 @@ struct Watch {
     bus: Bus,
     /// The last moment at which this node is known to have run.
     awake: Millis,
-    /// The last view, if this node was the Sentinels' master in it.
+    /// The last view, if this node was the Sentinels' master in it, and hindered.
     as_master: Option<Arc<View>>,
+    /// Until when a request may be open that has waited for a leader out of reach.
+    hindered_until: Millis,
     /// Since when that master has been cut off.
     cut_since: Option<Millis>,
 }
@@ -48,7 +51,14 @@ pub async fn watch(server: Arc<Server>, bus: Bus) -> Option<()> {
     while is_cut_off(&*context.view()?) {
         routes.changed().await.ok()?;
     }
-    let mut watch = Watch { server, bus, awake: context.clock.now(), as_master: None, cut_since: None };
+    let mut watch = Watch {
+        server,
+        bus,
+        awake: context.clock.now(),
+        as_master: None,
+        hindered_until: 0,
+        cut_since: None,
+    };
     loop {
         watch.look(context.view()?).await;
         tokio::select! {
@@ -82,25 +92,31 @@ impl Watch {
                 "the Sentinels gave this master up in a partition: its connections are closed unread"
             );
         }
+        let mut leaders = view.topology.shards.keys().filter_map(|shard| view.master(*shard));
+        if is_cut_off(&view) || leaders.any(|leader| view.unreachable.contains(&leader)) {
+            let patience = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT);
+            self.hindered_until = self.awake + patience.as_millis() as Millis;
+        }
         // A node that has just started may know an old record.
-        let is_master = view.topology.sentinel_master == Some(view.me)
+        let is_exposed = view.topology.sentinel_master == Some(view.me)
             && !view.stopping.contains(&view.me)
-            && !context.users.table().is_behind;
+            && !context.users.table().is_behind
+            && self.awake < self.hindered_until;
         let since = self.cut_since.unwrap_or(self.awake.saturating_sub(LEASE));
-        self.cut_since = (is_master && is_cut_off(&view)).then_some(since);
-        server.fence.renew(self.awake + LEASE, if is_master { view.unreachable.len() } else { 0 });
-        self.as_master = is_master.then_some(view);
+        self.cut_since = (is_exposed && is_cut_off(&view)).then_some(since);
+        server.fence.renew(self.awake + LEASE, if is_exposed { view.unreachable.len() } else { 0 });
+        self.as_master = is_exposed.then_some(view);
     }
 
     /// Whether some node has lost sight of this one since then, or none can say.
     async fn was_given_up(&mut self, view: &View, since: Millis) -> bool {
-        let absence = self.awake.saturating_sub(since);
         let asked = self.in_reach(view);
         if asked.is_empty() {
-            return view.topology.nodes.len() > 1 && absence >= SURELY_GIVEN_UP;
+            return view.topology.nodes.len() > 1 && self.awake >= since + SURELY_GIVEN_UP;
         }
-        let has_kept = |answer: &Opinion| answer.reached_for >= Duration::from_millis(absence);
         let answers = self.ask(&asked).await.unwrap_or_default();
+        let absence = Duration::from_millis(self.awake.saturating_sub(since));
+        let has_kept = |answer: &Opinion| answer.reached_for >= absence;
         answers.len() < asked.len() || !answers.iter().all(has_kept)
     }
 
@@ -112,7 +128,7 @@ impl Watch {
         if view.topology.sentinel_master != Some(view.me) {
             return !view.stopping.contains(&view.me);
         }
-        if view.unreachable.len() >= before.unreachable.len() {
+        if before.unreachable.is_subset(&view.unreachable) {
             return false;
         }
         if let Some(since) = self.cut_since {

@@ -39,6 +39,7 @@ async fn hand_over_and_drain(cluster: &Cluster, server: &Server) {
     };
     let leave = async {
         unless_hurried(server, waits).await;
+        server.drain.close_ports();
         server.drain.run(&context.clients).await;
         server.publisher.flush().await;
     };

@@ -17,6 +17,7 @@ const LIMIT: Duration = Duration::from_secs(5);
 pub struct Drain {
     is_on: AtomicBool,
     serving: watch::Sender<()>,
+    are_ports_closed: watch::Sender<bool>,
 }
 
 /// Held by a connection while it may owe its client a reply.
@@ -32,6 +33,16 @@ impl Drain {
     #[inline]
     pub fn is_on(&self) -> bool {
         self.is_on.load(SeqCst)
+    }
+
+    /// Ends the listeners, for good. A client that is refused goes on to the next node at once; one that is accepted and closed may not.
+    pub fn close_ports(&self) {
+        self.are_ports_closed.send_replace(true);
+    }
+
+    /// Ends with that.
+    pub async fn ports_closed(&self) {
+        let _ = self.are_ports_closed.subscribe().wait_for(|are_closed| *are_closed).await;
     }
 
     /// Ends when no connection owes a reply.

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::client::connect;
 use slotcast_testkit::ports::ports;
 
 pub const LIMIT: Duration = Duration::from_secs(60);
@@ -275,6 +276,25 @@ impl Cluster {
         };
         let homes = self.ports.iter().take(shards.map_or(NODES, |shards| shards.parse().unwrap()));
         self.eventually("every shard is led at home", || homes.clone().all(has_slots));
+    }
+
+    /// The same for the Sentinels' master, which stays another node if the first was slow to start. `standalone` is the first one's port.
+    pub fn is_named_at_home(&self, sentinel: u16, standalone: u16) {
+        let said = |request: &str| {
+            let mut client = connect(sentinel);
+            client.ask("AUTH secret");
+            client.ask(request)
+        };
+        let names_it = || said("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").contains(&standalone.to_string());
+        let is_recorded = || (0..self.ports.len()).any(|n| self.log(n).contains("the Sentinels name"));
+        self.eventually("a master is recorded", is_recorded);
+        self.eventually("the Sentinel has started", || {
+            said("SENTINEL CKQUORUM mymaster").starts_with("OK 3")
+        });
+        if !names_it() {
+            said("SENTINEL FAILOVER mymaster");
+        }
+        self.eventually("the first node is the master", names_it);
     }
 
     pub fn write(&self, keys: std::ops::Range<usize>) {

@@ -175,6 +175,7 @@ fn sentinels_and_probes_follow_the_loss_of_nodes() {
     };
     let master = |n| asked(n, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
     let address = |n: usize| format!("*2 127.0.0.1 {}", standalone[n]);
+    cluster.is_named_at_home(sentinel[0], standalone[0]);
     cluster.eventually("all name the preferred leader", || (0..3).all(|n| master(n) == address(0)));
     cluster.eventually("all are ready", || metrics.iter().all(|port| status(*port, "/ready") == "200"));
 

@@ -69,6 +69,7 @@ async fn is_on_all_masters(peers: &Peers, view: &View, events: &str) -> bool {
     let is_asked = |id| id != view.me && view.is_listed(id) && !view.unreachable.contains(&id);
     let reports = peers.ask_among(view, is_asked).await;
     let values = reports.iter().filter_map(|report| report.settings.as_ref()?.plain.get(NAME));
-    values.filter(|value| *value == events).count()
-        == view.topology.nodes.keys().filter(|id| is_asked(**id)).count()
+    let asked = view.topology.nodes.keys().filter(|id| is_asked(**id)).count();
+    let leads = view.observed.values().any(|seen| seen.serving);
+    (asked > 0 || leads) && values.filter(|value| *value == events).count() == asked
 }

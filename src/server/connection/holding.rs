@@ -9,7 +9,8 @@ use slotcast_base::time::Millis;
 use slotcast_session::verdict::Verdict;
 use tokio::time::{sleep, timeout};
 
-use crate::server::connection::Connection;
+use crate::server::Server;
+use crate::server::connection::socket::Socket;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Task};
 use crate::server::wait::pending::Awaited;
@@ -23,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(10);
 
 /// How long a connection has left its next requests waiting.
 #[derive(Default)]
-pub(super) struct Delay {
+pub(crate) struct Delay {
     /// When the last requests began; `None`: nothing has waited behind them.
     since: Option<Millis>,
     /// The next turn begins with the request that has waited, which runs in any case.
@@ -41,7 +42,8 @@ impl Delay {
     /// A request waits. A client that has asked for a long one, or is paused with all others, means what it has sent behind that.
     #[inline]
     pub fn note_wait(&mut self, awaited: &Awaited) {
-        self.is_repeat = matches!(awaited, Awaited::Obstacle(_));
+        self.is_repeat =
+            matches!(awaited, Awaited::Obstacle(obstacle) if !matches!(obstacle, Obstacle::Turn));
         if let Awaited::Task(Task::Aside(_) | Task::Session(Verdict::Sleep(_)))
         | Awaited::Obstacle(Obstacle::Pause) = awaited
         {
@@ -49,7 +51,13 @@ impl Delay {
         }
     }
 
-    /// Whether the requests that a turn is about to begin have to [wait](Connection::wait_out_hold).
+    /// The request that waited has its reply.
+    #[inline]
+    pub fn note_answer(&mut self) {
+        self.is_repeat = false;
+    }
+
+    /// Whether the requests that a turn is about to begin have to [wait](Delay::wait_out).
     #[inline]
     pub fn holds(&mut self, turn: &Dispatch<'_>, is_split: bool) -> bool {
         let are_new = turn.view.is_some() && !is_split && !std::mem::take(&mut self.is_repeat);
@@ -59,21 +67,27 @@ impl Delay {
             || turn.server.fence.holds(&turn.server.context, turn.now)
             || turn.session.client.is_killed()
     }
-}
 
-impl Connection {
+    /// Whether the request that has waited is to run by itself, so that its reply can show whether its client has given up.
+    #[inline]
+    pub fn repeats_alone(&self, server: &Server, socket: &Socket) -> bool {
+        self.is_repeat
+            && self.since.is_some_and(|since| server.context.clock.now() >= since + LONG)
+            && socket.is_abandoned()
+    }
+
     /// Waits until its requests may run; false: their client has given them up.
-    pub(super) async fn wait_out_hold(&mut self) -> bool {
+    pub async fn wait_out(&mut self, server: &Server, socket: &Socket) -> bool {
         let reset = async {
-            while !self.socket.is_reset() {
+            while !socket.is_reset() {
                 sleep(LOOK).await;
             }
         };
-        if self.delay.was_long && self.socket.is_abandoned() && timeout(RESET, reset).await.is_ok() {
+        if self.was_long && socket.is_abandoned() && timeout(RESET, reset).await.is_ok() {
             return false;
         }
-        self.server.fence.released(&self.server.context).await;
-        self.delay.end();
+        server.fence.released(&server.context).await;
+        self.end();
         true
     }
 }

@@ -32,7 +32,7 @@ pub struct Accepted {
     pub(super) is_unix: bool,
 }
 
-/// Accepts for ever.
+/// Accepts until the node closes its ports.
 pub async fn accept(listener: TcpListener, port: PortKind, server: Arc<Server>) {
     let listener = &listener;
     let next = || async move {
@@ -56,6 +56,7 @@ pub(super) async fn serve_each<F: Future<Output = io::Result<Accepted>>>(
                 discard_backlog(&listener, server.context.config.startup.tcp_backlog);
                 continue;
             }
+            () = server.drain.ports_closed() => return,
             accepted = accept() => accepted,
         };
         let accepted = match accepted {

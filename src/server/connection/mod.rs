@@ -14,6 +14,7 @@ mod closing;
 pub(crate) mod handshakes;
 mod holding;
 pub(crate) mod input;
+mod limits;
 pub mod listener;
 mod refused;
 mod renaming;
@@ -39,7 +40,7 @@ use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
 use tokio::io::ReadBuf;
 use tokio::task::yield_now;
 use tokio::time::Sleep;
-use tracing::{debug, info};
+use tracing::debug;
 
 use crate::server::Server;
 use crate::server::connection::batch::Batch;
@@ -111,7 +112,7 @@ pub(crate) struct Connection {
     refused: bool,
     /// Its client has closed it, or has been told to drop its cache.
     knows_of_close: bool,
-    delay: Delay,
+    pub(super) delay: Delay,
     /// Pushes are queued, and are to leave in the next turn.
     pub(super) gathering: bool,
     /// A wait to be taken up again, when the pushes that have interrupted it are sent.
@@ -215,7 +216,9 @@ impl Connection {
                     if shows_writes { self.note_any_write() } else { self.note_replies() }
                 }
                 Ok(Turn::Amend) => {}
-                Ok(Turn::Held) => self.closing |= !Box::pin(self.wait_out_hold()).await,
+                Ok(Turn::Held) => {
+                    self.closing |= !Box::pin(self.delay.wait_out(&self.server, &self.socket)).await
+                }
                 Ok(Turn::Close) => break,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
@@ -297,42 +300,6 @@ impl Connection {
     /// Bytes that were received and not yet executed.
     fn received(&self) -> usize {
         self.input.len() + self.renaming.as_ref().map_or(0, |renaming| renaming.received.len())
-    }
-
-    /// Whether the connection has to close for them; the log is told.
-    fn exceeds_input_limit(&self) -> bool {
-        let exceeds = self.received() as u64 > self.server.context.config.live().client_query_buffer_limit;
-        if exceeds {
-            self.log_closing("its waiting requests exceed client-query-buffer-limit");
-        }
-        exceeds
-    }
-
-    #[cold]
-    fn log_closing(&self, why: &str) {
-        info!(client = self.session.client.id, addr = %self.session.client.addr, "client closed: {why}");
-    }
-
-    /// Lets the others know what it holds, if that has changed.
-    fn count_memory(&mut self, waiter: usize) {
-        let received = self.renaming.as_ref().map(|renaming| &renaming.received);
-        let holdings = Holdings {
-            own: size_of::<Self>() + self.socket.bytes(),
-            input: self.received(),
-            input_free: self.input.free() + received.map_or(0, Input::free),
-            output: self.output.capacity() + self.input.replies_len(),
-            transaction: self.session.transaction.bytes(),
-            waiter,
-            names: self.session.bytes_of_names(),
-        };
-        if holdings != self.holdings {
-            let grows = holdings.total() > self.holdings.total();
-            self.holdings = holdings;
-            self.session.client.hold(holdings);
-            if grows {
-                self.server.close_largest_clients();
-            }
-        }
     }
 
     fn poll_requests(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
@@ -536,9 +503,16 @@ impl Connection {
         let mut input = std::mem::take(&mut self.input);
         let (mut at, leader) = (0, self.deadlines.leader);
         let halt = loop {
-            let due = input.advance(at, &mut scratch.output);
+            let mut due = input.advance(at, &mut scratch.output);
+            let is_alone = !self.recorded.is_split && self.delay.repeats_alone(&self.server, &self.socket);
+            if is_alone {
+                due.end = due.start + first_request(&input[due.clone()]).1;
+            }
             let (consumed, halt) = self.serve(&input[due.clone()], &mut scratch.output, &mut scratch.batch);
             at = due.start + consumed;
+            if is_alone && matches!(halt, Halt::Starved) {
+                break Halt::Full;
+            }
             if !matches!(halt, Halt::Starved) || at < due.end || !input.has_replies() {
                 break halt;
             }
@@ -622,12 +596,6 @@ impl Connection {
         dispatch.session.show();
         *routed_by = dispatch.view.take();
         (at, unless_lease_ran_out(&mut dispatch, halt))
-    }
-
-    fn limits(&self) -> Limits {
-        let live = self.server.context.config.live();
-        let limits = Limits { max_bulk: live.proto_max_bulk_len as usize, ..Limits::DEFAULT };
-        if self.session.login.is_authenticated() { limits } else { limits.unauthenticated() }
     }
 
     /// Sends a turn's replies and the pushes behind them; keeps what the socket does not take. Nothing stays behind

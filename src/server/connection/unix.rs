@@ -80,7 +80,7 @@ fn remove_stale(path: &Path, address: &SockAddr) -> io::Result<()> {
     }
 }
 
-/// Accepts for ever.
+/// Accepts until the node closes its ports.
 pub async fn accept(listener: UnixListener, server: Arc<Server>) {
     let listener = &listener;
     let next = || async move {

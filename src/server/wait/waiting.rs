@@ -122,6 +122,7 @@ impl Connection {
     /// Goes on behind so many bytes of the input, whose replies are at `mark`.
     fn pass(&mut self, pending: &Pending, length: usize, mark: usize) {
         self.input.consume(length);
+        self.delay.note_answer();
         self.runnable = !self.input.is_empty();
         // The gaps of one run have one patience together.
         self.deadlines = Deadlines {

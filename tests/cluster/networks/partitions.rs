@@ -29,6 +29,12 @@ fn loses_its_name_and_returns(lab: &mut Lab, lost: usize) {
     let named = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
     let sentinel = format!("{}:26379", addresses[1]);
     tells(&master, "CLUSTER HEALTH", &["good"]);
+    tells(&sentinel, "SENTINEL CKQUORUM mymaster", &["OK 3"]);
+    tells(&format!("{}:6379", addresses[0]), "SET b first", &["OK"]);
+    // Another node stays the master if the first was slow to start.
+    if !ask(&sentinel, named).contains(&addresses[0]) {
+        ask(&sentinel, "SENTINEL FAILOVER mymaster");
+    }
     tells(&sentinel, named, &[&addresses[0]]);
     // The master forwards this key's writes.
     tells(&format!("{}:6379", addresses[1]), "SET c first", &["OK"]);

@@ -146,7 +146,8 @@ fn a_restart_shows_no_failure_and_the_sentinels_keep_their_new_master() {
     settle(&cluster);
     let master = |n: usize| Plain(connect(sentinels[n])).ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
     let first = format!("[127.0.0.1 {}]", cluster.ports[0] + OFFSET);
-    cluster.eventually("the preferred leader is named", || master(1) == first);
+    let answers = |n: usize| ask(sentinels[n], &["SENTINEL", "MASTERS"]).is_ok_and(|reply| reply == "*1");
+    cluster.is_named_at_home(sentinels[1], cluster.ports[0] + OFFSET);
     let is_over = AtomicBool::new(false);
     let mut observer = Plain(connect(cluster.ports[1]));
     scope(|scope| {
@@ -166,6 +167,7 @@ fn a_restart_shows_no_failure_and_the_sentinels_keep_their_new_master() {
         });
         settle(&cluster);
         is_over.store(true, Relaxed);
+        cluster.eventually("its Sentinel answers", || answers(0));
         assert_eq!([0, 1, 2].map(master), [&second; 3].map(String::clone));
     });
 }
@@ -192,7 +194,7 @@ fn a_returning_node_takes_the_keyspace_events_that_a_client_set_for_the_cluster(
     restart(&mut cluster, 0, &["--notify-keyspace-events", "Kh"]);
     for n in [1, 2] {
         restart(&mut cluster, n, &[]);
-        assert!(has(&cluster, n, "xE"));
+        cluster.eventually("it has the cluster's value", || has(&cluster, n, "xE"));
     }
     assert!(has(&cluster, 0, "hK"), "its own configuration goes first");
     let mut listener = Plain::at(&cluster, 2);

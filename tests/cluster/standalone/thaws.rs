@@ -97,6 +97,26 @@ fn a_node_that_was_not_given_up_runs_what_has_waited_even_if_its_sender_has_clos
 }
 
 #[test]
+fn a_write_behind_a_parked_read_is_dropped_if_its_client_has_given_up() {
+    let mut cluster =
+        Cluster::start("parked-ahead", &["--cluster-copies", "1", "--cluster-park-timeout", "60000"]);
+    cluster.is_led_at_home();
+    cluster.kill(2);
+    until_given_up(&cluster, 2, 0);
+    let mut impatient = Plain(connect(cluster.ports[0]));
+    impatient.says("CLIENT SETNAME impatient", "OK");
+    impatient.send("GET a; SET b old");
+    sleep(Duration::from_secs(1));
+    drop(impatient);
+    cluster.ask(&["SET", "b", "new"]);
+    cluster.run(2);
+    cluster.eventually("it has gone", || {
+        !ask(cluster.ports[0], &["CLIENT", "LIST"]).unwrap().contains("impatient")
+    });
+    assert_eq!(cluster.ask(&["GET", "b"]), "new");
+}
+
+#[test]
 fn writes_behind_a_wait_for_a_frozen_node_run_only_if_their_client_has_not_given_up() {
     let cluster = one_shard("held-up");
     let mut impatient = Plain::at(&cluster, 0);

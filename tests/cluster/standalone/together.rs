@@ -128,6 +128,8 @@ fn sentinels_name_replicas_that_serve_clients_without_a_slot_map() {
         Cluster::start_differing("replicas", &["--cluster-shards", "1"], &[own(0), own(1), own(2)]);
     let asked = |request: &str| Plain(connect(sentinel[0])).ask(request);
     let named = || asked("SENTINEL REPLICAS mymaster");
+    cluster
+        .eventually("it has started", || connect(sentinel[0]).ask("SENTINEL MASTERS").contains("mymaster"));
     cluster.eventually("two replicas are named", || named().matches("flags slave").count() == 2);
     assert!(asked("SENTINEL MASTER mymaster").contains("num-slaves 2"));
     cluster

@@ -58,7 +58,12 @@ pub fn tracking(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    tracking_among(session, context, args, reply, |id| context.clients.contains(id))
+    // Connections of the Sentinel port and those of the others know nothing of each other.
+    let is_sentinel = session.port.sentinel;
+    let exists = |id| {
+        context.clients.find(id).is_some_and(|target| target.profile.lock().port.sentinel == is_sentinel)
+    };
+    tracking_among(session, context, args, reply, exists)
 }
 
 /// The same, where the caller knows which connections exist.

@@ -217,7 +217,7 @@ fn fail_over(session: &mut Session, context: &Context, args: Args<'_>, _: &mut R
         .master_candidates()
         .into_iter()
         .map(|(id, _)| id)
-        .filter(|id| !master.is_down && *id != master.node && view.is_available(*id))
+        .filter(|id| !master.is_down && *id != master.node && view.would_keep_as_master(*id))
         .min_by_key(|id| Some(*id) != leader)
         .ok_or(NO_SUCCESSOR)?;
     Ok(Verdict::ChangeTopology(Box::new(Change::NameMaster {

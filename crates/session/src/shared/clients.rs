@@ -329,11 +329,6 @@ impl Clients {
         self.recognise(id);
     }
 
-    /// Whether there is one with this id.
-    pub fn contains(&self, id: u64) -> bool {
-        self.all.lock().contains_key(&id)
-    }
-
     /// The one with this id.
     pub fn find(&self, id: u64) -> Option<Arc<Client>> {
         self.all.lock().get(&id).cloned()
