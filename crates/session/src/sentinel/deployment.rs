@@ -12,6 +12,9 @@ use crate::context::Context;
 
 /// The version from which a replica port serves the clients of Sentinels.
 const REPLICAS_SINCE: u16 = 6;
+/// Milliseconds after its start in which a node may miss the master only because it has yet to meet it. node-redis stops for a
+/// second whenever it is told that the master is down.
+const MEETING: u64 = 1000;
 
 /// One port of a node.
 pub struct Instance {
@@ -81,7 +84,9 @@ impl Deployment {
             .collect();
         let quorum = topology.shards.values().next()?.voting().count() / 2 + 1;
         let name = context.config.startup.sentinel_name.clone();
-        Some(Self { name, master, replicas, sentinels, quorum, view })
+        let deployment = Self { name, master, replicas, sentinels, quorum, view };
+        let is_unsure = deployment.master.is_down || deployment.is_tentative();
+        (!is_unsure || context.clock.now() >= context.started + MEETING).then_some(deployment)
     }
 
     /// Whether the master is only this node's guess: it misses the recorded one, which the others may still reach.
