@@ -85,7 +85,7 @@ async function allLead(port) {
 }
 
 /** Three nodes. `run` does what scripts/cluster offers: `await run("kill", 2)`; `limit` bounds their memory, 0: not at all. */
-export async function startCluster({ speaksTls = false, flags = "", shards = 3 } = {}) {
+export async function startCluster({ speaksTls = false, flags = "", shards = 3, version } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
   const port = await freePorts(3);
   const tls = speaksTls ? await certify(folder) : undefined;
@@ -95,7 +95,8 @@ export async function startCluster({ speaksTls = false, flags = "", shards = 3 }
   const run = (...words) => {
     if (words[0] === "pause") paused.add(words[1]);
     else paused.delete(words[1]);
-    return promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)]);
+    const env = version ? { ...process.env, SLOTCAST_VERSION: String(version) } : process.env;
+    return promisify(execFile)(join(ROOT, "scripts/cluster"), [...options, ...words.map(String)], { env });
   };
   await run("up", ...(shards === 3 ? [] : ["--shards", shards]));
   if (shards >= 3) await allLead(port);

@@ -196,18 +196,21 @@ describe("values", { concurrency: true }, () => {
 describe("a cluster", { concurrency: true }, () => {
   const at = (port) => ({ host: "127.0.0.1", port });
 
-  test("when the only node that the client knows hangs, the startup nodes name the next leader", async (t) => {
-    const cluster = await startCluster({ shards: 1 });
-    t.after(() => cluster.mend().then(cluster.stop));
-    const client = during(t, new Cluster([0, 1, 2].map((n) => at(cluster.port + n))));
-    const cache = cacheOver(t, client, { ...SHORT, maxStalenessMs: 1_000 });
-    await client.set("k", 1);
-    await become(cache, "k", 1);
-    assert.equal(client.nodes().length, 1);
-    await cluster.run("pause", client.nodes()[0].options.port - cluster.port + 1);
-    await eventually(async () => (await cache.set("k", 2)) === "now", "writes arrive");
-    await become(cache, "k", 2);
-  });
+  // Before version 7 the map names no follower, so only the startup nodes are left to ask.
+  for (const { version, known } of [{ version: 6, known: 1 }, { known: 3 }]) {
+    test(`when the leader hangs, a client whose slot map has ${known} node(s) finds the next one`, async (t) => {
+      const cluster = await startCluster({ shards: 1, version });
+      t.after(() => cluster.mend().then(cluster.stop));
+      const client = during(t, new Cluster([0, 1, 2].map((n) => at(cluster.port + n))));
+      const cache = cacheOver(t, client, { ...SHORT, maxStalenessMs: 1_000 });
+      await client.set("k", 1);
+      await become(cache, "k", 1);
+      assert.equal(client.nodes().length, known);
+      await cluster.run("pause", client.nodes("master")[0].options.port - cluster.port + 1);
+      await eventually(async () => (await cache.set("k", 2)) === "now", "writes arrive");
+      await become(cache, "k", 2);
+    });
+  }
 
   test("a shard that cannot be reached fails at once, and the others serve", async (t) => {
     const cluster = await startCluster();
