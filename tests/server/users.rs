@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use slotcast_testkit::client::Client;
 use slotcast_wire::args::OwnedArgs;
 
+use slotcast_wire::frame::Frame;
+
 use crate::node::{Node, until};
 
 const DENIED_KEY: &str =
@@ -122,6 +124,8 @@ fn who_may_not_read_all_keys_does_not_hear_of_them() {
     }
     assert_eq!(user.ask("CLIENT TRACKING ON BCAST PREFIX a:"), "OK");
     admin.ask("ACL SETUSER bob resetkeys %R~a:x*");
+    let drop_all = Frame::Push(vec![Frame::Bulk("invalidate".into()), Frame::Null]);
+    assert_eq!(user.next(), Some(drop_all));
     assert_eq!(user.next(), None, "what it hears is not allowed any more");
 }
 
