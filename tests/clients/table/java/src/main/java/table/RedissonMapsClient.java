@@ -18,6 +18,7 @@ import org.redisson.config.ConstantDelay;
 import org.redisson.config.ReadMode;
 import org.redisson.config.SentinelServersConfig;
 import org.redisson.config.ShardedSubscriptionMode;
+import org.redisson.config.SingleServerConfig;
 
 /** Redisson's buckets and local cached maps. Each map has an instance to write and one to read. */
 final class RedissonMapsClient implements Client {
@@ -44,7 +45,10 @@ final class RedissonMapsClient implements Client {
         cluster.setMasterConnectionMinimumIdleSize(4); // opened before a new master is used
         cluster.setShardedSubscriptionMode(ShardedSubscriptionMode.OFF);
       } else if (servers instanceof SentinelServersConfig sentinels) {
-        sentinels.setScanInterval(500).setReadMode(ReadMode.MASTER);
+        sentinels.setScanInterval(250).setReadMode(ReadMode.MASTER);
+        sentinels.setMasterConnectionMinimumIdleSize(4).setSlaveConnectionMinimumIdleSize(4);
+      } else if (servers instanceof SingleServerConfig single) {
+        single.setConnectionMinimumIdleSize(4);
       }
       // end of recipe
     }
