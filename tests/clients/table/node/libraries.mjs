@@ -14,7 +14,9 @@ async function keysOfAllMasters(cluster, pattern) {
   const nodes = new Map(cluster.nodes().map((node) => [`${node.options.host}:${node.options.port}`, node]));
   const masters = [...new Set(cluster.slots.map((addresses) => addresses[0]))].map((address) => nodes.get(address));
   if (masters.length === 0 || masters.includes(undefined)) throw new Error("a master is disconnected");
-  return (await Promise.all(masters.map((node) => node.keys(pattern)))).flat();
+  // Until the next refresh, one MOVED gives a whole range of `slots` to its target.
+  const asked = new Set([...masters, ...cluster.nodes("master")]);
+  return (await Promise.all([...asked].map((node) => node.keys(pattern)))).flat();
 }
 // end of recipe
 

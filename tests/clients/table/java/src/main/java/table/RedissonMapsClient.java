@@ -3,8 +3,10 @@ package table;
 import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import org.redisson.Redisson;
+import org.redisson.api.RFuture;
 import org.redisson.api.RLocalCachedMap;
 import org.redisson.api.RedissonClient;
 import org.redisson.api.options.KeysScanOptions;
@@ -81,23 +83,29 @@ final class RedissonMapsClient implements Client {
     if (map.cachedKeySet().contains(FIELD)) {
       hits.incrementAndGet();
     }
-    return map.get(FIELD);
+    return await(map.getAsync(FIELD));
+  }
+
+  private <T> T await(RFuture<T> call) {
+    if (!cell.isManual()) {
+      return call.toCompletableFuture().join();
+    }
+    // recipe: Redisson calls
+    return call.toCompletableFuture().orTimeout(20, TimeUnit.SECONDS).join();
+    // end of recipe
   }
 
   @Override
   public Object call(String operation, String key, String value) {
     return switch (operation) {
-      case "set" -> {
-        redisson.getBucket(key).set(value);
-        yield null;
-      }
-      case "get" -> redisson.getBucket(key).get();
-      case "delete" -> redisson.getBucket(key).delete();
+      case "set" -> await(redisson.getBucket(key).setAsync(value));
+      case "get" -> await(redisson.getBucket(key).getAsync());
+      case "delete" -> await(redisson.getBucket(key).deleteAsync());
       case "list" -> {
         var options = KeysScanOptions.defaults().pattern(key).chunkSize(SCAN_COUNT);
         yield String.join(" ", redisson.getKeys().getKeys(options));
       }
-      case "put" -> writers.computeIfAbsent(key, this::map).fastPut(FIELD, value);
+      case "put" -> await(writers.computeIfAbsent(key, this::map).fastPutAsync(FIELD, value));
       case "cached" -> cached(key);
       case "hits" -> hits.get();
       default -> throw new IllegalArgumentException(operation);
