@@ -98,7 +98,8 @@ pub fn run(mut config: Config) -> Result<(), String> {
         .enable_all()
         .build()
         .map_err(|error| format!("cannot start: {error}"))?;
-    reserve_threads(runtime.handle()).map_err(|error| format!("cannot start a thread: {error}"))?;
+    let reserve =
+        reserve_threads(runtime.handle()).map_err(|error| format!("cannot start a thread: {error}"))?;
     let result = runtime.block_on(async {
         let mut signals = Signals::watch()?;
         tokio::select! {
@@ -108,6 +109,7 @@ pub fn run(mut config: Config) -> Result<(), String> {
         }
         Node::start(Arc::new(config), signals).await
     });
+    reserve.release();
     runtime.shutdown_timeout(LAST_WORK);
     result
 }
