@@ -47,7 +47,7 @@ use slotcast_raft::wal::log::Wal;
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
 use slotcast_topology::gathering::Gathering;
-use slotcast_topology::view::View;
+use slotcast_topology::view::{Past, View};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -106,6 +106,7 @@ impl Cluster {
             Former::Summons(members) => (None, members),
             Former::Nothing | Former::Remains => (None, BTreeSet::new()),
         };
+        let past = if memory.is_some() { Past::of_returning_node(Instant::now()) } else { Past::default() };
         memory.iter().for_each(|memory| location.recall(memory.node.bus.ip()));
         let identity =
             Arc::new(NodeIdentity::new(site, location, bus.clone(), groups.clone(), publisher, rng, memory));
@@ -114,7 +115,7 @@ impl Cluster {
             identity.forget(false).await;
         }
         service::serve(&identity);
-        let view_publisher = Arc::new(ViewPublisher::new(bus, topology, identity.waits()));
+        let view_publisher = Arc::new(ViewPublisher::new(bus, topology, identity.waits(), past));
         let (open, opened) = watch::channel(OpenShards::default());
         let shards = Shards {
             identity: identity.clone(),

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::Peer;
-use slotcast_topology::view::{SeenLeadership, View};
+use slotcast_topology::view::{Past, SeenLeadership, View};
 use slotcast_topology::{Node, Topology};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -49,8 +49,9 @@ impl ViewPublisher {
         bus: Bus,
         topology: watch::Receiver<Arc<Topology>>,
         waits: watch::Receiver<Option<String>>,
+        past: Past,
     ) -> ViewPublisher {
-        let view = View::new(bus.me(), topology.borrow().clone());
+        let view = View { past, ..View::new(bus.me(), topology.borrow().clone()) };
         let view = Arc::new(ArcSwap::from_pointee(view));
         let (facts, changes) = (Mutex::default(), watch::Sender::new(0));
         ViewPublisher { bus, topology, waits, facts, view, changes }
@@ -105,13 +106,14 @@ impl ViewPublisher {
     }
 
     /// Asks the nodes that answer and are not known to be in the life the topology names; for ever, if there is
-    /// none.
+    /// none. Those that have announced their stop are asked too: the announcement may be a late one of their last process.
     async fn ask_strangers(&self) {
         let topology = self.topology.borrow().clone();
         let strangers: Vec<(Peer, u64)> = topology
             .nodes
             .iter()
-            .filter(|(id, node)| self.bus.is_reachable(**id) && !self.is_met(&self.facts.lock(), **id, node))
+            .filter(|(id, _)| **id != self.bus.me() && self.bus.is_reachable(**id))
+            .filter(|(id, node)| self.bus.is_stopping(**id) || !self.is_met(&self.facts.lock(), **id, node))
             .map(|(id, node)| (Peer { node: Some(*id), addr: node.bus }, self.bus.connections(*id)))
             .collect();
         if strangers.is_empty() {
@@ -128,6 +130,9 @@ impl ViewPublisher {
         for (answer, connection) in answers {
             if let Ok(hello) = answer {
                 facts.lives.insert(hello.id, (hello.node.incarnation, connection));
+                if !hello.is_stopping {
+                    self.bus.forget_stopping(hello.id);
+                }
             }
         }
         self.publish(&facts);

@@ -4,12 +4,13 @@
 //! and would miss a shard without any error. The shard's former master therefore goes on answering for it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use tokio::time::Instant;
 
-use crate::view::{Masters, View};
+use crate::view::{FormerMap, Masters, Past, View};
 
 /// How long clients are expected to go on using a slot map that has been replaced.
 pub const MAP_LIFETIME: Duration = Duration::from_secs(15);
@@ -20,17 +21,47 @@ const HANDOVER: Duration = Duration::from_secs(1);
 /// A new cluster's leaderships have gone home by then, if they can.
 const FORMING: Duration = Duration::from_secs(10);
 
+impl Past {
+    /// That of a node which starts with the files of a cluster, so that there are keys to miss from the first moment.
+    pub fn of_returning_node(now: Instant) -> Past {
+        Past { formed: Some(now), ..Past::default() }
+    }
+
+    fn remember(&mut self, map: FormerMap) {
+        if self.formed.is_none_or(|formed| map.replaced < formed) {
+            return;
+        }
+        if self.maps.len() == MAX_MAPS {
+            self.maps.pop_front();
+        }
+        self.maps.push_back(Arc::new(map));
+    }
+}
+
 impl View {
+    /// A client reads this view's slot map.
+    pub fn note_shown(&self) {
+        self.past.is_shown.store(true, SeqCst);
+    }
+
     /// Carries on the past of the view that this one replaces.
     pub fn succeed(&mut self, before: &View, now: Instant) {
         let mut past = before.past.clone();
-        past.maps.retain(|(replaced, _)| now < *replaced + MAP_LIFETIME);
+        past.maps.retain(|map| now < map.replaced + MAP_LIFETIME);
         let masters = before.listed_masters();
-        if past.formed.is_some_and(|formed| formed <= now) && masters != self.listed_masters() {
-            if past.maps.len() == MAX_MAPS {
-                past.maps.pop_front();
-            }
-            past.maps.push_back((now, Arc::new(masters)));
+        let stood_in = Vec::from_iter(masters.keys().filter(|shard| before.has_stood_in(**shard, self)));
+        if !stood_in.is_empty() {
+            let mut masters = masters.clone();
+            masters.extend(stood_in.into_iter().map(|shard| (*shard, self.me)));
+            past.remember(FormerMap { replaced: now, masters, only_if_shown: None });
+        }
+        if masters != self.listed_masters() {
+            let is_shown = std::mem::take(&mut past.is_shown);
+            // A node that starts or is cut off names itself for want of others. A flush here must not reach all shards for that alone.
+            let is_guess = masters
+                .iter()
+                .any(|(shard, node)| *node == self.me && before.master(*shard) != Some(self.me));
+            past.remember(FormerMap { replaced: now, masters, only_if_shown: is_guess.then_some(is_shown) });
         }
         let shards = &self.topology.shards;
         if !shards.is_empty() {
@@ -44,7 +75,15 @@ impl View {
             _ => Some((*shard, *before.past.vacant_since.get(shard)?)),
         };
         past.vacant_since = vacant.filter_map(since).collect();
+        if !before.unreachable.is_empty() {
+            past.missed_until = Some(now);
+        }
         self.past = past;
+    }
+
+    /// Whether all nodes have answered without a break for so long.
+    pub fn have_all_answered_for(&self, time: Duration, now: Instant) -> bool {
+        self.unreachable.is_empty() && self.past.missed_until.is_none_or(|until| until + time < now)
     }
 
     /// Whether a shard is between a leader that has not failed and the next one. Its requests wait for milliseconds.
@@ -59,11 +98,24 @@ impl View {
     /// lacks the new master, or it has asked that one just before this node gave up all it led.
     pub fn was_master_lately(&self, shard: GroupId, now: Instant) -> bool {
         let Some(master) = self.listed(shard).filter(|master| *master != self.me) else { return false };
-        self.past.maps.iter().any(|(replaced, masters)| {
-            now < *replaced + MAP_LIFETIME
-                && masters.get(&shard) == Some(&self.me)
-                && (masters.values().all(|known| *known != master) || !self.is_listed(self.me))
+        self.past.maps.iter().any(|map| {
+            now < map.replaced + MAP_LIFETIME
+                && map.masters.get(&shard) == Some(&self.me)
+                && map.only_if_shown.as_ref().is_none_or(|is_shown| is_shown.load(SeqCst))
+                && (map.masters.values().all(|known| *known != master) || !self.is_listed(self.me))
         })
+    }
+
+    /// Whether other nodes have named this one in place of a failed leader that has a successor in the `next` view.
+    fn has_stood_in(&self, id: GroupId, next: &View) -> bool {
+        let (Some(shard), Some(leader)) = (self.topology.shards.get(&id), self.master(id)) else {
+            return false;
+        };
+        // The first one names the second, and all others the first.
+        self.unreachable.contains(&leader)
+            && next.master(id) != Some(leader)
+            && self.reaches_quorum(id)
+            && self.stand_ins(shard, leader).take(2).any(|node| node == self.me)
     }
 
     fn listed_masters(&self) -> Masters {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use slotcast_base::id::{GroupId, NodeId};
 use tokio::time::Instant;
@@ -45,13 +46,26 @@ pub struct SeenLeadership {
 /// The node that clients are told for each shard.
 pub(crate) type Masters = BTreeMap<GroupId, NodeId>;
 
+/// A slot map that has been replaced.
+#[derive(Debug)]
+pub(crate) struct FormerMap {
+    pub(crate) replaced: Instant,
+    pub(crate) masters: Masters,
+    /// For a map that no other node can have shown: its [`Past::is_shown`].
+    pub(crate) only_if_shown: Option<Arc<AtomicBool>>,
+}
+
 /// What is remembered of earlier views; `past.rs` keeps and reads it.
 #[derive(Clone, Debug, Default)]
 pub struct Past {
-    /// When each was replaced; the oldest first.
-    pub(crate) maps: VecDeque<(Instant, Arc<Masters>)>,
+    /// The oldest first.
+    pub(crate) maps: VecDeque<Arc<FormerMap>>,
+    /// Whether a client has read the present map here.
+    pub(crate) is_shown: Arc<AtomicBool>,
     /// From when on maps are remembered. A cluster that is being formed has no keys to miss.
     pub(crate) formed: Option<Instant>,
+    /// Until when some node was last out of reach.
+    pub(crate) missed_until: Option<Instant>,
     /// When each shard without a leader lost its last one.
     pub(crate) vacant_since: BTreeMap<GroupId, Instant>,
 }
@@ -101,15 +115,19 @@ impl View {
     pub fn listed(&self, shard: GroupId) -> Option<NodeId> {
         let leader = self.master(shard)?;
         let shard = self.topology.shards.get(&shard)?;
-        let lives = |node: &NodeId| self.is_available(*node) && *node != leader;
         if leader == self.me || !self.unreachable.contains(&leader) {
             return Some(leader);
         }
-        // The next one in the ring of node ids, so that the slots of a node with several shards are spread.
-        let after = shard.voting().filter(lives).filter(|node| *node > leader);
-        let stand_in = after.chain(shard.voting().filter(lives)).find(|node| *node != self.me);
+        let stand_in = self.stand_ins(shard, leader).find(|node| *node != self.me);
         let me = Some(self.me).filter(|me| shard.copies.contains_key(me));
         stand_in.or(me).or(Some(leader))
+    }
+
+    /// The voters that follow a leader in the ring of node ids, so that the slots of a node with several shards are spread.
+    pub(crate) fn stand_ins(&self, shard: &Shard, leader: NodeId) -> impl Iterator<Item = NodeId> {
+        let after = shard.voting().filter(move |node| *node > leader);
+        let before = shard.voting().filter(move |node| *node < leader);
+        after.chain(before).filter(|node| self.is_available(*node))
     }
 
     /// Who can be asked now: the leader, if the newest term has one that answers.
@@ -201,5 +219,33 @@ mod tests {
         assert_eq!(listed(&[2]), [id(1), id(3), id(3)], "another one than the one that is asked");
         assert_eq!(listed(&[3]), [id(1), id(2), id(2)]);
         assert_eq!(listed(&[2, 3]), [id(1), id(1), id(1)], "itself, as nobody else is left");
+    }
+
+    /// The shards that node 1 answers for after its return and these views, although others lead them.
+    fn covered_after(views: impl IntoIterator<Item = View>, are_shown: bool) -> Vec<u32> {
+        let now = Instant::now();
+        let mut last = View { past: Past::of_returning_node(now), ..View::new(id(1), Arc::default()) };
+        for mut next in views {
+            next.succeed(&last, now);
+            if are_shown {
+                next.note_shown();
+            }
+            last = next;
+        }
+        (1..=3).filter(|shard| last.was_master_lately(GroupId(*shard), now)).collect()
+    }
+
+    #[test]
+    fn a_node_that_named_itself_for_want_of_others_answers_for_them_only_if_a_client_saw_that() {
+        let start = || [view(&[2, 3]), view(&[3]), view(&[])];
+        assert!(covered_after(start(), false).is_empty());
+        assert_eq!(covered_after(start(), true), [2, 3]);
+    }
+
+    #[test]
+    fn a_returning_node_remembers_its_maps_before_the_leaders_are_at_home() {
+        let mut borrowing = view(&[]);
+        borrowing.observed.insert(GroupId(3), SeenLeadership { term: 2, leader: Some(id(1)), serving: true });
+        assert_eq!(covered_after([borrowing, view(&[])], false), [3]);
     }
 }

@@ -81,6 +81,36 @@ fn a_map_from_before_a_nodes_return_lists_and_clears_all_keys() {
 }
 
 #[test]
+fn a_map_that_names_a_stand_in_clears_all_keys() {
+    let mut cluster = Cluster::start("stand-in", &["--cluster-shards", "1"]);
+    cluster.is_led_at_home();
+    cluster.eventually("all know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.write(0..5);
+    cluster.kill(0);
+    // Until the election each survivor has named the other.
+    let winner = leader(&cluster, "b");
+    at(&cluster, 3 - winner).says("FLUSHALL", "OK");
+    at(&cluster, winner).says("DBSIZE", "0");
+}
+
+#[test]
+fn a_flush_at_a_node_that_has_just_returned_spares_the_shards_of_others() {
+    let mut cluster = Cluster::start("returned-flush", &[]);
+    cluster.is_led_at_home();
+    cluster.write(0..30);
+    let count = |cluster: &Cluster| [1, 2].map(|node| at(cluster, node).ask("DBSIZE"));
+    let before = count(&cluster);
+    cluster.kill(0);
+    assert_ne!(leader(&cluster, "b"), 0);
+    cluster.run(0);
+    cluster.eventually("its shard is back", || {
+        ask(cluster.ports[0], &["EXISTS", "b"]).is_ok_and(|reply| reply == ":0")
+    });
+    at(&cluster, 0).says("FLUSHALL; DBSIZE", "OK; 0");
+    assert_eq!(count(&cluster), before);
+}
+
+#[test]
 fn a_former_master_lists_all_keys_or_fails_from_its_first_answer_on() {
     let mut cluster = Cluster::start("early-listing", &["--cluster-shards", "1", "--durability", "memory"]);
     cluster.is_led_at_home();

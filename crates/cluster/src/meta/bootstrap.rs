@@ -272,7 +272,7 @@ mod tests {
             incarnation: u64::from(n),
             version: 1,
         };
-        Hello { id: NodeId::from_bytes([n; 20]), node, phase, bad_disk_seconds: None }
+        Hello { id: NodeId::from_bytes([n; 20]), node, phase, bad_disk_seconds: None, is_stopping: false }
     }
 
     fn seeds(phases: &[Option<Phase>]) -> Vec<Seed> {

@@ -228,6 +228,7 @@ impl NodeIdentity {
             node: self.node(life.incarnation, known),
             phase: life.phase,
             bad_disk_seconds: self.bad_disk_for.lock().map(|time| time.as_secs()),
+            is_stopping: self.bus.is_stopping(self.site.me),
         }
     }
 

@@ -55,6 +55,9 @@ pub struct Hello {
     /// For so many seconds its disk has been bad.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bad_disk_seconds: Option<u64>,
+    /// This process has begun to stop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopping: bool,
 }
 
 /// A cluster about to be formed. Every node gets all of it, so that whoever comes to lead the metadata group can

@@ -340,6 +340,19 @@ fn a_node_that_stops_hands_its_shard_over_first() {
 }
 
 #[test]
+fn a_late_announcement_of_a_stop_does_not_stick_to_the_next_process() {
+    let nodes = start_three(&addresses());
+    let bus = nodes[0].cluster.bus();
+    nodes[2].cluster.bus().note_stopping(id(3));
+    bus.note_stopping(id(3));
+    bus.note_stopping(id(2));
+    eventually("only the node that stops counts as stopping", || {
+        !bus.is_stopping(id(2)) && nodes[0].cluster.view().load().stopping == BTreeSet::from([id(3)])
+    });
+    nodes.into_iter().for_each(Node::crash);
+}
+
+#[test]
 fn all_nodes_restart_one_after_another_and_nothing_is_lost() {
     let seeds = addresses();
     let mut nodes = start_three(&seeds);
@@ -436,8 +449,13 @@ fn seeds_that_prepared_for_a_cluster_whose_first_node_died_are_empty_again() {
             incarnation: 1,
             version: 1,
         };
-        let mut hellos =
-            vec![Hello { id: id(1), node: node(seeds[0]), phase: Phase::Empty, bad_disk_seconds: None }];
+        let mut hellos = vec![Hello {
+            id: id(1),
+            node: node(seeds[0]),
+            phase: Phase::Empty,
+            bad_disk_seconds: None,
+            is_stopping: false,
+        }];
         for seed in &seeds[1..] {
             hellos.push(hello(&bus, Peer::at(*seed)).await.unwrap());
         }

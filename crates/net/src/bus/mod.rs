@@ -230,6 +230,11 @@ impl Bus {
         self.0.outgoing.reach.note_stopping((node != self.me()).then_some(node));
     }
 
+    /// Notes that a peer does not stop after all.
+    pub fn forget_stopping(&self, node: NodeId) {
+        self.0.outgoing.reach.forget_stopping(node);
+    }
+
     /// Whether a node stops in order, or has done so and is not back.
     pub fn is_stopping(&self, node: NodeId) -> bool {
         self.0.outgoing.reach.is_stopping((node != self.me()).then_some(node))

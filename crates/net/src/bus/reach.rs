@@ -133,7 +133,16 @@ impl Reach {
         }
     }
 
-    /// Whether that was noted.
+    /// Takes that back for a peer.
+    pub fn forget_stopping(&self, peer: NodeId) {
+        let was_noted =
+            self.nodes.lock().get_mut(&peer).is_some_and(|found| std::mem::take(&mut found.is_stopping));
+        if was_noted {
+            self.changes.send_modify(|count| *count += 1);
+        }
+    }
+
+    /// Whether a stop is noted.
     pub fn is_stopping(&self, peer: Option<NodeId>) -> bool {
         match peer {
             Some(peer) => self.nodes.lock().get(&peer).is_some_and(|found| found.is_stopping),

@@ -14,6 +14,7 @@ use crate::shared::clients::Client;
 /// CLUSTER SLOTS: a range an entry, ascending: `[first, last, [host, port, id, metadata], ...]`, its master first, then the
 /// replicas that answer.
 pub fn slots(view: &View, port: PortKind, naming: Naming, reply: &mut Reply<'_>) {
+    view.note_shown();
     let ranges = ranges(view);
     reply.array(ranges.len());
     for range in ranges {
@@ -53,6 +54,7 @@ fn slots_node(endpoint: &Endpoint<'_>, tls: bool, naming: Naming, reply: &mut Re
 
 /// CLUSTER SHARDS: one entry a master with all its ranges (a client keeps one entry an address).
 pub fn shards(view: &View, naming: Naming, reply: &mut Reply<'_>) {
+    view.note_shown();
     let mut masters = masters(view);
     // As in Redis, a failed master stands in its successor's entry. go-redis would go on calling one that has an entry of its own.
     let successor = |master: &Master<'_>| {
@@ -118,6 +120,7 @@ fn zone<'v>(endpoint: &Endpoint<'v>) -> Option<&'v str> {
 /// masters, then the replicas. Nodes here exchange no pings of their own, so both times are 0; the epoch is the topology's,
 /// the same for all.
 pub fn nodes(view: &View, port: PortKind, naming: Naming) -> String {
+    view.note_shown();
     let masters = masters(view);
     let replicas = followers(view, &masters);
     let replicas =
