@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use slotcast_base::time::Millis;
 use slotcast_session::verdict::Verdict;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::server::Server;
 use crate::server::connection::socket::Socket;
@@ -29,6 +29,8 @@ pub(crate) struct Delay {
     since: Option<Millis>,
     /// The next turn begins with the request that has waited, which runs in any case.
     is_repeat: bool,
+    /// They have waited for a script or a slow command. That may take long while all nodes are well.
+    has_met_work: bool,
     was_long: bool,
 }
 
@@ -37,6 +39,7 @@ impl Delay {
     #[inline]
     pub fn end(&mut self) {
         self.since = None;
+        self.has_met_work = false;
     }
 
     /// A request waits. A client that has asked for a long one, or is paused with all others, means what it has sent behind that.
@@ -44,6 +47,7 @@ impl Delay {
     pub fn note_wait(&mut self, awaited: &Awaited) {
         self.is_repeat =
             matches!(awaited, Awaited::Obstacle(obstacle) if !matches!(obstacle, Obstacle::Turn));
+        self.has_met_work |= awaited.may_be_long_work();
         if let Awaited::Task(Task::Aside(_) | Task::Session(Verdict::Sleep(_)))
         | Awaited::Obstacle(Obstacle::Pause) = awaited
         {
@@ -61,7 +65,11 @@ impl Delay {
     #[inline]
     pub fn holds(&mut self, turn: &Dispatch<'_>, is_split: bool) -> bool {
         let are_new = turn.view.is_some() && !is_split && !std::mem::take(&mut self.is_repeat);
-        self.was_long = are_new && self.since.replace(turn.now).is_some_and(|since| turn.now >= since + LONG);
+        self.was_long = are_new && self.is_long(turn.server, turn.now);
+        if are_new {
+            self.since = Some(turn.now);
+            self.has_met_work = false;
+        }
         // In this order: the fence opens again only when it has killed.
         self.was_long
             || turn.server.fence.holds(&turn.server.context, turn.now)
@@ -71,9 +79,16 @@ impl Delay {
     /// Whether the request that has waited is to run by itself, so that its reply can show whether its client has given up.
     #[inline]
     pub fn repeats_alone(&self, server: &Server, socket: &Socket) -> bool {
-        self.is_repeat
-            && self.since.is_some_and(|since| server.context.clock.now() >= since + LONG)
-            && socket.is_abandoned()
+        self.is_repeat && self.is_long(server, server.context.clock.now()) && socket.is_abandoned()
+    }
+
+    /// Work that takes its time would hold up all clients of a Redis, which then runs what they have sent.
+    #[inline]
+    fn is_long(&self, server: &Server, now: Millis) -> bool {
+        let Some(since) = self.since.filter(|since| now >= since + LONG) else { return false };
+        let waited = Duration::from_millis(now - since);
+        let view = server.context.view().filter(|_| self.has_met_work);
+        !view.is_some_and(|view| view.have_all_answered_for(waited, Instant::now()))
     }
 
     /// Waits until its requests may run; false: their client has given them up.

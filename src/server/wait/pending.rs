@@ -84,7 +84,7 @@ pub struct Conduct {
     pub is_blocked: bool,
     /// The wait may be ended from outside at any moment, since nothing can be on its way to the client.
     pub may_be_dropped: bool,
-    /// Its connection has a part of its effects to see to, so even a client that is killed is closed only behind it.
+    /// Its connection has a part of its effects to see to, so a client that is killed is closed only behind it, unless it is fenced.
     pub is_finished_first: bool,
     /// The wait is the request's execution, and counts as its time.
     pub is_work: bool,
@@ -138,6 +138,17 @@ impl Awaited {
             | Task::Aside(_)
             | Task::Session(Verdict::Sleep(_) | Verdict::Migrate(_)) => work,
             Task::Afar(Afar::Kill | Afar::Watch) | Task::Session(_) => held,
+        }
+    }
+
+    /// Whether it is, or waits for, a script or another request that takes long by itself.
+    #[inline]
+    pub fn may_be_long_work(&self) -> bool {
+        match self {
+            Awaited::Run(run) => run.requests.iter().any(|(_, _, entry)| entry.command.runs_scripts()),
+            Awaited::Obstacle(obstacle) => matches!(obstacle, Obstacle::Script | Obstacle::Lock(_)),
+            Awaited::Task(Task::Transaction(planned)) => matches!(planned.1, Plan::Perform(..)),
+            Awaited::Task(_) => false,
         }
     }
 

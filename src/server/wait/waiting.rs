@@ -65,10 +65,13 @@ impl Connection {
         let may_stop = conduct.may_be_dropped && !self.input.has_replies() && !self.recorded.is_split;
         let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
         let begun = conduct.is_work.then(Instant::now);
+        // The parts of a split request end by themselves, and then give the connection its input back.
+        let fenced = (conduct.is_finished_first && !is_split).then(|| self.fenced());
         let deferred = tokio::select! {
             biased;
             deferred = self.wait_for(&mut pending) => deferred,
             () = client.until_killed(), if !conduct.is_finished_first => Deferred::Close,
+            Some(()) = OptionFuture::from(fenced) => Deferred::Close,
             how = unblocked, if conduct.is_blocked && conduct.may_be_dropped => self.unblock(how),
             Some(()) = OptionFuture::from(draining) => Deferred::Again,
             () = pushes => Deferred::Later,
@@ -139,6 +142,17 @@ impl Connection {
         std::future::poll_fn(move |task| {
             client.register(task.waker());
             if server.drains(&client) { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
+    /// Ends when the [fence](crate::server::fence) closes this connection, whose writes then reach no leader any more.
+    fn fenced(&self) -> impl Future<Output = ()> + use<> {
+        let server = self.server.clone();
+        let client = self.session.client.clone();
+        std::future::poll_fn(move |task| {
+            client.register(task.waker());
+            let is_fenced = client.is_killed() && client.id <= server.fence.last_client();
+            if is_fenced { Poll::Ready(()) } else { Poll::Pending }
         })
     }
 

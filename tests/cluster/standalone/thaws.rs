@@ -8,8 +8,8 @@ use slotcast_testkit::client::connect;
 use super::{OFFSET, Plain, start};
 use crate::nodes::{Cluster, NODES, ask, is_arranged};
 
-fn one_shard(name: &str) -> Cluster {
-    let cluster = start(name, &["--cluster-shards", "1"]);
+fn one_shard(name: &str, flags: &[&str]) -> Cluster {
+    let cluster = start(name, &[&["--cluster-shards", "1"], flags].concat());
     cluster.is_led_at_home();
     cluster.eventually("all nodes know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
     cluster
@@ -31,7 +31,7 @@ fn until_it_forwards(cluster: &Cluster, node: usize) {
 
 #[test]
 fn a_thawed_node_closes_its_old_connections_unread_at_every_port() {
-    let cluster = one_shard("thawed");
+    let cluster = one_shard("thawed", &[]);
     for frozen in [0, 1] {
         let mut pooled = Plain::at(&cluster, frozen);
         let mut clustered = Plain(connect(cluster.ports[frozen]));
@@ -57,7 +57,7 @@ fn a_thawed_node_closes_its_old_connections_unread_at_every_port() {
 
 #[test]
 fn a_thawed_node_does_not_resend_a_write_that_was_on_its_way() {
-    let mut cluster = one_shard("thawed-sender");
+    let mut cluster = one_shard("thawed-sender", &[]);
     let mut client = Plain::at(&cluster, 1);
     client.says("SET key first", "OK");
     // The write goes to a leader that will never read it, and nobody can be elected meanwhile.
@@ -80,7 +80,7 @@ fn a_thawed_node_does_not_resend_a_write_that_was_on_its_way() {
 
 #[test]
 fn a_node_that_was_not_given_up_runs_what_has_waited_even_if_its_sender_has_closed() {
-    let cluster = one_shard("paused-together");
+    let cluster = one_shard("paused-together", &[]);
     let mut staying = Plain::at(&cluster, 1);
     staying.says("PING", "PONG");
     let signal_all = |signal| {
@@ -117,8 +117,27 @@ fn a_write_behind_a_parked_read_is_dropped_if_its_client_has_given_up() {
 }
 
 #[test]
+fn a_write_behind_a_script_that_has_waited_for_a_node_is_dropped_if_its_client_has_given_up() {
+    let mut cluster = start("script-ahead", &["--cluster-copies", "1", "--cluster-park-timeout", "60000"]);
+    cluster.is_led_at_home();
+    cluster.kill(2);
+    until_given_up(&cluster, 2, 0);
+    let mut impatient = Plain::at(&cluster, 0);
+    impatient.says("CLIENT SETNAME impatient", "OK");
+    impatient.send("EVAL return~redis.call('incr',KEYS[1]) 1 a; SET b old");
+    sleep(Duration::from_secs(1));
+    drop(impatient);
+    cluster.ask(&["SET", "b", "new"]);
+    cluster.run(2);
+    cluster.eventually("it has gone", || {
+        !ask(cluster.ports[0] + OFFSET, &["CLIENT", "LIST"]).unwrap().contains("impatient")
+    });
+    assert_eq!(cluster.ask(&["GET", "b"]), "new");
+}
+
+#[test]
 fn writes_behind_a_wait_for_a_frozen_node_run_only_if_their_client_has_not_given_up() {
-    let cluster = one_shard("held-up");
+    let cluster = one_shard("held-up", &[]);
     let mut impatient = Plain::at(&cluster, 0);
     let mut patient = Plain::at(&cluster, 0);
     impatient.says("CLIENT SETNAME impatient; PUBLISH news first", "OK; 0");
@@ -134,4 +153,44 @@ fn writes_behind_a_wait_for_a_frozen_node_run_only_if_their_client_has_not_given
         !ask(cluster.ports[0], &["CLIENT", "LIST"]).unwrap().contains("impatient")
     });
     Plain::at(&cluster, 0).says("GET key", "new");
+}
+
+#[test]
+fn a_fenced_connection_does_not_wait_for_its_open_transaction() {
+    let mut cluster = one_shard("thawed-exec", &["--cluster-park-timeout", "60000"]);
+    let mut client = Plain::at(&cluster, 1);
+    client.says("MULTI; SET key old", "OK; QUEUED");
+    // As above, the transaction goes to a leader that never reads it.
+    cluster.signal(0, "STOP");
+    cluster.kill(2);
+    client.send("EXEC");
+    until_given_up(&cluster, 0, 1);
+    cluster.signal(1, "STOP");
+    cluster.kill(0);
+    for node in [0, 2] {
+        cluster.run(node);
+    }
+    until_it_forwards(&cluster, 2);
+    cluster.signal(1, "CONT");
+    // Far less than the transaction's own patience.
+    client.0.stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    assert_eq!(client.0.next(), None);
+}
+
+#[test]
+fn a_healthy_node_runs_what_a_closed_sender_has_left_behind_a_long_script() {
+    let cluster = one_shard("behind-script", &["--busy-reply-threshold", "60000"]);
+    let script = "EVAL redis.call('set',KEYS[1],1)~for~i=1,2e8~do~end 1 {k}slow";
+    let mut subscriber = Plain::at(&cluster, 1);
+    subscriber.ask("SUBSCRIBE done");
+    Plain::at(&cluster, 1).send(&format!("{script}; PUBLISH done 1"));
+    assert_eq!(subscriber.next(), "[message done 1]");
+
+    let mut scripting = Plain(connect(cluster.ports[0]));
+    scripting.send(script);
+    sleep(Duration::from_millis(200));
+    Plain(connect(cluster.ports[0])).send("SET {k}a 1; SET {k}b 1");
+    assert_eq!(scripting.next(), "(nil)");
+    cluster
+        .eventually("another client's writes have run", || cluster.ask(&["EXISTS", "{k}a", "{k}b"]) == ":2");
 }
