@@ -1,15 +1,20 @@
 //! The steps by which a node leaves its cluster in order.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use slotcast_base::time::Millis;
 use slotcast_cluster::Cluster;
 use tokio::time::{Instant, sleep};
 
 use crate::server::Server;
+use crate::server::drain::Closed;
 
 /// After its handover a node stays for so long in any case: the requests that waited are redirected, and the new leaders find out
 /// whether the others follow them.
 const SETTLING: Duration = Duration::from_millis(300);
+/// A client that has called within this time is expected to call again within it.
+const NEXT_CALL: Millis = 1000;
 /// Between two looks at whether to go on waiting.
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -36,10 +41,13 @@ async fn hand_over_and_drain(cluster: &Cluster, server: &Server) {
             sleep(LOOK).await;
         }
         cluster.wait_until_spared(Instant::now() + patience).await;
+        if can_others_serve(server) {
+            send_to_sentinels(server).await;
+        }
     };
     let leave = async {
         unless_hurried(server, waits).await;
-        server.drain.close_ports();
+        server.drain.close_ports(Closed::All);
         server.drain.run(&context.clients).await;
         server.publisher.flush().await;
     };
@@ -49,13 +57,36 @@ async fn hand_over_and_drain(cluster: &Cluster, server: &Server) {
     }
 }
 
-/// Whether clients still come, and have somewhere to go. When a whole cluster stops they have not.
+/// Closes the standalone port while the Sentinel port still answers. Some clients ask a Sentinel only when they have lost their
+/// master, and redis-py tries one that has gone for seconds.
+async fn send_to_sentinels(server: &Server) {
+    let context = &*server.context;
+    let startup = &context.config.startup;
+    let has_sentinel = startup.sentinel_port != 0 || startup.tls_sentinel_port != 0;
+    let mut clients = context.clients.list();
+    clients.retain(|client| client.profile.lock().port.standalone);
+    let now = context.clock.now();
+    if !has_sentinel || clients.iter().all(|client| client.last_active.load(Relaxed) + NEXT_CALL < now) {
+        return;
+    }
+    server.drain.close_ports(Closed::Standalone);
+    for client in clients {
+        client.dismiss();
+    }
+    sleep(Duration::from_millis(NEXT_CALL).min(context.config.live().shutdown_linger)).await;
+}
+
+/// Whether clients still come, and have somewhere to go.
 fn is_worth_staying(server: &Server) -> bool {
+    server.latecomers.still_come(server.context.clock.now()) && can_others_serve(server)
+}
+
+/// They cannot when a whole cluster stops.
+fn can_others_serve(server: &Server) -> bool {
     let Some(view) = server.context.view() else { return false };
     let is_served =
         |shard| view.reaches_quorum(shard) && view.listed(shard).is_some_and(|node| view.is_available(node));
-    server.latecomers.still_come(server.context.clock.now())
-        && view.topology.shards.keys().copied().any(is_served)
+    view.topology.shards.keys().copied().any(is_served)
 }
 
 /// SHUTDOWN NOW ends a wait, also if it comes later than the first request to stop.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use slotcast_session::shared::clients::Clients;
+use slotcast_topology::PortKind;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
@@ -17,7 +18,19 @@ const LIMIT: Duration = Duration::from_secs(5);
 pub struct Drain {
     is_on: AtomicBool,
     serving: watch::Sender<()>,
-    are_ports_closed: watch::Sender<bool>,
+    closed: watch::Sender<Closed>,
+}
+
+/// The ports that take no connections any more.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Closed {
+    /// The node is not that far.
+    #[default]
+    None,
+    /// Their clients can still ask this node's Sentinel where to go.
+    Standalone,
+    /// Only the last replies are left.
+    All,
 }
 
 /// Held by a connection while it may owe its client a reply.
@@ -35,14 +48,15 @@ impl Drain {
         self.is_on.load(SeqCst)
     }
 
-    /// Ends the listeners, for good. A client that is refused goes on to the next node at once; one that is accepted and closed may not.
-    pub fn close_ports(&self) {
-        self.are_ports_closed.send_replace(true);
+    /// Ends listeners, for good. A client that is refused goes on to the next node at once; one that is accepted and closed may not.
+    pub fn close_ports(&self, ports: Closed) {
+        self.closed.send_replace(ports);
     }
 
-    /// Ends with that.
-    pub async fn ports_closed(&self) {
-        let _ = self.are_ports_closed.subscribe().wait_for(|are_closed| *are_closed).await;
+    /// Ends when a port is among them.
+    pub async fn port_closed(&self, port: PortKind) {
+        let with = if port.standalone { Closed::Standalone } else { Closed::All };
+        let _ = self.closed.subscribe().wait_for(|closed| *closed >= with).await;
     }
 
     /// Ends when no connection owes a reply.

@@ -32,18 +32,19 @@ pub struct Accepted {
     pub(super) is_unix: bool,
 }
 
-/// Accepts until the node closes its ports.
+/// Accepts until the node closes the port.
 pub async fn accept(listener: TcpListener, port: PortKind, server: Arc<Server>) {
     let listener = &listener;
     let next = || async move {
         Ok(Accepted { stream: listener.accept().await?.0.into_std()?, port, is_unix: false })
     };
-    serve_each(SockRef::from(listener), next, &server).await;
+    serve_each(SockRef::from(listener), port, next, &server).await;
 }
 
 /// The same with any kind of listener.
 pub(super) async fn serve_each<F: Future<Output = io::Result<Accepted>>>(
     listener: SockRef<'_>,
+    port: PortKind,
     accept: impl Fn() -> F,
     server: &Arc<Server>,
 ) {
@@ -56,7 +57,7 @@ pub(super) async fn serve_each<F: Future<Output = io::Result<Accepted>>>(
                 discard_backlog(&listener, server.context.config.startup.tcp_backlog);
                 continue;
             }
-            () = server.drain.ports_closed() => return,
+            () = server.drain.port_closed(port) => return,
             accepted = accept() => accepted,
         };
         let accepted = match accepted {

@@ -89,5 +89,5 @@ pub async fn accept(listener: UnixListener, server: Arc<Server>) {
         let stream = OwnedFd::from(listener.accept().await?.0.into_std()?).into();
         Ok(Accepted { stream, port: PortKind::default(), is_unix: true })
     };
-    serve_each(SockRef::from(listener), next, &server).await;
+    serve_each(SockRef::from(listener), PortKind::default(), next, &server).await;
 }

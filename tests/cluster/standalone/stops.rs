@@ -170,6 +170,28 @@ fn a_restart_shows_no_failure_and_the_sentinels_keep_their_new_master() {
         cluster.eventually("its Sentinel answers", || answers(0));
         assert_eq!([0, 1, 2].map(master), [&second; 3].map(String::clone));
     });
+    Plain(connect(cluster.ports[0])).says("CLUSTER FAILOVER", "OK");
+    cluster.eventually("the operator has moved the master back", || master(1) == first);
+}
+
+#[test]
+fn a_client_that_loses_its_stopping_master_can_still_ask_that_nodes_sentinel() {
+    let sentinel = ports(1)[0];
+    let mut cluster = Cluster::planned(NODES, "last-sentinel", &[]);
+    for n in 0..NODES {
+        let own = if n == 0 { sentinel } else { 0 };
+        let flags = format!("--standalone-port {} --sentinel-port {own}", cluster.ports[n] + OFFSET);
+        cluster.run_with(n, &Vec::from_iter(flags.split(' ')));
+    }
+    cluster.serves();
+    settle(&cluster);
+    let client = Plain::at(&cluster, 0);
+    cluster.signal(0, "TERM");
+    until_closed(client, "INCR b\r\n");
+    let master = Plain(connect(sentinel)).ask("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+    let others = [1, 2].map(|n| format!("[127.0.0.1 {}]", cluster.ports[n] + OFFSET));
+    assert!(others.contains(&master), "{master}");
+    cluster.says(0, "bye");
 }
 
 #[test]

@@ -16,12 +16,18 @@ pub fn lacks_majority(view: &View, shard: GroupId) -> bool {
     })
 }
 
-/// The shards with a copy here that another node (or just that one) leads or is the home of.
+/// The shards with a copy here that another node (or just that one) leads or is the home of. Unless a node is named, the first shard
+/// is among them while another is the Sentinels' master, which moves with that shard's home.
 pub fn replicated_here(view: &View, from: Option<NodeId>) -> Vec<GroupId> {
     let elsewhere = |node: &NodeId| from.map_or(*node != view.me, |from| *node == from && from != view.me);
-    let shards = view.topology.shards.iter().filter(|(id, shard)| {
+    let topology = &view.topology;
+    let can_be_named = topology.nodes.get(&view.me).is_some_and(|node| !node.standalone.are_none());
+    let takes_name =
+        from.is_none() && can_be_named && topology.sentinel_master.as_ref().is_some_and(elsewhere);
+    let named = topology.shards.keys().next().filter(|_| takes_name);
+    let shards = topology.shards.iter().filter(|(id, shard)| {
         let leader = view.leader(**id).unwrap_or(shard.home);
-        shard.votes(view.me) && (elsewhere(&leader) || elsewhere(&shard.home))
+        shard.votes(view.me) && (elsewhere(&leader) || elsewhere(&shard.home) || named == Some(*id))
     });
     shards.map(|(id, _)| *id).collect()
 }
