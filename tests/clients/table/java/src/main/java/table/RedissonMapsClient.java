@@ -39,9 +39,10 @@ final class RedissonMapsClient implements Client {
     BaseConfig<?> servers = servers(config);
     if (cell.isManual()) {
       // recipe: Redisson
-      var soon = new ConstantDelay(Duration.ofMillis(200));
-      servers.setTimeout(1000).setConnectTimeout(1000);
-      servers.setRetryAttempts(10).setRetryDelay(soon).setReconnectionDelay(soon);
+      var soon = new ConstantDelay(Duration.ofMillis(100));
+      servers.setConnectTimeout(1000);
+      servers.setTimeout(600); // also the wait for a request whose connection has closed
+      servers.setRetryAttempts(20).setRetryDelay(soon).setReconnectionDelay(soon);
       if (servers instanceof ClusterServersConfig cluster) {
         cluster.setScanInterval(250).setReadMode(ReadMode.MASTER);
         cluster.setMasterConnectionMinimumIdleSize(4); // opened before a new master is used
