@@ -76,7 +76,7 @@ pub static DIRECTIVES: &[Directive] = &[
         "The port clients connect to. 0: none if there is a tls-port; else one the system picks (single-node mode only)."),
     startup("replica-port", "0", Field::Port(|s| &mut s.replica_port),
         "A further port of a cluster's node, where clients that read from replicas see it as one: it answers reads of all shards it \
-         has copies of, and redirects everything else. 0: none, and CLUSTER SLOTS names masters only."),
+         has copies of, and redirects everything else. 0: none, and only a node that leads nothing is listed as a replica."),
     startup("standalone-port", "0", Field::Port(|s| &mut s.standalone_port),
         "A further port of a cluster's node, for clients that know no clusters: there every node looks like one standalone Redis, \
          and never redirects. 0: none."),
