@@ -1,17 +1,20 @@
 //! The directives, one row each. From here come the parser of the file, the flags, the help, CONFIG GET and SET, and
 //! the test that `cluster.conf` explains them all. Adding a directive: a field in `setting.rs`, a row here, a
-//! paragraph in `cluster.conf`.
+//! paragraph in `cluster.conf`, and unless its [`Scope`] is `All`, its name in `docs/configuration.md`.
 //!
 //! A name that redis.conf has means what it means there. Which struct a row points into says whether CONFIG SET may
 //! change it: the compiler keeps that promise.
 
 use crate::field::Field;
+use crate::scope::Scope::{self, Agreed, All, Node};
 use crate::setting::{Live, Startup};
 
 /// One directive.
 pub struct Directive {
     /// As redis.conf and CONFIG GET spell it.
     pub name: &'static str,
+    /// Whether it belongs to one node or to all.
+    pub scope: Scope,
     /// As it would stand in the file.
     pub default: &'static str,
     /// A paragraph for `--help`.
@@ -32,15 +35,22 @@ pub enum Value {
 
 const fn startup(
     name: &'static str,
+    scope: Scope,
     default: &'static str,
     field: Field<Startup>,
     doc: &'static str,
 ) -> Directive {
-    Directive { name, default, doc, value: Value::Startup(field) }
+    Directive { name, scope, default, doc, value: Value::Startup(field) }
 }
 
-const fn live(name: &'static str, default: &'static str, field: Field<Live>, doc: &'static str) -> Directive {
-    Directive { name, default, doc, value: Value::Live(field) }
+const fn live(
+    name: &'static str,
+    scope: Scope,
+    default: &'static str,
+    field: Field<Live>,
+    doc: &'static str,
+) -> Directive {
+    Directive { name, scope, default, doc, value: Value::Live(field) }
 }
 
 /// Directives whose values no message repeats.
@@ -69,294 +79,295 @@ const MAX_BULK: u64 = 2 << 30;
 #[rustfmt::skip] // a row reads as a row
 pub static DIRECTIVES: &[Directive] = &[
     // Network
-    startup("bind", "127.0.0.1 -::1", Field::Binds(|s| &mut s.bind),
+    startup("bind", Node, "127.0.0.1 -::1", Field::Binds(|s| &mut s.bind),
         "Addresses or host names to listen on, for clients and for the other nodes. * is every IPv4 address, ::* every IPv6 one; \
          an address with - in front is skipped if the machine does not have it."),
-    startup("port", "6379", Field::Port(|s| &mut s.port),
+    startup("port", Node, "6379", Field::Port(|s| &mut s.port),
         "The port clients connect to. 0: none if there is a tls-port; else one the system picks (single-node mode only)."),
-    startup("replica-port", "0", Field::Port(|s| &mut s.replica_port),
+    startup("replica-port", Node, "0", Field::Port(|s| &mut s.replica_port),
         "A further port of a cluster's node, where clients that read from replicas see it as one: it answers reads of all shards it \
          has copies of, and redirects everything else. 0: none, and only a node that leads nothing is listed as a replica."),
-    startup("standalone-port", "0", Field::Port(|s| &mut s.standalone_port),
+    startup("standalone-port", Node, "0", Field::Port(|s| &mut s.standalone_port),
         "A further port of a cluster's node, for clients that know no clusters: there every node looks like one standalone Redis, \
          and never redirects. 0: none."),
-    startup("sentinel-port", "0", Field::Port(|s| &mut s.sentinel_port),
+    startup("sentinel-port", Node, "0", Field::Port(|s| &mut s.sentinel_port),
         "A further port of a cluster's node, where it answers as a Redis Sentinel and names a standalone-port as the master. 0: none."),
-    startup("sentinel-name", "mymaster", Field::Text(|s| &mut s.sentinel_name),
+    startup("sentinel-name", Agreed, "mymaster", Field::Text(|s| &mut s.sentinel_name),
         "The name under which Sentinel clients ask for the master. The same on all nodes."),
-    startup("sentinel-password", "\"\"", Field::Secrets(|s| &mut s.sentinel_password),
+    startup("sentinel-password", All, "\"\"", Field::Secrets(|s| &mut s.sentinel_password),
         "The password of sentinel-port, and while it is being changed the one before. Empty: none, whatever requirepass says."),
-    startup("metrics-port", "0", Field::Port(|s| &mut s.metrics_port),
+    startup("metrics-port", Node, "0", Field::Port(|s| &mut s.metrics_port),
         "The port where Prometheus finds this node's figures: http://HOST:PORT/metrics, at the addresses of bind. 0: none. It \
          logs in (HTTP's Basic) as a user that may use INFO, unless the default user may and has no password."),
-    startup("tcp-backlog", "511", Field::Number(|s| &mut s.tcp_backlog, 1, 65_535),
+    startup("tcp-backlog", Node, "511", Field::Number(|s| &mut s.tcp_backlog, 1, 65_535),
         "Connections the kernel keeps waiting to be accepted (it caps this at net.core.somaxconn)."),
-    startup("unixsocket", "\"\"", Field::Text(|s| &mut s.unixsocket),
+    startup("unixsocket", Node, "\"\"", Field::Text(|s| &mut s.unixsocket),
         "A Unix socket where clients are served as at port; with port 0, instead of it. Empty: none."),
-    startup("unixsocketperm", "0", Field::Mode(|s| &mut s.unixsocketperm),
+    startup("unixsocketperm", Node, "0", Field::Mode(|s| &mut s.unixsocketperm),
         "Its permissions: who may write to it may connect. 0: as the umask leaves them."),
-    startup("unixsocketgroup", "\"\"", Field::Text(|s| &mut s.unixsocketgroup),
+    startup("unixsocketgroup", Node, "\"\"", Field::Text(|s| &mut s.unixsocketgroup),
         "The group that it belongs to, by name or number. Empty: that of the process."),
-    startup("protected-mode", "yes", Field::YesNo(|s| &mut s.protected_mode),
+    startup("protected-mode", All, "yes", Field::YesNo(|s| &mut s.protected_mode),
         "yes: refuse to start when bind reaches beyond this machine and the default user needs no password."),
-    live("requirepass", "\"\"", Field::Text(|s| &mut s.requirepass),
+    live("requirepass", All, "\"\"", Field::Text(|s| &mut s.requirepass),
         "The default user's password, which clients must give with AUTH or HELLO. Empty: none."),
-    startup("user", "\"\"", Field::Users(|s| &mut s.users),
+    startup("user", All, "\"\"", Field::Users(|s| &mut s.users),
         "A user: its name and rules, as ACL SETUSER takes them. May be given once a user. In a cluster it holds until ACL \
          SETUSER or DELUSER says otherwise."),
-    startup("aclfile", "\"\"", Field::Text(|s| &mut s.aclfile),
+    startup("aclfile", Node, "\"\"", Field::Text(|s| &mut s.aclfile),
         "A file of users, in place of user lines, for ACL LOAD and ACL SAVE."),
-    startup("rename-command", "\"\"", Field::Renames(|s| &mut s.renames),
+    startup("rename-command", All, "\"\"", Field::Renames(|s| &mut s.renames),
         "A command, and the only name under which clients and scripts find it; with nothing in quotes, none. May be given once \
          a command. The same on all nodes."),
-    live("acl-pubsub-default", "resetchannels", Field::PubsubDefault(|s| &mut s.acl_pubsub_default),
+    live("acl-pubsub-default", Agreed, "resetchannels", Field::PubsubDefault(|s| &mut s.acl_pubsub_default),
         "Which channels a new user may use to begin with: allchannels or resetchannels (none)."),
-    live("acllog-max-len", "128", Field::Count(|s| &mut s.acllog_max_len, 0, 1 << 20),
+    live("acllog-max-len", All, "128", Field::Count(|s| &mut s.acllog_max_len, 0, 1 << 20),
         "Entries of ACL LOG, which shows what was denied lately."),
-    live("maxclients", "10000", Field::Count(|s| &mut s.maxclients, 1, u32::MAX as usize),
+    live("maxclients", All, "10000", Field::Count(|s| &mut s.maxclients, 1, u32::MAX as usize),
         "Connections served at once; one more is told so and closed."),
-    live("timeout", "0", Field::Seconds(|s| &mut s.timeout, 0, INT_MAX),
+    live("timeout", Agreed, "0", Field::Seconds(|s| &mut s.timeout, 0, INT_MAX),
         "Seconds after which an idle client is closed. 0: never."),
-    live("tcp-keepalive", "300", Field::Seconds(|s| &mut s.tcp_keepalive, 0, INT_MAX),
+    live("tcp-keepalive", All, "300", Field::Seconds(|s| &mut s.tcp_keepalive, 0, INT_MAX),
         "Seconds between TCP keep-alive probes to a silent client. 0: none."),
-    startup("io-threads", "0", Field::Count(|s| &mut s.io_threads, 0, 128),
+    startup("io-threads", Node, "0", Field::Count(|s| &mut s.io_threads, 0, 128),
         "Threads that serve clients and replicate at once, at most; a node uses as many as its load needs. 0: one a core."),
-    live("io-threads-always-active", "no", Field::YesNo(|s| &mut s.io_threads_always_active),
+    live("io-threads-always-active", All, "no", Field::YesNo(|s| &mut s.io_threads_always_active),
         "Use all of io-threads, whatever the load. A request then takes more processor time."),
-    startup("disable-thp", "yes", Field::YesNo(|s| &mut s.disable_thp),
+    startup("disable-thp", Node, "yes", Field::YesNo(|s| &mut s.disable_thp),
         "Do without the system's huge pages: with them a node whose values change keeps a tenth more memory than they need."),
 
-    startup("enable-debug-command", "no", Field::DebugAccess(|s| &mut s.enable_debug_command),
+    startup("enable-debug-command", Agreed, "no", Field::DebugAccess(|s| &mut s.enable_debug_command),
         "Who may use DEBUG, which clients' tests need: no, local (connections from this machine) or yes."),
 
     // TLS
-    startup("tls-port", "0", Field::Port(|s| &mut s.tls_port),
+    startup("tls-port", Node, "0", Field::Port(|s| &mut s.tls_port),
         "The port clients connect to with TLS, beside port or, with port 0, instead of it. 0: none."),
-    startup("tls-replica-port", "0", Field::Port(|s| &mut s.tls_replica_port),
+    startup("tls-replica-port", Node, "0", Field::Port(|s| &mut s.tls_replica_port),
         "The same as replica-port for clients with TLS. 0: none."),
-    startup("tls-standalone-port", "0", Field::Port(|s| &mut s.tls_standalone_port),
+    startup("tls-standalone-port", Node, "0", Field::Port(|s| &mut s.tls_standalone_port),
         "The same as standalone-port for clients with TLS. 0: none."),
-    startup("tls-sentinel-port", "0", Field::Port(|s| &mut s.tls_sentinel_port),
+    startup("tls-sentinel-port", Node, "0", Field::Port(|s| &mut s.tls_sentinel_port),
         "The same as sentinel-port for clients with TLS. 0: none."),
-    live("tls-cert-file", "\"\"", Field::Text(|s| &mut s.tls.cert_file),
+    // The paths are for all nodes, each with its own file there: a rotation that reached one node would let the others' expire.
+    live("tls-cert-file", All, "\"\"", Field::Text(|s| &mut s.tls.cert_file),
         "This node's certificate in PEM, with those between it and its CA behind it. A new file is noticed, and used by new \
          connections."),
-    live("tls-key-file", "\"\"", Field::Text(|s| &mut s.tls.key_file),
+    live("tls-key-file", All, "\"\"", Field::Text(|s| &mut s.tls.key_file),
         "The private key that belongs to it, in PEM and without a passphrase."),
-    live("tls-ca-cert-file", "\"\"", Field::Text(|s| &mut s.tls.ca_cert_file),
+    live("tls-ca-cert-file", All, "\"\"", Field::Text(|s| &mut s.tls.ca_cert_file),
         "The certificates of the CAs that clients' and other nodes' certificates have to be signed by, in PEM."),
-    live("tls-ca-cert-dir", "\"\"", Field::Text(|s| &mut s.tls.ca_cert_dir),
+    live("tls-ca-cert-dir", All, "\"\"", Field::Text(|s| &mut s.tls.ca_cert_dir),
         "A directory of such files: all in it are read."),
-    live("tls-auth-clients", "yes", Field::ClientAuth(|s| &mut s.tls.auth_clients),
+    live("tls-auth-clients", Agreed, "yes", Field::ClientAuth(|s| &mut s.tls.auth_clients),
         "yes: a client has to show a certificate of one of these CAs. optional: if it shows one it has to be such. no: it is \
          asked for none."),
-    live("tls-protocols", "\"\"", Field::Text(|s| &mut s.tls.protocols),
+    live("tls-protocols", Agreed, "\"\"", Field::Text(|s| &mut s.tls.protocols),
         "The versions of TLS that may be used, of TLSv1.2 and TLSv1.3. Older ones never are. Empty: both."),
-    live("tls-ciphers", "\"\"", Field::Text(|s| &mut s.tls.ciphers),
+    live("tls-ciphers", Agreed, "\"\"", Field::Text(|s| &mut s.tls.ciphers),
         "The ciphers that TLS 1.2 may use, as a list of OpenSSL's. Only those with ECDHE and AES-GCM or ChaCha20 ever are. Empty: all of these."),
-    live("tls-ciphersuites", "\"\"", Field::Text(|s| &mut s.tls.ciphersuites),
+    live("tls-ciphersuites", Agreed, "\"\"", Field::Text(|s| &mut s.tls.ciphersuites),
         "The cipher suites that TLS 1.3 may use, with colons between them. Empty: all."),
-    live("tls-prefer-server-ciphers", "no", Field::YesNo(|s| &mut s.tls.prefer_server_ciphers),
+    live("tls-prefer-server-ciphers", All, "no", Field::YesNo(|s| &mut s.tls.prefer_server_ciphers),
         "yes: the order of these lists decides which cipher is used. no: the client's does."),
-    startup("tls-cluster", "no", Field::YesNo(|s| &mut s.tls_cluster),
+    startup("tls-cluster", All, "no", Field::YesNo(|s| &mut s.tls_cluster),
         "yes: nodes speak TLS with each other, and each has to show a certificate of one of these CAs. The same on all nodes."),
-    startup("tls-replication", "no", Field::YesNo(|s| &mut s.tls_replication),
+    startup("tls-replication", All, "no", Field::YesNo(|s| &mut s.tls_replication),
         "yes: the same as tls-cluster yes, since copies are kept over the same connections. no does not turn that off."),
 
     // Log and directory
-    live("loglevel", "notice", Field::LogLevel(|s| &mut s.loglevel),
+    live("loglevel", All, "notice", Field::LogLevel(|s| &mut s.loglevel),
         "How much is logged: debug, verbose, notice, warning or nothing."),
-    startup("logfile", "\"\"", Field::Text(|s| &mut s.logfile),
+    startup("logfile", Node, "\"\"", Field::Text(|s| &mut s.logfile),
         "The file that the log is appended to. It may be rotated without a signal. Empty: standard output."),
-    startup("pidfile", "\"\"", Field::Text(|s| &mut s.pidfile),
+    startup("pidfile", Node, "\"\"", Field::Text(|s| &mut s.pidfile),
         "A file that holds the process's id while the node runs. Empty: none."),
-    startup("supervised", "no", Field::Supervisor(|s| &mut s.supervised),
+    startup("supervised", Node, "no", Field::Supervisor(|s| &mut s.supervised),
         "systemd: tell it when the node accepts connections, for a unit of Type=notify. auto: the same if NOTIFY_SOCKET is set."),
-    Directive { name: "include", default: "\"\"", value: Value::Include,
+    Directive { name: "include", scope: Node, default: "\"\"", value: Value::Include,
         doc: "A file of settings that is read in the place of this one; with * or ?, all that match, in the order of their names." },
-    startup("dir", "data", Field::Text(|s| &mut s.dir),
+    startup("dir", Node, "data", Field::Text(|s| &mut s.dir),
         "The directory of what the node must remember: its identity, logs and snapshots in a cluster, dump.rdb of a single \
          node. It is created. Two nodes never share one."),
 
     // A single node's file
-    live("save", "3600 1 300 100 60 10000", Field::SavePoints(|s| &mut s.save),
+    live("save", All, "3600 1 300 100 60 10000", Field::SavePoints(|s| &mut s.save),
         "When a single node writes its keys to disk by itself: so many seconds after the last time if there were so many \
          changes; then also when it is stopped in order. Empty: never. A cluster's nodes have their logs."),
-    live("stop-writes-on-bgsave-error", "no", Field::YesNo(|s| &mut s.stop_writes_on_bgsave_error),
+    live("stop-writes-on-bgsave-error", All, "no", Field::YesNo(|s| &mut s.stop_writes_on_bgsave_error),
         "yes: a single node with save rules answers writes and PING with MISCONF from a failed background save until a save \
          succeeds, as Redis does by default."),
-    startup("dbfilename", "dump.rdb", Field::Text(|s| &mut s.dbfilename),
+    startup("dbfilename", Node, "dump.rdb", Field::Text(|s| &mut s.dbfilename),
         "The file in dir that a single node's keys are in, in Redis's format. It is read when the node starts."),
-    live("appendonly", "no", Field::YesNo(|s| &mut s.appendonly),
+    live("appendonly", All, "no", Field::YesNo(|s| &mut s.appendonly),
         "yes: a single node writes each change to a log in dir before it answers, and replays that when it starts. A cluster's \
          nodes have their Raft logs: see durability."),
-    live("appendfsync", "everysec", Field::Fsync(|s| &mut s.appendfsync),
+    live("appendfsync", All, "everysec", Field::Fsync(|s| &mut s.appendfsync),
         "When that log is synced to the disk, so that it outlasts a power loss: always (before the answer), everysec, or no (when \
          the kernel does it)."),
-    live("auto-aof-rewrite-percentage", "100", Field::Number(|s| &mut s.auto_aof_rewrite_percentage, 0, i32::MAX as u32),
+    live("auto-aof-rewrite-percentage", All, "100", Field::Number(|s| &mut s.auto_aof_rewrite_percentage, 0, i32::MAX as u32),
         "That log is compacted when it has grown by so many percent since the last time. 0: only by BGREWRITEAOF."),
-    live("auto-aof-rewrite-min-size", "64mb", Field::Bytes(|s| &mut s.auto_aof_rewrite_min_size, 0, i64::MAX as u64),
+    live("auto-aof-rewrite-min-size", All, "64mb", Field::Bytes(|s| &mut s.auto_aof_rewrite_min_size, 0, i64::MAX as u64),
         "Bytes up to which that log is not compacted by itself."),
 
-    startup("databases", "16", Field::Number(|s| &mut s.databases, 1, 1024),
+    startup("databases", Agreed, "16", Field::Number(|s| &mut s.databases, 1, 1024),
         "Databases that SELECT can choose from, numbered from 0. A cluster has number 0 only, except at the standalone-port of a \
          cluster with one shard."),
 
     // Memory
-    live("maxmemory", "0", Field::Memory(|s| &mut s.maxmemory),
+    live("maxmemory", All, "0", Field::Memory(|s| &mut s.maxmemory),
         "Bytes that the keys and values of this node may take, over all shards it holds; or a part of the container's limit or \
          the machine's memory, as 75%. 0: no limit."),
-    live("maxmemory-policy", "noeviction", Field::Policy(|s| &mut s.maxmemory_policy),
+    live("maxmemory-policy", Agreed, "noeviction", Field::Policy(|s| &mut s.maxmemory_policy),
         "What goes when maxmemory is reached. noeviction: nothing, writes get an error. allkeys-adaptive, the best for a cache: \
          the key idle longest for the number of its uses. allkeys-lru: the key used longest ago. allkeys-lfu: the key used least \
          frequently. allkeys-random: any key. volatile-adaptive, -lru, -lfu and -random: the same of the keys that expire; \
          volatile-ttl: of these the one that expires soonest. All but the random ones look at a sample of keys."),
-    live("maxmemory-samples", "5", Field::Count(|s| &mut s.maxmemory_samples, 1, 64),
+    live("maxmemory-samples", Agreed, "5", Field::Count(|s| &mut s.maxmemory_samples, 1, 64),
         "Keys looked at to choose one to evict (the adaptive policies: three times as many): more is more exact and slower."),
-    live("lfu-log-factor", "10", Field::Number(|s| &mut s.lfu_log_factor, 0, INT_MAX as u32),
+    live("lfu-log-factor", Agreed, "10", Field::Number(|s| &mut s.lfu_log_factor, 0, INT_MAX as u32),
         "For the lfu policies: how slowly a key's counter of uses (up to 255) rises. With 10 it is full after a million."),
-    live("lfu-decay-time", "1", Field::Number(|s| &mut s.lfu_decay_time, 0, INT_MAX as u32),
+    live("lfu-decay-time", Agreed, "1", Field::Number(|s| &mut s.lfu_decay_time, 0, INT_MAX as u32),
         "Minutes without a use in which the counter falls by one. 0: it doesn't fall."),
 
-    live("maxmemory-clients", "0", Field::Portion(|s| &mut s.maxmemory_clients),
+    live("maxmemory-clients", All, "0", Field::Portion(|s| &mut s.maxmemory_clients),
         "Bytes that all clients' buffers may take together (requests not yet complete, replies not yet read, pushes, MULTI's \
          queues), or a part of maxmemory, as 5%. Beyond it the client that takes most is closed. 0: no limit."),
 
     // Limits of a client
-    live("proto-max-bulk-len", "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, MAX_BULK),
+    live("proto-max-bulk-len", Agreed, "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, MAX_BULK),
         "The longest request or transaction (but for 1mb of keys and options), and so the longest value; a longer one is \
          refused. Every copy holds a value two or three times while it is written."),
-    live("client-query-buffer-limit", "1gb", Field::Bytes(|s| &mut s.client_query_buffer_limit, MIB, i64::MAX as u64),
+    live("client-query-buffer-limit", Agreed, "1gb", Field::Bytes(|s| &mut s.client_query_buffer_limit, MIB, i64::MAX as u64),
         "Bytes a client may have sent of requests that are not yet complete; one that sends more is closed."),
-    live("client-output-buffer-limit", "normal 1gb 256mb 60 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
+    live("client-output-buffer-limit", Agreed, "normal 1gb 256mb 60 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
         Field::OutputLimits(|s| &mut s.client_output_buffer_limit),
         "Bytes of replies and pushes that may wait for a client that does not read, by class: it is closed at once above \
          the hard limit, or when above the soft limit for so many seconds on end. 0: no limit. May be given once a class."),
-    live("tracking-table-max-keys", "1000000", Field::Count(|s| &mut s.tracking_table_max_keys, 0, usize::MAX),
+    live("tracking-table-max-keys", Agreed, "1000000", Field::Count(|s| &mut s.tracking_table_max_keys, 0, usize::MAX),
         "Keys remembered for client-side caching; beyond it the clients of some key are told to drop it. 0: no limit."),
-    live("invalidation-window-bytes", "auto", Field::BytesOrAuto(|s| &mut s.invalidation_window_bytes, 1 << 40),
+    live("invalidation-window-bytes", Agreed, "auto", Field::BytesOrAuto(|s| &mut s.invalidation_window_bytes, 1 << 40),
         "Bytes of the newest changes that each copy of a shard remembers, so that a cache which was away can be told what \
          it has missed (INVALIDATIONS SUBSCRIBE). One that was away for longer is told to drop the shard's slots. auto: all \
          copies on the node share 1/32 of maxmemory, at least 4mb and at most 96mb."),
-    live("invalidation-window-seconds", "600", Field::Seconds(|s| &mut s.invalidation_window_seconds, 1, INT_MAX),
+    live("invalidation-window-seconds", Agreed, "600", Field::Seconds(|s| &mut s.invalidation_window_seconds, 1, INT_MAX),
         "Seconds for which they are remembered at most."),
-    live("notify-keyspace-events", "\"\"", Field::Events(|s| &mut s.notify_keyspace_events),
+    live("notify-keyspace-events", Agreed, "\"\"", Field::Events(|s| &mut s.notify_keyspace_events),
         "Which events of keys are announced as messages, in redis.conf's letters. K on __keyspace@0__:KEY, E on \
          __keyevent@0__:EVENT; g generic commands, $ strings, h hashes, x expired, e evicted, A all of these; n new keys, m \
          keys that a read did not find. Empty: none."),
-    live("notify-keyspace-scope", "node", Field::Scope(|s| &mut s.notify_keyspace_scope),
+    live("notify-keyspace-scope", Agreed, "node", Field::Scope(|s| &mut s.notify_keyspace_scope),
         "node: this node announces the events of the shards it leads, as a Redis Cluster's does. cluster: those of all \
          shards, so that subscribing on any one node is enough. The same on all nodes, like notify-keyspace-events."),
-    live("hz", "10", Field::Number(|s| &mut s.hz, 1, 500),
+    live("hz", All, "10", Field::Number(|s| &mut s.hz, 1, 500),
         "Rounds of upkeep a second: expired keys, eviction, idle clients."),
 
-    live("slowlog-log-slower-than", "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
+    live("slowlog-log-slower-than", All, "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
         "Microseconds of execution from which on a request is kept for SLOWLOG. -1: none is."),
-    live("slowlog-max-len", "128", Field::Count(|s| &mut s.slowlog_max_len, 0, 1 << 20),
+    live("slowlog-max-len", All, "128", Field::Count(|s| &mut s.slowlog_max_len, 0, 1 << 20),
         "Requests kept for SLOWLOG, the newest."),
-    live("commandlog-execution-slower-than", "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
+    live("commandlog-execution-slower-than", All, "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
         "Valkey's name of slowlog-log-slower-than."),
-    live("commandlog-slow-execution-max-len", "128", Field::Count(|s| &mut s.slowlog_max_len, 0, 1 << 20),
+    live("commandlog-slow-execution-max-len", All, "128", Field::Count(|s| &mut s.slowlog_max_len, 0, 1 << 20),
         "Valkey's name of slowlog-max-len."),
 
-    live("latency-monitor-threshold", "0", Field::Millis(|s| &mut s.latency_monitor_threshold, 0, MINUTE_MS),
+    live("latency-monitor-threshold", All, "0", Field::Millis(|s| &mut s.latency_monitor_threshold, 0, MINUTE_MS),
         "Milliseconds from which on LATENCY notes what took so long. 0: nothing is noted."),
 
-    live("busy-reply-threshold", "5000", Field::Millis(|s| &mut s.busy_reply_threshold, 0, i64::MAX as u64),
+    live("busy-reply-threshold", Agreed, "5000", Field::Millis(|s| &mut s.busy_reply_threshold, 0, i64::MAX as u64),
         "Milliseconds that a script may run before the requests that wait for it are answered with BUSY. 0: they never are."),
-    live("lua-time-limit", "5000", Field::Millis(|s| &mut s.busy_reply_threshold, 0, i64::MAX as u64),
+    live("lua-time-limit", All, "5000", Field::Millis(|s| &mut s.busy_reply_threshold, 0, i64::MAX as u64),
         "The older name of busy-reply-threshold."),
 
     // Cluster
-    startup("cluster-enabled", "no", Field::YesNo(|s| &mut s.cluster_enabled),
+    startup("cluster-enabled", All, "no", Field::YesNo(|s| &mut s.cluster_enabled),
         "yes: this node is one of a cluster. no: it serves all slots alone."),
-    startup("cluster-seeds", "\"\"", Field::Addresses(|s| &mut s.cluster_seeds),
+    startup("cluster-seeds", All, "\"\"", Field::Addresses(|s| &mut s.cluster_seeds),
         "The client address, host:port, of every node a new cluster is made of, the same on all of them. The cluster \
          forms once all are present and empty, and never a second time. Without seeds a node waits for redis-cli --cluster \
          create, or CLUSTER MEET. host:port@port also names a seed's bus port."),
-    startup("cluster-shards", "0", Field::Count(|s| &mut s.cluster_shards, 0, 1024),
+    startup("cluster-shards", All, "0", Field::Count(|s| &mut s.cluster_shards, 0, 1024),
         "Shards a new cluster is made with; each is a Raft group that owns an equal part of the 16384 slots. 0: as many \
          as nodes, also when nodes come and go. CLUSTER ARRANGE changes it later."),
-    startup("cluster-copies", "3", Field::Count(|s| &mut s.cluster_copies, 1, 7),
+    startup("cluster-copies", All, "3", Field::Count(|s| &mut s.cluster_copies, 1, 7),
         "Nodes that hold a copy of each shard, its leader included. An odd number: a shard serves while more than half \
          of its copies live."),
-    startup("cluster-region", "\"\"", Field::Text(|s| &mut s.cluster_region),
+    startup("cluster-region", Node, "\"\"", Field::Text(|s| &mut s.cluster_region),
         "Where this node stands. All shards are led in the region of the nodes that formed the cluster, and every other one \
          follows with a copy of each, for reads (replica-port), until CLUSTER PROMOTE makes it the one that leads. Empty: wherever shards are led."),
-    live("availability-zone", "\"\"", Field::Text(|s| &mut s.announce.zone),
+    live("availability-zone", Node, "\"\"", Field::Text(|s| &mut s.announce.zone),
         "A name shared by the nodes that may fail together, such as a data centre or a rack. The replicas of each shard spread over \
          the zones, and clients can prefer those of their own. Empty: the node fails alone."),
-    startup("cluster-port", "0", Field::Port(|s| &mut s.cluster_port),
+    startup("cluster-port", Node, "0", Field::Port(|s| &mut s.cluster_port),
         "The port the other nodes connect to. 0: port + 10000 (tls-port + 10000 with port 0)."),
-    live("cluster-announce-ip", "\"\"", Field::Text(|s| &mut s.announce.ip),
+    live("cluster-announce-ip", Node, "\"\"", Field::Text(|s| &mut s.announce.ip),
         "The address or host name that clients and nodes are told to reach this node by. A name is waited for until it resolves. \
          Empty: the address of bind; of several, the one at which the other nodes meet this one."),
-    live("cluster-announce-port", "0", Field::Port(|s| &mut s.announce.port),
+    live("cluster-announce-port", Node, "0", Field::Port(|s| &mut s.announce.port),
         "What clients are told in place of port, behind a port mapping (in place of tls-port, if that is the only one). 0: port."),
-    live("cluster-announce-tls-port", "0", Field::Port(|s| &mut s.announce.tls_port),
+    live("cluster-announce-tls-port", Node, "0", Field::Port(|s| &mut s.announce.tls_port),
         "What clients with TLS are told in place of tls-port. 0: tls-port."),
-    live("cluster-announce-bus-port", "0", Field::Port(|s| &mut s.announce.bus_port),
+    live("cluster-announce-bus-port", Node, "0", Field::Port(|s| &mut s.announce.bus_port),
         "What other nodes are told in place of cluster-port. 0: cluster-port."),
-    live("cluster-announce-mapped-ports", "\"\"", Field::PortMappings(|s| &mut s.announce.mapped_ports),
+    live("cluster-announce-mapped-ports", Node, "\"\"", Field::PortMappings(|s| &mut s.announce.mapped_ports),
         "The same for any of this node's ports, such as replica-port, standalone-port and sentinel-port: pairs published:own, as \
          docker run -p takes them."),
-    live("cluster-announce-hostname", "\"\"", Field::Hostname(|s| &mut s.announce.hostname),
+    live("cluster-announce-hostname", Node, "\"\"", Field::Hostname(|s| &mut s.announce.hostname),
         "A name for this node that clients are told beside its address, or in its place (cluster-preferred-endpoint-type)."),
-    live("cluster-preferred-endpoint-type", "ip", Field::Endpoint(|s| &mut s.cluster_preferred_endpoint_type),
+    live("cluster-preferred-endpoint-type", Agreed, "ip", Field::Endpoint(|s| &mut s.cluster_preferred_endpoint_type),
         "Where this node sends clients. ip: to a node's cluster-announce-ip or address. hostname: to its cluster-announce-hostname. \
          unknown-endpoint: to the host that they have asked, at the node's port."),
-    startup("cluster-secret", "\"\"", Field::Secrets(|s| &mut s.cluster_secret),
+    startup("cluster-secret", All, "\"\"", Field::Secrets(|s| &mut s.cluster_secret),
         "What the nodes of a cluster know each other by, the same on all of them; who doesn't know it reaches nothing at \
          cluster-port. Empty: requirepass, or else masterauth. To change it without a pause, start each node again with the \
          new secret and the old one behind it, and then with the new one alone."),
-    startup("masterauth", "\"\"", Field::Secrets(|s| &mut s.masterauth),
+    startup("masterauth", All, "\"\"", Field::Secrets(|s| &mut s.masterauth),
         "Takes the place of cluster-secret where neither that nor requirepass is set."),
-    startup("primaryauth", "\"\"", Field::Secrets(|s| &mut s.masterauth),
+    startup("primaryauth", All, "\"\"", Field::Secrets(|s| &mut s.masterauth),
         "Valkey's name of masterauth."),
-    startup("durability", "quorum", Field::Durability(|s| &mut s.durability),
+    startup("durability", All, "quorum", Field::Durability(|s| &mut s.durability),
         "When a write is acknowledged. quorum: when it is written to the logs of most copies, which are on disk a second \
          later at most. quorum-fsync: when it is on the disks of most copies. memory: when it is in the memory of most \
          copies; nothing is kept on disk. In a cluster only; for a single node see save and appendonly."),
-    startup("cluster-heartbeat-interval", "50", Field::Millis(|s| &mut s.cluster_heartbeat_interval, 5, MINUTE_MS),
+    startup("cluster-heartbeat-interval", Agreed, "50", Field::Millis(|s| &mut s.cluster_heartbeat_interval, 5, MINUTE_MS),
         "Milliseconds between the heartbeats of a shard's leader."),
-    startup("cluster-election-timeout", "200", Field::Millis(|s| &mut s.cluster_election_timeout, 10, MINUTE_MS),
+    startup("cluster-election-timeout", Agreed, "200", Field::Millis(|s| &mut s.cluster_election_timeout, 10, MINUTE_MS),
         "Milliseconds of silence after which a shard's followers elect a new leader; each draws between once and twice \
          this. A failover takes three to four times this, or twice this if the leader's process has died. At least twice cluster-heartbeat-interval."),
-    startup("cluster-replace-after", "15", Field::Seconds(|s| &mut s.cluster_replace_after, 1, INT_MAX),
+    startup("cluster-replace-after", Agreed, "15", Field::Seconds(|s| &mut s.cluster_replace_after, 1, INT_MAX),
         "Seconds that a node must have been silent before an empty one that joins from another address gets its place and \
          its copies. One that comes from the address of the silent node gets them at once. After the same time others take over \
          what it has, if there are more nodes than copies."),
-    startup("cluster-dns-ttl", "0", Field::Seconds(|s| &mut s.cluster_dns_ttl, 0, INT_MAX),
+    startup("cluster-dns-ttl", Node, "0", Field::Seconds(|s| &mut s.cluster_dns_ttl, 0, INT_MAX),
         "Seconds after its start in which this node's name may still lead to a former address. So long clients are not sent to that name."),
-    startup("cluster-auto-recover", "no", Field::YesNo(|s| &mut s.cluster_auto_recover),
+    startup("cluster-auto-recover", All, "no", Field::YesNo(|s| &mut s.cluster_auto_recover),
         "Does CLUSTER RECOVER FORCE when a majority is lost and empty nodes have the host names of all that are missing. It can lose \
          acknowledged writes: only for nodes whose dir ends with their machine."),
-    startup("cluster-wait-for-copies", "60", Field::Seconds(|s| &mut s.cluster_wait_for_copies, 0, INT_MAX),
+    startup("cluster-wait-for-copies", Agreed, "60", Field::Seconds(|s| &mut s.cluster_wait_for_copies, 0, INT_MAX),
         "Seconds that a shard without a leader waits, after machines have lost power, for copies that are missing: writes \
          of the last second may be on no other disk. Then most copies are enough."),
-    live("cluster-node-timeout", "1000", Field::Millis(|s| &mut s.cluster_node_timeout, 50, 3_600_000),
+    live("cluster-node-timeout", Agreed, "1000", Field::Millis(|s| &mut s.cluster_node_timeout, 50, 3_600_000),
         "Milliseconds of silence after which a node is marked as failed for clients (CLUSTER NODES, SHARDS)."),
-    live("cluster-park-timeout", "2000", Field::Millis(|s| &mut s.cluster_park_timeout, 0, MINUTE_MS),
+    live("cluster-park-timeout", Agreed, "2000", Field::Millis(|s| &mut s.cluster_park_timeout, 0, MINUTE_MS),
         "Milliseconds a request waits for its shard to have a leader before the client gets CLUSTERDOWN."),
-    live("replica-max-staleness", "1000", Field::Millis(|s| &mut s.replica_max_staleness, 0, 3_600_000),
+    live("replica-max-staleness", Agreed, "1000", Field::Millis(|s| &mut s.replica_max_staleness, 0, 3_600_000),
         "Milliseconds by which a copy read under READONLY may be behind its leader; beyond, MOVED. 0: any age."),
-    live("fill-ack", "quorum", Field::FillAck(|s| &mut s.fill_ack),
+    live("fill-ack", Agreed, "quorum", Field::FillAck(|s| &mut s.fill_ack),
         "leader: a SET of an absent key that maxmemory-policy may evict is answered before it is replicated. \
          A failover may turn it into a miss."),
-    live("cluster-slot-stats-enabled", "no", Field::YesNo(|s| &mut s.cluster_slot_stats_enabled),
+    live("cluster-slot-stats-enabled", All, "no", Field::YesNo(|s| &mut s.cluster_slot_stats_enabled),
         "yes: CLUSTER SLOT-STATS also tells the time and the bytes of each slot's requests. It costs nothing more."),
-    live("cluster-require-full-coverage", "yes", Field::YesNo(|s| &mut s.cluster_require_full_coverage),
+    live("cluster-require-full-coverage", Agreed, "yes", Field::YesNo(|s| &mut s.cluster_require_full_coverage),
         "yes: no slot is served while some slot belongs to no shard. no: the others go on."),
-    live("shutdown-timeout", "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
+    live("shutdown-timeout", All, "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
         "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other copies lack some of the \
          log, so that nobody notices its end. Nodes that don't answer are not waited for."),
-    live("shutdown-linger", "10", Field::Seconds(|s| &mut s.shutdown_linger, 0, INT_MAX),
+    live("shutdown-linger", All, "10", Field::Seconds(|s| &mut s.shutdown_linger, 0, INT_MAX),
         "Seconds that a cluster node stays at most after it has handed its shards over, to redirect the clients that still come. \
          A node that no client uses does not wait."),
-    live("shutdown-on-sigterm", "default", Field::OnSignal(|s| &mut s.shutdown_on_sigterm),
+    live("shutdown-on-sigterm", All, "default", Field::OnSignal(|s| &mut s.shutdown_on_sigterm),
         "SHUTDOWN's options for SIGTERM. save: a single node is to write dump.rdb even without save rules. nosave: do not \
          write it. force: stop even if that fails. now: a cluster node skips shutdown-timeout and shutdown-linger."),
-    live("shutdown-on-sigint", "default", Field::OnSignal(|s| &mut s.shutdown_on_sigint),
+    live("shutdown-on-sigint", All, "default", Field::OnSignal(|s| &mut s.shutdown_on_sigint),
         "The same as shutdown-on-sigterm, for SIGINT."),
 ];
 

@@ -14,6 +14,7 @@ use futures::future::join_all;
 use slotcast_base::id::NodeId;
 use slotcast_command::argument::is_word;
 use slotcast_command::error::CommandError;
+use slotcast_config::scope::{self, Scope};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{BusError, Lane, Peer};
 use slotcast_session::Session;
@@ -154,7 +155,7 @@ impl AllNodes {
         let Some(view) = self.context.view() else { return Ok(Vec::new()) };
         let mut body = Vec::new();
         if is_config_set(request) {
-            let shared = without_addresses(request);
+            let shared = for_other_nodes(request);
             if shared.as_args().get(2).is_none() {
                 return Ok(Vec::new());
             }
@@ -219,11 +220,12 @@ fn is_config_set(request: Args<'_>) -> bool {
     is_word(request.name(), "config") && is_word(request.at(1), "set")
 }
 
-/// A CONFIG SET without what is true of the asked node alone: where it is.
-fn without_addresses(request: Args<'_>) -> OwnedArgs {
+/// A CONFIG SET without the directives that belong to the node which the client has asked.
+fn for_other_nodes(request: Args<'_>) -> OwnedArgs {
     let words: Vec<&[u8]> = request.iter().collect();
-    let is_shared = |pair: &&[&[u8]]| !pair[0].to_ascii_lowercase().starts_with(b"cluster-announce-");
-    words.chunks(2).filter(is_shared).flatten().copied().collect()
+    let (command, pairs) = words.split_at(words.len().min(2));
+    let shared = pairs.chunks(2).filter(|pair| scope::of(pair[0]) != Scope::Node);
+    command.iter().chain(shared.flatten()).copied().collect()
 }
 
 /// This node's answer to another.
@@ -237,7 +239,8 @@ fn execute(context: &Context, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Comm
     };
     let request = request.args(body);
     if is_config_set(request) {
-        config::change(context, request)?;
+        // A node of format 6 also sends its `availability-zone`.
+        config::change(context, for_other_nodes(request).as_args())?;
     } else if is_word(request.name(), "info") {
         answer.extend(serde_json::to_vec(&key_counts::own(context)).unwrap_or_default());
     } else if is_word(request.name(), "client") {

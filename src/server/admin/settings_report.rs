@@ -2,8 +2,8 @@
 
 use parking_lot::Mutex;
 use slotcast_config::Config;
+use slotcast_config::scope::{self, Scope};
 use slotcast_config::setting::{Choice, EvictionPolicy, Live};
-use slotcast_config::shared::SHARED;
 use slotcast_net::bus::Bus;
 use slotcast_session::context::Context;
 use slotcast_session::users::filing::{digest, digest_of_all, short_hash};
@@ -56,7 +56,7 @@ impl SettingsReport {
         }
         Settings {
             plain: config
-                .matching(SHARED)
+                .matching(&scope::names(Scope::Agreed))
                 .into_iter()
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),

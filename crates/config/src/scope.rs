@@ -1,0 +1,73 @@
+//! Whether a directive belongs to one node or to all: a column of the table of directives.
+
+use crate::table::{self, DIRECTIVES};
+use crate::unused;
+
+/// Whom a directive concerns. It says where a CONFIG SET at the standalone port goes, and what `CLUSTER HEALTH` compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// It says where one node is, or fits it to its machine. CONFIG SET stays at the node that is asked.
+    Node,
+    /// CONFIG SET goes to all nodes. They may differ, or are compared in a way of their own, as for `maxmemory` and secrets.
+    All,
+    /// Like `All`, and a client would notice which node serves it if they differed. Health compares the values and shows them.
+    Agreed,
+}
+
+/// The scope of a name, in either case. An unknown one is for all nodes, so that each gets to refuse it.
+pub fn of(name: &[u8]) -> Scope {
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+    match table::find(&name) {
+        Some(row) => row.scope,
+        // Ignored directives have no row. An immutable one takes only the value that it has, which may differ elsewhere.
+        None if unused::is_immutable(&name) || name.starts_with("cluster-announce-") => Scope::Node,
+        None => Scope::All,
+    }
+}
+
+/// The directives of this scope, in the table's order.
+pub fn names(scope: Scope) -> Vec<&'static str> {
+    DIRECTIVES.iter().filter(|row| row.scope == scope).map(|row| row.name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::table::SECRETS;
+
+    #[test]
+    fn health_shows_no_secret() {
+        for name in names(Scope::Agreed) {
+            assert!(!SECRETS.contains(&name), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_name_has_a_scope() {
+        for (name, scope) in [
+            (&b"Availability-Zone"[..], Scope::Node),
+            (b"maxmemory", Scope::All),
+            (b"TIMEOUT", Scope::Agreed),
+            (b"CLUSTER-announce-human-nodename", Scope::Node),
+            (b"cluster-config-file", Scope::Node),
+            (b"hash-max-listpack-entries", Scope::All),
+            (b"\xff", Scope::All),
+        ] {
+            assert_eq!(of(name), scope, "{}", name.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn the_docs_list_the_directives_of_each_scope() {
+        let page = include_str!("../../../docs/configuration.md");
+        for (head, scope) in
+            [("| one node |", Scope::Node), ("| all nodes, which should agree |", Scope::Agreed)]
+        {
+            let row = page.lines().find_map(|line| line.strip_prefix(head)).expect(head);
+            let listed = BTreeSet::from_iter(row.split('`').skip(1).step_by(2));
+            assert_eq!(listed, BTreeSet::from_iter(names(scope)), "docs/configuration.md, {head}");
+        }
+    }
+}
