@@ -7,11 +7,11 @@ import subprocess
 from pathlib import Path
 
 from clusters import ROOT
+from conda_servers import REDIS_8, install_server
 from valkey import find_valkey
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 SLOTCAST = os.path.abspath(os.environ.get("SLOTCAST_BINARY", TARGET / "ci/slotcast"))
-REDIS_8 = TARGET / "redis8/bin/redis-server"
 BULLMQ = ROOT / "tests/clients/programs/node_modules/bullmq"
 INSTALL_S = 300
 
@@ -29,9 +29,7 @@ def install() -> None:
 
 
 def install_redis_8() -> None:
-    if not REDIS_8.exists() and shutil.which("micromamba"):
-        words = ["micromamba", "create", "-q", "-y", "-p", str(REDIS_8.parents[1]), "-c", "conda-forge", "redis-server=8.8"]
-        attempt(words)
+    install_server(REDIS_8)
 
 
 def attempt(words: list[str]) -> None:
