@@ -4,7 +4,7 @@ import socket
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
 
-from resp import encode
+from resp import ReplyError, encode
 
 # The replies to so many bytes of writes fit into the sockets' buffers, so a server never waits for a client that is still sending.
 CHUNK_BYTES = 128 * 1024
@@ -33,7 +33,7 @@ class Pipeline:
                 raise ConnectionError(f"the server closed the connection after {bytes(replies[-200:])!r}")
             replies += received
         if (error := replies.find(b"\n-")) >= 0:
-            raise RuntimeError(f"error reply: {replies[error + 1:].splitlines()[0].decode(errors='replace')}")
+            raise ReplyError(replies[error + 2:].splitlines()[0].decode(errors="replace"))
         return bytes(replies[1:-len(PONG)])
 
     def exchange(self, requests: bytes) -> bytes:

@@ -6,10 +6,12 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import cache
 from queue import SimpleQueue
 
 from clusters import free_base_port
 from measure import Spread
+from resp import encode
 from sections import Row, Setup
 from servers import Kind, Server, rss_bytes
 from targets import EVERYWHERE
@@ -31,6 +33,8 @@ MOST_ELEMENTS = {"string": 1.0, "hash": 0.8, "expiring-hash": 0.4, "set": 2.0, "
 # From so many keys on, the table of keys is a part of the growth that matters.
 MANY_KEYS = 20_000
 WARM_UP_PART = 100
+# slotcast allocates a slot's table with its first key. That cost is fixed, so small keys in most slots pay it beforehand.
+BALLAST_KEYS = 3 * 2**13
 # slotcast returns free pages to the system within a fraction of this.
 SETTLE_S = 1.0
 # Cases mostly wait, for RSS to settle or for one of their servers.
@@ -54,7 +58,12 @@ def key_count(shape: Shape, scale: int) -> int:
     if keys < MANY_KEYS:
         return keys
     # Halfway between two doublings, a table of keys is neither at its best nor at its worst, and its rehashing is over.
-    return 3 * 2 ** round(math.log2(keys / 3))
+    return 3 * 2 ** round(math.log2((keys + BALLAST_KEYS) / 3)) - BALLAST_KEYS
+
+
+@cache
+def ballast() -> list[bytes]:
+    return [encode("SET", f"ballast:{number}", 1) for number in range(BALLAST_KEYS)]
 
 
 def settled_rss(servers: Sequence[Server]) -> list[int]:
@@ -71,11 +80,12 @@ def measure(kinds: Sequence[Kind], shape: Shape, keys: int, first_port: int) -> 
     first = math.ceil(keys / WARM_UP_PART)
     with ExitStack() as stack:
         servers = [stack.enter_context(Server(kind, EVERYWHERE, port=port)) for port, kind in enumerate(kinds, first_port)]
-        rss = []
+        ports, rss = [server.port for server in servers], []
+        send_to_all(ports, ballast())
         for numbers in (range(first), range(first, first + keys)):
-            send_to_all([server.port for server in servers], fill(numbers))
+            send_to_all(ports, fill(numbers))
             for server in servers:
-                shape.verify(server, numbers.stop)
+                shape.verify(server, numbers.stop, BALLAST_KEYS)
             rss.append(settled_rss(servers))
     growth = [after - before for before, after in zip(*rss)]
     if min(growth) <= 0:

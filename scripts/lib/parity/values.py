@@ -92,9 +92,9 @@ class Shape:
         templates = [chunk.split(ANY_KEY) for chunk in chunks(requests)]
         return lambda keys: (key.join(template) for key in map(key_name, keys) for template in templates)
 
-    def verify(self, server: Server, keys: int) -> None:
-        """Raises unless the server has so many keys, and the last of them is whole."""
-        expected = (keys, LENGTHS[self.content] if self.type == "string" else self.size)
+    def verify(self, server: Server, keys: int, others: int = 0) -> None:
+        """Raises unless the server has so many keys of this shape beside `others`, and the last of them is whole."""
+        expected = (keys + others, LENGTHS[self.content] if self.type == "string" else self.size)
         found = (server.call("DBSIZE"), server.call(TYPES[self.type], key_name(keys - 1)))
         if found != expected:
             raise RuntimeError(f"{self.name}: {server.name} has {found} as its keys and a value's length, instead of {expected}")
