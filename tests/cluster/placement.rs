@@ -155,6 +155,35 @@ fn a_cache_evicts_for_a_dead_node_only_when_that_is_removed() {
     assert!((keys.len() / 2..keys.len()).contains(&left), "{left} keys are left");
 }
 
+/// Each node is full with one shard, so the node that is left in the zone has to evict before it can take the other.
+#[test]
+fn a_full_cache_keeps_its_zones_when_a_node_is_removed() {
+    let zones = ZONES.map(|zone| vec!["--availability-zone".to_owned(), zone.to_owned()]);
+    let flags = ["--cluster-shards", "2", "--maxmemory", "4mb", "--maxmemory-policy", "allkeys-lru"];
+    let cluster = Cluster::start_differing("zones-full", &flags, &zones);
+    let first = cluster.ports[0];
+    is_good(first);
+    let keys = named("key", 0..160);
+    Cache::at(&cluster.ports).write(&keys, 64_000, &[]);
+    let mut last_in_zone = Cache::at(&cluster.ports[4..5]);
+    assert!(last_in_zone.used() > 7 * MB / 2);
+    let leaving = id(cluster.ports[5]);
+    assert_eq!(cluster.ask(&["CLUSTER", "FORGET", &leaving]), "+OK");
+    at_last(|| {
+        let used = last_in_zone.used();
+        assert!(used <= 4 * MB * 135 / 100, "it holds {used} bytes");
+        let health = said(first, "CLUSTER HEALTH");
+        assert!(!health.contains("would stop"), "{health}");
+        if health == "good" && !said(first, "CLUSTER NODES").contains(&leaving) {
+            Ok(())
+        } else {
+            Err(health)
+        }
+    });
+    let left = Cache::at(&cluster.ports[..5]).count(&keys);
+    assert!((48..=66).contains(&left), "{left} keys are left, and one node has room for 64");
+}
+
 #[test]
 fn a_new_node_that_is_too_small_for_all_databases_gets_no_replica() {
     let mut cluster = Cluster::planned(1, "small-node", &[]);

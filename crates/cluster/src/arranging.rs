@@ -2,10 +2,13 @@
 //! [`planning::next_within`] says, one change after the other. The next leader needs nothing of it to go on.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Clock;
+use slotcast_net::bus::call::Peer;
 use slotcast_topology::arrangement::{SINCE, Wish};
 use slotcast_topology::capacity::Sizes;
 use slotcast_topology::change::Change;
@@ -15,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Cluster;
 use crate::meta::identity::NodeIdentity;
+use crate::meta::message::{Request, ask};
 use crate::meta::proposer::propose_here;
 
 /// Nodes fall silent by mere passing of time.
@@ -52,13 +56,32 @@ impl Ending {
     }
 }
 
+/// The last topology that was seen, and when a node last joined or changed its zone or region.
+struct Newcomers(Arc<Topology>, Instant);
+
+impl Newcomers {
+    /// For how long none has.
+    fn quiet_for(&mut self, topology: &Arc<Topology>, now: Instant) -> Duration {
+        let is_known = |(id, node): (&NodeId, &Node)| {
+            self.0.nodes.get(id).is_some_and(|known| known.zone == node.zone && known.region == node.region)
+        };
+        if !topology.nodes.iter().all(is_known) {
+            self.1 = now;
+        }
+        self.0 = topology.clone();
+        now.saturating_duration_since(self.1)
+    }
+}
+
 impl Cluster {
     /// Does so for ever, whenever this node leads the metadata group. `shape`: how a cluster is to be divided of which nobody
     /// has said it yet.
     pub async fn arrange(&self, clock: Clock, shape: Shape) {
         let (mut topology, mut ending) = (self.identity.topology(), Ending::default());
+        let mut newcomers = Newcomers(topology.borrow().clone(), Instant::now());
         loop {
             let mut now = topology.borrow_and_update().clone();
+            newcomers.quiet_for(&now, Instant::now());
             let group = self.identity.leading_group();
             let mut change =
                 group.as_ref().and_then(|_| next(&self.identity, &now, &Sizes::default(), clock, shape));
@@ -66,8 +89,13 @@ impl Cluster {
             if matches!(change, Some(Change::Arrange(_))) {
                 let nodes = self.identity.sizes.ask(now).await;
                 now = topology.borrow_and_update().clone();
-                change =
-                    nodes.and_then(|nodes| next(&self.identity, &now, &sizes(&now, &nodes), clock, shape));
+                let expects_nodes =
+                    newcomers.quiet_for(&now, Instant::now()) < self.identity.site.replace_after;
+                let sizes = nodes.map(|nodes| Sizes { expects_nodes, ..sizes(&now, &nodes) });
+                change = sizes.as_ref().and_then(|sizes| next(&self.identity, &now, sizes, clock, shape));
+                if let Some(sizes) = sizes.filter(|_| change.is_none()) {
+                    reserve(&self.identity, &now, &sizes).await;
+                }
             }
             let delay = ending.delay(change.as_ref(), &now, Instant::now());
             if let Some((group, change)) = group.zip(change).filter(|_| delay.is_zero()) {
@@ -88,6 +116,20 @@ impl Cluster {
             }
         }
     }
+}
+
+/// Has caches make room for the replicas that wait. A request that is lost is repeated in the next round.
+async fn reserve(identity: &NodeIdentity, topology: &Topology, sizes: &Sizes) {
+    let reservations = planning::reservations(topology, &identity.silent(topology), sizes);
+    let told = reservations.into_iter().map(async |(id, reservation)| {
+        if id == identity.site.me {
+            identity.reservations.renew(reservation, Instant::now());
+        } else if let Some(node) = topology.nodes.get(&id) {
+            let peer = Peer { node: Some(id), addr: node.bus };
+            let _ = ask(&identity.bus, peer, &Request::Reserve(reservation), GLANCE).await;
+        }
+    });
+    join_all(told).await;
 }
 
 fn next(

@@ -12,6 +12,7 @@ use slotcast_topology::health::report::{Difference, Position, Standing};
 use tokio::time::Instant;
 
 use crate::meta::identity::NodeIdentity;
+use crate::meta::reservations::Reservations;
 use crate::meta::sizes::AskNodes;
 
 /// A member that has heard no leader for so long is not waiting for an ordinary election.
@@ -84,6 +85,11 @@ impl Inspector {
     /// What writes ask for room on the disk.
     pub fn disk_budget(&self) -> Arc<DiskBudget> {
         self.0.disk_budget()
+    }
+
+    /// The memory that the planner wants free on this node.
+    pub fn reservations(&self) -> Arc<Reservations> {
+        self.0.reservations.clone()
     }
 
     /// Lets the planner ask for the nodes' reports. Until then it moves nothing.

@@ -2,16 +2,22 @@
 //!
 //! [`Sizes`] is what the nodes report; it is not replicated. [`Capacity`] is the planner's account of it during one decision. A replica
 //! counts in full from the moment that it is assigned until its node has been told to drop it.
+//!
+//! A full cache never has room by itself, since writes take whatever is freed. Where its margin is too small for a replica, the
+//! planner asks it for a [`Reservation`], and assigns the replica once keys have been evicted for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, NodeId};
 
 use crate::Topology;
 
+/// Nodes keep [`Reservation`]s since this [version](slotcast_base::version).
+const RESERVATIONS_SINCE: u16 = 7;
 /// A full cache hovers around its limit, and may be this many percent of it.
 const FULL_PERCENT: u64 = 105;
-/// A cache evicts for a replica only once that has arrived, and holds up to this many percent of its limit meanwhile: enough for
+/// A replica counts for eviction only once it has arrived. A cache holds up to this many percent of its limit meanwhile: enough for
 /// a fourth replica beside three.
 const EXCESS_PERCENT: u64 = 135;
 
@@ -28,6 +34,17 @@ pub struct Sizes {
     pub unknown_shards: BTreeSet<GroupId>,
     /// An import is filling the shards, which have to keep their slots until it ends.
     pub is_importing: bool,
+    /// A node has just joined, or changed its zone or region. It may be the first of several, so no cache shrinks to its size yet.
+    pub expects_nodes: bool,
+}
+
+/// Memory that a cache is to keep free by evicting keys, until a replica has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reservation {
+    /// The replica's shard.
+    pub shard: GroupId,
+    /// How far below its limit the node is to stay.
+    pub bytes: u64,
 }
 
 /// A node's `maxmemory`.
@@ -44,8 +61,11 @@ pub struct Limit {
 pub(crate) enum Need {
     /// The cluster's own idea. It must cost no key, and leave room for writes.
     Automatic,
-    /// An operator has asked for it. A cache evicts keys for it; other nodes stay below what health calls nearly full.
+    /// It follows from what an operator has asked for or configured. A cache evicts keys for it; other nodes stay below what health
+    /// calls nearly full.
     Requested,
+    /// The same for slots. Their keys arrive through the log, so a cache evicts as they come and needs no margin.
+    Slots,
     /// The merge into one shard, whose size was checked when it was asked for.
     Merge,
 }
@@ -92,15 +112,18 @@ impl Sizes {
         after
     }
 
-    /// Shrinks the shards as the caches will that are over their limits.
-    pub(crate) fn evict(&mut self, topology: &Topology) {
+    /// Shrinks the shards as the caches will that are over their limits, or have to stay below them.
+    pub(crate) fn evict(&mut self, topology: &Topology, reservations: &BTreeMap<NodeId, Reservation>) {
         for (id, held) in holdings(topology) {
             let used = self.sum(&held);
-            let Some(limit) = self.limits.get(&id).filter(|limit| limit.evicts && used > limit.bytes) else {
+            let Some(limit) = self.limits.get(&id).filter(|limit| limit.evicts) else { continue };
+            let reserved = reservations.get(&id).map_or(0, |reservation| reservation.bytes);
+            let kept = limit.bytes.saturating_sub(reserved);
+            if used <= kept {
                 continue;
-            };
+            }
             for shard in held {
-                self.shards.entry(shard).and_modify(|bytes| *bytes = part(*bytes, limit.bytes, used));
+                self.shards.entry(shard).and_modify(|bytes| *bytes = part(*bytes, kept, used));
             }
         }
     }
@@ -127,6 +150,8 @@ pub(crate) enum Wait {
     Takeover,
     /// A further replica, or one in place of a leaving node's.
     Replica,
+    /// The same, where there is room only in zones that would make the shard survive less.
+    ReplicaInZone,
     /// Moving a replica to another zone.
     Zone,
     /// Moving slots to other shards.
@@ -140,7 +165,9 @@ pub(crate) type Waits = BTreeMap<Wait, BTreeSet<GroupId>>;
 pub(crate) struct Capacity {
     sizes: Sizes,
     held: BTreeMap<NodeId, BTreeSet<GroupId>>,
+    may_reserve: bool,
     pub waits: Waits,
+    pub reservations: BTreeMap<NodeId, Reservation>,
 }
 
 impl Capacity {
@@ -148,7 +175,18 @@ impl Capacity {
         // Moving slots count in both shards: nobody knows when they will go.
         let mut sizes = now.migrated(topology);
         sizes.shards.iter_mut().for_each(|(shard, bytes)| *bytes = now.of(*shard).max(*bytes));
-        Capacity { sizes, held: holdings(topology), waits: Waits::new() }
+        Capacity {
+            sizes,
+            held: holdings(topology),
+            may_reserve: topology.version >= RESERVATIONS_SINCE,
+            waits: Waits::new(),
+            reservations: BTreeMap::new(),
+        }
+    }
+
+    /// See [`Sizes::expects_nodes`].
+    pub fn expects_nodes(&self) -> bool {
+        self.sizes.expects_nodes
     }
 
     pub fn holds(&self, id: NodeId, shard: GroupId) -> bool {
@@ -168,19 +206,21 @@ impl Capacity {
 
     /// Whether a node may get so many bytes more.
     pub fn may_grow(&self, id: NodeId, bytes: u64, need: Need) -> bool {
-        if bytes == 0 || self.sizes.unknown_nodes.contains(&id) {
+        if bytes == 0 || self.sizes.unknown_nodes.contains(&id) || self.reservations.contains_key(&id) {
             return bytes == 0;
         }
         let Some(limit) = self.sizes.limits.get(&id) else { return true };
         let used = self.used(id);
         let percent = match (need, limit.evicts) {
             (Need::Automatic, false) => 90,
-            (Need::Requested, false) => 95,
+            (Need::Requested | Need::Slots, false) => 95,
             (Need::Automatic, true) | (Need::Merge, false) => 100,
             // One excess at a time: the next waits until keys have been evicted for this one.
-            (Need::Requested, true) if used.max(bytes) > limit.percent(FULL_PERCENT) => return false,
+            (Need::Requested | Need::Slots, true) if used.max(bytes) > limit.percent(FULL_PERCENT) => {
+                return false;
+            }
             (Need::Requested, true) => EXCESS_PERCENT,
-            (Need::Merge, true) => return true,
+            (Need::Slots | Need::Merge, true) => return true,
         };
         used.saturating_add(bytes) <= limit.percent(percent)
     }
@@ -196,6 +236,31 @@ impl Capacity {
         };
         self.used(id).saturating_add(self.sizes.of(shard)) <= limit.percent(FULL_PERCENT)
             && self.held.iter().any(is_twin)
+    }
+
+    /// Whether a requested replica fits, or will once the node has evicted keys for a reservation.
+    pub fn can_make_room(&self, id: NodeId, shard: GroupId) -> bool {
+        self.fits(id, shard, Need::Requested) || self.reservation(id, shard).is_some()
+    }
+
+    /// Has a node make room for a requested replica, if it must and can. It takes nothing else meanwhile.
+    pub fn reserve(&mut self, id: NodeId, shard: GroupId) {
+        if !self.fits(id, shard, Need::Requested)
+            && let Some(reservation) = self.reservation(id, shard)
+        {
+            self.reservations.insert(id, reservation);
+        }
+    }
+
+    fn reservation(&self, id: NodeId, shard: GroupId) -> Option<Reservation> {
+        let limit = self.sizes.limits.get(&id).filter(|limit| limit.evicts && self.may_reserve)?;
+        let size = self.sizes.of(shard);
+        let is_possible = !self.sizes.unknown_shards.contains(&shard)
+            && !self.reservations.contains_key(&id)
+            && self.used(id).max(size) <= limit.percent(FULL_PERCENT);
+        // The node will hover around its lower limit too.
+        let bytes = size.saturating_sub(limit.percent(EXCESS_PERCENT - FULL_PERCENT));
+        (is_possible && bytes > 0).then_some(Reservation { shard, bytes })
     }
 
     pub fn assign(&mut self, id: NodeId, shard: GroupId) {

@@ -13,6 +13,7 @@ pub mod arrangement;
 pub mod capacity;
 pub mod change;
 pub mod copies;
+mod division;
 pub mod gathering;
 pub mod health;
 pub mod memory_settings;

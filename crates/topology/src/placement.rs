@@ -7,6 +7,9 @@
 //! 4. No node has two replicas more than another. A replica that moves may bring the leadership along.
 //!
 //! No move for one goal harms an earlier one, so the moves come to an end, however the sizes change meanwhile.
+//!
+//! A lack of room may delay a move, but never sends a replica where its shard would survive less. A cache evicts keys for goals 2 and 3,
+//! except while a node is silent, and so ends as well spread as if it were empty.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +18,7 @@ use slotcast_base::id::{GroupId, NodeId};
 
 use crate::arrangement::Placement;
 use crate::capacity::{Capacity, Need, Wait};
+use crate::zones::Zone;
 use crate::{Topology, regions};
 
 /// The shards that are to be elsewhere, if each is to have `wanted` voters.
@@ -30,7 +34,8 @@ pub(crate) fn changes(
     }));
     let able: BTreeSet<NodeId> = topology.at_home().filter(|id| !silent.contains(id)).collect();
     let (quota, load, mut places) = (topology.zone_quota(wanted), Load::of(topology), now.clone());
-    let mut placer = Placer { topology, silent, able: &able, wanted, quota, load, capacity };
+    let all_answer = able.len() == topology.at_home().count();
+    let mut placer = Placer { topology, silent, able: &able, all_answer, wanted, quota, load, capacity };
     places.iter_mut().for_each(|(group, place)| placer.replace(*group, place));
     let share = placer.even_share();
     for (group, place) in &mut places {
@@ -86,6 +91,8 @@ struct Placer<'a> {
     silent: &'a BTreeSet<NodeId>,
     /// Nodes that may get a voter.
     able: &'a BTreeSet<NodeId>,
+    /// Whether those are all that stay at home.
+    all_answer: bool,
     /// Voters of a shard.
     wanted: usize,
     /// The most of them that a zone should have.
@@ -102,31 +109,74 @@ impl Placer<'_> {
 
     /// Gives a shard as many voters as are wanted, on nodes that may have them.
     fn replace(&mut self, group: GroupId, place: &mut Placement) {
-        let Placer { topology, wanted, .. } = *self;
         // Of a thousand shards nearly all are as they should be, and this is asked after each change.
-        if place.copies.len() == wanted && place.copies.is_subset(self.able) {
+        if place.copies.len() == self.wanted && place.copies.is_subset(self.able) {
             return;
         }
-        let (mut copies, mut kept) = (Vec::new(), Vec::from_iter(&place.copies & self.able));
+        let survival = |place: &Placement| self.topology.survival(&place.copies, self.silent);
+        // What was asked for may itself survive less, such as fewer voters or the removal of a zone.
+        let (unlimited, _) = self.choose(group, place, |_, _| true);
+        let least = survival(place).min(survival(&unlimited));
+        let (mut changed, mut wait) =
+            self.choose(group, place, |id, need| self.capacity.fits(id, group, need));
+        if survival(&changed) < least {
+            changed = place.clone();
+            wait = Some(Wait::ReplicaInZone);
+        }
+        if matches!(wait, Some(Wait::Replica | Wait::ReplicaInZone)) {
+            let (later, _) = self.choose(group, place, |id, need| match need {
+                Need::Requested => self.capacity.can_make_room(id, group),
+                _ => self.capacity.fits(id, group, need),
+            });
+            if survival(&later) >= least {
+                for id in later.copies {
+                    self.capacity.reserve(id, group);
+                }
+            }
+        }
+        if let Some(wait) = wait {
+            self.capacity.wait(wait, group);
+        }
+        self.change(group, place, changed);
+    }
+
+    /// A shard's best voters among the nodes that have room, and what is left waiting.
+    fn choose(
+        &self,
+        group: GroupId,
+        place: &Placement,
+        has_room: impl Fn(NodeId, Need) -> bool,
+    ) -> (Placement, Option<Wait>) {
+        let Placer { topology, wanted, .. } = *self;
+        let mut copies = Vec::new();
+        let mut kept = Vec::from_iter(&place.copies & self.able);
         // One too many goes from where most are, but never from home.
         kept.sort_by_key(|id| (*id != place.home, self.load.copies(*id), *id));
         topology.choose_across_zones(&mut copies, &kept, wanted);
+        // A silent node may be back in a moment, so less is spent on replacing it.
         let staying = place.copies.iter().filter(|id| !self.is_to_go(**id)).count();
-        let mut others = Vec::from_iter(self.able - &place.copies);
+        let requested = copies.len() + wanted.saturating_sub(staying);
+        // A shard that gives up voters must not be left with only those of its crowded zones.
+        while place.copies.len() > wanted
+            && copies.last().is_some_and(|id| topology.in_zone_of(*id, &copies) > self.quota)
+        {
+            copies.pop();
+        }
+        let mut others = Vec::from_iter(self.able.iter().copied().filter(|id| !copies.contains(id)));
         // One that was to go, or only followed, has all of it already.
         others.sort_by_cached_key(|id| {
-            let is_tight = !self.capacity.fits(*id, group, Need::Automatic);
+            let is_tight =
+                [Need::Automatic, Need::Requested].map(|need| !self.capacity.fits(*id, group, need));
             (!self.capacity.holds(*id, group), is_tight, self.load.copies(*id), self.load.homes(*id), *id)
         });
-        // A silent node may be back in a moment, so less is spent on replacing it.
-        let requested = copies.len() + wanted.saturating_sub(staying);
+        let mut waits = None;
         for (count, need, wait) in
             [(requested, Need::Requested, Wait::Replica), (wanted, Need::Automatic, Wait::Takeover)]
         {
-            others.retain(|id| self.capacity.fits(*id, group, need));
+            others.retain(|id| has_room(*id, need));
             topology.choose_across_zones(&mut copies, &others, count);
             if copies.len() < count.min(self.able.len()) {
-                self.capacity.wait(wait, group);
+                waits = Some(wait);
                 break;
             }
         }
@@ -144,28 +194,34 @@ impl Placer<'_> {
         let key = |id: &NodeId| {
             (self.silent.contains(id), has_left(id), !place.copies.contains(id), self.load.homes(*id), *id)
         };
-        let Some(heir) = copies.iter().copied().min_by_key(key) else { return };
+        let Some(heir) = copies.iter().copied().min_by_key(key) else { return (place.clone(), waits) };
         // If it is to leave, and there is a better one.
         let stays = copies.contains(&place.home) && (!has_left(&place.home) || has_left(&heir));
         let home = if stays { place.home } else { heir };
-        let changed = Placement { home, copies: copies.into_iter().collect(), ..place.clone() };
-        self.change(group, place, changed);
+        (Placement { home, copies: copies.into_iter().collect(), ..place.clone() }, waits)
     }
 
-    /// How many replicas each node has in the end, if all nodes answer and the zones let them have equally many.
+    /// How many replicas each node has in the end, if the zones let them have equally many.
     fn even_share(&self) -> Option<usize> {
         let shards = self.topology.shards.len();
         let share = (shards * self.wanted).div_ceil(self.able.len().max(1));
         let zones = self.topology.by_zone(self.able.iter().copied());
         let places: usize = zones.values().map(|nodes| (nodes * share).min(shards * self.quota)).sum();
-        (places >= shards * self.wanted && self.able.len() == self.topology.at_home().count())
-            .then_some(share)
+        (places >= shards * self.wanted).then_some(share)
+    }
+
+    /// How far a node may grow for a voter from a crowded zone.
+    ///
+    /// Up to its even `share` that is the first half of a swap. Beyond it the whole cache shrinks to the size of the node's zone, so
+    /// the zones must look final: no more nodes are expected, and none has yet to be given its zone.
+    fn need_to_spread(&self, id: NodeId, share: Option<usize>) -> Need {
+        let is_swap = share.is_some_and(|share| self.load.copies(id) <= share);
+        let has_zone = |id: &NodeId| matches!(self.topology.zone(*id), Zone::Named(_));
+        let is_final = || !self.capacity.expects_nodes() && self.able.iter().all(has_zone);
+        if self.all_answer && (is_swap || is_final()) { Need::Requested } else { Need::Automatic }
     }
 
     /// Moves one voter out of a zone that exceeds the quota.
-    ///
-    /// Full caches can only swap replicas, and one of them has to evict keys for the first half of a swap. But none does so beyond its
-    /// `share`: the first node of a new zone would shrink the whole cache to its own size.
     fn spread(&mut self, group: GroupId, place: &mut Placement, share: Option<usize>) -> bool {
         let voters = |id: NodeId| self.topology.in_zone_of(id, &place.copies);
         let crowded = place.copies.intersection(self.able).copied().filter(|id| voters(*id) > self.quota);
@@ -174,20 +230,22 @@ impl Placer<'_> {
             return false;
         };
         let others = self.able.difference(&place.copies).copied();
-        let others: Vec<NodeId> = others.filter(|id| voters(*id) + 2 <= voters(from)).collect();
-        let fits = |id: &NodeId| {
-            let is_swap = share.is_some_and(|share| self.load.copies(*id) <= share);
-            self.capacity.fits(*id, group, if is_swap { Need::Requested } else { Need::Automatic })
-        };
-        let key = |id: &NodeId| {
-            let is_new = !self.capacity.holds(*id, group);
-            (voters(*id), is_new, !self.should_lead(place, *id), self.load.copies(*id))
-        };
-        let to = others.iter().copied().filter(fits).min_by_key(key);
-        match to {
-            Some(to) => self.shift(group, place, from, to),
-            None if others.is_empty() => {}
-            None => self.capacity.wait(Wait::Zone, group),
+        let mut others: Vec<NodeId> = others.filter(|id| voters(*id) + 2 <= voters(from)).collect();
+        others.sort_by_cached_key(|id| {
+            let cost = (!self.capacity.holds(*id, group), !self.capacity.fits(*id, group, Need::Automatic));
+            (voters(*id), cost, !self.should_lead(place, *id), self.load.copies(*id))
+        });
+        let need = |id: NodeId| self.need_to_spread(id, share);
+        let to = others.iter().copied().find(|id| self.capacity.fits(*id, group, need(*id)));
+        if let Some(to) = to {
+            self.shift(group, place, from, to);
+        } else if !others.is_empty() {
+            let evicts =
+                |id: &NodeId| need(*id) == Need::Requested && self.capacity.can_make_room(*id, group);
+            if let Some(id) = others.into_iter().find(evicts) {
+                self.capacity.reserve(id, group);
+            }
+            self.capacity.wait(Wait::Zone, group);
         }
         to.is_some()
     }

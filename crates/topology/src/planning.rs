@@ -4,14 +4,15 @@
 //! leader asks it whenever something has changed, and proposes what it says; a plan that is only shown ([`plan`]) is the same
 //! function, asked about a topology in memory. It wants this, in this order:
 //!
-//! 1. Each shard has as many copies as [`Shape`] says, spread over zones and nodes (`placement`).
-//! 2. There are as many shards as wanted. A new one takes slots from those that have most; one too many gives all it has.
+//! 1. Each shard has as many copies as [`Shape`](crate::Shape) says, spread over zones and nodes (`placement`).
+//! 2. There are as many shards as wanted (`division`). A new one takes slots from those that have most; one too many gives all it has.
 //!    "One per node" does not divide a cluster that plain clients use as [one Redis](Topology::is_one_redis).
 //! 3. A node that is to leave is forgotten when it has nothing any more.
 //!
-//! A step for which the nodes lack the [capacity](crate::capacity) waits, and holds up no other.
+//! A step for which the nodes lack the [capacity](crate::capacity) waits, and holds up no other. Caches make room for it
+//! ([`reservations`]).
 //!
-//! All of this is about the nodes at home, where there are [regions]: one that is elsewhere is to be
+//! All of this is about the nodes at home, where there are [regions](crate::regions): one that is elsewhere is to be
 //! without votes like one that is to leave, and has copies that follow instead.
 //!
 //! Who leads what is changed only where copies move: otherwise it is as somebody wants it (CLUSTER FAILOVER). How copies and
@@ -21,14 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Millis;
-use slotcast_wire::slot::SLOTS;
 
-use crate::arrangement::{Arrangement, MAX_SHARDS, Placement, SINCE};
-use crate::capacity::{Capacity, Need, Sizes, Wait, Waits};
+use crate::arrangement::{Arrangement, MAX_SHARDS, SINCE};
+use crate::capacity::{Capacity, Reservation, Sizes, Wait, Waits};
 use crate::change::Change;
-use crate::migrations::{Ranges, State, Wanted, each};
-use crate::placement::{self, Load};
-use crate::{Shape, Topology, regions};
+use crate::division::Case;
+use crate::migrations::each;
+use crate::{Topology, placement};
 
 /// Steps of a plan that is shown; a longer one is cut there.
 const MAX_STEPS: usize = 2 * MAX_SHARDS;
@@ -46,6 +46,17 @@ pub fn next_within(
     now: Millis,
 ) -> Option<Change> {
     decide(topology, silent, sizes, &mut Capacity::new(topology, sizes), now)
+}
+
+/// The room that caches have to make before the replicas fit that wait.
+pub fn reservations(
+    topology: &Topology,
+    silent: &BTreeSet<NodeId>,
+    sizes: &Sizes,
+) -> BTreeMap<NodeId, Reservation> {
+    let mut capacity = Capacity::new(topology, sizes);
+    decide(topology, silent, sizes, &mut capacity, 0);
+    capacity.reservations
 }
 
 fn decide(
@@ -77,186 +88,6 @@ fn decide(
     Some(Change::Forget { id: *gone })
 }
 
-struct Case<'a> {
-    topology: &'a Topology,
-    silent: &'a BTreeSet<NodeId>,
-    sizes: &'a Sizes,
-    capacity: &'a mut Capacity,
-    shape: Shape,
-    /// Nodes at home that nobody wants to leave.
-    staying: usize,
-}
-
-impl Case<'_> {
-    /// One shard more, or one less, if another number is wanted; if not, what has failed of that is tried again.
-    fn divided(&mut self) -> Option<Arrangement> {
-        if let Some(emptied) = self.emptied() {
-            return Some(Arrangement { ended: BTreeSet::from([emptied]), ..Arrangement::default() });
-        }
-        let shards = &self.topology.shards;
-        let wanted = match self.shape.shards {
-            0 if self.topology.is_one_redis() => 1,
-            0 => self.staying,
-            shards => shards,
-        };
-        let wanted = wanted.clamp(1, MAX_SHARDS);
-        let arrangement = match shards.len() {
-            now if now < wanted => return self.one_more(wanted),
-            now if now > wanted => self.one_less(wanted)?,
-            _ => Arrangement { slots: vec![self.failed()?], ..Arrangement::default() },
-        };
-        let need = if wanted == 1 { Need::Merge } else { Need::Requested };
-        let fits = self.topology.nodes.keys().all(|id| {
-            let arrives = |slots: &&Wanted| self.capacity.holds(*id, slots.to);
-            // A node that is away, and may never return, does not hold up the others.
-            self.silent.contains(id) || self.takes(*id, arrangement.slots.iter().filter(arrives), need)
-        });
-        if !fits {
-            arrangement.slots.iter().for_each(|slots| self.capacity.wait(Wait::Slots, slots.from));
-        }
-        fits.then_some(arrangement)
-    }
-
-    /// Whether a node has room for these slots. Those of a shard that it holds already cost it nothing.
-    fn takes<'m>(&self, id: NodeId, moves: impl IntoIterator<Item = &'m Wanted>, need: Need) -> bool {
-        let new = moves
-            .into_iter()
-            .filter(|slots| !self.capacity.holds(id, slots.from) && self.sizes.of(slots.from) > 0);
-        let bytes =
-            new.map(|slots| self.sizes.of_slots(self.topology, slots.from, each(&slots.slots).count()));
-        self.capacity.may_grow(id, bytes.fold(0, u64::saturating_add), need)
-    }
-
-    /// A shard that was one too many and has given all its slots away. If it is none too many by now a new one takes its place:
-    /// nothing else would give it slots again. One that somebody has emptied by hand stays as it is.
-    fn emptied(&self) -> Option<GroupId> {
-        let Topology { shards, slots, migrations, .. } = self.topology;
-        let owners: BTreeSet<GroupId> = slots.ranges().into_iter().map(|range| range.shard).collect();
-        let gave_all = |group: &&GroupId| {
-            let last = migrations.over.iter().rev().find(|over| [over.from, over.to].contains(group));
-            last.is_some_and(|over| over.from == **group && over.is_arranged && over.state == State::Done)
-        };
-        shards.keys().filter(|group| !owners.contains(group)).find(gave_all).copied()
-    }
-
-    /// Slots that were to go from a shard to another by an arrangement, and have not.
-    fn failed(&self) -> Option<Wanted> {
-        let Topology { shards, slots, migrations, .. } = self.topology;
-        let mut last = BTreeSet::new();
-        let newest =
-            migrations.over.iter().rev().filter(|over| over.is_arranged && last.insert((over.from, over.to)));
-        let mut failed =
-            newest.filter(|over| matches!(over.state, State::Failed(_)) && shards.contains_key(&over.to));
-        let again = failed.find(|over| over.left(slots) > 0)?;
-        let left: Vec<u16> =
-            each(&again.slots).filter(|slot| slots.owner(*slot) == Some(again.from)).collect();
-        Some(Wanted { slots: ranges(&left), from: again.from, to: again.to })
-    }
-
-    fn slots(&self) -> BTreeMap<GroupId, Vec<u16>> {
-        let mut slots: BTreeMap<GroupId, Vec<u16>> =
-            self.topology.shards.keys().map(|shard| (*shard, Vec::new())).collect();
-        for range in self.topology.slots.ranges() {
-            slots.entry(range.shard).or_default().extend(range.first..=range.last);
-        }
-        slots
-    }
-
-    /// A shard with an equal part of the slots.
-    fn one_more(&mut self, wanted: usize) -> Option<Arrangement> {
-        let group = self.topology.free_group();
-        let (part, mut slots, mut moves) = (SLOTS / wanted, self.slots(), Vec::new());
-        let mut lacks = part;
-        while lacks > 0
-            && let Some((from, richest)) = slots.iter_mut().max_by_key(|(_, slots)| slots.len())
-            && richest.len() > part
-        {
-            let given = richest.split_off(richest.len() - lacks.min(richest.len() - part));
-            lacks -= given.len();
-            moves.push(Wanted { slots: ranges(&given), from: *from, to: group });
-        }
-        let best = self.new_place(|_| true)?;
-        let zones = |place: &Placement| self.topology.by_zone(place.copies.iter().copied()).len();
-        let within = |need| {
-            self.new_place(|id| self.takes(id, &moves, need))
-                .filter(|place| place.copies.len() == best.copies.len())
-        };
-        let roomy = within(Need::Automatic).filter(|place| zones(place) == zones(&best));
-        // The best nodes may have room in a moment.
-        let is_settled = self.sizes.unknown_nodes.is_subset(self.silent)
-            && self.topology.shards.values().all(|shard| shard.leaving.is_empty());
-        let place = match is_settled {
-            true => roomy.or_else(|| within(Need::Requested)),
-            false => roomy.filter(|place| *place == best),
-        };
-        let Some(place) = place else {
-            moves.iter().for_each(|slots| self.capacity.wait(Wait::Slots, slots.from));
-            return None;
-        };
-        let mut shards = BTreeMap::from([(group, place)]);
-        regions::follow(self.topology, self.silent, &mut shards, self.capacity);
-        for place in shards.values_mut() {
-            place.following.retain(|id| self.takes(*id, &moves, Need::Automatic));
-        }
-        Some(Arrangement { shards, slots: moves, ..Arrangement::default() })
-    }
-
-    /// For a new shard: at home where fewest are.
-    fn new_place(&self, has_room: impl Fn(NodeId) -> bool) -> Option<Placement> {
-        let load = Load::of(self.topology);
-        let able = self.topology.at_home().filter(|id| !self.silent.contains(id) && has_room(*id));
-        let mut able: Vec<NodeId> = able.collect();
-        able.sort_by_key(|id| (load.copies(*id), *id));
-        let home = able.iter().copied().min_by_key(|id| load.homes(*id))?;
-        let mut copies = vec![home];
-        self.topology.choose_across_zones(&mut copies, &able, self.shape.copies);
-        Some(Placement { home, copies: copies.into_iter().collect(), following: BTreeSet::new() })
-    }
-
-    /// A shard that has no slots ends; if all have some, one gives its away.
-    fn one_less(&self, wanted: usize) -> Option<Arrangement> {
-        let mut slots = self.slots();
-        let is_staying = |shard: &GroupId| {
-            self.topology.shards.get(shard).is_some_and(|shard| !self.topology.removed.contains(&shard.home))
-        };
-        // Rather than the only one of its home: each node is to lead something.
-        let load = Load::of(self.topology);
-        let is_only =
-            |shard: &GroupId| self.topology.shards.get(shard).is_some_and(|shard| load.homes(shard.home) < 2);
-        let key = |(shard, slots): &(&GroupId, &Vec<u16>)| {
-            let has_slots = !slots.is_empty();
-            (has_slots, is_staying(shard), is_only(shard), slots.len(), std::cmp::Reverse(**shard))
-        };
-        let ending = *slots.iter().min_by_key(key)?.0;
-        let mut given = slots.remove(&ending)?;
-        if given.is_empty() {
-            return Some(Arrangement { ended: BTreeSet::from([ending]), ..Arrangement::default() });
-        }
-        let (part, mut moves) = (SLOTS.div_ceil(wanted), Vec::new());
-        while !given.is_empty()
-            && let Some((to, poorest)) = slots.iter_mut().min_by_key(|(_, slots)| slots.len())
-        {
-            let taken =
-                given.split_off(given.len() - part.saturating_sub(poorest.len()).clamp(1, given.len()));
-            moves.push(Wanted { slots: ranges(&taken), from: ending, to: *to });
-            poorest.extend(taken);
-        }
-        Some(Arrangement { slots: moves, ..Arrangement::default() })
-    }
-}
-
-/// Ascending slots as ranges.
-fn ranges(slots: &[u16]) -> Ranges {
-    let mut ranges = Ranges::new();
-    for slot in slots {
-        match ranges.last_mut() {
-            Some((_, last)) if *last + 1 == *slot => *last = *slot,
-            _ => ranges.push((*slot, *slot)),
-        }
-    }
-    ranges
-}
-
 /// A cluster's future, if nothing else happens meanwhile.
 pub(crate) struct Forecast {
     /// As of the last step, with nothing under way.
@@ -264,13 +95,20 @@ pub(crate) struct Forecast {
     pub sizes: Sizes,
     /// What is left undone. Empty until there is no further step.
     pub waits: Waits,
+    /// The room that was made for the last step.
+    reservations: BTreeMap<NodeId, Reservation>,
 }
 
 impl Forecast {
     pub fn new(topology: &Topology, sizes: &Sizes) -> Forecast {
         // What is unknown now will not stay so.
         let sizes = Sizes { shards: sizes.shards.clone(), limits: sizes.limits.clone(), ..Sizes::default() };
-        let mut forecast = Forecast { topology: topology.clone(), sizes, waits: Waits::new() };
+        let mut forecast = Forecast {
+            topology: topology.clone(),
+            sizes,
+            waits: Waits::new(),
+            reservations: BTreeMap::new(),
+        };
         forecast.settle();
         forecast
     }
@@ -278,7 +116,15 @@ impl Forecast {
     /// Makes the next change, and all that follows from it.
     pub fn step(&mut self, silent: &BTreeSet<NodeId>) -> Option<Change> {
         let mut capacity = Capacity::new(&self.topology, &self.sizes);
-        let Some(change) = decide(&self.topology, silent, &self.sizes, &mut capacity, 0) else {
+        let mut change = decide(&self.topology, silent, &self.sizes, &mut capacity, 0);
+        self.reservations.clear();
+        if change.is_none() && !capacity.reservations.is_empty() {
+            self.reservations = capacity.reservations;
+            self.sizes.evict(&self.topology, &self.reservations);
+            capacity = Capacity::new(&self.topology, &self.sizes);
+            change = decide(&self.topology, silent, &self.sizes, &mut capacity, 0);
+        }
+        let Some(change) = change else {
             self.waits = capacity.waits;
             return None;
         };
@@ -290,7 +136,7 @@ impl Forecast {
     fn settle(&mut self) {
         self.sizes = self.sizes.migrated(&self.topology);
         self.topology.settle();
-        self.sizes.evict(&self.topology);
+        self.sizes.evict(&self.topology, &BTreeMap::new());
     }
 }
 
@@ -302,11 +148,15 @@ pub fn plan(topology: &Topology, silent: &BTreeSet<NodeId>, sizes: &Sizes) -> Ve
     while steps.len() < MAX_STEPS {
         let before = forecast.topology.clone();
         let Some(change) = forecast.step(silent) else { break };
+        steps.extend(forecast.reservations.iter().map(|(id, Reservation { shard, .. })| {
+            format!("shard {}: {} evicts keys before it gets a copy", shard.0, before.name(id))
+        }));
         steps.extend(described(&before, &forecast.topology, &change));
     }
     for (wait, shards) in forecast.waits {
         let what = match wait {
             Wait::Takeover | Wait::Replica => "a new copy waits for room",
+            Wait::ReplicaInZone => "a new copy waits for room in the zone that needs it",
             Wait::Zone => "a copy waits for room in another zone",
             Wait::Slots => "slots wait for room in other shards",
         };
@@ -319,12 +169,6 @@ pub fn plan(topology: &Topology, silent: &BTreeSet<NodeId>, sizes: &Sizes) -> Ve
 }
 
 impl Topology {
-    /// A number that no shard has, nor had one that gave or took slots.
-    fn free_group(&self) -> GroupId {
-        let shards = self.shards.keys().next_back().copied();
-        GroupId(shards.max(self.migrations.last_shard()).map_or(0, |group| group.0) + 1)
-    }
-
     /// What is under way is done.
     fn settle(&mut self) {
         self.shards.values_mut().for_each(|shard| shard.leaving.clear());
@@ -392,11 +236,13 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::{RngExt, SeedableRng};
     use slotcast_base::id::TransferId;
+    use slotcast_wire::slot::SLOTS;
 
     use super::*;
     use crate::Node;
     use crate::arrangement::Wish;
     use crate::migrations::Migration;
+    use crate::placement::Load;
 
     fn id(n: u8) -> NodeId {
         NodeId::from_bytes([n; 20])

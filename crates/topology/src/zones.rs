@@ -4,7 +4,7 @@
 //! sizes of the zones force on it. A node without a zone counts as a zone of its own, which makes a cluster without zones no special
 //! case. Only the primary region has voters, so the zones of other regions do not matter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::NodeId;
 
@@ -15,6 +15,15 @@ use crate::Topology;
 pub(crate) enum Zone<'a> {
     Named(&'a str),
     Node(NodeId),
+}
+
+/// What is left of a group when the zone is lost that it needs most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Survival {
+    Nothing,
+    /// Enough for a recovery.
+    Replica,
+    Majority,
 }
 
 impl Topology {
@@ -56,6 +65,16 @@ impl Topology {
             _ => None,
         });
         critical.collect()
+    }
+
+    /// What these voters survive, beyond the `silent` ones among them.
+    pub(crate) fn survival(&self, voters: &BTreeSet<NodeId>, silent: &BTreeSet<NodeId>) -> Survival {
+        let zones = self.by_zone(voters.difference(silent).copied());
+        match zones.values().sum::<usize>() - zones.values().max().unwrap_or(&0) {
+            0 => Survival::Nothing,
+            left if 2 * left > voters.len() => Survival::Majority,
+            _ => Survival::Replica,
+        }
     }
 
     /// Adds `candidates` to `chosen` until there are `wanted`: always the first one of a zone that has fewest so far.

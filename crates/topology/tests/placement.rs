@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::json;
-use slotcast_base::id::NodeId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_topology::arrangement::Wish;
 use slotcast_topology::capacity::{Limit, Sizes};
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::each;
-use slotcast_topology::planning::{next_within, plan};
+use slotcast_topology::planning::{next_within, plan, reservations};
 use slotcast_topology::{Node, Topology};
 use slotcast_wire::slot::SLOTS;
 
@@ -22,7 +22,7 @@ fn id(n: u8) -> NodeId {
 fn node(n: u8, zone: char) -> Node {
     let (region, zone) = (if zone == 'R' { "far" } else { "home" }, zone.to_string().replace('-', ""));
     let bus = format!("127.0.0.1:{n}");
-    let node = json!({"host": "h", "port": n, "bus": bus, "incarnation": 1, "version": 6, "zone": zone, "region": region});
+    let node = json!({"host": "h", "port": n, "bus": bus, "incarnation": 1, "version": 7, "zone": zone, "region": region});
     serde_json::from_value(node).unwrap()
 }
 
@@ -32,6 +32,7 @@ struct Model {
     topology: Topology,
     silent: BTreeSet<NodeId>,
     limits: BTreeMap<NodeId, Limit>,
+    expects_nodes: bool,
 }
 
 impl Model {
@@ -72,7 +73,8 @@ impl Model {
     }
 
     fn sizes(&self) -> Sizes {
-        let mut sizes = Sizes { limits: self.limits.clone(), ..Sizes::default() };
+        let mut sizes =
+            Sizes { limits: self.limits.clone(), expects_nodes: self.expects_nodes, ..Sizes::default() };
         for range in self.topology.slots.ranges() {
             *sizes.shards.entry(range.shard).or_default() += u64::from(range.last - range.first) + 1;
         }
@@ -99,9 +101,7 @@ impl Model {
             };
             let before = self.used();
             self.apply(change);
-            for open in std::mem::take(&mut self.topology.migrations.open) {
-                each(&open.slots).for_each(|slot| self.topology.slots.assign(slot, open.to));
-            }
+            self.migrate();
             for (id, used) in self.used().into_iter().filter(|(id, _)| !self.silent.contains(id)) {
                 let limit = self.limits.get(&id).map_or(u64::MAX, |limit| limit.bytes);
                 assert!(used <= limit.max(before[&id]), "{id:?} grows to {used} of {limit}");
@@ -109,6 +109,92 @@ impl Model {
             self.topology.shards.values_mut().for_each(|shard| shard.leaving.clear());
         }
         panic!("the plan has no end: {:#?}", &self.plan()[..9]);
+    }
+
+    fn migrate(&mut self) {
+        for open in std::mem::take(&mut self.topology.migrations.open) {
+            each(&open.slots).for_each(|slot| self.topology.slots.assign(slot, open.to));
+        }
+    }
+
+    /// The sizes under steady writes: all slots grow alike, and a shard stops when one of its nodes is full.
+    fn refilled(&self, reserved: &BTreeMap<NodeId, u64>) -> Sizes {
+        let mut sizes = self.sizes();
+        let mut growing = std::mem::take(&mut sizes.shards);
+        let held = |id: NodeId, sizes: &BTreeMap<GroupId, u64>| -> u64 {
+            let own = sizes.iter().filter(|(group, _)| self.topology.shards[group].member_on(id).is_some());
+            own.map(|(_, size)| size).sum()
+        };
+        loop {
+            let per_slot = self.topology.nodes.keys().filter_map(|id| {
+                let limit = self.limits[id].bytes - reserved.get(id).unwrap_or(&0);
+                Some(((limit - held(*id, &sizes.shards)).checked_div(held(*id, &growing))?, *id))
+            });
+            let Some((bytes, fullest)) = per_slot.min() else { return sizes };
+            let stopped =
+                growing.extract_if(.., |group, _| self.topology.shards[group].member_on(fullest).is_some());
+            sizes.shards.extend(stopped.map(|(group, slots)| (group, slots * bytes)));
+        }
+    }
+
+    /// The sizes that the planner sees next. A cache is full, but for the room that it has been asked to make.
+    fn reported(&self) -> Sizes {
+        if !self.limits.values().any(|limit| limit.evicts) {
+            return self.sizes();
+        }
+        let mut sizes = self.refilled(&BTreeMap::new());
+        // The awaited shard grows into the room that the others leave on its nodes, so it may take several rounds.
+        for _ in 0..10 {
+            if next_within(&self.topology, &self.silent, &sizes, 0).is_some() {
+                break;
+            }
+            let reserved = reservations(&self.topology, &self.silent, &sizes);
+            if reserved.is_empty() {
+                break;
+            }
+            sizes = self.refilled(&reserved.into_iter().map(|(id, reserved)| (id, reserved.bytes)).collect());
+        }
+        sizes
+    }
+
+    /// What each shard has left after the worst loss of a zone: 2 for a majority, 1 for a replica, or 0.
+    fn survivals(&self) -> BTreeMap<GroupId, usize> {
+        let zone = |id: &NodeId| &self.topology.nodes[id].zone;
+        let survivals = self.topology.shards.iter().map(|(group, shard)| {
+            let live = Vec::from_iter(shard.voting().filter(|id| !self.silent.contains(id)));
+            let left = live.iter().map(|lost| live.iter().filter(|id| zone(id) != zone(lost)).count());
+            let left = left.min().unwrap_or(0);
+            (*group, usize::from(left > 0) + usize::from(2 * left > shard.voting().count()))
+        });
+        survivals.collect()
+    }
+
+    fn survival(&self) -> usize {
+        self.survivals().into_values().min().unwrap()
+    }
+
+    /// Makes all changes. None may make a shard survive less, unless still `wanted`, or take a node beyond 135% for a replica.
+    fn settle_safely(&mut self, wanted: usize) {
+        for _ in 0..200 {
+            let sizes = self.reported();
+            let Some(change) = next_within(&self.topology, &self.silent, &sizes, 0) else { return };
+            let (before, weakest) = (self.survivals(), self.survival());
+            self.apply(change.clone());
+            for (group, survival) in self.survivals() {
+                assert!(
+                    survival >= wanted.min(*before.get(&group).unwrap_or(&weakest)),
+                    "{group}: {change:?}"
+                );
+            }
+            for (id, limit) in self.limits.iter().filter(|(_, limit)| limit.evicts) {
+                let held = self.topology.shards.iter().filter(|(_, shard)| shard.member_on(*id).is_some());
+                let used: u64 = held.filter_map(|(group, _)| sizes.shards.get(group)).sum();
+                assert!(used <= limit.bytes * 135 / 100, "{id:?} grows to {used}: {change:?}");
+            }
+            self.migrate();
+            self.topology.shards.values_mut().for_each(|shard| shard.leaving.clear());
+        }
+        panic!("the plan has no end");
     }
 
     fn plan(&self) -> Vec<String> {
@@ -223,27 +309,104 @@ fn only_a_cache_makes_room_for_what_an_operator_wants() {
 }
 
 #[test]
-fn a_full_cache_takes_no_replica_that_would_double_a_node() {
+fn a_full_cache_evicts_before_it_takes_a_replica_that_would_double_a_node() {
     let mut model = Model::formed("------", 2, 3);
     model.settle();
     model.fill(100, true);
     model.remove(6);
-    model.settle();
-    assert!(model.waits());
+    assert_eq!(model.settle(), 0);
+    assert!(!model.waits() && model.plan()[0].contains("evicts keys"), "{:#?}", model.plan());
+    model.topology.version = 6;
+    assert!(model.waits(), "older nodes know no reservations");
+    assert!(reservations(&model.topology, &model.silent, &model.sizes()).is_empty());
 }
 
 #[test]
-fn the_first_node_of_a_zone_or_region_does_not_shrink_a_cache_to_its_size() {
+fn the_first_node_of_a_zone_or_region_shrinks_a_cache_only_if_no_other_follows() {
     for zone in ['c', 'R'] {
-        let mut model = Model::formed("aaabbb", 6, 3);
+        let mut model = Model { expects_nodes: true, ..Model::formed("aaabbb", 6, 3) };
         model.fill(99, true);
         model.join(7, zone);
         model.settle();
-        assert_eq!((model.replicas()[6], model.waits()), (3, true));
+        assert_eq!(model.replicas()[6], 3);
+        assert!(reservations(&model.topology, &model.silent, &model.sizes()).is_empty());
+        let mut alone =
+            Model { topology: model.topology.clone(), limits: model.limits.clone(), ..Model::default() };
+        alone.settle_safely(2);
+        assert_eq!(alone.replicas()[6], 6);
         model.join(8, zone);
         model.settle();
         assert!(!model.waits());
         model.is_spread();
+    }
+}
+
+#[test]
+fn the_last_node_without_a_zone_does_not_shrink_a_cache_to_its_size() {
+    let mut model = Model::formed("aaabbb", 6, 3);
+    model.fill(99, true);
+    model.join(6, '-');
+    model.settle();
+    assert_eq!((model.replicas()[5], model.waits()), (3, true));
+}
+
+#[test]
+fn a_removal_waits_for_room_in_its_own_zone() {
+    let mut model = Model::formed("aabbcc", 6, 3);
+    model.fill(30, false);
+    model.limits.get_mut(&id(5)).unwrap().bytes /= 3;
+    model.remove(6);
+    assert_eq!(model.settle(), 0);
+    let plan = model.plan();
+    assert!(plan.len() == 3 && plan.iter().all(|step| step.contains("the zone that needs it")), "{plan:#?}");
+}
+
+#[test]
+fn a_lack_of_room_never_lowers_what_a_shard_survives_and_a_full_cache_ends_like_an_empty_one() {
+    for (seed, evicts) in (0..40).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let random = &mut SmallRng::seed_from_u64(seed);
+        let zone = |random: &mut SmallRng, kinds| char::from(b"aabbccdRR"[random.random_range(0..kinds)]);
+        let zones: String = (0..random.random_range(3..9)).map(|_| zone(random, 7)).collect();
+        let shards = random.random_range(0..8);
+        println!("seed {seed}, evicts: {evicts}, {zones}, {shards} shards");
+        let mut full = Model::formed(&zones, shards, 3);
+        full.fill(random.random_range(50..=100), evicts);
+        for limit in full.limits.values_mut() {
+            limit.bytes = if evicts { 1 << 30 } else { limit.bytes * random.random_range(2..6) / 2 };
+        }
+        for new in 9..15 {
+            let some = random.random_range(1..new);
+            // Two wishes may come at once.
+            for _ in 0..random.random_range(1..3) {
+                match random.random_range(0..6) {
+                    0 | 1 => full.remove(random.random_range(1..new)),
+                    2 => full.reshape(random.random_range(0..8), random.random_range(1..6)),
+                    3 => full.join(some, zone(random, 7)),
+                    _ => full.join(new, zone(random, 9)),
+                }
+            }
+            let absent = (1..=new).filter(|_| random.random_ratio(1, 12)).map(id).collect();
+            for silent in [absent, BTreeSet::new()] {
+                let mut empty = Model { topology: full.topology.clone(), silent, ..Model::default() };
+                empty.settle();
+                full.silent.clone_from(&empty.silent);
+                full.settle_safely(empty.survival());
+                if evicts && full.silent.is_empty() {
+                    let outcome = |model: &Model| {
+                        let replicas: usize = model.replicas().iter().sum();
+                        (model.survival(), model.topology.nodes.len(), model.topology.shards.len(), replicas)
+                    };
+                    assert_eq!(
+                        outcome(&full),
+                        outcome(&empty),
+                        "{:?} {:?}",
+                        full.reported(),
+                        plan(&full.topology, &full.silent, &full.reported())
+                    );
+                    full.is_spread();
+                }
+            }
+        }
     }
 }
 

@@ -33,6 +33,7 @@ use crate::meta::location::Location;
 use crate::meta::machine::{MetaMachine, Publisher};
 use crate::meta::memory::{Memory, Note};
 use crate::meta::message::{ClusterId, Hello, Phase, Plan, hello};
+use crate::meta::reservations::Reservations;
 use crate::meta::sizes::SizeSource;
 
 /// Bytes of log that the metadata group keeps for members that lag, at most; a topology of many nodes is some kilobytes.
@@ -105,6 +106,7 @@ pub struct NodeIdentity {
     pub(crate) bad_disks: Mutex<BTreeSet<NodeId>>,
     /// Tells how full the nodes are.
     pub(crate) sizes: SizeSource,
+    pub(crate) reservations: Arc<Reservations>,
 }
 
 /// See the module.
@@ -171,6 +173,7 @@ impl NodeIdentity {
             bad_disk_for: Mutex::default(),
             bad_disks: Mutex::default(),
             sizes: SizeSource::default(),
+            reservations: Arc::default(),
         }
     }
 

@@ -12,6 +12,7 @@ use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::state::Member;
 use slotcast_topology::alone::Survivor;
+use slotcast_topology::capacity::Reservation;
 use slotcast_topology::change::Change;
 use slotcast_topology::gathering::Acquaintance;
 use slotcast_topology::origin::Origin;
@@ -171,6 +172,8 @@ pub enum Request {
     EmptyName,
     /// I am stopping: choose me for nothing. Answered by [`Answer::Hello`].
     Stopping,
+    /// Evict keys for a replica that you are to get. Since version 7; answered by [`Answer::Hello`].
+    Reserve(Reservation),
 }
 
 /// A node's answer.

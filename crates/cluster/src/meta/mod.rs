@@ -19,6 +19,7 @@ mod machine;
 pub(crate) mod memory;
 pub mod message;
 pub(crate) mod proposer;
+pub mod reservations;
 pub(crate) mod revival;
 pub(crate) mod service;
 pub mod sizes;

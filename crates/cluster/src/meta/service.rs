@@ -11,6 +11,7 @@ use bytes::Bytes;
 use slotcast_base::id::NodeId;
 use slotcast_net::bus::call::Peer;
 use slotcast_topology::Node;
+use slotcast_topology::capacity::Reservation;
 use slotcast_topology::change::Change;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -77,6 +78,7 @@ impl Desk {
                 self.identity.bus.note_stopping(from);
                 Answer::Hello(self.identity.hello())
             }
+            Request::Reserve(reservation) => self.reserve(from, reservation),
             Request::EmptyName => Answer::EmptyName(empty_name(&self.identity)),
             Request::Meet(theirs) => {
                 // A member is found by all that ask it; whom it is told to meet it asks itself.
@@ -118,6 +120,15 @@ impl Desk {
             Request::Propose(change) if !change.may_be_asked_by(from) => foreign(from),
             Request::Propose(change) => self.propose(from, &change).await,
         }
+    }
+
+    fn reserve(&self, from: NodeId, reservation: Reservation) -> Answer {
+        let topology = self.identity.topology().borrow().clone();
+        if !topology.nodes.contains_key(&from) || !topology.shards.contains_key(&reservation.shard) {
+            return foreign(from);
+        }
+        self.identity.reservations.renew(reservation, Instant::now());
+        Answer::Hello(self.identity.hello())
     }
 
     async fn propose(&self, from: NodeId, change: &Change) -> Answer {

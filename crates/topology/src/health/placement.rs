@@ -144,6 +144,10 @@ fn waiting(
             ("Taking over a silent node's copies", "Start or replace that node, or raise maxmemory")
         }
         Wait::Replica => ("Placing new copies", "Raise maxmemory, remove keys or add a node"),
+        Wait::ReplicaInZone => (
+            "Placing new copies",
+            "In another zone they would survive less. Raise maxmemory, remove keys or add a node in the fullest zone",
+        ),
         Wait::Zone => {
             ("Spreading the copies", "Raise maxmemory, remove keys or add a node in the smallest zone")
         }
