@@ -28,7 +28,7 @@ MEAN_GOAL = 0.95
 # What the smallest server is to grow by, in bytes for each of --keys: 20 MB, where RSS varies by about 0.1 MB from run to run.
 GROWTH_BYTES = 20
 # Small elements would take a minute of CPU to get there, as the peers search a listpack for each. So a case has at most so many
-# elements for each of --keys, which still make 8 MB.
+# elements for each of --keys, which still make 7 MB or more.
 MOST_ELEMENTS = {"string": 1.0, "hash": 0.8, "expiring-hash": 0.4, "set": 2.0, "sorted-set": 0.7, "list": 1.5, "stream": 0.5}
 # From so many keys on, the table of keys is a part of the growth that matters.
 MANY_KEYS = 20_000
