@@ -1,6 +1,8 @@
-//! What keeps a node's keys within their memory, beside the requests: expiry and eviction, and what the nodes tell each other
-//! for them.
+//! What keeps a node's keys within their memory, beside the requests: expiry and eviction, what the nodes tell each other
+//! for them, and defragmentation.
 
+pub mod defrag;
+mod earlier;
 pub mod hot_keys;
 mod led;
 pub mod reclaimer;

@@ -67,7 +67,7 @@ use crate::node::cluster_task::ClusterTask;
 use crate::node::hosted::{Hosted, Observers};
 use crate::node::hung_stop::{ExitGuard, PATIENCE};
 use crate::node::listening::{await_names, listen, listen_for_clients};
-use crate::node::memory::{hot_keys, reclaimer};
+use crate::node::memory::{defrag, hot_keys, reclaimer};
 use crate::node::signals::Signals;
 use crate::node::supervision::{PidFile, tell_ready, tell_stopping};
 use crate::server::admin::all_nodes::AllNodes;
@@ -171,7 +171,7 @@ impl Node {
         if let Some(cluster) = &cluster {
             attach(&server, &hosted, cluster);
         }
-        keep_memory(&server, cluster.as_ref());
+        keep_memory(&server, cluster.as_ref())?;
         check_health(&server, cluster.as_ref())?;
         let rings = server.context.rings.clone();
         spawn(Class::Client, async move { rings.wake_many().await });
@@ -287,8 +287,8 @@ fn check_health(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(
     health::files::start(server, cluster.map(|cluster| cluster.inspector.clone()))
 }
 
-/// Starts expiry and eviction. On a single node each thread that may set deadlines may have to help with expiry too.
-fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) {
+/// Starts expiry, eviction and defragmentation. On a single node each thread that may set deadlines may have to help with expiry too.
+fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(), String> {
     let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
     tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), behind.clone()));
     match bus {
@@ -296,6 +296,7 @@ fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) {
         None => (0..server.context.config.startup.threads())
             .for_each(|_| spawn(Class::Client, reclaimer::help_to_expire(server.clone(), behind.clone()))),
     }
+    defrag::start(server.context.clone())
 }
 
 /// This node's certificate, if anybody speaks TLS with it; looked at again when its files or CONFIG SET change it.

@@ -54,6 +54,32 @@ fn what_is_resident_is_accounted_for() {
 }
 
 #[test]
+fn the_gaps_of_removed_keys_are_closed_unless_that_is_switched_off() {
+    let node = Node::start(&["--activedefrag", "no"]);
+    let mut cache = Cache::at(&[node.port]);
+    let keys = named("key", 0..24_000);
+    cache.write(&keys, 2400, &[]);
+    let kept = Vec::from_iter(keys.iter().step_by(8).cloned());
+    cache.each("DEL", &Vec::from_iter(keys.chunks(8).flat_map(|eight| &eight[1..]).cloned()), &[]);
+    let values = cache.each("GET", &kept, &[]);
+    assert_eq!(node.connect().ask("MEMORY PURGE"), "OK");
+    let before = cache.info(node.port);
+    assert!(figure(&before, "allocator_frag_bytes") > 40 * MB, "{before}");
+    assert_eq!(figure(&before, "active_defrag_hits"), 0);
+
+    assert_eq!(node.connect().ask("CONFIG SET activedefrag yes"), "OK");
+    until("the memory returns to the system, and the work ends", || {
+        let info = cache.info(node.port);
+        figure(&info, "used_memory_rss") + 36 * MB < figure(&before, "used_memory_rss")
+            && figure(&info, "active_defrag_running") == 0
+    });
+    let after = cache.info(node.port);
+    assert!(figure(&after, "active_defrag_key_hits") > kept.len() / 2, "{after}");
+    assert!(figure(&after, "total_active_defrag_time") > 0, "{after}");
+    assert!(cache.each("GET", &kept, &[]) == values);
+}
+
+#[test]
 fn read_keys_stay_beside_a_large_hash_tag_that_nobody_reads() {
     on_a_node(&["--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru"], |cache| {
         let hot = named("login", 0..3000);

@@ -37,6 +37,25 @@ impl Counter {
     }
 }
 
+/// What active defragmentation does.
+#[derive(Debug, Default)]
+pub struct Defrag {
+    /// Allocations that it has moved.
+    pub hits: Counter,
+    /// Allocations that it has looked at and left.
+    pub misses: Counter,
+    /// Keys of which it has moved something.
+    pub key_hits: Counter,
+    /// Keys of which it has moved nothing.
+    pub key_misses: Counter,
+    /// How long all passes have lasted, their rests included.
+    pub millis: Counter,
+    /// The same of the running pass; 0: there is none.
+    pub current_millis: AtomicU64,
+    /// The percentage of a core that the running pass may take; 0: there is none.
+    pub effort: AtomicU64,
+}
+
 /// The node's counters. Names follow INFO.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -58,6 +77,8 @@ pub struct Metrics {
     pub expired_keys: Counter,
     /// Keys evicted.
     pub evicted_keys: Counter,
+    /// Closing the allocator's gaps.
+    pub defrag: Defrag,
     /// SETs acknowledged before they were replicated.
     pub early_fills: Counter,
     /// Error replies.
@@ -129,6 +150,11 @@ impl Metrics {
             &self.output_bytes,
             &self.expired_keys,
             &self.evicted_keys,
+            &self.defrag.hits,
+            &self.defrag.misses,
+            &self.defrag.key_hits,
+            &self.defrag.key_misses,
+            &self.defrag.millis,
             &self.early_fills,
             &self.error_replies,
             &self.output_limit_disconnections,

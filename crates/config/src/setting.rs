@@ -124,6 +124,14 @@ pub struct Live {
     pub lfu_log_factor: u32,
     /// Minutes.
     pub lfu_decay_time: u32,
+    pub activedefrag: bool,
+    pub active_defrag_ignore_bytes: u64,
+    /// Percent of the allocated bytes.
+    pub active_defrag_threshold_lower: u32,
+    pub active_defrag_threshold_upper: u32,
+    /// Percent of a core.
+    pub active_defrag_cycle_min: u32,
+    pub active_defrag_cycle_max: u32,
     /// Ask [`Live::client_memory`].
     pub maxmemory_clients: Portion,
     /// Bytes.

@@ -228,6 +228,18 @@ pub static DIRECTIVES: &[Directive] = &[
         "For the lfu policies: how slowly a key's counter of uses (up to 255) rises. With 10 it is full after a million."),
     live("lfu-decay-time", Agreed, "1", Field::Number(|s| &mut s.lfu_decay_time, 0, INT_MAX as u32),
         "Minutes without a use in which the counter falls by one. 0: it doesn't fall."),
+    live("activedefrag", All, "yes", Field::YesNo(|s| &mut s.activedefrag),
+        "yes: move keys in the background to close the gaps that removed keys leave in memory, so that it returns to the system."),
+    live("active-defrag-ignore-bytes", All, "4mb", Field::Bytes(|s| &mut s.active_defrag_ignore_bytes, 1, i64::MAX as u64),
+        "Gaps of fewer bytes than this are left alone."),
+    live("active-defrag-threshold-lower", All, "2", Field::Number(|s| &mut s.active_defrag_threshold_lower, 0, 1000),
+        "So are gaps below this percentage of the allocated memory."),
+    live("active-defrag-threshold-upper", All, "10", Field::Number(|s| &mut s.active_defrag_threshold_upper, 0, 1000),
+        "The percentage from which on closing them gets the greatest effort."),
+    live("active-defrag-cycle-min", All, "5", Field::Number(|s| &mut s.active_defrag_cycle_min, 1, 99),
+        "The effort at the lower threshold, in percent of one core."),
+    live("active-defrag-cycle-max", All, "75", Field::Number(|s| &mut s.active_defrag_cycle_max, 1, 99),
+        "The effort at the upper threshold, in percent of one core."),
 
     live("maxmemory-clients", All, "0", Field::Portion(|s| &mut s.maxmemory_clients),
         "Bytes that all clients' buffers may take together (requests not yet complete, replies not yet read, pushes, MULTI's \

@@ -106,6 +106,8 @@ pub struct Keyspace {
     /// Of the first database: held while the numbers of keys of several are changed or read together.
     counting: Mutex<()>,
     pub(crate) totals: Totals,
+    /// Held while the keys are exchanged for another keyspace's, slot by slot. A relocation must not change the totals meanwhile.
+    exchanging: Mutex<()>,
     /// Held by whoever locks several slots: together with others, or alone if it locks them one after the other (scripts).
     gate: RwLock<()>,
     parked: Queues,
@@ -194,6 +196,7 @@ impl Keyspace {
             watchers: Mutex::default(),
             counting: Mutex::default(),
             totals: Totals::default(),
+            exchanging: Mutex::default(),
             gate: RwLock::default(),
             parked: Queues::default(),
             reserved: Reserved::default(),
@@ -250,6 +253,7 @@ impl Keyspace {
     fn exchange(&self, other: &Keyspace, each: impl FnOnce(&dyn Fn(u16, &mut Slot, &mut Slot))) {
         // No listing begins half way.
         let _gate = self.gate.write();
+        let _exchanging = self.exchanging.lock();
         self.lose_cut();
         other.lose_cut();
         let (before, after) = (self.usage(), other.usage());

@@ -14,7 +14,7 @@
 //! A key of 4095 bytes or more has its length in front of it. A record knows nothing of hashing, slots or accounting.
 //!
 //! # Safety argument
-//! A `Record` owns its allocation alone: it is made by [`Record::allocate`], never copied, freed in `Drop` with the
+//! A `Record` owns its allocation alone: it is made by [`Record::allocate`], only ever moved whole, freed in `Drop` with the
 //! layout computed from the same header fields, which only [`Record::hold`] changes, together with the allocation (`version` and
 //! the last use take no part in the layout). All offsets come from [`Record::body`] and the two lengths. Every body byte is
 //! written before the record is handed out. A layout's size is what the allocator grants, so the allocation of one record serves
@@ -26,7 +26,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use slotcast_base::time::Millis;
@@ -34,6 +34,7 @@ use slotcast_base::time::Millis;
 use slotcast_base::prefetch::prefetch;
 
 use crate::containers::packed::Packed;
+use crate::memory::loose::{IsLoose, relocate_vec};
 use crate::memory::spares::{self, Spares};
 use crate::memory::totals::Usage;
 use crate::reclaim::last_use::{self, LastUse};
@@ -77,9 +78,18 @@ thread_local! {
     static SPARES: RefCell<Spares<Record>> = const { RefCell::new(Spares::new()) };
 }
 
+static POOL: Mutex<Spares<Record>> = Mutex::new(Spares::new());
+static KEEPS_SPARES: AtomicBool = AtomicBool::new(true);
+
+/// Whether evicted records are kept for reuse. They lie scattered over the pages that a relocation is to empty.
+pub fn keep_spares(keeps: bool) {
+    KEEPS_SPARES.store(keeps, Relaxed);
+    // They are freed after the lock is given back.
+    let _spares = std::mem::replace(&mut *POOL.lock(), Spares::new());
+}
+
 /// Does a pooled thread's work with the spares that the pool shares. Otherwise each of its threads would keep its own while it is idle.
 pub fn with_pool_spares(work: impl FnOnce()) {
-    static POOL: Mutex<Spares<Record>> = Mutex::new(Spares::new());
     SPARES.with_borrow_mut(|own| std::mem::swap(own, &mut POOL.lock()));
     work();
     let mut own = SPARES.replace(Spares::new());
@@ -399,10 +409,38 @@ impl Record {
         self.layout().size() + self.boxed_ptr().map_or(0, |value| unsafe { (*value).memory() })
     }
 
+    /// Moves those of its allocations that are loose; of a collection, those from a cursor on. Returns the next cursor, if more are
+    /// left.
+    pub(crate) fn relocate(&mut self, cursor: Option<usize>, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        if cursor.is_none() && is_loose(self.address()) {
+            let layout = self.layout();
+            // SAFETY: both allocations have this layout, and nothing in a record points into it. The copy owns the value from here
+            // on, and `&mut self` rules out references to the old bytes.
+            unsafe {
+                let moved = NonNull::new(alloc(layout)).unwrap_or_else(|| handle_alloc_error(layout));
+                moved.as_ptr().copy_from_nonoverlapping(self.address(), layout.size());
+                dealloc(std::mem::replace(&mut self.0, moved.cast()).as_ptr().cast(), layout);
+            }
+        }
+        let value = self.boxed_ptr()?;
+        if cursor.is_none() && is_loose(value.cast()) {
+            let mut old = self.take_value();
+            let moved = Box::new(std::mem::replace(&mut *old, Value::Bytes(Vec::new())));
+            // SAFETY: as in `boxed`.
+            unsafe { self.body().cast::<*mut Value>().write(Box::into_raw(moved)) };
+        }
+        // SAFETY: as in `edit`.
+        let value = unsafe { &mut *self.boxed_ptr()? };
+        if let Value::Bytes(bytes) = value {
+            relocate_vec(bytes, is_loose);
+        }
+        value.collection_mut()?.relocate(cursor.unwrap_or(0), is_loose)
+    }
+
     /// Drops it, and keeps its allocation for a record that this thread is about to make.
     pub fn recycle(self) {
         let size = self.layout().size();
-        if spares::SIZES.contains(&size) && !self.is_boxed() {
+        if spares::SIZES.contains(&size) && !self.is_boxed() && KEEPS_SPARES.load(Relaxed) {
             SPARES.with_borrow_mut(|spares| spares.put(size, self));
         }
     }
@@ -499,7 +537,7 @@ impl Record {
         unsafe { std::slice::from_raw_parts(self.value_ptr(), self.header().value_len as usize) }
     }
 
-    /// The value's pointer; null after `take_value`, whose callers drop the record right away.
+    /// The value's pointer; null after `take_value`, whose callers drop the record or give it another right away.
     fn boxed_ptr(&self) -> Option<*mut Value> {
         // SAFETY: with BOXED set a pointer was written at `body()`.
         self.is_boxed()

@@ -135,6 +135,19 @@ impl Slot {
         buckets.filter_map(|bucket| Some((bucket, self.table.get_bucket(bucket)?)))
     }
 
+    /// The record in a bucket, to change anything but its key.
+    pub(crate) fn in_bucket_mut(&mut self, bucket: usize) -> Option<&mut Record> {
+        self.table.get_bucket_mut(bucket)
+    }
+
+    /// Puts the records into a new table of at least this capacity.
+    pub(crate) fn rebuild(&mut self, capacity: usize, rehash: impl Fn(&[u8]) -> u64) {
+        self.table.iter().for_each(prefetch_record);
+        for record in std::mem::replace(&mut self.table, HashTable::with_capacity(capacity)) {
+            self.table.insert_unique(rehash(record.key()), record, |record| rehash(record.key()));
+        }
+    }
+
     /// The records whose hashes lead to one of these buckets, wherever they have found room, and some others; each once.
     ///
     /// A lookup reads a group of buckets from there on, and stops if one of them is empty. Where that is certain, the group holds

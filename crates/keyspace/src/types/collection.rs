@@ -65,4 +65,11 @@ pub trait Collection: Debug + Send + Sync {
 
     /// Moves every time that it holds: the log's time is shifted.
     fn shift_times(&mut self, _shifted: &dyn Fn(Millis) -> Millis) {}
+
+    /// Moves those of its allocations that are [loose](crate::memory::loose::IsLoose), about 16 blocks from a cursor on, which is 0
+    /// at first. Returns the cursor to go on from; `None`: that was all. Blocks that a clone shares stay. Any cursor has to be
+    /// harmless, because the value may have changed or been replaced since the last call.
+    fn relocate(&mut self, _from: usize, _is_loose: &mut dyn FnMut(*const u8) -> bool) -> Option<usize> {
+        None
+    }
 }

@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::info::statistics::memory_statistics;
 use crate::introspection::modules;
 use crate::row::{Refused, Row};
+use crate::shared::allocator;
 use crate::shared::copies::Followed;
 use crate::state::migration::Migration;
 use crate::verdict::{Copies, Verdict};
@@ -78,7 +79,7 @@ const MEMORY: &[Row] = &[
     Row::new("doctor", 2, memory_report).tips(FIGURES)
         .docs("server", "4.0.0", "O(1)", "Says in words how memory stands."),
     Row::new("purge", 2, purge).tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .docs("server", "4.0.0", "O(1)", "Does nothing: freed memory goes back to the system by itself."),
+        .docs("server", "4.0.0", "O(1)", "Returns free pages to the system at once."),
 ];
 
 #[rustfmt::skip]
@@ -90,6 +91,7 @@ const MODULE: &[Row] = &[
 const REPLICA: Flags = Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::STALE).or(Flags::NO_ASYNC_LOADING);
 
 fn purge(_: &mut Session, _: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Result<Verdict, CommandError> {
+    allocator::purge();
     reply.ok();
     Ok(Verdict::Replied)
 }

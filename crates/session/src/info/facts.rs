@@ -14,9 +14,10 @@ use slotcast_topology::health::import::Progress;
 use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::entry::names;
-use crate::info::memory::{Allocator, Part, Scripts, parts, ratio};
+use crate::info::memory::{Part, Scripts, parts, ratio};
 use crate::info::vitals::Vitals;
 use crate::pubsub::registry::Kind;
+use crate::shared::allocator::Allocator;
 use crate::shared::clients::Profile;
 use crate::shared::copies::{Followed, Replicas};
 use crate::shared::saves::Status;
@@ -81,6 +82,13 @@ pub struct Facts {
     pub output: u64,
     pub expired: u64,
     pub evicted: u64,
+    pub defrag_hits: u64,
+    pub defrag_misses: u64,
+    pub defrag_key_hits: u64,
+    pub defrag_key_misses: u64,
+    pub defrag_millis: u64,
+    pub defrag_current_millis: u64,
+    pub defrag_effort: u64,
     pub early_fills: u64,
     pub error_replies: u64,
     pub output_limit_disconnections: u64,
@@ -232,6 +240,13 @@ impl Facts {
         self.startup_memory = metrics.startup_memory.load(Relaxed);
         self.expired = metrics.expired_keys.count();
         self.evicted = metrics.evicted_keys.count();
+        self.defrag_hits = metrics.defrag.hits.count();
+        self.defrag_misses = metrics.defrag.misses.count();
+        self.defrag_key_hits = metrics.defrag.key_hits.count();
+        self.defrag_key_misses = metrics.defrag.key_misses.count();
+        self.defrag_millis = metrics.defrag.millis.count();
+        self.defrag_current_millis = metrics.defrag.current_millis.load(Relaxed);
+        self.defrag_effort = metrics.defrag.effort.load(Relaxed);
         self.event_loop = slotcast_event_loop::figures();
         self.evicted_clients = metrics.evicted_clients.count();
         self.early_fills = metrics.early_fills.count();

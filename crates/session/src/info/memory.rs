@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use hashbrown::{HashMap, HashSet};
 use slotcast_keyspace::Keyspace;
-use tikv_jemalloc_ctl::{epoch, stats};
 
 use crate::context::Context;
 use crate::info::vitals::Vitals;
+use crate::shared::allocator::Allocator;
 
 /// One part.
 #[derive(Clone, Copy, Debug)]
@@ -59,29 +59,6 @@ pub fn parts(context: &Context, vitals: &Vitals, Allocator { allocated, active, 
 /// One size by another, which may be zero.
 pub fn ratio(bytes: u64, of: u64) -> f64 {
     bytes as f64 / of.max(1) as f64
-}
-
-/// What the allocator says, in bytes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Allocator {
-    /// In use.
-    pub allocated: u64,
-    /// In pages that are in use.
-    pub active: u64,
-    /// All that it has: also free pages and its own tables.
-    pub resident: u64,
-}
-
-impl Allocator {
-    /// As it is now; zero if it doesn't say.
-    pub fn read() -> Self {
-        let read = || -> tikv_jemalloc_ctl::Result<[usize; 3]> {
-            epoch::advance()?;
-            Ok([stats::allocated::read()?, stats::active::read()?, stats::resident::read()?])
-        };
-        let [allocated, active, resident] = read().unwrap_or_default().map(|bytes| bytes as u64);
-        Self { allocated, active, resident }
-    }
 }
 
 /// The scripts and functions that the node knows. One that several shards have counts once, and its text each time.

@@ -3,8 +3,9 @@
 use slotcast_base::metrics::calls::Sums;
 
 use crate::info::facts::Facts;
-use crate::info::memory::{Allocator, ratio};
+use crate::info::memory::ratio;
 use crate::introspection::modules::{self, MODULES};
+use crate::shared::allocator::Allocator;
 use crate::shared::copies::{Followed, Replica};
 use crate::{REDIS_VERSION, VERSION};
 
@@ -109,6 +110,7 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "mem_clients_slaves": 0,
         "mem_aof_buffer": facts.journal_buffer(),
         "mem_allocator": "jemalloc",
+        "active_defrag_running": facts.defrag_effort,
         "lazyfree_pending_objects": facts.freed.waiting,
         "lazyfreed_objects": facts.freed.freed,
     };
@@ -170,6 +172,12 @@ fn stats(facts: &Facts) -> Vec<(String, String)> {
         "pubsub_dropped_messages": facts.dropped_messages,
         // Each MIGRATE has a connection of its own.
         "migrate_cached_sockets": 0,
+        "active_defrag_hits": facts.defrag_hits,
+        "active_defrag_misses": facts.defrag_misses,
+        "active_defrag_key_hits": facts.defrag_key_hits,
+        "active_defrag_key_misses": facts.defrag_key_misses,
+        "total_active_defrag_time": facts.defrag_millis,
+        "current_active_defrag_time": facts.defrag_current_millis,
         "tracking_total_keys": facts.tracked_keys,
         "tracking_total_items": facts.tracked_items,
         "tracking_total_prefixes": facts.tracked_prefixes,

@@ -10,7 +10,8 @@ use slotcast_wire::reply::Reply;
 use crate::Session;
 use crate::context::Context;
 use crate::info::facts::Facts;
-use crate::info::memory::{Allocator, ratio};
+use crate::info::memory::ratio;
+use crate::shared::allocator::Allocator;
 use crate::verdict::Verdict;
 
 /// The command's function.

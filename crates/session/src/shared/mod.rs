@@ -1,5 +1,6 @@
 //! What all sessions of a node share.
 
+pub mod allocator;
 pub(crate) mod client_line;
 pub mod clients;
 pub(crate) mod copies;

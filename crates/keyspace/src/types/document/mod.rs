@@ -10,6 +10,7 @@ pub mod node;
 mod packer;
 pub mod parse;
 mod parts;
+mod relocation;
 pub mod root;
 mod rope;
 pub mod scalar;

@@ -9,12 +9,14 @@ use slotcast_base::codec::Malformed;
 use smallvec::SmallVec;
 
 use crate::containers::packed::Packed;
+use crate::memory::loose::{IsLoose, relocate_vec};
 use crate::types::collection::Collection;
 use crate::types::document::change::{Change, change_flat, change_rope};
 use crate::types::document::entry::{Entries, FLAT_BYTES, Kind, Size};
 use crate::types::document::node::{Node, Shape};
 use crate::types::document::packer::{Packer, leaf_of};
 use crate::types::document::parts;
+use crate::types::document::relocation::relocate;
 use crate::types::document::rope::Rope;
 
 /// Bytes behind a small document's entry: its nodes and its text's bytes, 16 bits each. A byte prints as six at most.
@@ -229,6 +231,16 @@ impl Collection for Document {
         match &self.0 {
             Layout::Small(packed) => packed.memory(),
             Layout::Large(leaf) => size_of::<Rope>() + leaf.memory,
+        }
+    }
+
+    fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        match &mut self.0 {
+            Layout::Small(packed) => {
+                relocate_vec(packed.unframed_mut(), is_loose);
+                None
+            }
+            Layout::Large(leaf) => relocate(leaf, from, is_loose),
         }
     }
 

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicU64, fence};
 
+use crate::memory::loose::{IsLoose, relocate_slice};
+
 /// What an `Arc` allocates in front of its value.
 const COUNTS: usize = 2 * size_of::<usize>();
 /// With its counts a page fills one of the allocator's size classes. 4096 bytes of bits would take 5120.
@@ -60,6 +62,19 @@ impl Bits {
     pub fn memory(&self) -> usize {
         let pages = size_of_val(&*self.pages) + self.pages.len() * PAGE_ALLOCATION;
         pages + size_of_val(&*self.tail) + self.sharers.as_ref().map_or(0, |_| COUNTS)
+    }
+
+    /// Moves what is loose. The pages leave no gaps, since each fills a page of memory.
+    pub fn relocate(&mut self, is_loose: &mut IsLoose<'_>) {
+        relocate_slice(&mut self.pages, is_loose);
+        relocate_slice(&mut self.tail, is_loose);
+        // The value has no bytes, so its address is the end of the allocation.
+        if let Some(sharers) = &mut self.sharers
+            && Arc::get_mut(sharers).is_some()
+            && is_loose(Arc::as_ptr(sharers).cast::<u8>().wrapping_sub(COUNTS))
+        {
+            *sharers = Arc::new(());
+        }
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use crate::memory::loose::IsLoose;
 use crate::murmur::murmur;
 use crate::types::filter::bits::Bits;
 use crate::types::filter::head::{LayerHead, PART_BYTES};
@@ -77,6 +78,10 @@ impl Layer {
 
     pub(super) fn memory(&self) -> usize {
         self.bits.memory()
+    }
+
+    pub(super) fn relocate(&mut self, is_loose: &mut IsLoose<'_>) {
+        self.bits.relocate(is_loose);
     }
 
     #[inline]

@@ -12,6 +12,7 @@ use std::ops::Range;
 use slotcast_base::codec::{Malformed, put_u32, read_u32, take};
 use smallvec::SmallVec;
 
+use crate::memory::loose::{IsLoose, relocate_box, relocate_vec};
 use crate::types::collection::Collection;
 use crate::types::filter::head::{Growth, Head, Invalid, LayerHead, PART_BYTES};
 use crate::types::filter::layer::{Hashes, Layer};
@@ -19,6 +20,9 @@ use crate::types::filter::layer::{Hashes, Layer};
 // What a part of a snapshot begins with.
 const LAYER: u8 = 0;
 const BITS: u8 = 1;
+
+/// Layers that one call relocates.
+const LAYERS_AT_ONCE: usize = 16;
 
 /// A scalable Bloom filter. The default has no layer, and stands for an absent key.
 #[derive(Clone, Debug, Default)]
@@ -165,6 +169,21 @@ impl Collection for Filter {
     fn memory(&self) -> usize {
         let layers = if self.layers().len() > 1 { size_of_val(self.layers()) } else { 0 };
         size_of::<Chain>() + layers + self.0.memory
+    }
+
+    fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        if from == 0 {
+            relocate_box(&mut self.0, std::mem::take, is_loose);
+        }
+        if from == 0 && self.0.layers.spilled() {
+            let mut layers = std::mem::take(&mut self.0.layers).into_vec();
+            relocate_vec(&mut layers, is_loose);
+            self.0.layers = SmallVec::from_vec(layers);
+        }
+        for layer in self.0.layers.iter_mut().skip(from).take(LAYERS_AT_ONCE) {
+            layer.relocate(is_loose);
+        }
+        Some(from.saturating_add(LAYERS_AT_ONCE)).filter(|next| *next < self.0.layers.len())
     }
 
     fn write(&self, mut parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
