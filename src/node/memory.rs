@@ -5,6 +5,7 @@ pub mod defrag;
 mod earlier;
 pub mod hot_keys;
 mod led;
+mod ratio;
 pub mod reclaimer;
 mod reports;
 mod survey;

@@ -206,17 +206,19 @@ impl Reclaimer {
         // Where many keys have just expired, these are all the room that is needed.
         let has_backlog =
             |fill: &Fill<'_>| self.led.values().any(|led| led.has_backlog() && fill.holds(led.shard.id));
-        let wanted = |fill: &Fill<'_>| {
-            let at_once = (EVICTED_AT_ONCE * key_bytes).min(fill.used.div_ceil(EVICTED_PART));
-            if has_backlog(fill) { 0 } else { fill.to_evict().saturating_sub(expiring).min(at_once) }
+        let full = eviction.iter().flat_map(|(_, full)| *full);
+        let full = Vec::from_iter(full.filter(|fill| !has_backlog(fill)));
+        // In bytes here, if a shard were to free all of it.
+        let wanted = |fill: &Fill<'_>, shard| {
+            let measure = fill.measure(shard);
+            let at_once = (EVICTED_AT_ONCE * key_bytes).min(measure.to_own(fill.used).div_ceil(EVICTED_PART));
+            measure.to_own(fill.to_evict()).saturating_sub(expiring).min(at_once)
         };
-        let wanted: Vec<_> =
-            eviction.iter().flat_map(|(_, full)| *full).map(|fill| (*fill, wanted(fill))).collect();
         let mut removing = Vec::new();
         for (database, led) in &mut self.led {
-            let quotas = wanted.iter().map(|(fill, bytes)| {
-                let share = self.survey.share(*fill, *database);
-                Quota { bytes: *bytes as f64 * share, share }
+            let quotas = full.iter().map(|fill| {
+                let share = self.survey.share(**fill, *database);
+                Quota { bytes: wanted(fill, database.0) as f64 * share, share }
             });
             let quota = quotas.max_by(|one, other| one.bytes.total_cmp(&other.bytes)).unwrap_or_default();
             let victims = eviction.map(|(policy, _)| led.victims(policy, quota, live.maxmemory_samples));
@@ -252,6 +254,9 @@ impl Reclaimer {
         let mut has_room = live.maxmemory == 0 && peers.is_empty();
         for fill @ Fill { limit, used, pressure, .. } in replicas.fills(live.maxmemory, &peers) {
             let is_own = removing.iter().any(|shard| fill.holds(*shard));
+            // The count does not tell the keys' shards. Too much only slows the writes down.
+            let held = replicas.shards.keys().filter(|shard| fill.holds(**shard));
+            let bytes = held.map(|shard| fill.measure(*shard).to_peer(bytes)).max().unwrap_or(bytes);
             pressure.observe((limit, used), Progress { bytes, is_own }, now);
             has_room |= pressure.hard_limit(limit).is_none_or(|hard| used <= hard);
         }

@@ -100,15 +100,17 @@ impl Reports {
         self.heard.values()
     }
 
-    /// Sends this node's to all that have a replica of one of its shards.
-    pub fn send(&self, view: &View, report: &Report) {
+    /// Sends this node's to all that have a replica of one of its shards; to some, what `converted` makes of it.
+    pub fn send(&self, view: &View, report: &Report, converted: impl Fn(NodeId) -> Option<Report>) {
         // Names and numbers only: it cannot fail.
-        let body = Bytes::from(serde_json::to_vec(report).unwrap_or_default());
+        let encode = |report: &Report| Bytes::from(serde_json::to_vec(report).unwrap_or_default());
+        let common = encode(report);
         let shards = report.shards.keys().filter_map(|shard| view.topology.shards.get(shard));
         let nodes: BTreeSet<NodeId> = shards.flat_map(|shard| shard.copies.keys().copied()).collect();
-        nodes
-            .into_iter()
-            .for_each(|node| tell(&self.bus, view, node, (Lane::Control, MEMORY_SERVICE), body.clone()));
+        for node in nodes {
+            let body = converted(node).map_or_else(|| common.clone(), |report| encode(&report));
+            tell(&self.bus, view, node, (Lane::Control, MEMORY_SERVICE), body);
+        }
     }
 }
 

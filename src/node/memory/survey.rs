@@ -15,8 +15,9 @@ use slotcast_net::bus::Bus;
 use slotcast_topology::view::View;
 use tokio::time::Instant;
 
+use crate::node::memory::earlier::EarlierNodes;
 use crate::node::memory::reports::{Heard, Reports};
-use crate::server::memory::budget::{Budget, Fill, Peer, Replica, Replicas, Report, shares};
+use crate::server::memory::budget::{Budget, Fill, Measure, Peer, Replica, Replicas, Report, shares};
 
 /// Between two surveys while keys are evicted: a cache may turn over in a fraction of a second.
 const OFTEN: Duration = Duration::from_millis(20);
@@ -37,6 +38,8 @@ pub type Database = (GroupId, u32);
 pub struct Survey {
     /// `None` in single-node mode.
     reports: Option<Reports>,
+    /// How the sizes in them compare with those here.
+    earlier: EarlierNodes,
     /// When it was made; `None`: the next is due at once.
     made: Option<Instant>,
     /// This node's limit then.
@@ -55,6 +58,8 @@ pub struct Survey {
     own_demands: BTreeMap<GroupId, u64>,
     /// The same, with those at other leaders of this node's replicas.
     demands: BTreeMap<GroupId, u64>,
+    /// The room that this node keeps free for a further replica.
+    reserved: u64,
 }
 
 impl Survey {
@@ -63,7 +68,20 @@ impl Survey {
         let reports = bus.map(|bus| Reports::begin(bus, budget.changed.clone()));
         let (made, limit, changed, used, coldness, shares, within_shards, own_demands, demands) =
             Default::default();
-        Self { reports, made, limit, changed, used, coldness, shares, within_shards, own_demands, demands }
+        Self {
+            reports,
+            earlier: EarlierNodes::default(),
+            made,
+            limit,
+            changed,
+            used,
+            coldness,
+            shares,
+            within_shards,
+            own_demands,
+            demands,
+            reserved: 0,
+        }
     }
 
     /// Takes in what other nodes have said.
@@ -74,24 +92,28 @@ impl Survey {
         }
         self.own_demands = replicas.budget.demands.lock().largest(now);
         let recent = self.reports.iter().flat_map(Reports::heard).filter(|heard| heard.is_recent(now));
-        let heard = recent.flat_map(|heard| &heard.report.shards).filter_map(|(id, replica)| {
-            Some((*id, unmet(replica.demand?, replica.bytes, replicas.counted(replicas.sizes(*id)?, None))))
+        let reported = recent.flat_map(|heard| heard.report.shards.iter().map(|shard| (heard.node, shard)));
+        let heard = reported.filter_map(|(node, (id, replica))| {
+            let demand = replica.demand?;
+            let then = self.earlier.measure(node, *id).to_own(replica.bytes);
+            Some((*id, unmet(demand, then, replicas.counted(replicas.sizes(*id)?, None))))
         });
         let demands = BTreeMap::from_iter(heard.chain(self.own_demands.clone()));
-        if !demands.keys().eq(self.demands.keys()) {
+        let reserved = replicas.reserved(now);
+        if !demands.keys().eq(self.demands.keys()) || reserved != self.reserved {
             self.hasten();
         }
         self.demands = demands;
+        self.reserved = reserved;
     }
 
-    /// How full a node will be when the largest request that waits for its room has executed.
+    /// How full a node will be when the largest request that waits for its room has executed, or with what it has reserved.
     pub fn with_demand<'a>(&self, fill: Fill<'a>) -> Fill<'a> {
         let known = self.demands.iter().filter(|(id, _)| fill.holds(**id)).map(|(_, bytes)| *bytes);
-        let reported = fill.peer.and_then(|peer| {
-            let then = peer.shards.values().map(|replica| replica.bytes).fold(0, u64::saturating_add);
-            Some(unmet(peer.demand?, then, fill.used))
-        });
-        Fill { used: fill.used.saturating_add(known.chain(reported).max().unwrap_or(0)), ..fill }
+        let reported = fill.peer.and_then(|peer| Some(unmet(peer.demand?, peer.bytes(), fill.used)));
+        let reserved = fill.peer.is_none().then_some(self.reserved);
+        let demand = known.chain(reported).chain(reserved).max().unwrap_or(0);
+        Fill { used: fill.used.saturating_add(demand), ..fill }
     }
 
     /// The next is due at once.
@@ -136,14 +158,15 @@ impl Survey {
                     share,
                     coldness,
                     demand: self.own_demands.get(id).copied(),
+                    measure: Measure::Same,
                 },
             )
         });
         let obeys = !replicas.budget.peers.load().is_empty();
-        reports.send(
-            view,
-            &Report { limit, obeys, shards: shards.collect(), demand: self.demands.values().max().copied() },
-        );
+        let reserved = Some(self.reserved).filter(|bytes| *bytes > 0);
+        let demand = self.demands.values().copied().chain(reserved).max();
+        let report = Report { limit, obeys, shards: shards.collect(), demand };
+        reports.send(view, &report, |node| self.earlier.report_for(node, &report));
     }
 
     /// The part of a node's evictions that falls to a keyspace here.
@@ -189,13 +212,16 @@ impl Survey {
             known.extend(led.filter_map(|(id, replica)| Some(((*id, 0), replica.coldness.as_ref()?))));
         }
         self.shares = shares(&known);
+        self.earlier.observe(reports.heard(), replicas, view, now);
         let is_implied = |Peer { report, .. }: &Peer| {
             (1..=report.limit).contains(&self.limit)
                 && report.shards.keys().all(|id| replicas.sizes(*id).is_some())
+                && report.shards.values().all(|replica| replica.measure == Measure::Same)
+                && report.demand <= self.demands.values().max().copied()
         };
         let limited = reports.heard().filter(|heard| heard.report.limit > 0);
-        let peers = limited.map(|heard| peer(heard, view, &known, now)).filter(|peer| !is_implied(peer));
-        replicas.budget.peers.store(Arc::new(peers.collect()));
+        let peers = limited.map(|heard| peer(heard, view, &known, &self.earlier, now));
+        replicas.budget.peers.store(Arc::new(peers.filter(|peer| !is_implied(peer)).collect()));
     }
 }
 
@@ -217,12 +243,20 @@ fn used(replicas: Replicas<'_>) -> u64 {
 }
 
 /// What holds of another node's report now.
-fn peer(heard: &Heard, view: &View, known: &[(Database, &Coldness)], now: Instant) -> Peer {
+fn peer(
+    heard: &Heard,
+    view: &View,
+    known: &[(Database, &Coldness)],
+    earlier: &EarlierNodes,
+    now: Instant,
+) -> Peer {
     let has_replica =
         |id| view.topology.shards.get(id).is_some_and(|shard| shard.copies.contains_key(&heard.node));
     let held = heard.report.shards.iter().filter(|(id, _)| has_replica(*id));
-    let mut shards: BTreeMap<_, _> =
-        held.map(|(id, replica)| (*id, Replica { coldness: None, ..*replica })).collect();
+    let measured = |(id, replica): (&GroupId, &Replica)| {
+        (*id, Replica { coldness: None, measure: earlier.measure(heard.node, *id), ..*replica })
+    };
+    let mut shards: BTreeMap<_, _> = held.map(measured).collect();
     if heard.is_silent(now) {
         // It cannot see evictions any more: its last shares, and an excess that it had, would be made up for again and again.
         let shares =

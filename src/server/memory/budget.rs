@@ -2,7 +2,8 @@
 //!
 //! A follower holds what its leader lets it hold. So nodes tell each other their limits ([`Report`]), and a shard's leader keeps to
 //! that of every node with a replica. It sees for itself how large the shards are of which it has replicas too, which as a rule
-//! are all: the reports may be slow, and the check of a write is local.
+//! are all: the reports may be slow, and the check of a write is local. Where the same keys take another amount of memory on a peer,
+//! it scales what it sees ([`Measure`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -12,6 +13,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::GroupId;
+use slotcast_cluster::meta::reservations::{Arrival, Reservations};
 use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
 use slotcast_raft::space::budget::DiskBudget;
 use slotcast_shard::Shard;
@@ -19,6 +21,7 @@ use slotcast_topology::migrations::State;
 use slotcast_topology::view::View;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::server::memory::demand::Demands;
 use crate::server::memory::pressure::Pressure;
@@ -40,9 +43,16 @@ pub struct Report {
     pub obeys: bool,
     /// Its replicas.
     pub shards: BTreeMap<GroupId, Replica>,
-    /// The room that it is to have free, for a request that waits at the leader of one of them.
+    /// The room that it is to have free, for a request that waits at the leader of one of them, or for a further replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub demand: Option<u64>,
+}
+
+impl Report {
+    /// What its replicas count for together.
+    pub fn bytes(&self) -> u64 {
+        self.shards.values().map(|replica| replica.bytes).fold(0, u64::saturating_add)
+    }
 }
 
 /// One replica in a [`Report`].
@@ -57,6 +67,39 @@ pub struct Replica {
     /// Likewise: the room that a request waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub demand: Option<u64>,
+    /// What the receiver has found out about it.
+    #[serde(skip)]
+    pub measure: Measure,
+}
+
+/// How the size of a peer's replica follows from that of the replica here.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Measure {
+    /// They are equal.
+    #[default]
+    Same,
+    /// It takes so many bytes for each one here.
+    Scaled(f64),
+    /// It does not: only the peer's report tells.
+    Reported,
+}
+
+impl Measure {
+    /// The peer's bytes for so many here.
+    pub fn to_peer(self, bytes: u64) -> u64 {
+        match self {
+            Self::Scaled(ratio) => (bytes as f64 * ratio) as u64,
+            Self::Same | Self::Reported => bytes,
+        }
+    }
+
+    /// The bytes here for so many of the peer's.
+    pub fn to_own(self, bytes: u64) -> u64 {
+        match self {
+            Self::Scaled(ratio) => (bytes as f64 / ratio).ceil() as u64,
+            Self::Same | Self::Reported => bytes,
+        }
+    }
 }
 
 /// Another node whose limit may be reached before this one's.
@@ -88,6 +131,8 @@ pub struct Budget {
     pub demands: Mutex<Demands>,
     /// In a cluster: the budget of the disk, which writes ask too.
     pub disk: OnceLock<Arc<DiskBudget>>,
+    /// In a cluster: the room for replicas that this node is to get.
+    pub reservations: OnceLock<Arc<Reservations>>,
     charged: Arc<Charged>,
 }
 
@@ -161,7 +206,7 @@ impl Drop for Charge {
 pub struct Fill<'a> {
     /// Its limit, never 0.
     pub limit: u64,
-    /// What its replicas take.
+    /// What its replicas take, by its own measure.
     pub used: u64,
     /// Its report; `None`: it is this node.
     pub peer: Option<&'a Report>,
@@ -179,6 +224,11 @@ impl Fill<'_> {
     /// Whether that node has a replica of a shard of this one.
     pub fn holds(self, shard: GroupId) -> bool {
         self.peer.is_none_or(|peer| peer.shards.contains_key(&shard))
+    }
+
+    /// How that node's bytes of a shard compare with those here.
+    pub fn measure(self, shard: GroupId) -> Measure {
+        self.peer.and_then(|peer| peer.shards.get(&shard)).map_or(Measure::Same, |replica| replica.measure)
     }
 }
 
@@ -202,7 +252,8 @@ impl<'a> Replicas<'a> {
         });
         let of_peer = move |Peer { report: peer, pressure }: &'a Peer| {
             let bytes = |(id, replica): (&GroupId, &Replica)| {
-                self.sizes(*id).map_or(replica.bytes, |shard| self.counted(shard, Some(peer)))
+                let here = self.sizes(*id).filter(|_| replica.measure != Measure::Reported);
+                here.map_or(replica.bytes, |shard| replica.measure.to_peer(self.counted(shard, Some(peer))))
             };
             let used = peer.shards.iter().map(bytes).fold(0, u64::saturating_add);
             Fill { limit: peer.limit, used, peer: Some(peer), pressure }
@@ -213,6 +264,16 @@ impl<'a> Replicas<'a> {
     /// The replica here that tells how large a shard is. One that is still to be built does not.
     pub fn sizes(self, shard: GroupId) -> Option<&'a Arc<Shard>> {
         self.shards.get(&shard).filter(|shard| shard.history.lineage() != 0)
+    }
+
+    /// The bytes that this node keeps free for a replica that has not arrived.
+    pub fn reserved(self, now: Instant) -> u64 {
+        let arrival = |shard| match self.sizes(shard) {
+            Some(_) => Arrival::Arrived,
+            None if self.shards.contains_key(&shard) => Arrival::Awaited,
+            None => Arrival::Unassigned,
+        };
+        self.budget.reservations.get().map_or(0, |reservations| reservations.bytes(arrival, now))
     }
 
     /// What a shard counts for on this node, or on a peer. Slots on their way between two replicas of one node lie in both for a
@@ -369,5 +430,26 @@ mod tests {
         let fills = Replicas { shards: &shards, view: None, budget }.fills(5, &peers);
         let fills: Vec<_> = fills.map(|fill| (fill.limit, fill.used, fill.holds(GroupId(1)))).collect();
         assert_eq!(fills, [(5, 2 * each, true), (9, each + 2 * 7000, false)]);
+    }
+
+    #[test]
+    fn a_peer_is_full_by_its_own_measure() {
+        let shard = Arc::new(Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1));
+        shard.history.begin(7);
+        shard.lock(&Needs::Slot(0), 1).put_bytes(b"", b"v", Deadline::Never);
+        let own = shard.keyspace.usage().bytes as u64;
+        let shards = &BTreeMap::from([(shard.id, shard)]);
+        let budget = &Budget::default();
+        let used_and_to_free = |measure| {
+            let held = [(GroupId(1), Replica { bytes: 7000, measure, ..Replica::default() })];
+            let report = Report { limit: 9, shards: held.into(), ..Report::default() };
+            let peers = [Peer { report, pressure: Arc::default() }];
+            let fill = Replicas { shards, view: None, budget }.fills(0, &peers).next().unwrap();
+            (fill.used, fill.measure(GroupId(1)).to_own(1200))
+        };
+        assert_eq!(
+            [Measure::Same, Measure::Scaled(12.0), Measure::Reported].map(used_and_to_free),
+            [(own, 1200), (12 * own, 100), (7000, 1200)]
+        );
     }
 }

@@ -7,6 +7,7 @@ use slotcast_command::allocation::{Allocation, SMALL_ALLOCATION};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::brief_wait::BriefWait;
 use slotcast_keyspace::memory::record::Record;
+use slotcast_shard::Shard;
 use slotcast_wire::slot::SLOTS;
 
 use crate::server::Server;
@@ -69,8 +70,9 @@ impl Server {
 /// About the bytes of a node's keys without a deadline, as far as this node has them too.
 fn persistent_bytes(replicas: Replicas<'_>, fill: Fill<'_>) -> u64 {
     let shards = replicas.shards.values().filter(|shard| fill.holds(shard.id));
-    let keyspaces = shards.flat_map(|shard| shard.keyspace.databases());
-    keyspaces.map(|keyspace| (keyspace.usage().bytes - volatile_bytes(keyspace)).max(0) as u64).sum()
+    let persistent = |keyspace: &Keyspace| (keyspace.usage().bytes - volatile_bytes(keyspace)).max(0) as u64;
+    let here = |shard: &Shard| shard.keyspace.databases().map(|keyspace| persistent(keyspace)).sum();
+    shards.map(|shard| fill.measure(shard.id).to_peer(here(shard))).sum()
 }
 
 /// By a sample. The average key would not do: one large value without a deadline may outweigh all the others.

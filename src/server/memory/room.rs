@@ -126,7 +126,8 @@ impl Dispatch<'_> {
                 _ if is_full && budget.is_provisional.load(Relaxed) => (fill.limit, Shortage::Passing),
                 _ => (fill.limit, Shortage::Lasting),
             };
-            room = room.min(limit.checked_sub(fill.used).ok_or(shortage)?);
+            let left = limit.checked_sub(fill.used).ok_or(shortage)?;
+            room = room.min(fill.measure(shard.id).to_own(left));
         }
         Ok(room)
     }

@@ -1,0 +1,262 @@
+//! How many bytes another node needs for one byte here, for the keys of one shard.
+//!
+//! A report does not say how much of the log its sender had applied. Its size may belong to any size that the replica here has had
+//! lately, so it only bounds the ratio. The ratio moves no further than to those bounds, and so stands still while the keys are of
+//! one kind.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A report may lag by so much. The ratio follows a change in the kind of keys as late.
+const LAG: Duration = Duration::from_secs(1);
+/// The sizes here during that time are remembered in so many periods.
+const PERIODS: usize = 4;
+/// A replica with less than this part of the bytes here lacks keys.
+const MIN_RATIO: f64 = 0.5;
+/// More than any release needs for another's byte. It bounds what a wrong report can have evicted.
+const MAX_RATIO: f64 = 32.0;
+/// In a smaller replica, a few writes that only one node has applied would decide the ratio.
+const MIN_BYTES: u64 = 32 << 10;
+
+/// The two replicas at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    /// Of this node's.
+    pub own: u64,
+    /// Of the other node's, by its last report.
+    pub reported: u64,
+    /// This node leads the shard, so the other replica is never ahead.
+    pub leads: bool,
+}
+
+/// The estimate, and what it rests on.
+#[derive(Debug)]
+pub struct Ratio {
+    value: f64,
+    /// The other replica seems to be in the middle of a rebuild.
+    is_partial: bool,
+    seen: Option<Seen>,
+}
+
+#[derive(Debug)]
+struct Seen {
+    change: Change,
+    /// The sizes here in the present period, and in those before it.
+    ranges: [Range; 1 + PERIODS],
+    period_began: Instant,
+}
+
+/// The last change of the reported size.
+#[derive(Clone, Copy, Debug)]
+struct Change {
+    from: u64,
+    to: u64,
+    /// The size here at that time. A replica that stands still is compared with this, whatever has happened here since.
+    own: u64,
+    at: Instant,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Range {
+    least: u64,
+    most: u64,
+}
+
+impl Range {
+    fn of(bytes: u64) -> Self {
+        Self { least: bytes, most: bytes }
+    }
+
+    fn join(self, other: Self) -> Self {
+        Self { least: self.least.min(other.least), most: self.most.max(other.most) }
+    }
+}
+
+impl Seen {
+    fn new(Sizes { own, reported, .. }: Sizes, now: Instant) -> Self {
+        let change = Change { from: 0, to: reported, own, at: now };
+        Self { change, ranges: [Range::of(own); 1 + PERIODS], period_began: now }
+    }
+
+    /// Takes in the sizes, and returns those here that the report may belong to.
+    fn note(&mut self, Sizes { own, reported, .. }: Sizes, now: Instant) -> Range {
+        if reported != self.change.to {
+            self.change = Change { from: self.change.to, to: reported, own, at: now };
+        }
+        // All periods that have passed end, or a node that looks seldom would remember for longer.
+        let passed = (now - self.period_began).as_millis() * PERIODS as u128 / LAG.as_millis();
+        for _ in 0..passed.min(PERIODS as u128) {
+            self.ranges.rotate_right(1);
+            self.ranges[0] = Range::of(own);
+            self.period_began = now;
+        }
+        self.ranges[0] = self.ranges[0].join(Range::of(own));
+        self.ranges.into_iter().fold(Range::of(self.change.own), Range::join)
+    }
+}
+
+impl Default for Ratio {
+    /// The first report may come in the middle of a rebuild.
+    fn default() -> Self {
+        Self { value: 1.0, is_partial: true, seen: None }
+    }
+}
+
+impl Ratio {
+    /// The other node's bytes for each one here.
+    pub fn get(&self) -> f64 {
+        self.value
+    }
+
+    /// The replica here is out of date, so its sizes say nothing about the other's.
+    pub fn interrupt(&mut self) {
+        self.seen = None;
+    }
+
+    /// Takes in how it is now. The same report may be given any number of times.
+    pub fn observe(&mut self, sizes: Sizes, now: Instant) {
+        let seen = self.seen.get_or_insert_with(|| Seen::new(sizes, now));
+        let Range { least, most } = seen.note(sizes, now);
+        let Change { from, to, own, at } = seen.change;
+        if own < MIN_BYTES {
+            return;
+        }
+        let lowest = to as f64 / most as f64;
+        // Where the other replica may be ahead, a ratio that is too high for that reason must not last.
+        let highest = to as f64 / if sizes.leads { least.max(1) } else { own } as f64;
+        let is_moving = now < at + LAG;
+        let has_collapsed = is_moving && to < from / 2 && highest < self.value / 2.0;
+        self.is_partial = highest < MIN_RATIO || has_collapsed || self.is_partial && is_moving && to > from;
+        // A replica that shrinks may still have evictions to apply, however long ago they were made here.
+        let is_shrinking = is_moving && to < from;
+        if lowest > self.value && !is_shrinking {
+            self.value = lowest.min(MAX_RATIO);
+        } else if highest < self.value && !self.is_partial {
+            self.value = highest;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+    const STEP: Duration = Duration::from_millis(100);
+
+    /// A leader that gets a report at every [`STEP`].
+    struct Leader {
+        ratio: Ratio,
+        now: Instant,
+    }
+
+    impl Leader {
+        /// Both replicas have stood at these sizes for long.
+        fn settled(own: u64, reported: u64) -> Self {
+            let mut leader = Self { ratio: Ratio::default(), now: Instant::now() };
+            leader.stays(own, reported);
+            leader
+        }
+
+        fn sees(&mut self, own: u64, reported: u64) -> f64 {
+            self.now += STEP;
+            self.ratio.observe(Sizes { own, reported, leads: true }, self.now);
+            self.ratio.get()
+        }
+
+        fn stays(&mut self, own: u64, reported: u64) -> f64 {
+            for _ in 0..50 {
+                self.sees(own, reported);
+            }
+            self.ratio.get()
+        }
+    }
+
+    #[test]
+    fn a_larger_replica_counts_from_its_first_report_and_a_smaller_one_once_it_stands() {
+        let first = |reported| Leader::settled(0, 0).sees(8 * MB, reported);
+        assert_eq!([96 * MB, 8 * MB, 7 * MB, 0, u64::MAX].map(first), [12.0, 1.0, 1.0, 1.0, MAX_RATIO]);
+        let settled = |reported| Leader::settled(8 * MB, reported).ratio.get();
+        assert_eq!([96 * MB, 7 * MB, MB].map(settled), [12.0, 0.875, 1.0]);
+        assert_eq!(Leader::settled(100, MB).ratio.get(), 1.0);
+    }
+
+    #[test]
+    fn a_follower_that_lags_changes_nothing() {
+        let mut leader = Leader::settled(10 * MB, 120 * MB);
+        let sizes = Vec::from_iter([10; 9].into_iter().chain(10..60).chain((5..60).rev()).chain(5..30));
+        for (own, lagging) in sizes[9..].iter().zip(&sizes) {
+            assert_eq!(leader.sees(own * MB, 12 * lagging * MB), 12.0, "at {own} MB");
+        }
+    }
+
+    #[test]
+    fn a_follower_that_is_slow_to_apply_evictions_causes_no_more() {
+        let mut leader = Leader::settled(10 * MB, 120 * MB);
+        for reported in (60..120).rev() {
+            assert_eq!(leader.sees(5 * MB, reported * MB), 12.0, "at {reported} MB");
+        }
+    }
+
+    #[test]
+    fn a_stale_report_changes_nothing() {
+        let mut leader = Leader::settled(10 * MB, 120 * MB);
+        assert_eq!([MB, 0, 100 * MB].map(|own| leader.stays(own, 120 * MB)), [12.0; 3]);
+    }
+
+    #[test]
+    fn a_rebuild_changes_nothing() {
+        for first in [0, 30] {
+            let mut leader = Leader::settled(10 * MB, 120 * MB);
+            assert_eq!(leader.sees(10 * MB, first * MB), 12.0);
+            if first == 0 {
+                assert_eq!(leader.stays(10 * MB, 0), 12.0);
+            }
+            for reported in first..=120 {
+                assert_eq!(leader.sees(10 * MB, reported * MB), 12.0, "at {reported} MB");
+            }
+            assert_eq!(leader.stays(10 * MB, 110 * MB), 11.0);
+        }
+    }
+
+    #[test]
+    fn a_replica_that_was_behind_another_corrects_itself_with_the_next_report() {
+        let mut ratio = Ratio::default();
+        let begun = Instant::now();
+        let mut sees = |step, own, reported| {
+            ratio.observe(Sizes { own, reported, leads: false }, begun + LAG * step / 2);
+            ratio.get()
+        };
+        assert_eq!([sees(0, MB, MB), sees(2, MB, MB), sees(3, MB, 4 * MB)], [1.0, 1.0, 4.0]);
+        assert_eq!(sees(4, 5 * MB, 5 * MB), 1.0);
+    }
+
+    /// A full cache replaces all its keys every two minutes, and evicts the oldest by the estimate.
+    #[test]
+    fn a_full_cache_keeps_the_followers_limit_while_its_keys_change_their_kind() {
+        const LIMIT: u64 = 1200 * MB;
+        const BATCH: u64 = LIMIT / 1200;
+        let mut leader = Leader::settled(0, 0);
+        let mut batches = std::collections::VecDeque::new();
+        let mut reports = std::collections::VecDeque::from([0; 2]);
+        for (phase, ratio) in [12, 1, 12, 3].into_iter().enumerate() {
+            for step in 0..2000 {
+                batches.push_back(BATCH / ratio);
+                let estimate = leader.sees(batches.iter().sum(), reports.pop_front().unwrap());
+                while batches.iter().sum::<u64>() as f64 * estimate > LIMIT as f64 {
+                    batches.pop_front();
+                }
+                let held = batches.len() as u64 * BATCH;
+                reports.push_back(held);
+                let percent = held * 100 / LIMIT;
+                let expected = match (phase, step) {
+                    (_, 1800..) => 99..=101,
+                    (0, _) => 0..=101,
+                    _ => 88..=108,
+                };
+                assert!(expected.contains(&percent), "{percent} % in step {step} of phase {phase}");
+            }
+        }
+    }
+}
